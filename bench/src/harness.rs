@@ -12,7 +12,7 @@ use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_node::format_journal;
-use lockstep_node::path::{LogShare, OrderPath, PathEnds};
+use lockstep_node::path::{LogAccess, OrderPath, PathEnds};
 use lockstep_pipeline::engine::EngineAgent;
 use lockstep_pipeline::segments::SegmentWorker;
 use lockstep_pipeline::status::Status;
@@ -125,7 +125,7 @@ impl Harness {
         let counters = Counters::create(&directory.join("counters"))?;
         let platform = ThisMachine::shared();
         let path = OrderPath::new(&config, machine, log, 1, None, &platform, &counters)?;
-        let LogShare {
+        let LogAccess {
             buffer,
             storage,
             meta,
@@ -159,7 +159,7 @@ impl Harness {
         };
         let upstream: Vec<Box<dyn Agent>> = vec![
             Box::new(path.sequencer),
-            Box::new(path.consensus.into_agent(path.alone)),
+            Box::new(path.consensus.into_agent(path.solo)),
             Box::new(path.journal),
         ];
         let ends = Ends::new(path.ends);

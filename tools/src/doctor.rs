@@ -23,7 +23,7 @@ use group::GroupPlan;
 use host::Host;
 use lockstep_api::config::{BypassChoice, Config, DiskConfig, Idle, JournalConfig};
 use lockstep_control::disk_space::Levels;
-use lockstep_node::descriptors::Need;
+use lockstep_node::descriptors::Requirement;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::path::PathBuf;
 
@@ -56,7 +56,7 @@ struct Plan {
     levels: Levels,
     log_buffer_bytes: u64,
     connections_max: u64,
-    open_files: Need,
+    open_files: Requirement,
     interfaces: Vec<String>,
     bypass: BypassPlan,
     /// `None` for a single node, or without a configuration.
@@ -84,7 +84,7 @@ impl Plan {
                 ),
                 log_buffer_bytes: 64 << 20,
                 connections_max: 1024,
-                open_files: Need::new(1024, 0),
+                open_files: Requirement::new(1024, 0),
                 bypass: match arguments.bypass {
                     true => BypassPlan::of_interfaces(&interfaces),
                     false => BypassPlan::default(),
@@ -107,7 +107,7 @@ impl Plan {
             levels: Levels::new(&config.disk, config.journal.segment_bytes),
             log_buffer_bytes: config.journal.log_buffer_bytes,
             connections_max: u64::from(config.network.connections_max),
-            open_files: Need::of(&config),
+            open_files: Requirement::of(&config),
             interfaces,
             bypass: match wants_bypass {
                 true => BypassPlan::of_venue(&config),
@@ -186,7 +186,7 @@ mod tests {
             levels: Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 1,
             connections_max: 1,
-            open_files: Need::new(1, 0),
+            open_files: Requirement::new(1, 0),
             interfaces: vec!["lockstep-none".into()],
             bypass: BypassPlan::default(),
             group: None,

@@ -11,7 +11,7 @@ use lockstep_journal::folder::{FormatOptions, format};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
-use lockstep_node::path::{LogShare, OrderPath};
+use lockstep_node::path::{LogAccess, OrderPath};
 use lockstep_node::pipeline::Parts;
 use lockstep_node::replica;
 use lockstep_order_entry::Network;
@@ -110,7 +110,7 @@ impl<S: Storage> Node<S> {
         let counters = Counters::create(&folder.join("counters"))?;
         let machine = recovered.machine;
         let path = OrderPath::new(config, machine, log, 1, None, &platform, &counters)?;
-        let Some((log, digests)) = path.member else {
+        let Some((log, digests)) = path.replica else {
             bail!("the configuration has no [cluster] section");
         };
         let with_others = SharedParts {
@@ -131,7 +131,7 @@ impl<S: Storage> Node<S> {
             with_others,
             (Arc::clone(&platform), parts.network.for_nodes(), key),
         )?;
-        let LogShare {
+        let LogAccess {
             buffer, preparer, ..
         } = path.log;
         let mut helpers = built.helpers;

@@ -1,9 +1,9 @@
-//! Makes sure at the start that there are enough file descriptors, so that clients can never take one that the journal
-//! needs.
+//! Budgets file descriptors at startup, so that client connections can never exhaust those that the
+//! journal needs.
 //!
-//! The start raises its limit to what the configuration needs. If the machine does not allow that, the node serves
-//! fewer connections or refuses to start. This matters because the node can close a connection too many, but it must
-//! end if it cannot open a journal or stream file.
+//! The node raises `RLIMIT_NOFILE` to what the configuration requires. If the hard limit is too
+//! low, it serves fewer connections or refuses to start: an excess connection can be closed, but
+//! failing to open a journal or stream file is fatal.
 
 use lockstep_api::config::{Config, SPARE_CONNECTIONS};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -11,28 +11,30 @@ use lockstep_storage::streams::OPEN_READERS_MAX;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::io;
 
-/// For segments, snapshots, archive, log buffer, rings, counters, the admin socket with its eight connections, and
-/// standard streams. Half of it is a reserve for tools in the same process.
+/// Descriptors for segments, snapshots, the archive, the log buffer, rings, counters, the admin
+/// socket with its eight connections, and the standard streams. Half of them are a reserve for
+/// tools in the same process.
 const BASE: u64 = 128;
 /// Descriptors for a session's stream file and its index.
-const FILES_A_SESSION: u64 = 2;
+const FILES_PER_SESSION: u64 = 2;
 /// Number of sessions whose stream files always stay open for writing.
 const OPEN_WRITERS_MIN: u64 = 128;
 
-/// The descriptors that a configuration needs.
+/// The descriptors that a configuration requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Need {
-    /// Needed in any case, without connections.
+pub struct Requirement {
+    /// Descriptors required even without connections.
     pub files: u64,
-    /// For `network.connections_max` connections, and a few that are being refused.
+    /// Descriptors for `network.connections_max` connections, plus a few that are being rejected.
     pub connections: u64,
-    /// For keeping each session's stream files open. With fewer, files are closed and opened again and again.
+    /// Descriptors to keep every session's stream files open. With fewer, files are closed and
+    /// reopened on demand.
     pub streams: u64,
-    /// At least this number of connections must be possible.
+    /// The number of sessions, which is the minimum number of connections.
     pub sessions: u64,
 }
 
-impl Need {
+impl Requirement {
     pub fn of(config: &Config) -> Self {
         Self::new(config.network.connections_max, config.sessions.len())
     }
@@ -40,9 +42,9 @@ impl Need {
     pub fn new(connections_max: u32, sessions: usize) -> Self {
         let sessions = sessions as u64;
         Self {
-            files: BASE + FILES_A_SESSION * (OPEN_READERS_MAX as u64 + OPEN_WRITERS_MIN),
+            files: BASE + FILES_PER_SESSION * (OPEN_READERS_MAX as u64 + OPEN_WRITERS_MIN),
             connections: u64::from(connections_max + SPARE_CONNECTIONS),
-            streams: FILES_A_SESSION * sessions.saturating_sub(OPEN_WRITERS_MIN),
+            streams: FILES_PER_SESSION * sessions.saturating_sub(OPEN_WRITERS_MIN),
             sessions,
         }
     }
@@ -52,59 +54,63 @@ impl Need {
     }
 }
 
-/// How a start uses the descriptors that it gets.
+/// How the available descriptors are divided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Share {
+pub struct Allocation {
     pub connections_max: u32,
     /// Number of sessions whose stream files stay open for writing.
     pub open_writers_max: usize,
 }
 
-/// Divides `limit` descriptors. Connections come before open stream files, and there are at least as many connections
-/// as sessions. The error is the lowest limit that would be enough.
-pub fn share(need: &Need, limit: u64) -> Result<Share, u64> {
+/// Divides `limit` descriptors. Connections take priority over open stream files, and every session
+/// gets a connection. The error is the lowest sufficient limit.
+pub fn allocate(required: &Requirement, limit: u64) -> Result<Allocation, u64> {
     let spare = u64::from(SPARE_CONNECTIONS);
-    let least = need.files + need.sessions.min(need.connections - spare) + spare;
-    if limit < least {
-        return Err(least);
+    let minimum = required.files + required.sessions.min(required.connections - spare) + spare;
+    if limit < minimum {
+        return Err(minimum);
     }
-    let connections = need.connections.min(limit - need.files);
-    let streams = need.streams.min(limit - need.files - connections);
-    Ok(Share {
+    let connections = required.connections.min(limit - required.files);
+    let streams = required.streams.min(limit - required.files - connections);
+    Ok(Allocation {
         connections_max: u32::try_from(connections - spare).unwrap_or(u32::MAX),
-        open_writers_max: (OPEN_WRITERS_MIN + streams / FILES_A_SESSION) as usize,
+        open_writers_max: (OPEN_WRITERS_MIN + streams / FILES_PER_SESSION) as usize,
     })
 }
 
-/// Raises the process's limit as far as needed and allowed, and divides it. Calls `report` if there are fewer
-/// connections than configured.
-pub fn prepare(config: &Config, report: fn(&str)) -> Result<Share, Fatal> {
-    let need = Need::of(config);
-    let limit = raise(need.sum())
-        .map_err(|e| Fatal::new(ExitCode::Setup, format!("limit of open files: {e}")))?;
-    let remedy = format!("ulimit -n {0} (systemd: LimitNOFILE={0})", need.sum());
-    let share = share(&need, limit).map_err(|least| {
+/// Raises the process's limit as far as required and permitted, and divides it. Calls `report` if
+/// that allows fewer connections than configured.
+pub fn prepare(config: &Config, report: fn(&str)) -> Result<Allocation, Fatal> {
+    let required = Requirement::of(config);
+    let limit = raise(required.sum()).map_err(|e| {
+        Fatal::new(
+            ExitCode::Setup,
+            format!("cannot raise the open files limit: {e}"),
+        )
+    })?;
+    let remedy = format!("ulimit -n {0} (systemd: LimitNOFILE={0})", required.sum());
+    let allocation = allocate(&required, limit).map_err(|minimum| {
         let what = format!(
-            "open files: the host allows {limit}, but {} sessions and the journal need {least}: {remedy}",
-            need.sessions
+            "open files: the host allows {limit}, but {} sessions and the journal need {minimum}: {remedy}",
+            required.sessions
         );
         Fatal::new(ExitCode::Setup, what)
     })?;
     tracing::debug!(
         limit,
-        needed = need.sum(),
-        connections_max = share.connections_max,
-        open_writers_max = share.open_writers_max,
+        needed = required.sum(),
+        connections_max = allocation.connections_max,
+        open_writers_max = allocation.open_writers_max,
         "file descriptor limit set"
     );
     let wanted = config.network.connections_max;
-    if share.connections_max < wanted {
+    if allocation.connections_max < wanted {
         report(&format!(
             "open files: the host allows {limit}, so at most {} connections are served, not {wanted}: {remedy}",
-            share.connections_max
+            allocation.connections_max
         ));
     }
-    Ok(share)
+    Ok(allocation)
 }
 
 /// Raises the soft limit of open files to `wanted`, or to the hard limit if that is lower. Returns the limit.
@@ -124,7 +130,7 @@ fn raise(wanted: u64) -> io::Result<u64> {
 mod tests {
     use super::*;
 
-    const NEED: Need = Need {
+    const REQUIRED: Requirement = Requirement {
         files: 600,
         connections: 1_000 + SPARE_CONNECTIONS as u64,
         streams: 400,
@@ -132,13 +138,13 @@ mod tests {
     };
 
     #[test]
-    fn connections_come_before_open_stream_files_and_the_journal_before_both() {
-        let of = |limit| share(&NEED, limit);
-        let all = Share {
+    fn prioritises_journal_then_connections_then_stream_files() {
+        let of = |limit| allocate(&REQUIRED, limit);
+        let all = Allocation {
             connections_max: 1_000,
             open_writers_max: 328,
         };
-        assert_eq!(of(NEED.sum()), Ok(all));
+        assert_eq!(of(REQUIRED.sum()), Ok(all));
         assert_eq!(of(u64::MAX), Ok(all));
         let spare = u64::from(SPARE_CONNECTIONS);
         let fewer_files = of(1_700 + spare).unwrap();

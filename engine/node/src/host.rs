@@ -1,4 +1,4 @@
-//! Runs agents and helpers on threads: pins the threads, calls the agents, idles as configured, and stops cleanly.
+//! Runs agents on threads: CPU pinning, the duty cycle, idle strategies and clean shutdown.
 #![expect(
     clippy::disallowed_methods,
     reason = "runs agents on threads; the simulator steps them instead"
@@ -25,13 +25,10 @@ pub fn run_thread(
     if let Some(core) = config.core
         && !core_affinity::set_for_current(core_affinity::CoreId { id: core as usize })
     {
-        tracing::warn!(
-            core,
-            "this thread could not be pinned; it runs where the kernel puts it"
-        );
+        tracing::warn!(core, "cannot pin this thread to its core; it runs unpinned");
     }
     affinity::take_nice(config.nice);
-    // The gateway needs them to attach kernel bypass, and drops them afterwards.
+    // Order entry needs capabilities to attach kernel bypass, and drops them afterwards.
     if !config.agents.contains(&AgentName::Gateway) {
         capabilities::restrict(Retain::Nothing);
     }
@@ -65,12 +62,12 @@ fn run_stages(
     drain(stages, stop, platform)
 }
 
-/// A stopping thread without work sleeps for this time. Story: it called only `sched_yield`. On Linux 6.18 with
-/// autogroup, threads that only yield kept the kernel's workers off both cores for up to 25 s. One of these workers
-/// reports the end of a write, for which the stop was waiting.
+/// How long an idle thread sleeps during shutdown. `sched_yield` is not enough: on Linux 6.18 with
+/// autogroup, yielding threads starved the kernel's workers on both cores for up to 25 s, including
+/// the one that completes the last write.
 const STOP_PAUSE: Duration = Duration::from_micros(50);
 
-/// Runs the clean stop of the agents ([`Stage::stop_work`]).
+/// Drains the agents for a clean shutdown ([`Stage::stop_work`]).
 fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> Result<(), Fatal> {
     while !stop.has_failed() && !stages.iter().all(|stage| stage.is_finished(stop)) {
         let (at, mut work) = (now(platform), 0);
@@ -84,7 +81,7 @@ fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> R
     Ok(())
 }
 
-/// Decides what a thread does when a duty cycle found no work.
+/// Applies the idle strategy when a duty cycle finds no work.
 #[derive(Debug)]
 struct Idler {
     idle: Idle,
@@ -94,12 +91,13 @@ struct Idler {
 impl Idler {
     const BACKOFF_SPINS: u32 = 1_000;
     const BACKOFF_YIELDS: u32 = 1_100;
-    /// Longest time for which an agent waits for its descriptor. Other events for the thread, such as the end of a
-    /// write or an operator's question, can wait this long.
+    /// The longest time an agent parks on its descriptor. Other events for the thread, such as a
+    /// write completion or an admin query, can be delayed by this much.
     const PARK: Duration = Duration::from_micros(500);
-    /// The same after `CALM_CYCLES` cycles without work, about 50 ms, so that an idle venue uses little processor time.
-    const PARK_CALM: Duration = Duration::from_millis(5);
-    const CALM_CYCLES: u32 = 100;
+    /// The park timeout after `LONG_IDLE_CYCLES` empty cycles (about 50 ms), so that an idle venue
+    /// uses little CPU.
+    const PARK_LONG: Duration = Duration::from_millis(5);
+    const LONG_IDLE_CYCLES: u32 = 100;
 
     fn new(idle: Idle) -> Self {
         Self { idle, empty: 0 }
@@ -121,8 +119,12 @@ impl Idler {
             // Yield a few times first, because passing data between the agents of one thread takes a few cycles.
             Idle::Park if self.empty < 8 => std::thread::yield_now(),
             Idle::Park => {
-                let is_calm = self.empty > Self::CALM_CYCLES;
-                let timeout = if is_calm { Self::PARK_CALM } else { Self::PARK };
+                let is_long_idle = self.empty > Self::LONG_IDLE_CYCLES;
+                let timeout = if is_long_idle {
+                    Self::PARK_LONG
+                } else {
+                    Self::PARK
+                };
                 if !stages.iter_mut().any(|s| s.agent.park(timeout)) {
                     std::thread::sleep(Duration::from_micros(100));
                 }
@@ -142,7 +144,7 @@ mod tests {
 
     const WAIT_NS: u64 = 100_000_000;
 
-    /// An agent that waits for something outside before it finishes, as the journal does for the disk.
+    /// An agent whose shutdown waits for an external event, as the journal's does for the disk.
     struct Waiting {
         since_ns: Option<u64>,
         cycles: Arc<AtomicUsize>,
@@ -162,7 +164,7 @@ mod tests {
         }
     }
 
-    /// An agent that parks as long as it is told to, and reports the time.
+    /// An agent that reports each park timeout that it is given.
     struct Parked(std::sync::mpsc::Sender<Duration>);
 
     impl Agent for Parked {
@@ -179,7 +181,7 @@ mod tests {
 
     /// Story: an idle venue woke 2,000 times a second to check for work.
     #[test]
-    fn a_parked_thread_looks_rarely_once_it_is_calm_and_often_after_any_work() {
+    fn park_timeout_grows_when_idle_and_resets_after_work() {
         let (sender, parked) = std::sync::mpsc::channel();
         let agent = Box::new(Parked(sender));
         let mut stages = [Stage::new(AgentName::Snapshot, agent)];
@@ -188,16 +190,16 @@ mod tests {
             (0..cycles).for_each(|_| idler.after(work, &mut stages));
             parked.try_iter().last()
         };
-        assert_eq!(last(Idler::CALM_CYCLES, 0), Some(Idler::PARK));
-        assert_eq!(last(1, 0), Some(Idler::PARK_CALM));
+        assert_eq!(last(Idler::LONG_IDLE_CYCLES, 0), Some(Idler::PARK));
+        assert_eq!(last(1, 0), Some(Idler::PARK_LONG));
         assert_eq!(last(1, 1), None);
         assert_eq!(last(20, 0), Some(Idler::PARK));
     }
 
-    /// Story: a stop took up to 25 s. Agents that waited for the disk's last write yielded a million times a second,
-    /// which kept the kernel's workers from reporting its end.
+    /// Regression: a shutdown took up to 25 s. Agents waiting for the last disk write yielded a
+    /// million times a second, which starved the kernel worker that completes it.
     #[test]
-    fn a_stop_that_waits_leaves_its_core_to_others() {
+    fn waiting_shutdown_sleeps_instead_of_spinning() {
         let stop = Arc::new(Stop::default());
         let cycles = Arc::new(AtomicUsize::new(0));
         stop.expect(1);
@@ -224,8 +226,11 @@ mod tests {
         );
         assert!(!stop.has_failed());
         // A sleep takes at least the requested time.
-        let most = begun.elapsed().as_nanos() / STOP_PAUSE.as_nanos() + 2;
+        let cycles_max = begun.elapsed().as_nanos() / STOP_PAUSE.as_nanos() + 2;
         let cycles = cycles.load(Ordering::Relaxed);
-        assert!((2..=most).contains(&(cycles as u128)), "{cycles} cycles");
+        assert!(
+            (2..=cycles_max).contains(&(cycles as u128)),
+            "{cycles} cycles"
+        );
     }
 }

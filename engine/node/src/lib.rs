@@ -1,13 +1,13 @@
 //! Runs a node as a process: recovers, builds the [`Pipeline`], starts its threads, and stops them cleanly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-pub mod by_hand;
 pub mod descriptors;
 pub mod host;
 pub mod path;
 pub mod pipeline;
 pub mod replica;
 pub mod stage;
+pub mod stepped;
 
 use crate::host::run_thread;
 use crate::pipeline::{HelperParts, Parts, Pipeline};
@@ -50,9 +50,10 @@ use std::time::{Duration, Instant};
 pub struct NodeOptions {
     /// Reads the number of heap allocations of the process, if the binary counts them.
     pub allocation_count: Option<AllocationCount>,
-    /// If true, the operator confirms that the clock is right, however far it is from the log's last batch.
+    /// The operator confirms that the clock is correct, however far it is from the last batch's
+    /// timestamp.
     pub accept_clock: bool,
-    /// Receives lines for the operator about start and recovery.
+    /// Receives startup and recovery messages for the operator.
     pub report: fn(&str),
 }
 
@@ -63,16 +64,17 @@ pub struct Node {
     /// Sleeper of the thread that owns the node.
     sleeper: Sleeper,
     agents: Vec<JoinHandle<()>>,
-    others: Vec<JoinHandle<()>>,
-    /// Set when the agents have ended, so that no more segments are made.
+    worker_threads: Vec<JoinHandle<()>>,
+    /// Set once the agents have exited, so that no further segments are preallocated.
     agents_done: Arc<AtomicBool>,
-    has_told_address: bool,
+    has_reported_address: bool,
     status: Arc<Status>,
     snapshot_request: Arc<SnapshotRequest>,
     finish: Finish,
 }
 
-/// Creates the journal folder. Refuses a folder that is not empty. `like`: `journal.meta` of a node with the same log.
+/// Formats the journal directory, which must be empty. `like` is the `journal.meta` of another node
+/// with the same log.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, Fatal> {
     let path = journal_directory(config);
@@ -90,7 +92,7 @@ pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, F
             Fatal::new(journal::storage_code(&error), error.to_string())
         })?;
         let meta = JournalMeta::decode(&bytes).map_err(|e| {
-            let what = format!("{}: {e}; it is no `journal.meta`", like.display());
+            let what = format!("{}: {e}; expected a `journal.meta` file", like.display());
             Fatal::new(ExitCode::JournalMissing, what)
         })?;
         (options.cluster_id, options.lineage) = (meta.cluster_id, meta.lineage);
@@ -100,34 +102,34 @@ pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, F
     Ok(path)
 }
 
-/// How long a start waits for the lock of a process that is dead.
-const DEAD_HOLDER_TIME_MAX: Duration = Duration::from_secs(10);
-/// Between two looks whether the lock is free.
-const LOCK_PAUSE: Duration = Duration::from_millis(2);
+/// How long startup waits for a dead process's lock to be released.
+const STALE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval between attempts to take the lock.
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Refuses a start while another process holds the journal. Called before anything of the venue is touched, including
-/// its log file, so that the running venue is not affected.
+/// Fails if another process holds the journal lock. Call this before touching any of the venue's
+/// files, including its event log, so that the running process is not affected.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
     let folder = journal_directory(config);
     if !folder.join(folder::LOCK_NAME).is_file() {
         return Ok(());
     }
-    let until = Instant::now() + DEAD_HOLDER_TIME_MAX;
+    let until = Instant::now() + STALE_LOCK_TIMEOUT;
     let process = loop {
-        // Recovery reports other problems of the folder, with better messages.
+        // Recovery reports any other problem with the directory, with a better message.
         let lock = DirectStorage::open(&folder).and_then(|storage| storage.lock(folder::LOCK_NAME));
         let Err(StorageError::Locked { process, .. }) = lock else {
             return Ok(());
         };
-        // What a killed venue has left, such as the process of `quick_close`, holds the lock for a moment longer.
+        // A child of a killed node, such as the `quick_close` process, briefly keeps the lock.
         if !process.is_some_and(is_dead) {
             break process;
         }
         if Instant::now() >= until {
             break None;
         }
-        std::thread::sleep(LOCK_PAUSE);
+        std::thread::sleep(LOCK_RETRY_INTERVAL);
     };
     let command = process.and_then(command_line).unwrap_or_default();
     let process = process.map_or("another process".to_owned(), |id| format!("process {id}"));
@@ -147,12 +149,13 @@ pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
     Err(Fatal::new(ExitCode::JournalLocked, what))
 }
 
-/// Whether the process that a lock names has ended. This process does not hold that lock: if it is named, an earlier one had its
-/// number.
+/// Returns whether the process named in a lock file has exited. The caller does not hold the lock,
+/// so its own PID there belongs to an earlier process.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn is_dead(process: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"));
-    // The state comes after the program's name, which is in brackets and may have brackets in it.
+    // The state follows the command name, which is in parentheses and may itself contain
+    // parentheses.
     let state = stat
         .as_deref()
         .ok()
@@ -161,7 +164,7 @@ fn is_dead(process: u32) -> bool {
     is_gone || process == std::process::id()
 }
 
-/// Program and arguments of a process, if this process may see them.
+/// Returns the command line of a process, if it is readable.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn command_line(process: u32) -> Option<String> {
     let bytes = std::fs::read(format!("/proc/{process}/cmdline")).ok()?;
@@ -170,8 +173,8 @@ fn command_line(process: u32) -> Option<String> {
 }
 
 impl Node {
-    /// Recovers and starts every thread. Returns when they run. Clients are served when [`Node::listening`] says so.
-    /// The calling thread loses the capabilities of kernel bypass.
+    /// Recovers and starts all threads. Clients are served once [`Node::listening`] returns an
+    /// address. The calling thread drops its kernel bypass capabilities.
     #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
         let (platform, report) = (ThisMachine::shared(), options.report);
@@ -203,9 +206,9 @@ impl Node {
         lockstep_cluster::state_sync::refuse_incomplete(&data)?;
         let mut recovered = parts.recover(config, &data)?;
         recovered.streams.keep_open(descriptors.open_writers_max);
-        let are_helpers_apart = keep_helpers_off_pinned_cores(config);
+        let are_workers_isolated = keep_helpers_off_pinned_cores(config);
         if let Err(error) = mlock::prefault_binary() {
-            tracing::warn!(%error, "the program's code is read as it is first used");
+            tracing::warn!(%error, "cannot prefault the binary; its code is paged in on first use");
         }
         if config.memory.lock {
             mlock::lock().map_err(|e| Fatal::new(ExitCode::Setup, format!("memory.lock: {e}")))?;
@@ -215,11 +218,11 @@ impl Node {
             journal::storage_fatal(&error)
         })?;
         parts.network.count(&counters);
-        let sleeper = Sleeper::new().map_err(setup_fatal("descriptor of a sleeping thread"))?;
+        let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the main thread"))?;
         let helper_parts = HelperParts {
             admin: bind_admin(config, report)?,
             archiver: ArchiverParts::open(config)?,
-            segments_nice: segments_nice(config, are_helpers_apart),
+            segments_nice: segments_nice(config, are_workers_isolated),
         };
         let bypass = parts.network.bypass();
         let pipeline = Pipeline::new(config, recovered, parts, helper_parts, &counters)?;
@@ -227,14 +230,18 @@ impl Node {
         signals::wake(wakers.clone());
         pipeline.stop.wake_on_request(wakers);
         let allocations = options.allocation_count;
-        let house = Housekeeping::new(&counters, allocations, signals::page_bytes())
+        let housekeeping = Housekeeping::new(&counters, allocations, signals::page_bytes())
             .map_err(|e| thread_fatal("housekeeping", &e))?;
         let agents_done = Arc::<AtomicBool>::default();
-        let mut others = Vec::new();
-        for helper in pipeline.helpers.into_iter().chain([Box::new(house) as _]) {
+        let mut worker_threads = Vec::new();
+        for helper in pipeline
+            .helpers
+            .into_iter()
+            .chain([Box::new(housekeeping) as _])
+        {
             let name = helper.name();
             let started = start_helper(helper, &platform, &agents_done);
-            others.push(started.map_err(|e| thread_fatal(name, &e))?);
+            worker_threads.push(started.map_err(|e| thread_fatal(name, &e))?);
         }
         let agents = pipeline.agents.into_iter().map(|(name, make)| match name {
             AgentName::Gateway => (name, restricting_capabilities(make, bypass.clone())),
@@ -246,24 +253,29 @@ impl Node {
             stop: pipeline.stop,
             sleeper,
             agents,
-            others,
+            worker_threads,
             agents_done,
-            has_told_address: false,
+            has_reported_address: false,
             status: pipeline.status,
             snapshot_request: pipeline.snapshot_request,
             finish: pipeline.finish,
         })
     }
 
-    /// Asks the agent `snapshot` for a snapshot. Without that agent there is no answer.
+    /// Returns the handle for requesting a snapshot. Without the `snapshot` agent, a request never
+    /// completes.
     pub fn snapshot_request(&self) -> &Arc<SnapshotRequest> {
         &self.snapshot_request
     }
 
-    /// Address and driver, returned once, when the gateway has begun to listen.
+    /// Returns the listen address and the driver name once, after order entry has started
+    /// listening.
     pub fn listening(&mut self) -> Option<(SocketAddr, &'static str)> {
-        let listening = self.status.listening().filter(|_| !self.has_told_address);
-        self.has_told_address |= listening.is_some();
+        let listening = self
+            .status
+            .listening()
+            .filter(|_| !self.has_reported_address);
+        self.has_reported_address |= listening.is_some();
         listening
     }
 
@@ -272,17 +284,18 @@ impl Node {
         self.sleeper.sleep(timeout);
     }
 
-    /// Returns whether a thread has ended the node by itself.
+    /// Returns whether a thread has requested shutdown.
     pub fn has_stopped(&self) -> bool {
         self.stop.is_requested()
     }
 
-    /// Stops the node cleanly and waits for the end. Returns the final state, or the first fatal error of any thread.
+    /// Shuts the node down cleanly and joins its threads. Returns the final state, or the first
+    /// fatal error of any thread.
     pub fn stop(self) -> Result<Option<FinalState>, Fatal> {
         self.stop.request();
         join(self.agents, &self.stop);
         self.agents_done.store(true, Ordering::Release);
-        join(self.others, &self.stop);
+        join(self.worker_threads, &self.stop);
         match self.stop.take_fatal() {
             Some(fatal) => Err(fatal),
             None => {
@@ -293,7 +306,7 @@ impl Node {
     }
 }
 
-/// Wakes each thread, which otherwise sleeps until it has work, and waits for its end.
+/// Unparks each thread, which would otherwise sleep until it has work, and joins it.
 fn join(threads: Vec<JoinHandle<()>>, stop: &Stop) {
     threads.iter().for_each(|thread| thread.thread().unpark());
     for thread in threads {
@@ -304,8 +317,8 @@ fn join(threads: Vec<JoinHandle<()>>, stop: &Stop) {
     }
 }
 
-/// Restricts this thread and all helper threads, which inherit it, to cores without agents. Must run before any helper
-/// thread starts. Returns whether such a core exists.
+/// Restricts this thread to cores without pinned agents. Worker threads inherit the affinity, so
+/// this must run before any of them starts. Returns whether such a core exists.
 fn keep_helpers_off_pinned_cores(config: &Config) -> bool {
     let pinned: Vec<u32> = config.threads.iter().filter_map(|t| t.core).collect();
     if pinned.is_empty() {
@@ -316,19 +329,20 @@ fn keep_helpers_off_pinned_cores(config: &Config) -> bool {
         Ok(true) => return true,
         Ok(false) => tracing::warn!(
             ?pinned,
-            "no core is left for helper threads: they interrupt the agents on theirs"
+            "all cores are pinned to agents: worker threads will preempt them"
         ),
         Err(error) => tracing::warn!(%error, "helper threads may run on the agents' cores"),
     }
     false
 }
 
-/// Nice value for the helper that creates segments: that of the journal, which stalls without segments. If helpers
-/// share cores with agents, it has no special value, because it would compete with them.
-fn segments_nice(config: &Config, are_helpers_apart: bool) -> Option<i32> {
+/// Returns the nice value of the segment worker: that of the journal, which stalls without
+/// segments. If workers share cores with agents, it keeps the default, because it would compete
+/// with them.
+fn segments_nice(config: &Config, are_workers_isolated: bool) -> Option<i32> {
     let has_journal = |thread: &&ThreadConfig| thread.agents.contains(&AgentName::Journal);
     let journal = config.threads.iter().find(has_journal)?;
-    journal.nice.filter(|_| are_helpers_apart)
+    journal.nice.filter(|_| are_workers_isolated)
 }
 
 fn thread_fatal(name: &str, error: &std::io::Error) -> Fatal {
@@ -339,8 +353,8 @@ fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
     move |e| Fatal::new(ExitCode::Setup, format!("{what}: {e}"))
 }
 
-/// Drops capabilities as soon as the gateway has its driver. The gateway is the first agent of its thread, so the
-/// io_uring workers of the other agents do not inherit them.
+/// Drops capabilities as soon as order entry has created its driver. It is the first agent of its
+/// thread, so the io_uring workers of the other agents do not inherit them.
 fn restricting_capabilities(gateway: MakeAgent, bypass: Option<BypassRequests>) -> MakeAgent {
     Box::new(move || {
         let gateway = gateway()?;
@@ -350,7 +364,7 @@ fn restricting_capabilities(gateway: MakeAgent, bypass: Option<BypassRequests>) 
     })
 }
 
-/// Starts one thread for each `[[thread]]`, each with its agents in the order of the data flow.
+/// Starts one thread for each `[[thread]]`, with its agents in pipeline order.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn start_threads(
     config: &Config,
@@ -361,12 +375,12 @@ fn start_threads(
     stop.expect(plans.len());
     let mut threads = Vec::new();
     for (i, thread) in config.threads.iter().enumerate() {
-        let mut mine = Vec::new();
+        let mut agents = Vec::new();
         for name in AgentName::ALL.into_iter().chain([AgentName::Snapshot]) {
             if thread.agents.contains(&name)
                 && let Some(at) = plans.iter().position(|(n, _)| *n == name)
             {
-                mine.push(plans.swap_remove(at));
+                agents.push(plans.swap_remove(at));
             }
         }
         let (thread, stop) = (thread.clone(), Arc::clone(stop));
@@ -374,7 +388,7 @@ fn start_threads(
         let name = format!("agents-{i}");
         let handle = std::thread::Builder::new()
             .name(name.clone())
-            .spawn(move || run_thread(&thread, mine, &stop, &platform))
+            .spawn(move || run_thread(&thread, agents, &stop, &platform))
             .map_err(|e| thread_fatal(&name, &e))?;
         threads.push(handle);
     }
@@ -388,8 +402,8 @@ fn bind_admin(config: &Config, report: fn(&str)) -> Result<Option<AdminServer>, 
             report(&format!("admin socket {}", server.path().display()));
             Ok(Some(server))
         }
-        Err(why) => {
-            report(&why);
+        Err(reason) => {
+            report(&reason);
             Ok(None)
         }
     }

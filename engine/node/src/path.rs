@@ -1,6 +1,7 @@
-//! Builds the path of an order: sequencer, journal, consensus and engine, with the rings before and after them.
+//! Builds the order path: sequencer, journal, consensus and engine, with the ingress and egress
+//! rings.
 //!
-//! A node adds its gateway to it. A bench uses the same path and fills the rings itself.
+//! A node adds order entry to it. Benchmarks use the same path and write to the rings directly.
 
 use lockstep_api::config::{AcknowledgementPolicy, AfterOutage, Config};
 use lockstep_core::StateMachine;
@@ -32,53 +33,53 @@ use std::sync::Arc;
 
 const OPERATOR_RING_BYTES: usize = 4 << 20;
 
-/// The four agents, the outer ends of their rings, and what helpers need to read the log.
+/// The four agents, the outer ends of their rings, and the workers' access to the log.
 #[derive(Debug)]
 pub struct OrderPath<S: Storage = DirectStorage> {
     pub sequencer: SequencerAgent<Appender, SharedPlatform>,
     pub journal: JournalAgent<S>,
     pub consensus: ConsensusParts,
-    /// The consensus of a standalone node.
-    pub alone: Solo,
-    /// What a member of a group has of its log, and its engine's digests; `None`: the node runs alone.
-    pub member: Option<(ReplicaLog<S>, Arc<DigestHistory>)>,
+    /// The consensus of a single node.
+    pub solo: Solo,
+    /// A replica's log state and its engine's digest history. `None` on a single node.
+    pub replica: Option<(ReplicaLog<S>, Arc<DigestHistory>)>,
     pub engine: EngineAgent,
     pub ends: PathEnds,
-    pub log: LogShare<S>,
+    pub log: LogAccess<S>,
 }
 
-/// The ends of the path: where records go in and messages come out.
+/// The ring ends where records enter the path and messages leave it.
 #[derive(Debug)]
 pub struct PathEnds {
-    /// The gateway puts requests of clients in here.
+    /// Client requests, written by order entry.
     pub ingress: ring::Producer,
-    /// The operator's helper puts records in here. They get their turn however much clients send.
+    /// Operator records, written by the control worker. Client load cannot starve them.
     pub operator: ring::Producer,
-    /// Each consumer gets every message.
+    /// Outbound messages. Each consumer receives all of them.
     pub egress: Vec<ring::Consumer>,
     /// The results of the operator's records.
     pub results: RecordResultReceiver,
-    /// For questions about the state.
+    /// Queries against the state machine.
     pub queries: Arc<QuerySlot>,
     pub status: Arc<Status>,
 }
 
-/// Access to the log for helpers.
+/// The workers' access to the log.
 #[derive(Debug)]
-pub struct LogShare<S: Storage = DirectStorage> {
+pub struct LogAccess<S: Storage = DirectStorage> {
     pub buffer: Arc<LogBuffer>,
     pub storage: S,
-    /// Where segments are that were removed from `storage`.
+    /// The archive, which holds the segments that were trimmed from `storage`.
     pub archive: Option<S>,
-    /// The folders of earlier trading days, which a new node of a group gets.
+    /// The stream directories of earlier trading days, for state sync to a new node.
     pub streams: Option<S>,
     pub meta: JournalMeta,
     pub preparer: SegmentPreparer<S>,
 }
 
 impl<S: Storage> OrderPath<S> {
-    /// Builds the path on a recovered log. `egress_readers` is the number of readers of the messages. `waker` belongs
-    /// to a gateway that parks on another thread than the engine.
+    /// Builds the path on a recovered log. `egress_readers` is the number of egress ring consumers.
+    /// `waker` wakes order entry if it parks on a different thread from the engine.
     pub fn new(
         config: &Config,
         machine: StateMachine,
@@ -89,8 +90,8 @@ impl<S: Storage> OrderPath<S> {
         counters: &Counters,
     ) -> Result<Self, Fatal> {
         let new_ring = |bytes, readers, what: &str| {
-            let made = ring::create(bytes, readers);
-            made.map_err(|e| Fatal::new(ExitCode::Setup, format!("{what}: {e}")))
+            let created = ring::create(bytes, readers);
+            created.map_err(|e| Fatal::new(ExitCode::Setup, format!("{what}: {e}")))
         };
         let network = &config.network;
         let (ingress, from_gateway) =
@@ -101,12 +102,8 @@ impl<S: Storage> OrderPath<S> {
             egress_readers,
             "egress ring",
         )?;
-        let (results, results_out, queries) = queries::create().map_err(|e| {
-            Fatal::new(
-                ExitCode::Setup,
-                format!("ring of the operator's answers: {e}"),
-            )
-        })?;
+        let (results, results_out, queries) = queries::create()
+            .map_err(|e| Fatal::new(ExitCode::Setup, format!("operator result ring: {e}")))?;
         let status = status_of(&machine);
         let (buffer, committed) = (Arc::clone(&log.buffer), log.end());
         let leadership = Arc::new(match log.member {
@@ -115,9 +112,9 @@ impl<S: Storage> OrderPath<S> {
         });
         let policy = config.acknowledge.policy;
         status.set_may_defer_writes(policy != AcknowledgementPolicy::Durable);
-        let bounds = BatchLimits {
+        let batch_limits = BatchLimits {
             records_max: config.journal.batch_records_max,
-            // The journal's segments may be shorter than the present configuration would make them.
+            // The journal may have been formatted with smaller segments than are configured now.
             bytes_max: (config.journal.batch_bytes_max as usize)
                 .min(log.appender.body_length_max()),
         };
@@ -125,7 +122,7 @@ impl<S: Storage> OrderPath<S> {
             log.appender,
             BatchClock::new(Arc::clone(platform), Timestamp(log.tail.timestamp)),
             from_operator.into_iter().chain(from_gateway).collect(),
-            bounds,
+            batch_limits,
             Arc::clone(&status),
             counters,
         );
@@ -160,15 +157,15 @@ impl<S: Storage> OrderPath<S> {
         .with_hold(log.hold);
         let is_forked = log.member.is_none() && log.tail.term < log.loss_term;
         let timeline = is_forked.then(|| lockstep_pipeline::timeline::start(&**platform));
-        let member = log.member.map(|log| (log, Arc::<DigestHistory>::default()));
-        let digests = member.as_ref().map(|(_, digests)| Arc::clone(digests));
+        let replica = log.member.map(|log| (log, Arc::<DigestHistory>::default()));
+        let digests = replica.as_ref().map(|(_, digests)| Arc::clone(digests));
         let engine = engine.with_digests(digests);
         Ok(Self {
             sequencer: SequencerAgent::new(sequencer, leadership),
             journal: JournalAgent::new(writer, Arc::clone(&buffer), Arc::clone(&status), counters),
             consensus,
-            alone: Solo::new(Term(log.term), policy, committed).with_timeline(timeline),
-            member,
+            solo: Solo::new(Term(log.term), policy, committed).with_timeline(timeline),
+            replica,
             engine,
             ends: PathEnds {
                 ingress,
@@ -178,7 +175,7 @@ impl<S: Storage> OrderPath<S> {
                 queries,
                 status,
             },
-            log: LogShare {
+            log: LogAccess {
                 buffer,
                 storage: log.storage,
                 archive: None,
@@ -201,8 +198,8 @@ fn status_of(machine: &StateMachine) -> Arc<Status> {
     Arc::new(status)
 }
 
-/// Address space for the messages that one batch can cause: two executions for each order that may rest, and a few
-/// messages for each record.
+/// Returns the address space for the messages that one batch can produce: two executions for each
+/// order that can rest, and a few messages for each record.
 fn spill_bytes(config: &Config, machine: &StateMachine) -> usize {
     let orders = machine
         .bounds()

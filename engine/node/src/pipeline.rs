@@ -1,7 +1,7 @@
-//! Builds a whole node as values: every agent, ring and helper, but no thread.
+//! Builds every agent, ring and worker of a node, without starting a thread.
 //!
 //! It needs the configuration, the result of recovery, and [`Parts`]. `serve` runs it on threads ([`super::host`]); a
-//! test or the simulator runs it step by step ([`super::by_hand`]).
+//! test or the simulator runs it step by step ([`super::stepped`]).
 
 mod builder;
 mod parts;
@@ -39,19 +39,19 @@ use parts::setup_fatal;
 use std::sync::Arc;
 use venue::Venue;
 
-/// All parts of a node. Dropping it is like a crash: the next start recovers.
+/// All parts of a node. Dropping it is equivalent to a crash: the next start recovers.
 pub struct Pipeline<S: Storage = DirectStorage> {
-    /// In the order of the data flow.
+    /// The agents, in pipeline order.
     pub agents: Vec<(AgentName, MakeAgent)>,
     pub helpers: Vec<Box<dyn Helper>>,
     /// Executes commands as the admin socket does.
     pub commands: Commands,
-    /// Wakes the operator's helper.
+    /// Wakes the control worker.
     pub operator_waker: Waker,
     pub status: Arc<Status>,
     pub stop: Arc<Stop>,
     pub snapshot_request: Arc<SnapshotRequest>,
-    /// Call this after a clean stop. It holds the journal's lock until then.
+    /// Completes a clean shutdown. It holds the journal lock until then.
     pub finish: Finish<S>,
 }
 
@@ -111,12 +111,12 @@ impl<S: Storage> Pipeline<S> {
         path.log.streams = Some(streams.root().clone());
         path.consensus.waker = wakers.engine();
 
-        let cluster = match path.member.zip(time) {
+        let cluster = match path.replica.zip(time) {
             None => {
-                node.add_agent(AgentName::Consensus, path.consensus.into_agent(path.alone));
+                node.add_agent(AgentName::Consensus, path.consensus.into_agent(path.solo));
                 None
             }
-            Some(((member, digests), time)) => {
+            Some(((replica_log, digests), time)) => {
                 let shared = SharedParts {
                     digests,
                     time,
@@ -130,7 +130,7 @@ impl<S: Storage> Pipeline<S> {
                 let built = replica::build(
                     config,
                     path.consensus,
-                    member,
+                    replica_log,
                     log_ends,
                     &path.log,
                     shared,
@@ -193,7 +193,8 @@ fn cluster_time<N>(config: &Config, parts: &mut Parts<N>) -> Option<ClusterTime>
     })
 }
 
-/// The archive, if it is there. Without it the venue trades, and keeps the whole log.
+/// Returns the archive if it is available. Without it the venue still trades, but retains the whole
+/// log.
 fn usable_archive<S: Storage>(journal: &S, archive: Option<S>) -> Result<Option<S>, Fatal> {
     let Some(archive) = archive else {
         return Ok(None);
@@ -210,11 +211,11 @@ fn usable_archive<S: Storage>(journal: &S, archive: Option<S>) -> Result<Option<
     }
 }
 
-/// Who wakes the gateway's thread, if it parks and depends on another thread. Without a wake-up, acknowledgements would wait for
-/// the park timeout.
+/// The waker of the order entry thread, if that thread parks and depends on another one. Without
+/// it, acknowledgements would wait for the park timeout.
 struct Wakers {
     gateway: Option<Waker>,
-    /// The engine runs on the gateway's thread.
+    /// Whether the engine runs on the order entry thread.
     is_shared: bool,
 }
 
@@ -228,16 +229,17 @@ impl Wakers {
         let gateway = (parks && !(is_shared && hosts(AgentName::Consensus))).then(Waker::new);
         let gateway = gateway
             .transpose()
-            .map_err(setup_fatal("gateway's waker"))?;
+            .map_err(setup_fatal("eventfd of order entry"))?;
         Ok(Self { gateway, is_shared })
     }
 
-    /// With which the engine wakes the gateway on another thread.
+    /// Returns the waker with which the engine wakes order entry on another thread.
     fn by_engine(&self) -> Option<Waker> {
         self.gateway.clone().filter(|_| !self.is_shared)
     }
 
-    /// With which consensus and control wake an engine that parks with the gateway.
+    /// Returns the waker with which consensus and control wake an engine that shares the order
+    /// entry thread.
     fn engine(&self) -> Option<Waker> {
         self.gateway.clone().filter(|_| self.is_shared)
     }

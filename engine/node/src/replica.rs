@@ -1,6 +1,6 @@
 //! Wires a cluster replica into the node: gives it its network driver, and makes it the consensus agent.
 
-use crate::path::LogShare;
+use crate::path::LogAccess;
 use crate::stage::MakeAgent;
 use lockstep_api::config::Config;
 use lockstep_cluster::startup::{self, LogEnds, LogFiles, Prepared, SharedParts};
@@ -30,7 +30,7 @@ pub fn build<S: Storage, N: Network + 'static>(
     consensus: ConsensusParts,
     recovered: ReplicaLog<S>,
     ends: LogEnds,
-    log: &LogShare<S>,
+    log: &LogAccess<S>,
     shared: SharedParts,
     (platform, mut network, key): (SharedPlatform, N, SealKey),
 ) -> Result<ReplicaAgent, Fatal> {

@@ -1,4 +1,5 @@
-//! An agent with its place in the order in which a node stops. The order is the same on threads and step by step.
+//! An agent and its position in the shutdown order, which is the same for threaded and stepped
+//! nodes.
 
 use lockstep_api::config::AgentName;
 use lockstep_runtime::agent::{Agent, Now, Stop};
@@ -8,11 +9,12 @@ use lockstep_runtime::fatal::Fatal;
 pub type MakeAgent = Box<dyn FnOnce() -> Result<Box<dyn Agent>, Fatal> + Send>;
 
 /// Wraps an agent that can be created on any thread.
-pub(crate) fn made<A: Agent + Send + 'static>(agent: A) -> MakeAgent {
+pub(crate) fn prebuilt<A: Agent + Send + 'static>(agent: A) -> MakeAgent {
     Box::new(move || Ok(Box::new(agent)))
 }
 
-/// Position in the order of stopping: that of the data flow, with the gateway last, because it sends the answers.
+/// Returns an agent's position in the shutdown order: pipeline order, with order entry after the
+/// stream store because it sends the last responses.
 fn stop_order(name: AgentName) -> usize {
     match name {
         AgentName::Sequencer => 0,
@@ -28,10 +30,11 @@ fn stop_order(name: AgentName) -> usize {
 /// How long the engine keeps its thread before the other agents run again.
 const ENGINE_SLICE_NS: u64 = 1_000_000;
 
-/// Runs one duty cycle of each agent of a thread. Returns how much was done.
+/// Runs one duty cycle of each agent on a thread. Returns the work count.
 ///
-/// During a long batch the other agents keep running, exactly as if the engine had a thread of its own: heartbeats, replication and
-/// client connections do not depend on how long a batch takes. An engine that hangs does not yield, so its thread falls silent.
+/// During a long batch the other agents keep running, as if the engine had its own thread, so
+/// heartbeats, replication and client connections do not depend on batch duration. A hung engine
+/// never yields, so its thread stops sending heartbeats.
 #[inline]
 pub fn run_cycle(stages: &mut [Stage], mut clock: impl FnMut() -> Now) -> Result<usize, Fatal> {
     let (mut now, mut work) = (clock(), 0);
@@ -56,11 +59,11 @@ pub fn run_cycle(stages: &mut [Stage], mut clock: impl FnMut() -> Now) -> Result
     Ok(work)
 }
 
-/// An agent together with its progress in stopping.
+/// An agent and its shutdown progress.
 pub struct Stage {
     name: AgentName,
     pub(super) agent: Box<dyn Agent>,
-    /// Set when this agent has learnt that the node stops.
+    /// Set once the agent has been notified of the shutdown.
     stopping: Option<StopReport>,
 }
 
@@ -87,7 +90,7 @@ impl Stage {
         stop.is_finished(stop_order(self.name))
     }
 
-    /// Runs one duty cycle, in normal operation or while stopping. Returns how much was done.
+    /// Runs one duty cycle, in normal operation or during shutdown. Returns the work count.
     pub fn do_work(&mut self, now: Now, stop: &Stop) -> Result<usize, Fatal> {
         match stop.is_requested() {
             false => self.agent.do_work(now),
@@ -95,35 +98,36 @@ impl Stage {
         }
     }
 
-    /// Runs one duty cycle of the clean stop. Agents finish in the order of the data flow; later ones continue to
-    /// work until their inputs are complete.
+    /// Runs one duty cycle of a clean shutdown. Agents finish in pipeline order; downstream agents
+    /// keep working until their input is drained.
     pub(super) fn stop_work(&mut self, now: Now, stop: &Stop) -> Result<usize, Fatal> {
-        let place = stop_order(self.name);
+        let position = stop_order(self.name);
         let Some(report) = &mut self.stopping else {
             self.agent.on_stop_requested();
             stop.set_notified();
             self.stopping = Some(StopReport::new(now));
             return Ok(1);
         };
-        if stop.is_finished(place) {
+        if stop.is_finished(position) {
             return Ok(0);
         }
-        // This must be checked before the work: then the output of earlier, finished agents is already in this agent's
-        // input.
-        let may_finish = stop.may_finish(place);
+        // Check before doing the work, so that all output of the finished upstream agents is
+        // already in this agent's input.
+        let may_finish = stop.may_finish(position);
         let work = self.agent.do_work(now)?;
         if may_finish {
             if self.agent.on_stop(now)? {
-                stop.set_finished(place);
+                stop.set_finished(position);
                 return Ok(work + 1);
             }
-            report.look(now, self.agent.as_ref());
+            report.poll(now, self.agent.as_ref());
         }
         Ok(work)
     }
 }
 
-/// Reports which agent a long stop waits for, and why. Only one agent at a time may finish, so only one reports.
+/// Logs which agent a slow shutdown is waiting for, and why. Agents finish one at a time, so only
+/// one logs.
 #[derive(Debug)]
 struct StopReport {
     begun: Now,
@@ -140,14 +144,14 @@ impl StopReport {
         }
     }
 
-    fn look(&mut self, now: Now, agent: &dyn Agent) {
+    fn poll(&mut self, now: Now, agent: &dyn Agent) {
         if let Some(seconds) = self.due(now) {
             let (agent, awaits) = (agent.name(), agent.awaits());
             tracing::warn!(seconds, agent, "still stopping, waiting for {awaits}");
         }
     }
 
-    /// If it is time for another report, returns for how many seconds the stop has lasted.
+    /// If a report is due, returns the seconds since the shutdown began.
     fn due(&mut self, now: Now) -> Option<u64> {
         if now.monotonic_ns < self.due_ns {
             return None;
@@ -167,11 +171,11 @@ mod tests {
             monotonic_ns: 5_000_000_000 + ms * 1_000_000,
         };
         let mut report = StopReport::new(at(0));
-        let told: Vec<_> = [0, 999, 1_000, 1_500, 1_999, 2_000, 7_300, 7_400]
+        let reports: Vec<_> = [0, 999, 1_000, 1_500, 1_999, 2_000, 7_300, 7_400]
             .into_iter()
             .map(|ms| report.due(at(ms)))
             .collect();
         let expected = [None, None, Some(1), None, None, Some(2), Some(7), None];
-        assert_eq!(told, expected);
+        assert_eq!(reports, expected);
     }
 }

@@ -1,6 +1,6 @@
-//! The journal records who gave each cluster command.
+//! The journal records who issued each cluster command.
 
-use super::group::Group;
+use super::harness::Group;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{ClusterPolicy, Command, Outcome};
 use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
@@ -17,7 +17,7 @@ const LONG: Duration = Duration::from_secs(2);
 const ANN: &str =
     "uid 7 pid 8: TICKET-1, with a note that is too long for one control message between the nodes";
 
-/// Each record of this kind in a node's journal, as `COMMAND by OPERATOR`.
+/// Returns each record of this kind in a node's journal, as `COMMAND by OPERATOR`.
 fn recorded(group: &mut Group, at: usize, kind: Kind) -> Vec<String> {
     group.run_for(LONG);
     let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
@@ -43,7 +43,7 @@ fn recorded(group: &mut Group, at: usize, kind: Kind) -> Vec<String> {
     found
 }
 
-fn give(group: &Group, at: usize, command: &str) -> Receiver<Outcome> {
+fn submit(group: &Group, at: usize, command: &str) -> Receiver<Outcome> {
     let command: Command = serde_json::from_str(command).expect(command);
     group.nodes[at]
         .running
@@ -54,8 +54,8 @@ fn give(group: &Group, at: usize, command: &str) -> Receiver<Outcome> {
 }
 
 /// Returns whether the node accepted the command.
-fn ask(group: &mut Group, at: usize, command: &str) -> bool {
-    let (response, mut outcome) = (give(group, at, command), None);
+fn execute(group: &mut Group, at: usize, command: &str) -> bool {
+    let (response, mut outcome) = (submit(group, at, command), None);
     group.run("a response", |_| {
         outcome = response.try_recv().ok();
         outcome.is_some()
@@ -65,9 +65,10 @@ fn ask(group: &mut Group, at: usize, command: &str) -> bool {
 
 const REPLICATED: &str = r#"{"set_policy":{"policy":"replicated"}}"#;
 
-/// Story: an operator weakened durability and moved the site. The journal named `consensus` as the operator, and had no note.
+/// Regression: an operator weakened durability and switched sites. The journal named `consensus` as
+/// the operator, and had no note.
 #[test]
-fn each_command_is_recorded_once_however_often_it_polls() {
+fn records_each_command_once_despite_polling() {
     let mut venue = Venue::with_standby();
     let group = &mut venue.group;
     let commands = [
@@ -79,15 +80,16 @@ fn each_command_is_recorded_once_however_often_it_polls() {
     ];
     for (command, _) in commands {
         let leader = group.await_leader();
-        assert!(ask(group, leader, command), "{command}");
+        assert!(execute(group, leader, command), "{command}");
         for _ in 0..3 * usize::from(command.contains("add_node")) {
-            assert!(ask(group, leader, command));
+            assert!(execute(group, leader, command));
         }
         group.run_for(LONG);
     }
-    // Like a refused admin command, a refused one is recorded too. The refusal ends it, so its repetition is a new command.
+    // A refused command is recorded too, as admin commands are. The refusal completes it, so a
+    // retry is a new command.
     for _ in 0..2 {
-        assert!(!ask(
+        assert!(!execute(
             group,
             STANDBY,
             r#"{"replace_node":{"by":6,"node":4}}"#
@@ -103,14 +105,14 @@ fn each_command_is_recorded_once_however_often_it_polls() {
 }
 
 #[test]
-fn a_change_that_outlives_its_leader_has_its_record() {
+fn change_that_survives_failover_has_audit_record() {
     let (mut lost, mut survived) = (0, 0);
     for steps in 0..100 {
         let mut group = Group::new();
         let leader = group.await_leader();
-        // A sequencer that finds both the change and the record takes the change first.
+        // If both are pending, the sequencer takes the membership change before the audit record.
         group.nodes[leader].hanging = Some(AgentName::Sequencer);
-        let _response = give(&group, leader, REPLICATED);
+        let _response = submit(&group, leader, REPLICATED);
         group.run_for(Duration::from_millis(20));
         group.nodes[leader].hanging = None;
         (0..steps).for_each(|_| group.step());
@@ -135,7 +137,7 @@ fn a_change_that_outlives_its_leader_has_its_record() {
 }
 
 #[test]
-fn a_promotion_has_its_operator() {
+fn promotion_records_its_operator() {
     let mut venue = Venue::with_standby();
     venue.lose_site();
     venue.promote("the site burned").unwrap();
@@ -144,12 +146,13 @@ fn a_promotion_has_its_operator() {
     assert_eq!(found.last().unwrap(), " by a test");
 }
 
-/// No node leads when the loss is accepted, and the node that accepts it dies before the election.
+/// There is no leader when the loss is accepted, and the node that accepts it is killed before the
+/// election.
 #[test]
-fn an_accepted_loss_is_recorded_once_by_whichever_node_leads_next() {
+fn next_leader_records_accepted_loss_once() {
     let mut group = Group::new();
     let leader = group.await_leader();
-    assert!(ask(&mut group, leader, REPLICATED));
+    assert!(execute(&mut group, leader, REPLICATED));
     group.run_for(LONG);
     for node in &mut group.nodes {
         node.lose_power();
@@ -157,19 +160,19 @@ fn an_accepted_loss_is_recorded_once_by_whichever_node_leads_next() {
     }
     group.run_for(2 * LONG);
     assert_eq!(group.leader(), None);
-    let asked = (0..3)
-        .find(|at| ask(&mut group, *at, r#"{"accept_loss":{"records":"unknown"}}"#))
+    let accepting = (0..3)
+        .find(|at| execute(&mut group, *at, r#"{"accept_loss":{"records":"unknown"}}"#))
         .unwrap();
     group.step();
     assert_eq!(group.leader(), None);
-    group.nodes[asked].running = None;
+    group.nodes[accepting].running = None;
     let first = group.await_leader();
-    group.nodes[asked].start();
+    group.nodes[accepting].start();
     group.run_for(LONG);
-    // The other node that has the entry leads later, and does not write it again.
-    let second = 3 - asked - first;
+    // The other node that has the entry becomes leader later, and does not record it again.
+    let second = 3 - accepting - first;
     let transfer = format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, second + 1);
-    assert!(ask(&mut group, first, &transfer));
+    assert!(execute(&mut group, first, &transfer));
     let mut found = recorded(&mut group, second, Kind::CLUSTER_COMMAND);
     found.retain(|line| line.starts_with("accept_loss"));
     assert!(found.len() == 1 && found[0].ends_with(ANN), "{found:?}");
@@ -178,8 +181,8 @@ fn an_accepted_loss_is_recorded_once_by_whichever_node_leads_next() {
 /// Story: the leader's disk stalled, and its log buffer filled up. `cluster transfer` was refused, because its audit record could
 /// not be written.
 #[test]
-fn a_leader_with_a_full_log_buffer_hands_over_and_its_successor_records_that() {
-    // The health check hands over by itself after four election timeouts.
+fn successor_records_transfer_from_leader_with_full_log_buffer() {
+    // The health check would transfer leadership after four election timeouts.
     let mut group = Group::with(|config| config.cluster.election_timeout_ms = 1_000);
     let [mut buyer, _seller] = group.log_in(Default::default());
     let leader = group.leader().unwrap();
@@ -190,13 +193,13 @@ fn a_leader_with_a_full_log_buffer_hands_over_and_its_successor_records_that() {
             orders += 1;
             buyer.order(orders, b'B');
         }
-        buyer.hear();
+        buyer.poll();
         group.nodes[leader].counter(CounterId::LogBufferFull) > 0
     });
     let batches = group.nodes[leader].counter(CounterId::Batches);
     let next = (leader + 1) % 3;
     let transfer = format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, next + 1);
-    assert!(ask(&mut group, leader, &transfer));
+    assert!(execute(&mut group, leader, &transfer));
     assert_eq!(group.await_leader(), next);
     assert_eq!(group.nodes[leader].counter(CounterId::Batches), batches);
     assert_eq!(

@@ -1,8 +1,8 @@
-//! One host clock is wrong from the start of its node. It must not move venue time.
+//! Clock skew: a node that starts with a wrong host clock must not move venue time.
 
-use super::by_hand::TEN_O_CLOCK_NS;
-use super::group::Group;
+use super::harness::Group;
 use super::site::{STANDBY, Venue};
+use super::stepped::TEN_O_CLOCK_NS;
 use lockstep_api::admin::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
 use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_runtime::platform::Platform;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const S: i64 = 1_000_000_000;
 const HOUR: i64 = 3_600 * S;
-/// Longer than any election, also of an unhealthy node.
+/// Longer than any election, even that of an unhealthy node.
 const LONG: Duration = Duration::from_secs(2);
 
 fn step_clock(group: &Group, at: usize, by_ns: i64) {
@@ -31,17 +31,18 @@ fn problems(group: &mut Group, at: usize) -> Vec<String> {
 /// Asserts that the next batch of the leader at `at` has the true time.
 #[track_caller]
 fn assert_true_time(group: &mut Group, at: usize) {
-    group.tell(at, r#"{"set_grace":{"grace_ns":1000000000}}"#);
-    let venue_ns = group.tell(at, r#""show_status""#)["timestamp"].as_u64();
+    group.admin(at, r#"{"set_grace":{"grace_ns":1000000000}}"#);
+    let venue_ns = group.admin(at, r#""show_status""#)["timestamp"].as_u64();
     let true_ns = TEN_O_CLOCK_NS + group.nodes[at].machine.monotonic_ns();
     let off_ms = venue_ns.unwrap().abs_diff(true_ns) / 1_000_000;
     assert!(off_ms < 200, "venue time is off by {off_ms} ms");
 }
 
-/// Story: a node restarted with its clock two hours ahead, and was marked. When the leader died, too few peers were left to confirm
-/// the verdict. The node led, an auction of ten minutes traded at once, and a node with a correct clock refused to start.
+/// Regression: a node restarted with its clock two hours ahead, and was marked as skewed. When the
+/// leader died, too few peers were left to confirm the skew. The node became leader, a ten-minute
+/// auction uncrossed at once, and a node with a correct clock refused to start.
 #[test]
-fn the_only_electable_node_has_a_skewed_clock_and_continues_from_cluster_time() {
+fn skewed_leader_continues_from_cluster_time() {
     for skew_ns in [2 * HOUR, -2 * HOUR, 3 * S] {
         let mut group = Group::new();
         let leader = group.await_leader();
@@ -63,7 +64,7 @@ fn the_only_electable_node_has_a_skewed_clock_and_continues_from_cluster_time() 
         group.run("the handover", |group| serves(group, other));
         assert_true_time(&mut group, other);
 
-        // Neither a restart nor the loss of a peer clears the verdict. A correct clock does.
+        // Only correcting the clock clears the skew, not a restart or the loss of a peer.
         restart_with_step(&mut group, skewed, 0);
         group.run_for(LONG);
         assert_eq!(problems(&mut group, skewed), ["clock skew"]);
@@ -73,13 +74,14 @@ fn the_only_electable_node_has_a_skewed_clock_and_continues_from_cluster_time() 
     }
 }
 
-/// After a stop of all nodes, two clocks that differ cannot tell which is right. A third one or a correction decides.
+/// After a full cluster restart, two clocks that disagree cannot establish cluster time. A third
+/// clock or a correction breaks the tie.
 #[test]
 fn without_cluster_time_no_node_leads_until_a_quorum_of_clocks_agrees() {
     for (skew_ns, is_corrected) in [(2 * HOUR, false), (-2 * HOUR, true)] {
         let mut group = Group::new();
         group.await_leader();
-        group.agree();
+        group.await_convergence();
         group.nodes[2].running = None;
         group.nodes[1].running = None;
         restart_with_step(&mut group, 0, skew_ns);
@@ -99,7 +101,7 @@ fn without_cluster_time_no_node_leads_until_a_quorum_of_clocks_agrees() {
     }
 }
 
-/// Story: a standby with a skewed clock was promoted. The command said nothing of the clock, and venue time leapt.
+/// Regression: a standby with a skewed clock was promoted without a warning, and venue time jumped.
 #[test]
 fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
     let mut venue = Venue::with_standby();
@@ -122,13 +124,13 @@ fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
         restart_with_step(group, STANDBY, skew_ns);
         group.run_for(LONG);
         let mut promote = |accept_clock| {
-            let asked = PromoteNode {
+            let request = PromoteNode {
                 fenced_by: "the power of site A is off".to_owned(),
                 accept_loss: AcceptedLoss::Unknown,
                 accept_clock,
                 ..PromoteNode::default()
             };
-            group.command(STANDBY, Command::PromoteNode(asked))
+            group.command(STANDBY, Command::PromoteNode(request))
         };
         let Outcome::Error(refused) = promote(false) else {
             panic!("the step needed no confirmation");
@@ -139,8 +141,9 @@ fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
     }
 }
 
-/// Story: a node lost power under `replicated` and booted with a wrong clock. Its peers never store the start of such a node, so it
-/// skipped the check of cluster time, won a unanimous election, and venue time leapt.
+/// Regression: a node lost power under `replicated` and booted with a wrong clock. Peers never
+/// store the start of such a node, so it skipped the cluster time check and won a unanimous
+/// election, and venue time jumped.
 #[test]
 fn a_node_with_possible_data_loss_does_not_lead_without_cluster_time() {
     let mut group = Group::of(&[1, 2], |config| {

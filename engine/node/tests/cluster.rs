@@ -1,19 +1,19 @@
-//! Clients trade with a group, the leader dies, and another one leads.
+//! Failover, leadership transfer and redirects while clients trade.
 
-use super::by_hand::{CLIENTS, Client};
-use super::group::Group;
+use super::harness::Group;
+use super::stepped::{CLIENTS, Client};
 use lockstep_api::admin::protocol::{
     Command, MemberView, NodeRole, Outcome, ProblemCode, TransferLeadership, TransferView,
 };
 use std::time::Duration;
 
-/// The venue was one process: when its machine died, so did the trading day.
+/// The loss of the leader's host must not end the trading day.
 #[test]
-fn clients_trade_on_when_the_leader_dies_and_miss_nothing() {
+fn clients_miss_no_message_in_failover() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
 
     let dead = group.leader().unwrap();
     group.nodes[dead].running = None;
@@ -21,40 +21,41 @@ fn clients_trade_on_when_the_leader_dies_and_miss_nothing() {
     assert!(gap < Duration::from_millis(100), "{gap:?} without a leader");
     group.run("lost connections", |_| {
         clients.iter_mut().all(|client| {
-            client.hear();
-            client.is_lost
+            client.poll();
+            client.is_disconnected
         })
     });
-    let told = clients.map(|client| client.told);
-    let mut clients = group.log_in(told);
+    let messages = clients.map(|client| client.messages);
+    let mut clients = group.log_in(messages);
     group.trade(&mut clients, 2);
 
-    // The dead node comes back and has everything.
+    // The old leader restarts and catches up.
     group.nodes[dead].start();
-    group.agree();
+    group.await_convergence();
     group.trade(&mut clients, 3);
-    group.agree();
+    group.await_convergence();
     for client in clients {
         let kinds: Vec<_> = client
-            .told
+            .messages
             .iter()
             .map(|message| char::from(message[0]))
             .collect();
         let text: String = kinds.into_iter().collect();
         assert!(["SAEAEAE", "SAEAEAE"].contains(&text.as_str()), "{text}");
     }
-    // The clients have gone: that is in the log too.
+    // The clients' disconnects are logged too.
     (0..20).for_each(|_| group.step());
-    group.agree();
-    // The leader last: it would hand over, and the next one begins a term that those who have stopped do not hear of.
+    group.await_convergence();
+    // Stop the leader last. Otherwise it would transfer leadership, and the stopped nodes would
+    // miss the new term.
     let leader = group.leader().unwrap();
     let ends = [1, 2, 3].map(|after| group.stop((leader + after) % group.nodes.len()));
     assert!(ends.iter().all(|end| *end == ends[0]), "{ends:?}");
 }
 
-/// Of five nodes, two leaders die one after the other. Clients find the third one, and miss nothing (S17).
+/// Two successive leaders of five nodes die. Clients find the third and miss no message.
 #[test]
-fn a_group_of_five_outlives_two_leaders() {
+fn five_nodes_survive_two_leader_failures() {
     let mut group = Group::of(&[1, 2, 3, 4, 5], |_| ());
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
@@ -63,10 +64,10 @@ fn a_group_of_five_outlives_two_leaders() {
         let leader = group.leader().unwrap();
         group.nodes[leader].running = None;
         dead.push(leader);
-        clients = group.log_in(clients.map(|client| client.told));
+        clients = group.log_in(clients.map(|client| client.messages));
         group.trade(&mut clients, trades);
     }
-    // Without a third node the group has no majority, and nobody is served.
+    // A third failure loses quorum, and no client is served.
     let third = group.leader().unwrap();
     group.nodes[third].running = None;
     group.run_for(Duration::from_secs(2));
@@ -74,14 +75,14 @@ fn a_group_of_five_outlives_two_leaders() {
     for node in [dead[0], dead[1], third] {
         group.nodes[node].start();
     }
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 4);
-    group.agree();
+    group.await_convergence();
 }
 
-/// A leader that was stopped cleanly had simply gone, and nobody took over for seconds.
+/// Regression: after a clean shutdown of the leader, the cluster had no leader for seconds.
 #[test]
-fn a_leader_that_stops_in_order_hands_over_first() {
+fn leader_transfers_leadership_before_clean_shutdown() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
@@ -92,31 +93,31 @@ fn a_leader_that_stops_in_order_hands_over_first() {
     });
     assert!(gap < Duration::from_millis(30), "{gap:?} without a leader");
     group.stop(before);
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 2);
 }
 
-/// A client cannot know who leads: it asks any node, and is told at once.
+/// A client may connect to any node, and is redirected to the leader at once.
 #[test]
-fn a_node_that_does_not_lead_says_who_does() {
+fn follower_redirects_client_to_leader() {
     let mut group = Group::new();
     group.run("a leader", |group| group.leader().is_some());
     let leader = group.leader().unwrap();
     let follower = (leader + 1) % group.nodes.len();
     let address = group.nodes[follower].address();
     let mut client = Client::connect(&group.network, address, "ALICE", Vec::new());
-    group.run("an answer", |_| {
-        client.hear();
-        client.is_lost
+    group.run("a response", |_| {
+        client.poll();
+        client.is_disconnected
     });
-    let number = group.nodes[leader].number;
-    let expected = format!("node {number} leads: {}S", group.nodes[leader].address());
-    assert_eq!(client.said, expected);
-    assert!(!client.is_in && CLIENTS.is_ipv4());
+    let id = group.nodes[leader].id;
+    let expected = format!("node {id} leads: {}S", group.nodes[leader].address());
+    assert_eq!(client.text, expected);
+    assert!(!client.is_logged_in && CLIENTS.is_ipv4());
 }
 
-/// After a failover clients came back before a leader was elected. Every node refused them, and they lost time with further
-/// attempts.
+/// Regression: after a failover, clients reconnected before a leader was elected. Every node
+/// rejected them, and the retries cost time.
 #[test]
 fn a_login_waits_for_the_election_and_is_not_refused_before_it() {
     let mut group = Group::new();
@@ -136,41 +137,42 @@ fn a_login_waits_for_the_election_and_is_not_refused_before_it() {
         )
     };
     let mut clients = [(others[0], "ALICE"), (others[1], "BOB")].map(connect);
-    group.run("answers", |_| {
+    group.run("responses", |_| {
         clients
             .iter_mut()
-            .for_each(|(_, client)| drop(client.hear()));
+            .for_each(|(_, client)| drop(client.poll()));
         clients
             .iter()
-            .all(|(_, client)| client.is_in || client.is_lost)
+            .all(|(_, client)| client.is_logged_in || client.is_disconnected)
     });
     let leader = group.leader().unwrap();
     for (at, client) in clients {
-        assert_eq!(client.is_in, at == leader);
-        let told = format!("node {} leads: ", leader + 1);
+        assert_eq!(client.is_logged_in, at == leader);
+        let redirect = format!("node {} leads: ", leader + 1);
         assert_eq!(
-            client.said.starts_with(&told),
+            client.text.starts_with(&redirect),
             at != leader,
             "{}",
-            client.said
+            client.text
         );
     }
 }
 
-/// Before maintenance nobody could see whether the group would survive, nor move its leader without an outage.
+/// Before maintenance, an operator can check whether quorum would survive, and transfer leadership
+/// without an outage.
 #[test]
-fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
+fn status_shows_fault_tolerance_and_leadership_can_be_transferred() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     let leader = group.leader().unwrap();
     let view = group.view(leader);
     assert_eq!(
         (view.role, view.leader),
         (NodeRole::Leader, Some(view.node))
     );
-    let is_well = |member: &MemberView| {
+    let is_healthy = |member: &MemberView| {
         member.connected && member.problems.is_empty() && member.lag_batches == Some(0)
     };
     assert!(
@@ -183,11 +185,11 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
         .iter()
         .filter(|member| member.node != view.node);
     assert!(
-        others.clone().count() == 2 && others.clone().all(is_well),
+        others.clone().count() == 2 && others.clone().all(is_healthy),
         "{view:?}"
     );
 
-    // With one node down, the loss of another one would stop the group.
+    // With one node down, a second failure would lose quorum.
     let (down, other) = ((leader + 1) % 3, (leader + 2) % 3);
     group.nodes[down].running = None;
     (0..300).for_each(|_| group.step());
@@ -210,15 +212,18 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
     };
     assert_eq!(refused.code, ProblemCode::Refused);
     let Outcome::Error(refused) = group.command(other, to(leader)) else {
-        panic!("a follower moved the leadership");
+        panic!("a follower transferred leadership");
     };
     assert_eq!(refused.code, ProblemCode::NotLeader);
-    let Outcome::Ok(told) = group.command(leader, to(other)) else {
-        panic!("the leadership stayed");
+    let Outcome::Ok(transfer) = group.command(leader, to(other)) else {
+        panic!("the transfer was refused");
     };
-    let told: TransferView = told.try_into().unwrap();
-    assert_eq!((told.from, told.to), (leader as u64 + 1, other as u64 + 1));
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let transfer: TransferView = transfer.try_into().unwrap();
+    assert_eq!(
+        (transfer.from, transfer.to),
+        (leader as u64 + 1, other as u64 + 1)
+    );
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     assert_eq!(group.leader(), Some(other));
     group.trade(&mut clients, 2);
 
@@ -227,27 +232,28 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
         panic!("a transfer to the leader was refused");
     };
     let repeated: TransferView = repeated.try_into().unwrap();
-    assert_eq!((repeated.from, repeated.to), (told.to, told.to));
+    assert_eq!((repeated.from, repeated.to), (transfer.to, transfer.to));
     group.trade(&mut clients, 2);
 }
 
-/// Story: an operator asked a node that reached a follower but not the leader, and read that no node leads.
+/// Regression: the status of a node that could reach a follower but not the leader reported no
+/// leader.
 #[test]
-fn a_node_that_does_not_reach_the_leader_knows_it_from_another_one() {
+fn partitioned_node_learns_leader_by_gossip() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
     let leader = group.leader().unwrap();
-    let apart = (leader + 1) % 3;
-    let hosts = [leader, apart].map(|at| group.nodes[at].address().ip());
+    let partitioned = (leader + 1) % 3;
+    let hosts = [leader, partitioned].map(|at| group.nodes[at].address().ip());
     group.network.partition(&hosts[..1], &hosts[1..]);
-    group.run("the leader, as another node says", |group| {
-        let view = group.view(apart);
+    group.run("the leader's id by gossip", |group| {
+        let view = group.view(partitioned);
         let mut members = view.members.iter();
         let reached = members.find(|m| Some(m.node) == view.leader);
         view.leader == Some(leader as u64 + 1) && reached.is_some_and(|m| !m.connected)
     });
     group.trade(&mut clients, 2);
     group.network.heal_all();
-    group.agree();
+    group.await_convergence();
 }

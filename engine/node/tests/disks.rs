@@ -1,9 +1,9 @@
 //! A fault of one disk loses no acknowledged order, and a power loss on all nodes needs no operator.
 
-use super::by_hand::Client;
-use super::group::{Group, Node};
+use super::harness::{Group, Node};
 use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
 use super::site::{STANDBY, Venue};
+use super::stepped::Client;
 use lockstep_api::admin::protocol::{MemberView, NodeRole, Outcome};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::segment::segment_name;
@@ -16,12 +16,13 @@ const LONG: Duration = Duration::from_secs(2);
 fn trading(mut group: Group) -> (Group, [Client; 2], [usize; 3]) {
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     let leader = group.leader().unwrap();
     (group, clients, [0, 1, 2].map(|after| (leader + after) % 3))
 }
 
-/// Cuts the power, and flips a bit at this distance from the last byte of the log: 0 damages the last batch, 1,000 is a torn write.
+/// Cuts the power, and flips a bit at this offset from the last byte of the log: 0 corrupts the
+/// last batch, 1,000 simulates a torn write.
 fn lose_power_and_flip(node: &mut Node, after_end: usize) {
     node.lose_power();
     let journal = node.disk.open_folder(JOURNAL_DIRECTORY).unwrap();
@@ -31,30 +32,34 @@ fn lose_power_and_flip(node: &mut Node, after_end: usize) {
     journal.put(&segment_name(0), &bytes);
 }
 
-fn has_ailment(group: &mut Group, at: usize, name: &str) -> bool {
+fn has_problem(group: &mut Group, at: usize, name: &str) -> bool {
     let problems = &group.view(at).members[at].problems;
-    problems.iter().any(|ailment| ailment == name)
+    problems.iter().any(|problem| problem == name)
 }
 
-/// Checks that no leader is elected and that the node says why, also after a restart.
+/// Asserts that no leader is elected and that the node reports the reason, even after a restart.
 #[track_caller]
-fn assert_waits(group: &mut Group, at: usize, ailment: &str) {
+fn assert_waits(group: &mut Group, at: usize, problem: &str) {
     for _ in 0..2 {
         group.nodes[at].start();
         group.run_for(LONG);
-        assert_eq!(group.view(at).leader, None, "without an acknowledged order");
-        assert!(has_ailment(group, at, ailment));
+        assert_eq!(
+            group.view(at).leader,
+            None,
+            "elected without an acknowledged order"
+        );
+        assert!(has_problem(group, at, problem));
         group.stop(at);
     }
     group.nodes[at].start();
 }
 
-/// The clients log in with the numbers that they had reached, so this fails if a message is lost.
+/// The clients resume at their last sequence numbers, so this fails if a message was lost.
 #[track_caller]
 fn assert_resumes(group: &mut Group, clients: [Client; 2], trades: u32) {
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, trades);
-    group.agree();
+    group.await_convergence();
     group.run_for(Duration::from_millis(300));
     for at in 0..group.nodes.len() {
         if group.nodes[at].running.is_some() {
@@ -111,7 +116,7 @@ fn a_power_loss_with_torn_tails_and_new_device_numbers_needs_no_operator() {
             group.nodes[at].disk.renumber_device();
         }
         group.nodes[nodes[0]].start();
-        assert!(has_ailment(
+        assert!(has_problem(
             &mut group,
             nodes[0],
             MemberView::TRUNCATED_TAIL
@@ -122,7 +127,7 @@ fn a_power_loss_with_torn_tails_and_new_device_numbers_needs_no_operator() {
 }
 
 #[test]
-fn an_operator_can_do_without_a_voter_that_never_returns() {
+fn accepting_loss_recovers_without_lost_voter() {
     let (mut group, _, [lost, torn, other]) = trading(Group::new());
     group.nodes[lost].lose_power();
     group.nodes[other].lose_power();
@@ -136,7 +141,8 @@ fn an_operator_can_do_without_a_voter_that_never_returns() {
     group.await_leader();
 }
 
-/// A killed process leaves its log buffer, which proves that nothing is missing. Unsynced acknowledgements are still in it.
+/// The log buffer survives a process kill and still holds the unsynced acknowledgements, so no data
+/// is lost.
 #[test]
 fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
     let replicated =
@@ -173,5 +179,5 @@ fn a_sole_voter_does_not_replace_a_truncated_batch_that_a_standby_has_as_committ
     group.nodes[STANDBY].start();
     group.run_for(3 * LONG);
     assert_eq!(group.view(STANDBY).leader, None);
-    assert!(has_ailment(group, STANDBY, MemberView::DATA_LOSS));
+    assert!(has_problem(group, STANDBY, MemberView::DATA_LOSS));
 }

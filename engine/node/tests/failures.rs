@@ -1,8 +1,8 @@
-//! Nodes of a group lose a disk, their memory or their state.
+//! Replicas lose a disk or their memory, hang, or diverge.
 
-use super::by_hand::formatted;
-use super::group::Group;
+use super::harness::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
+use super::stepped::formatted;
 use lockstep_api::admin::protocol::{
     AcceptLoss, AcceptedLoss, Command, NodeRole, Outcome, ProblemCode,
 };
@@ -18,14 +18,14 @@ use std::time::Duration;
 
 const MS: usize = 1;
 
-fn pass(group: &mut Group, steps: usize) {
+fn run_steps(group: &mut Group, steps: usize) {
     (0..steps).for_each(|_| group.step());
 }
 
-/// A node whose disk was replaced came back under its old number with an empty journal, and its vote helped a node without
-/// the newest orders to lead.
+/// Regression: a node with a replaced disk rejoined under its old id with an empty journal, and its
+/// vote elected a node that lacked the newest orders.
 #[test]
-fn a_node_that_lost_its_disk_never_comes_back_under_its_number() {
+fn node_with_empty_disk_cannot_reuse_its_id() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
@@ -33,75 +33,80 @@ fn a_node_that_lost_its_disk_never_comes_back_under_its_number() {
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     group.nodes[lost].lose_power();
     group.nodes[lost].disk = formatted(1, 77);
-    group.nodes[lost].may_end = true;
+    group.nodes[lost].may_exit = true;
     group.nodes[lost].start();
-    group.run("the end of the new node", |group| {
-        group.nodes[lost].ended.is_some()
+    group.run("the new node to exit", |group| {
+        group.nodes[lost].exit.is_some()
     });
-    let fatal = group.nodes[lost].ended.take().unwrap();
+    let fatal = group.nodes[lost].exit.take().unwrap();
     assert_eq!(fatal.code, ExitCode::OtherJournal);
     assert!(
         fatal.message.contains("lockstep cluster replace"),
         "{fatal}"
     );
 
-    // Also if only one node is left that can say so.
+    // A single remaining peer is enough to reject it.
     group.nodes[other].running = None;
     group.nodes[lost].start();
-    group.run("the end of the new node", |group| {
-        group.nodes[lost].ended.is_some()
+    group.run("the new node to exit", |group| {
+        group.nodes[lost].exit.is_some()
     });
     group.nodes[other].start();
     group.run("a leader", |group| group.leader().is_some());
 }
 
-/// Two nodes cannot know whether the third one had another journal: they wait until all have met.
+/// Two nodes cannot know whether the third had an earlier journal, so bootstrapping waits until
+/// every pair has completed a handshake.
 #[test]
-fn a_new_group_begins_when_every_node_has_met_every_other_one() {
+fn bootstrap_waits_for_all_nodes() {
     let mut group = Group::new();
     group.nodes[2].running = None;
-    pass(&mut group, 2_000 * MS);
+    run_steps(&mut group, 2_000 * MS);
     assert_eq!(group.leader(), None);
     let view = group.view(0);
     assert_eq!(view.members[0].problems, ["bootstrapping"]);
     group.nodes[2].start();
     group.run("a leader", |group| group.leader().is_some());
-    // From now on a majority is enough, also after a restart.
-    pass(&mut group, 100 * MS);
+    // From now on a quorum is enough, even after a restart.
+    run_steps(&mut group, 100 * MS);
     (0..3).for_each(|at| group.nodes[at].running = None);
     (0..2).for_each(|at| group.nodes[at].start());
     group.run("a leader", |group| group.leader().is_some());
 }
 
-/// S12: after a power cut of all machines, what only their memory had is gone, and nobody may pretend otherwise.
+/// A power loss on all nodes loses the unsynced acknowledgements, and the cluster must not hide
+/// that.
 #[test]
-fn a_group_that_forgot_stands_still_until_an_operator_accepts_the_loss() {
+fn possible_data_loss_blocks_election_until_accepted() {
     let mut group = Group::with(|config| {
         config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     });
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    pass(&mut group, 200 * MS);
+    run_steps(&mut group, 200 * MS);
 
-    // One node alone catches up by itself.
+    // A single node that loses power catches up automatically.
     let one = (group.leader().unwrap() + 1) % 3;
     group.nodes[one].lose_power();
     group.nodes[one].start();
     group.trade(&mut clients, 2);
-    group.agree();
-    pass(&mut group, 200 * MS);
+    group.await_convergence();
+    run_steps(&mut group, 200 * MS);
     assert_eq!(group.view(one).role, NodeRole::Follower);
 
     group.nodes.iter_mut().for_each(|node| {
         node.lose_power();
         node.start();
     });
-    pass(&mut group, 4_000 * MS);
+    run_steps(&mut group, 4_000 * MS);
     assert_eq!(group.leader(), None);
     let view = group.view(0);
-    let forgot = |problems: &Vec<String>| problems.iter().any(|name| name == "possible data loss");
+    let has_data_loss =
+        |problems: &Vec<String>| problems.iter().any(|name| name == "possible data loss");
     assert!(
-        view.members.iter().all(|member| forgot(&member.problems)),
+        view.members
+            .iter()
+            .all(|member| has_data_loss(&member.problems)),
         "{view:?}"
     );
     let last = |at: usize| view.members[at].last.unwrap();
@@ -112,17 +117,16 @@ fn a_group_that_forgot_stands_still_until_an_operator_accepts_the_loss() {
         };
         assert_eq!(refused.code, ProblemCode::Refused);
     }
-    // Story: the flag was a switch here, and accepted any loss.
+    // Regression: the flag was a boolean here, and accepted any loss.
     let records = AcceptedLoss::Records(u64::MAX);
     let limited = group.command(longest, Command::AcceptLoss(AcceptLoss { records }));
-    let is_refused =
-        matches!(&limited, Outcome::Error(why) if why.message.contains("--accept-loss unknown"));
+    let is_refused = matches!(&limited, Outcome::Error(reason) if reason.message.contains("--accept-loss unknown"));
     assert!(is_refused, "{limited:?}");
     let accepted = group.command(longest, ACCEPT_ANY_LOSS);
     assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 3);
-    group.agree();
+    group.await_convergence();
     let Outcome::Error(refused) = group.command(0, ACCEPT_ANY_LOSS) else {
         panic!("a loss was accepted without need");
     };
@@ -141,8 +145,8 @@ impl ImageSink for Image {
     }
 }
 
-/// One bit of the digest is another one, as after any event that was different.
-#[allow(clippy::needless_pass_by_value)] // `start_with` gives it the machine.
+/// Flips one bit of the digest, which simulates any divergent event.
+#[allow(clippy::needless_pass_by_value)] // `start_with` passes it by value.
 fn flipped(machine: StateMachine) -> StateMachine {
     let mut image = Image::default();
     machine.write_image(&mut image);
@@ -157,7 +161,7 @@ fn flipped(machine: StateMachine) -> StateMachine {
     StateMachine::load_image(Capacity::default(), &sections).unwrap()
 }
 
-/// One bit of an order in the book is another one. No event tells of it until the order trades.
+/// Flips one bit of a resting order. No event reveals that until the order trades.
 #[allow(clippy::needless_pass_by_value)]
 fn flipped_in_book(machine: StateMachine) -> StateMachine {
     let mut image = Image::default();
@@ -174,10 +178,10 @@ fn flipped_in_book(machine: StateMachine) -> StateMachine {
     StateMachine::load_image(Capacity::default(), &sections).unwrap()
 }
 
-/// Story: a bit flipped in a node's memory, in an order that rested for weeks. All digests agreed, because nothing had happened to
-/// the order, and then the node with the wrong price was the leader.
+/// Regression: a bit flipped in the memory of an order that rested for weeks. All digests agreed,
+/// because no event touched the order, and the node with the wrong price later became leader.
 #[test]
-fn a_bit_that_flips_in_memory_is_found_before_the_order_trades() {
+fn scrub_detects_bit_flip_before_order_trades() {
     let mut group = Group::with(|config| {
         let thread = config.threads[0].clone();
         config.threads.push(ThreadConfig {
@@ -187,8 +191,8 @@ fn a_bit_that_flips_in_memory_is_found_before_the_order_trades() {
     });
     let [mut alice, _] = group.log_in(Default::default());
     alice.named_order(1, b'B', *b"a resting ordr");
-    group.run("an order", |_| alice.hear().ends_with(b"A"));
-    group.agree();
+    group.run("an order", |_| alice.poll().ends_with(b"A"));
+    group.await_convergence();
     let passes = |group: &Group, at: usize| group.nodes[at].counter(CounterId::ScrubPasses);
     group.run("two passes of each node", |group| {
         (0..3).all(|at| passes(group, at) >= 2)
@@ -196,34 +200,35 @@ fn a_bit_that_flips_in_memory_is_found_before_the_order_trades() {
     let wrong = (group.leader().unwrap() + 1) % 3;
     group.nodes[wrong].running = None;
     group.nodes[wrong].start_with(flipped_in_book);
-    group.nodes[wrong].may_end = true;
-    let found = group.run("the end of the wrong node", |group| {
-        group.nodes[wrong].ended.is_some()
+    group.nodes[wrong].may_exit = true;
+    let found = group.run("the wrong node to exit", |group| {
+        group.nodes[wrong].exit.is_some()
     });
     assert!(found < Duration::from_secs(5), "{found:?}");
-    let fatal = group.nodes[wrong].ended.take().unwrap();
+    let fatal = group.nodes[wrong].exit.take().unwrap();
     assert_eq!(fatal.code, ExitCode::Diverged);
     assert!(fatal.message.contains("a session from 1 on"), "{fatal}");
     group.nodes[wrong].start();
-    group.agree();
+    group.await_convergence();
     let before = passes(&group, wrong);
     group.run("a further pass", |group| passes(group, wrong) > before);
 }
 
-/// A node with a wrong state was found when it started the next time. Until then it could lead, and answer clients.
+/// Regression: divergence was detected only at the node's next start. Until then it could lead and
+/// serve clients.
 #[test]
-fn a_node_with_another_state_halts_before_it_answers_anybody() {
+fn diverged_node_exits_before_serving_clients() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     let wrong = (group.leader().unwrap() + 1) % 3;
     let halt = |group: &mut Group| {
-        group.nodes[wrong].may_end = true;
-        group.run("the end of the wrong node", |group| {
-            group.nodes[wrong].ended.is_some()
+        group.nodes[wrong].may_exit = true;
+        group.run("the wrong node to exit", |group| {
+            group.nodes[wrong].exit.is_some()
         });
-        let fatal = group.nodes[wrong].ended.take().unwrap();
+        let fatal = group.nodes[wrong].exit.take().unwrap();
         assert_eq!(fatal.code, ExitCode::Diverged);
         assert!(fatal.message.contains("the same after batch"), "{fatal}");
     };
@@ -232,9 +237,10 @@ fn a_node_with_another_state_halts_before_it_answers_anybody() {
     halt(&mut group);
     group.trade(&mut clients, 2);
 
-    // It leads before anybody can compare: the others were away. It must not serve clients.
+    // The diverged node may be elected before a third digest breaks the tie. It must not serve
+    // clients.
     group.nodes[wrong].start();
-    group.agree();
+    group.await_convergence();
     let others = [(wrong + 1) % 3, (wrong + 2) % 3];
     (0..3).for_each(|at| group.nodes[at].running = None);
     group.nodes[wrong].start_with(flipped);
@@ -249,41 +255,42 @@ fn a_node_with_another_state_halts_before_it_answers_anybody() {
     }
     group.nodes[others[1]].start();
     halt(&mut group);
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 3);
     group.nodes[wrong].start();
-    group.agree();
+    group.await_convergence();
 }
 
 /// Stops a node and takes a snapshot of its state. Returns the index of the last batch in it.
 pub fn stop_with_snapshot(group: &mut Group, at: usize) -> u64 {
     let committed = group.nodes[at].status().unwrap().commit_index();
-    // A snapshot serves only if the stream files are complete.
+    // A snapshot is usable only if the stream files are complete.
     group.stop(at);
     let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let meta = folder::read_meta(&journal).unwrap();
-    let mut tell = |line: &str| panic!("{line}");
-    let shadow = Shadow::start(&journal, &meta, Capacity::default(), &mut tell);
+    let mut report = |line: &str| panic!("{line}");
+    let shadow = Shadow::start(&journal, &meta, Capacity::default(), &mut report);
     let mut shadow = shadow.unwrap();
     while shadow.follow(committed.0, 100).unwrap() > 0 {}
     shadow.save().unwrap();
     committed.0
 }
 
-/// The others had taken snapshots and started again while a node was away. Each knew the terms of its log only since its
-/// snapshot, so nobody could send the node what it lacked, although all of it was in their journals.
+/// Regression: a node's peers took snapshots and restarted while it was down. Each knew its log's
+/// terms only from its snapshot on, so the node could not catch up, although their journals had
+/// every batch.
 #[test]
-fn a_node_that_was_away_for_long_gets_what_it_lacks() {
+fn follower_catches_up_from_before_peers_snapshots() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
-    let away = (group.leader().unwrap() + 1) % 3;
-    let left_at = group.nodes[away].status().unwrap().commit_index();
-    group.nodes[away].running = None;
+    group.await_convergence();
+    let down = (group.leader().unwrap() + 1) % 3;
+    let left_at = group.nodes[down].status().unwrap().commit_index();
+    group.nodes[down].running = None;
     (2..=5).for_each(|trades| group.trade(&mut clients, trades));
-    group.agree();
-    for at in (0..3).filter(|at| *at != away) {
+    group.await_convergence();
+    for at in (0..3).filter(|at| *at != down) {
         let taken_at = stop_with_snapshot(&mut group, at);
         assert!(
             taken_at > left_at.0 + 1,
@@ -291,15 +298,16 @@ fn a_node_that_was_away_for_long_gets_what_it_lacks() {
         );
         group.nodes[at].start();
     }
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 6);
-    group.nodes[away].start();
-    group.agree();
+    group.nodes[down].start();
+    group.await_convergence();
 }
 
-/// S3, S13: the leader's disk or engine hung while its heartbeats went on, and nobody took over.
+/// Regression: the leader's disk or engine hung while its heartbeats continued, and no failover
+/// happened.
 #[test]
-fn a_leader_that_hangs_in_one_part_hands_over() {
+fn leader_with_hung_agent_transfers_leadership() {
     for part in [AgentName::Journal, AgentName::Engine] {
         let mut group = Group::new();
         let mut clients = group.log_in(Default::default());
@@ -308,16 +316,16 @@ fn a_leader_that_hangs_in_one_part_hands_over() {
         group.nodes[before].hanging = Some(part);
         let [buyer, _] = &mut clients;
         buyer.order(2, b'B');
-        buyer.hear();
+        buyer.poll();
         let gap = group.run("another leader", |group| {
             group.leader().is_some_and(|leader| leader != before)
         });
         assert!(gap.as_millis() < 600, "{part:?}: {gap:?}");
-        let told = clients.map(|client| client.told);
-        let mut clients = group.log_in(told);
-        // The order that is in doubt is sent again.
+        let messages = clients.map(|client| client.messages);
+        let mut clients = group.log_in(messages);
+        // The client resends the in-doubt order.
         group.trade(&mut clients, 2);
         group.nodes[before].hanging = None;
-        group.agree();
+        group.await_convergence();
     }
 }

@@ -1,11 +1,11 @@
-//! Operators change the features of a node: what each of them is told, and what they learn of live orders beforehand.
+//! Feature changes: the responses that operators get, and the dry run against open orders.
 
-use crate::by_hand::{Client, Place, STEP, TEN_O_CLOCK_NS, config_text, formatted};
+use crate::stepped::{Client, Environment, STEP, TEN_O_CLOCK_NS, config_text, formatted};
 use lockstep_api::admin::protocol::{Command, Outcome, Request};
 use lockstep_api::config::Config;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_net::MemoryNetwork;
-use lockstep_node::by_hand::NodeByHand;
+use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_runtime::platform::SimulatedMachine;
 use serde_json::Value;
@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// All agents, and the one that tries features on live orders.
+/// A thread layout with the snapshot agent, which runs feature checks against open orders.
 const WITH_SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\n\
     agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]\n\
     [[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]\n";
 
 struct Venue {
-    node: NodeByHand<MemoryStorage>,
+    node: SteppedNode<MemoryStorage>,
     machine: Arc<SimulatedMachine>,
     network: MemoryNetwork,
     _memory: TempDir,
@@ -35,7 +35,7 @@ impl Venue {
         };
         let config = Config::parse(&config_text(host.address, more)).unwrap();
         let machine = Arc::new(SimulatedMachine::new(1, TEN_O_CLOCK_NS, memory.path()));
-        let place = Place {
+        let environment = Environment {
             config: &config,
             disk: &formatted(1, 1),
             machine: &machine,
@@ -43,7 +43,7 @@ impl Venue {
             memory: &memory,
             archive: None,
         };
-        let node = place.start(None, |state| state);
+        let node = environment.start(None, |state| state);
         Self {
             node,
             machine,
@@ -54,9 +54,9 @@ impl Venue {
 
     /// Runs the node until there is a result.
     #[track_caller]
-    fn run<T>(&mut self, what: &str, mut look: impl FnMut(&mut Self) -> Option<T>) -> T {
+    fn run<T>(&mut self, what: &str, mut poll: impl FnMut(&mut Self) -> Option<T>) -> T {
         for _ in 0..20_000 {
-            if let Some(found) = look(self) {
+            if let Some(found) = poll(self) {
                 return found;
             }
             self.machine.advance(STEP);
@@ -64,123 +64,128 @@ impl Venue {
             self.network.advance(Duration::from_nanos(now.monotonic_ns));
             self.node.cycle(now).unwrap();
         }
-        panic!("waited in vain for {what}");
+        panic!("timed out waiting for {what}");
     }
 
-    /// Gives a command as the user `who`. Returns the answer, or the message of a problem.
+    /// Executes a command as `user`. Returns the reply, or the error message.
     #[track_caller]
-    fn ask(&mut self, who: &str, command: &str) -> Result<Value, String> {
+    fn execute(&mut self, user: &str, command: &str) -> Result<Value, String> {
         let text = format!(r#"{{"version":0,"command":{command}}}"#);
         let command: Command = Request::parse(text.as_bytes()).expect(command).command;
-        let told = self.node.commands.give(command, who);
-        match self.run("an answer", |_| told.try_recv().ok()) {
+        let outcome = self.node.commands.give(command, user);
+        match self.run("a response", |_| outcome.try_recv().ok()) {
             Outcome::Ok(reply) => Ok(serde_json::json!(reply)),
             Outcome::Error(problem) => Err(problem.message),
         }
     }
 
-    /// The text that an operator reads: the notes of a command that was applied, or why it was refused.
+    /// Returns the text that an operator sees: the notes of an applied command, or the reason for
+    /// its refusal.
     #[track_caller]
-    fn told(&mut self, who: &str, command: &str) -> String {
-        let answer = match self.ask(who, command) {
-            Ok(answer) => answer,
+    fn output(&mut self, user: &str, command: &str) -> String {
+        let response = match self.execute(user, command) {
+            Ok(response) => response,
             Err(problem) => return problem,
         };
-        match answer["records"][0]["reason"].as_str() {
+        match response["records"][0]["reason"].as_str() {
             Some(reason) => reason.to_owned(),
-            None => answer["notes"].to_string(),
+            None => response["notes"].to_string(),
         }
     }
 }
 
 #[track_caller]
-fn has(said: &str, parts: &[&str]) {
+fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
-        assert!(said.contains(part), "{part:?} is missing: {said}");
+        assert!(text.contains(part), "{part:?} is missing: {text}");
     }
 }
 
-/// Story: two operators changed the same limit within a second. The second one overruled the first, and neither knew.
+/// Regression: two operators changed the same limit within a second. The second overrode the first,
+/// and neither was informed.
 #[test]
-fn the_second_operator_is_told_who_was_first() {
+fn reply_names_operator_of_previous_change() {
     let mut venue = Venue::new("");
     let (ann, ben) = ("uid 1 pid 5", "uid 2 pid 6");
     let limit = |value: u32| {
         format!(r#"{{"activate_feature":{{"name":"quantity_max","value":"{value}"}}}}"#)
     };
-    has(&venue.told(ann, &limit(500)), &["is 500; it was 999999"]);
-    let said = venue.told(ben, &limit(400));
-    has(
-        &said,
+    assert_contains(&venue.output(ann, &limit(500)), &["is 500; it was 999999"]);
+    let text = venue.output(ben, &limit(400));
+    assert_contains(
+        &text,
         &["is 400; it was 500", "since record", "by uid 1 pid 5"],
     );
-    has(
-        &venue.told(ben, &limit(999_999)),
+    assert_contains(
+        &venue.output(ben, &limit(999_999)),
         &["feature revert quantity_max"],
     );
-    // A retry has one effect.
-    let said = venue.told(ben, &limit(400));
-    has(&said, &["already since record", "by uid 2 pid 6"]);
+    // A retry is idempotent.
+    let text = venue.output(ben, &limit(400));
+    assert_contains(&text, &["already since record", "by uid 2 pid 6"]);
 
     let two = r#"{"set_feature_operators":{"operators":2}}"#;
-    has(&venue.told(ann, two), &["two operators"]);
-    // Nobody is called to confirm what would be refused.
-    has(&venue.told(ann, &limit(0)), &["1 to 999999"]);
+    assert_contains(&venue.output(ann, two), &["two operators"]);
+    // An invalid change is refused at once, not left for confirmation.
+    assert_contains(&venue.output(ann, &limit(0)), &["1 to 999999"]);
     let finalise = r#"{"finalise_feature":{"name":"price_max"}}"#;
-    has(&venue.told(ann, finalise), &["price_max is not active"]);
+    assert_contains(&venue.output(ann, finalise), &["price_max is not active"]);
     let finalise = r#"{"finalise_feature":{"name":"quantity_max"}}"#;
-    has(
-        &venue.told(ann, finalise),
+    assert_contains(
+        &venue.output(ann, finalise),
         &["feature confirm quantity_max"],
     );
-    let said = venue.told(ben, &limit(300));
-    has(&said, &["uid 1 pid 5 asked for", "for ever"]);
+    let text = venue.output(ben, &limit(300));
+    assert_contains(&text, &["uid 1 pid 5 asked for", "for ever"]);
 
-    // Story: the first operator asked for something else after the second one had looked.
+    // Regression: the first operator changed the request after the second had reviewed it.
     let confirm = |record: u64| {
         format!(r#"{{"confirm_feature":{{"name":"quantity_max","record":{record}}}}}"#)
     };
-    let shown = venue.ask(ben, r#""show_feature_operators""#).unwrap();
+    let shown = venue.execute(ben, r#""show_feature_operators""#).unwrap();
     assert_eq!(shown["operators"], 2);
     assert_eq!(shown["pending"]["action"], "finalise");
     let record = shown["pending"]["record"].as_u64().unwrap();
-    has(&venue.told(ben, &confirm(record - 1)), &["another change"]);
-    has(&venue.told(ann, &confirm(record)), &["another user"]);
-    has(&venue.told(ben, &confirm(record)), &["is 400 for ever"]);
-    has(&venue.told(ann, &limit(300)), &["is final"]);
+    assert_contains(
+        &venue.output(ben, &confirm(record - 1)),
+        &["another change"],
+    );
+    assert_contains(&venue.output(ann, &confirm(record)), &["another user"]);
+    assert_contains(&venue.output(ben, &confirm(record)), &["is 400 for ever"]);
+    assert_contains(&venue.output(ann, &limit(300)), &["is final"]);
 }
 
-/// The agent for snapshots tries the feature, so the engine has no more work than with any other question.
+/// The snapshot agent runs the check, so it costs the engine no more than any other query.
 #[test]
-fn a_check_tries_every_live_order_and_names_those_that_a_revert_would_cancel() {
+fn check_scans_open_orders_and_lists_those_a_revert_cancels() {
     let mut venue = Venue::new(WITH_SNAPSHOTS);
     let operator = "uid 1 pid 5";
     let on = r#"{"activate_feature":{"name":"professional_customers","value":"on"}}"#;
-    venue.told(operator, on);
+    venue.output(operator, on);
     let address = venue.run("an address", |venue| {
         venue.node.status.listening().map(|(address, _)| address)
     });
     let network = venue.network.clone();
     let mut client = Client::connect(&network, address, "ALICE", Vec::new());
     venue.run("a login", |_| {
-        client.hear();
-        client.is_in.then_some(())
+        client.poll();
+        client.is_logged_in.then_some(())
     });
     client.order(1, b'B');
     for user_ref in 2..=3 {
         client.professional_order(user_ref, b'B');
     }
     venue.run("three orders", |_| {
-        let accepted = client.hear().iter().filter(|kind| **kind == b'A').count();
+        let accepted = client.poll().iter().filter(|kind| **kind == b'A').count();
         (accepted == 3).then_some(())
     });
     let migration = r#"{"check_feature":{"name":"reduced_percent_min","value":"10"}}"#;
-    let checked = venue.ask(operator, migration).unwrap();
+    let checked = venue.execute(operator, migration).unwrap();
     assert_eq!(checked["orders"]["checked"], 3, "{checked}");
     assert_eq!(checked["orders"]["unmigratable"], 0, "{checked}");
     assert_eq!(checked.get("refusal"), None, "{checked}");
     let show = r#"{"show_feature_orders":{"name":"professional_customers"}}"#;
-    let orders = venue.ask(operator, show).unwrap();
+    let orders = venue.execute(operator, show).unwrap();
     assert_eq!(orders["cancelled_by_revert"], 2, "{orders}");
     let row = &orders["rows"][0];
     assert_eq!(
@@ -191,54 +196,55 @@ fn a_check_tries_every_live_order_and_names_those_that_a_revert_would_cancel() {
         (&row["orders"], &row["first"]),
         (&2.into(), &vec!["2", "3"].into())
     );
-    // Features for new requests need no look at the live ones.
+    // A feature that affects only new requests needs no scan of open orders.
     let limit = r#"{"check_feature":{"name":"quantity_max","value":"10"}}"#;
-    assert_eq!(venue.ask(operator, limit).unwrap().get("orders"), None);
+    assert_eq!(venue.execute(operator, limit).unwrap().get("orders"), None);
 }
 
 #[test]
-fn a_node_without_the_agent_says_that_no_order_was_tried() {
+fn check_without_snapshot_agent_reports_orders_not_checked() {
     let mut venue = Venue::new("");
     let migration = r#"{"check_feature":{"name":"reduced_percent_min","value":"10"}}"#;
-    let checked = venue.ask("uid 1", migration).unwrap();
-    let why = checked["not_checked"].as_str().unwrap();
-    assert!(why.contains("--dir"), "{why}");
+    let checked = venue.execute("uid 1", migration).unwrap();
+    let reason = checked["not_checked"].as_str().unwrap();
+    assert!(reason.contains("--dir"), "{reason}");
 }
 
-/// Story: a highest price of 130 was raised to 1,000 with a guard, and the answer did not say what the guard would do. It removed the
-/// limit altogether. And an operator who took back a value ended the change that a colleague had planned, without a word.
+/// Regression: a price limit of 130 was raised to 1,000 with a guard, and the reply did not state
+/// the guard's fallback: it removed the limit altogether. Also, a revert silently cancelled a
+/// change that another operator had scheduled.
 #[test]
-fn an_operator_is_told_to_which_value_a_change_goes_back() {
+fn reply_shows_fallback_value() {
     let mut venue = Venue::new("");
     let (ann, ben) = ("uid 1 pid 5", "uid 2 pid 6");
     let set = |value: &str, more: &str| {
         format!(r#"{{"activate_feature":{{"name":"price_max","value":"{value}"{more}}}}}"#)
     };
     let guard = r#","guards":[{"counts":"rejects","threshold":3,"window_ns":1000}]"#;
-    let said = venue.told(ann, &set("130", guard));
-    has(&said, &["is exceeded, it is 199999.99 again, as without"]);
-    let said = venue.told(ann, &set("1000", guard));
-    has(&said, &["if a guard is exceeded, it is 130.00 again\""]);
-    venue.told(ann, &set("900", r#","at":"day_open""#));
+    let text = venue.output(ann, &set("130", guard));
+    assert_contains(&text, &["is exceeded, it is 199999.99 again, as without"]);
+    let text = venue.output(ann, &set("1000", guard));
+    assert_contains(&text, &["if a guard is exceeded, it is 130.00 again\""]);
+    venue.output(ann, &set("900", r#","at":"day_open""#));
     let revert = r#"{"revert_feature":{"name":"price_max"}}"#;
-    let said = venue.told(ben, revert);
-    has(&said, &["is 130.00; it was 1000.00"]);
-    has(&said, &["900.00 when the next day opens", "by uid 1 pid 5"]);
-    has(
-        &venue.told(ben, revert),
+    let text = venue.output(ben, revert);
+    assert_contains(&text, &["is 130.00; it was 1000.00"]);
+    assert_contains(&text, &["900.00 when the next day opens", "by uid 1 pid 5"]);
+    assert_contains(
+        &venue.output(ben, revert),
         &["already", "130.00", "--default"],
     );
     let end = r#"{"revert_feature":{"name":"price_max","default":true}}"#;
-    has(
-        &venue.told(ben, end),
+    assert_contains(
+        &venue.output(ben, end),
         &["199999.99, as without the feature"],
     );
 }
 
-/// Stories: `price_max=0.0001` passed `check` and `activate` without a warning, and then every order was rejected. `--without 9` was
-/// accepted on a venue without such a node.
+/// Regression: `price_max=0.0001` passed `check` and `activate` without a warning, and then every
+/// order was rejected. `--without 9` was accepted on a venue without such a node.
 #[test]
-fn a_value_or_guard_that_cannot_be_meant_is_refused_or_warned_about() {
+fn implausible_value_or_guard_is_refused_or_warned_about() {
     let mut venue = Venue::new("");
     let guard = r#","guards":[{"counts":"rejects","threshold":3,"window_ns":1000}]"#;
     let reference = r#"{"set_reference_price":{"symbol":"AAAA","price":1000000}}"#;
@@ -256,18 +262,18 @@ fn a_value_or_guard_that_cannot_be_meant_is_refused_or_warned_about() {
         ),
     ] {
         let wanted = format!(r#"{{"name":"{name}","value":"{value}"{more}}}"#);
-        let checked = venue.ask("uid 1", &format!(r#"{{"check_feature":{wanted}}}"#));
-        has(&checked.unwrap().to_string(), &[expected]);
+        let checked = venue.execute("uid 1", &format!(r#"{{"check_feature":{wanted}}}"#));
+        assert_contains(&checked.unwrap().to_string(), &[expected]);
         let activate = format!(r#"{{"activate_feature":{wanted}}}"#);
-        has(&venue.told("uid 1", &activate), &[expected]);
+        assert_contains(&venue.output("uid 1", &activate), &[expected]);
     }
-    venue.told("uid 1", r#"{"revert_feature":{"name":"price_max"}}"#);
-    venue.told("uid 1", reference);
+    venue.output("uid 1", r#"{"revert_feature":{"name":"price_max"}}"#);
+    venue.output("uid 1", reference);
     let check = |venue: &mut Venue, value: &str| {
         let check = format!(r#"{{"check_feature":{{"name":"price_max","value":"{value}"}}}}"#);
-        venue.ask("uid 1", &check).unwrap()["warnings"].to_string()
+        venue.execute("uid 1", &check).unwrap()["warnings"].to_string()
     };
-    has(&check(&mut venue, "99"), &["AAAA's market price of 100.00"]);
+    assert_contains(&check(&mut venue, "99"), &["AAAA's market price of 100.00"]);
     assert_eq!(check(&mut venue, "100"), "null");
 }
 
@@ -278,23 +284,23 @@ fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {
     let (ann, ben) = ("uid 1 pid 5", "uid 2 pid 6");
     for value in [500, 1_000] {
         let set = format!(r#""name":"quantity_max","value":"{value}","symbol":"AAAA""#);
-        venue.told(ann, &format!(r#"{{"activate_feature":{{{set}}}}}"#));
+        venue.output(ann, &format!(r#"{{"activate_feature":{{{set}}}}}"#));
     }
-    venue.told(ann, r#"{"set_feature_operators":{"operators":2}}"#);
+    venue.output(ann, r#"{"set_feature_operators":{"operators":2}}"#);
     let last = r#"{"revert_feature":{"name":"quantity_max","symbol":"AAAA"}}"#;
-    has(&venue.told(ann, last), &["for AAAA is 500; it was 1000"]);
-    has(
-        &venue.told(ann, last),
+    assert_contains(&venue.output(ann, last), &["for AAAA is 500; it was 1000"]);
+    assert_contains(
+        &venue.output(ann, last),
         &["already", "--symbol AAAA --default"],
     );
     let end = r#"{"revert_feature":{"name":"quantity_max","symbol":"AAAA","default":true}}"#;
-    has(&venue.told(ann, end), &["no effect until", "needs two"]);
-    let shown = venue.ask(ben, r#""show_feature_operators""#).unwrap();
+    assert_contains(&venue.output(ann, end), &["no effect until", "needs two"]);
+    let shown = venue.execute(ben, r#""show_feature_operators""#).unwrap();
     assert_eq!(shown["pending"]["action"], "revert");
     assert_eq!(shown["pending"]["feature"]["value"], "999999");
     let confirm = r#"{"confirm_feature":{"name":"quantity_max"}}"#;
-    has(
-        &venue.told(ben, confirm),
+    assert_contains(
+        &venue.output(ben, confirm),
         &["for AAAA is 999999; it was 500"],
     );
 }

@@ -1,7 +1,7 @@
-//! Nodes come back with other folders, other files or another policy than before. None of this may cost an acknowledged
-//! order.
+//! Nodes restart with a different data directory, configuration or policy. No acknowledged order
+//! may be lost.
 
-use super::group::Group;
+use super::harness::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
 use lockstep_api::admin::protocol::{NodeRole, Outcome};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName};
@@ -11,19 +11,23 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(2);
 
 #[track_caller]
-fn nobody_leads(group: &mut Group) {
+fn assert_no_leader(group: &mut Group) {
     group.run_for(LONG);
-    assert_eq!(group.leader(), None, "without an acknowledged order");
+    assert_eq!(
+        group.leader(),
+        None,
+        "elected without an acknowledged order"
+    );
 }
 
-/// Story: a machine was lost, and its folder came back from a backup. It lacked an order that it had confirmed since, and its
-/// vote helped another node to lead that lacked it too.
+/// Regression: a node's data directory was restored from a backup. It lacked an order that it had
+/// acknowledged since, and its vote elected a node that lacked the order too.
 #[test]
-fn a_folder_from_a_backup_neither_votes_nor_counts_until_it_has_caught_up() {
+fn restored_node_neither_votes_nor_counts_until_caught_up() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     let leader = group.leader().unwrap();
     let (restored, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     let backup = group.nodes[restored].disk.backup();
@@ -35,24 +39,24 @@ fn a_folder_from_a_backup_neither_votes_nor_counts_until_it_has_caught_up() {
     group.nodes[restored].disk = backup;
     group.nodes[restored].start();
     group.nodes[behind].start();
-    nobody_leads(&mut group);
+    assert_no_leader(&mut group);
     assert_eq!(group.view(restored).role, NodeRole::Recovering);
 
     group.nodes[leader].start();
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 3);
-    group.agree();
-    // From now on it counts like any other.
+    group.await_convergence();
+    // From now on it counts towards the quorum again.
     group.run_for(LONG);
     let third = (0..3).find(|at| *at != restored && Some(*at) != group.leader());
     group.nodes[third.unwrap()].running = None;
     group.trade(&mut clients, 4);
 }
 
-/// All machines were replaced at once and the folders copied. No node can know whether its folder is the newest, so an operator
-/// says it, and nothing is lost.
+/// All hosts were replaced at once and their data directories copied. No node can verify that its
+/// copy is current, so an operator confirms it, and nothing is lost.
 #[test]
-fn a_group_whose_folders_were_all_copied_goes_on_at_an_operators_word() {
+fn copied_cluster_resumes_after_operator_confirms() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
@@ -72,14 +76,15 @@ fn a_group_whose_folders_were_all_copied_goes_on_at_an_operators_word() {
         (0..3).any(accepts),
         "one of them has the longest log, or all are equal"
     );
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 2);
-    group.agree();
+    group.await_convergence();
 }
 
-/// A group of one waited for others that could fill it, for ever: after its folder was copied, and after a power cut.
+/// Regression: a one-node cluster waited forever for a peer to sync from, after its directory was
+/// copied and after a power loss.
 #[test]
-fn a_group_of_one_goes_on_with_what_it_has() {
+fn one_node_cluster_resumes_from_its_own_log() {
     for policy in [
         AcknowledgementPolicy::Durable,
         AcknowledgementPolicy::Replicated,
@@ -95,21 +100,22 @@ fn a_group_of_one_goes_on_with_what_it_has() {
                 node.disk = node.disk.backup();
             }
             node.start();
-            clients = group.log_in(clients.map(|client| client.told));
+            clients = group.log_in(clients.map(|client| client.messages));
             group.trade(&mut clients, trades);
             group.run_for(LONG);
         }
     }
 }
 
-/// Story: a group of three was stopped, followers first. Two nodes were added to its file, and all were started. The one that
-/// had stopped first and the two new ones were a majority of five, and what only the others had was lost.
+/// Regression: a cluster of three was stopped, followers first. Two nodes were added to its
+/// configuration, and all were started. The first node to stop and the two new ones formed a quorum
+/// of five, and the entries that they lacked were lost.
 #[test]
-fn a_node_that_is_only_in_the_file_has_no_vote() {
+fn node_only_in_configuration_has_no_vote() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     let leader = group.leader().unwrap();
     let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
     group.stop(first);
@@ -125,52 +131,54 @@ fn a_node_that_is_only_in_the_file_has_no_vote() {
         node.config.cluster.nodes.clone_from(&written);
     }
     group.nodes[first].start();
-    nobody_leads(&mut group);
+    assert_no_leader(&mut group);
 
     group.nodes[second].start();
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 3);
 }
 
-/// Story: a group confirmed from memory. One node lost power, and with it an order. The operator changed the policy to `durable`
-/// and started it: it took its short log for complete, and helped another node to lead that lacked the order too.
+/// Regression: under `replicated`, a node lost power and an unsynced order. The operator restarted
+/// it with the policy `durable`. It treated its log as complete, and elected a node that lacked the
+/// order too.
 #[test]
-fn a_new_policy_does_not_make_a_node_forget_that_it_has_forgotten() {
+fn policy_change_does_not_clear_possible_data_loss() {
     let mut group = Group::with(|config| {
         config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     });
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     group.run_for(LONG);
     let leader = group.leader().unwrap();
-    let (forgetful, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (lossy, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     group.nodes[behind].running = None;
-    group.nodes[forgetful].hanging = Some(AgentName::Journal);
+    group.nodes[lossy].hanging = Some(AgentName::Journal);
     group.trade(&mut clients, 2);
 
-    group.nodes[forgetful].lose_power();
-    group.nodes[forgetful].hanging = None;
+    group.nodes[lossy].lose_power();
+    group.nodes[lossy].hanging = None;
     group.nodes[leader].running = None;
     for node in &mut group.nodes {
         node.config.acknowledge.policy = AcknowledgementPolicy::Durable;
     }
-    group.nodes[forgetful].start();
+    group.nodes[lossy].start();
     group.nodes[behind].start();
-    nobody_leads(&mut group);
+    assert_no_leader(&mut group);
     group.nodes[leader].start();
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 3);
 }
 
-/// Story: an old state of a node's folder was put back in place, file by file, so nothing showed that it was a copy. The node voted,
-/// and the orders that it had confirmed since were gone. Only the other nodes know that it was further.
+/// Regression: a data directory was overwritten in place with an older copy, so nothing marked it
+/// as a copy. The node voted, and the orders that it had acknowledged since were lost. Only its
+/// peers can detect the rollback.
 #[test]
-fn an_old_state_that_was_put_back_in_place_is_noticed_by_the_others() {
+fn peers_detect_in_place_rollback() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     let leader = group.leader().unwrap();
     let (restored, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     group.stop(restored);
@@ -185,20 +193,21 @@ fn an_old_state_that_was_put_back_in_place_is_noticed_by_the_others() {
     group.nodes[restored].disk = backup;
     group.nodes[restored].start();
     group.nodes[behind].start();
-    nobody_leads(&mut group);
+    assert_no_leader(&mut group);
     group.nodes[leader].start();
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 3);
-    group.agree();
+    group.await_convergence();
 }
 
-/// Story: the file of node 3 lacked node 1, with which it had to connect. Nobody noticed, until node 2 died and the group stopped.
+/// Regression: node 3's configuration omitted node 1, which it had to dial. That went unnoticed
+/// until node 2 died and quorum was lost.
 #[test]
-fn a_node_learns_from_the_others_where_a_member_is() {
+fn node_learns_addresses_from_peers() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     group.stop(2);
     let members = &mut group.nodes[2].config.cluster.nodes;
     members.retain(|member| member.node != 1);
@@ -208,34 +217,39 @@ fn a_node_learns_from_the_others_where_a_member_is() {
     let named = group.view(2).members[0].clients.clone();
     assert_eq!(named, group.view(1).members[0].clients);
     group.nodes[1].running = None;
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 2);
 }
 
-/// Story: a node had just started and confirmed an order, and the others crashed before they had stored that it was there. Then an
-/// older state of its folder was put in its place, and nobody noticed. So it counts only when a majority has its start on disk.
+/// Regression: a node had just started and acknowledged an order, and its peers crashed before
+/// persisting that start. Its directory was then rolled back, undetected. A node therefore counts
+/// only once a quorum has persisted its start.
 #[test]
-fn a_node_counts_when_its_start_is_on_the_disks_of_others() {
+fn node_counts_only_after_peers_persist_its_start() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     let leader = group.leader().unwrap();
     let (started, hanging) = ((leader + 1) % 3, (leader + 2) % 3);
     group.stop(started);
     for at in [leader, hanging] {
         group.nodes[at].hanging_helper = Some("votes");
     }
-    // So the new start is needed for a majority.
+    // Now the quorum depends on the restarted node.
     group.nodes[hanging].hanging = Some(AgentName::Journal);
     group.nodes[started].start();
     let [buyer, seller] = &mut clients;
-    let told = buyer.hear().len();
+    let received = buyer.poll().len();
     buyer.order(2, b'B');
     seller.order(2, b'S');
     group.run_for(Duration::from_millis(200));
-    assert_eq!(buyer.hear().len(), told, "nobody would notice an old disk");
+    assert_eq!(
+        buyer.poll().len(),
+        received,
+        "a rollback would go undetected"
+    );
 
     group.nodes[leader].hanging_helper = None;
-    group.run("its confirmation", |_| buyer.hear().len() > told);
+    group.run("the acknowledgement", |_| buyer.poll().len() > received);
 }

@@ -1,6 +1,6 @@
-//! Crashes in the middle of a change of the voters (decision 0053).
+//! Crashes during a membership change (decision 0053).
 
-use super::group::Group;
+use super::harness::Group;
 use super::policy::change_to;
 use super::recovery::switch_to;
 use super::replacement::{step, trade_until};
@@ -35,7 +35,8 @@ fn cycle_power(group: &mut Group, at: usize) {
     group.nodes[at].start();
 }
 
-/// Gives `switch-site` to the leader, and returns when that has appended so many membership batches.
+/// Sends `switch-site` to the leader, and returns once it has appended `batches` membership
+/// batches.
 fn begin_switch(group: &mut Group, leader: usize, batches: u64) {
     let appended = |group: &Group| group.nodes[leader].counter(CounterId::Batches);
     // The audit record of the command comes first, in a batch of its own.
@@ -48,7 +49,8 @@ fn begin_switch(group: &mut Group, leader: usize, batches: u64) {
     });
 }
 
-/// `has_poison`: the follower's next start applies nothing from the first batch of the change on.
+/// With `has_poison`, a poison record stops the follower's replay before the first batch of the
+/// change.
 fn crash_a_follower_in_a_replacement(has_poison: bool) {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
@@ -58,7 +60,7 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
     let (follower, old, new) = ((leader + 1) % 3, (leader + 2) % 3, 3);
     group.nodes[old].running = None;
     let replace = Command::ReplaceNode(ReplaceNode {
-        node: group.nodes[old].number.into(),
+        node: group.nodes[old].id.into(),
         by: Some(4),
     });
     group.run_for(LONG);
@@ -69,10 +71,7 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
         &replace,
         ChangeState::AwaitingNode,
     );
-    group.add(
-        4,
-        &[group.nodes[leader].number, group.nodes[follower].number, 4],
-    );
+    group.add(4, &[group.nodes[leader].id, group.nodes[follower].id, 4]);
     group.run_for(LONG);
 
     group.nodes[follower].hanging_helper = Some(HARD_STATE_WRITER);
@@ -92,7 +91,7 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
         write_poison(&node.disk.open_folder(JOURNAL_DIRECTORY).unwrap(), &poison).unwrap();
     }
     partition(&group, &[follower, old], &[leader, new]);
-    group.nodes[old].may_end = true;
+    group.nodes[old].may_exit = true;
     group.nodes[old].start();
     group.nodes[follower].start();
     group.run_for(LONG);
@@ -101,14 +100,16 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
     cycle_power(&mut group, leader);
     cycle_power(&mut group, new);
     group.network.heal_all();
-    // A login asks for the message after the client's last one, and is refused if that one is lost.
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    // A login requests the client's next sequence number, and is rejected if an earlier message was
+    // lost.
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, trades + 2);
 }
 
-/// Story: a follower crashed with both batches of a replacement in its log, and with neither in its hard state. Their headers did
-/// not say that the first one was committed, so it restarted with the old voters, and the replaced node elected it. The leader and
-/// the new node acknowledged an order meanwhile, which was lost.
+/// Regression: a follower crashed with both batches of a replacement in its log, and neither in its
+/// hard state. Their headers did not show that the first was committed, so it restarted with the
+/// old voters, and the replaced node elected it. An order that the leader and the new node
+/// acknowledged meanwhile was lost.
 #[test]
 fn a_follower_that_crashes_in_a_replacement_is_not_elected_by_the_old_voters() {
     crash_a_follower_in_a_replacement(false);
@@ -120,15 +121,17 @@ fn a_poison_record_does_not_hide_a_committed_membership() {
     crash_a_follower_in_a_replacement(true);
 }
 
-/// Story: the link between the sites failed during `switch-site`, and the first site lost power. Its next leader sent both batches
-/// with a commit index before the first, committed them and stepped down. Every node then took itself for a standby.
+/// Regression: the link between the sites failed during `switch-site`, and the first site lost
+/// power. Its next leader sent both batches with a commit index before the first, committed them
+/// and stepped down. Every node then considered itself a standby.
 #[test]
 fn a_node_leads_after_a_power_loss_in_a_site_switch() {
     lose_power_in_a_site_switch(0..STANDBY);
 }
 
-/// Story: both sites lost power, and with it cluster time. The old voters were only leaving ones, and the new voter still took itself
-/// for a standby. So no node established cluster time, and none led.
+/// Regression: both sites lost power, and with it cluster time. The old voters were only outgoing
+/// voters, and the new voter still considered itself a standby. No node established cluster time,
+/// so none was elected.
 #[test]
 fn a_node_leads_after_a_power_loss_of_both_sites_in_a_site_switch() {
     lose_power_in_a_site_switch(0..STANDBY + 1);
@@ -169,7 +172,7 @@ fn a_membership_in_the_hard_state_counts_as_committed_after_a_power_loss() {
     (0..STANDBY).for_each(|at| group.network.cut(host(group, STANDBY), host(group, at)));
     let before = group.nodes[STANDBY].counter(CounterId::Batches);
     venue.clients[0].order(venue.trades + 1, b'B');
-    venue.clients[0].hear();
+    venue.clients[0].poll();
     group.run("a batch that only the leader has", |group| {
         group.nodes[STANDBY].counter(CounterId::Batches) > before
     });
@@ -188,8 +191,8 @@ fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
     let mut group = Group::of(&[1, 2], |_| ());
     let leader = group.await_leader();
     let other = 1 - leader;
-    group.nodes[other].may_end = true;
-    let node = group.nodes[other].number.into();
+    group.nodes[other].may_exit = true;
+    let node = group.nodes[other].id.into();
     let remove = Command::RemoveNode(RemoveNode { node });
     let is_done =
         |group: &mut Group| step(group, leader, &remove).unwrap().state == ChangeState::Done;
@@ -211,8 +214,8 @@ fn the_last_voter_restarts_without_the_removed_node_as_soon_as_the_command_is_do
             change_to(&mut group, policy);
             let leader = group.await_leader();
             let other = 1 - leader;
-            group.nodes[other].may_end = true;
-            let node = group.nodes[other].number.into();
+            group.nodes[other].may_exit = true;
+            let node = group.nodes[other].id.into();
             let remove = Command::RemoveNode(RemoveNode { node });
             let is_done = (0..200).any(|poll| {
                 let (node, is_slow) = (&mut group.nodes[leader], poll % 8 != 7);

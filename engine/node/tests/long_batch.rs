@@ -1,7 +1,7 @@
 //! One batch takes several election timeouts.
 
-use super::by_hand::Client;
-use super::group::Group;
+use super::harness::Group;
+use super::stepped::Client;
 use lockstep_node::stage::run_cycle;
 use lockstep_runtime::platform::Platform;
 use std::sync::Arc;
@@ -12,15 +12,19 @@ const ORDERS: u32 = 1_500;
 const READ: Duration = Duration::from_millis(10);
 
 fn count(client: &mut Client, kind: u8) -> u32 {
-    client.hear().iter().filter(|told| **told == kind).count() as u32
+    client
+        .poll()
+        .iter()
+        .filter(|received| **received == kind)
+        .count() as u32
 }
 
-/// Lets an auction end while the node at `slow` runs as a thread does, with time passing inside its duty cycle. Returns the
-/// longest cycle.
+/// Ends an auction while the node at `slow` runs as on a real thread, with time passing inside its
+/// duty cycle. Returns the longest cycle.
 fn uncross_slowly(group: &mut Group, slow: usize, clients: &mut [Client; 2]) -> Duration {
     let leader = group.leader().unwrap();
     let auction = r#"{"start_auction":{"symbol":"AAAA","auction":"volatility","duration_ms":1500,"random_end_ms":0}}"#;
-    group.tell(leader, auction);
+    group.admin(leader, auction);
     for (client, side) in clients.iter_mut().zip(*b"BS") {
         (1..=ORDERS).for_each(|number| client.order(number, side));
     }
@@ -45,7 +49,7 @@ fn uncross_slowly(group: &mut Group, slow: usize, clients: &mut [Client; 2]) -> 
     }
     group.nodes[slow].running = Some(node);
     group.run("the executions", |_| {
-        have_all(clients, b'E') || clients.iter().any(|client| client.is_lost)
+        have_all(clients, b'E') || clients.iter().any(|client| client.is_disconnected)
     });
     Duration::from_nanos(longest_ns)
 }
@@ -68,7 +72,7 @@ fn a_long_batch_on_the_thread_of_consensus_causes_no_election() {
         assert!(longest > Duration::from_millis(200), "{longest:?}");
         assert_eq!(group.leader(), Some(leader));
         assert_eq!(group.view(leader).term, term);
-        assert!(clients.iter().all(|client| !client.is_lost));
-        group.agree();
+        assert!(clients.iter().all(|client| !client.is_disconnected));
+        group.await_convergence();
     }
 }

@@ -1,26 +1,26 @@
-//! Tests the node from outside, run step by step, and compares its documents with its types.
+//! Integration tests of complete nodes and clusters, stepped on one thread.
 #![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
 mod audit;
-mod by_hand;
+mod backpressure;
 mod clocks;
 mod cluster;
-mod cut_off;
 mod disks;
 mod failures;
 mod features;
-mod group;
+mod fencing;
+mod harness;
 mod identity;
 mod joint_consensus;
 mod links;
 mod long_batch;
 mod poison;
 mod policy;
-mod pressure;
 mod promotion;
 mod quick_close;
 mod recovery;
 mod replacement;
 mod site;
+mod stepped;
 mod terms;
 mod timeline;

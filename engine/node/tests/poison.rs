@@ -1,7 +1,7 @@
-//! A record that aborts every node which applies it.
+//! Poison records: a record that aborts every node that applies it.
 
-use super::by_hand::Client;
-use super::group::Group;
+use super::harness::Group;
+use super::stepped::Client;
 use lockstep_api::admin::protocol::{Command, Outcome, SkipPoison};
 use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::folder::SKIPPED_NAME;
@@ -11,13 +11,13 @@ use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Of an order that aborts every node.
+/// The client order id that triggers the injected panic.
 const CLIENT_ORDER_ID: &[u8; 14] = b"poison-planted";
 
-/// A supervisor starts each node that is down.
+/// Restarts each node that is down, as a supervisor would.
 fn supervise(group: &mut Group) {
     let down = group.nodes.iter_mut().filter(|node| node.running.is_none());
-    down.for_each(super::group::Node::start);
+    down.for_each(super::harness::Node::start);
 }
 
 fn held(group: &Group, at: usize) -> Option<u64> {
@@ -25,7 +25,7 @@ fn held(group: &Group, at: usize) -> Option<u64> {
     held.map(|sequence| sequence.0)
 }
 
-/// The node that leads, whether it serves clients or not.
+/// Returns the Raft leader, whether or not it serves clients.
 fn leading(group: &Group) -> Option<usize> {
     let mut nodes = group.nodes.iter();
     nodes.position(|node| node.status().is_some_and(|s| s.leading().is_some()))
@@ -38,29 +38,29 @@ fn skip(group: &mut Group, at: usize, sequence: u64) -> Result<serde_json::Value
     }
 }
 
-/// Both trade with each other, after one order was rejected.
+/// Makes the clients trade once more, allowing for one rejected order.
 fn trade(group: &mut Group, [buyer, seller]: &mut [Client; 2], number: u32) {
     buyer.order(number, b'B');
     seller.order(number, b'S');
     group.run("executions", |_| {
         let executions = |client: &mut Client| {
-            let told = client.hear();
-            told.iter().filter(|kind| **kind == b'E').count()
+            let kinds = client.poll();
+            kinds.iter().filter(|kind| **kind == b'E').count()
         };
         executions(buyer) + executions(seller) == 2 * (number as usize - 1)
     });
 }
 
-/// Story: one order made an assertion fail. The leader died of it, then the next one, and each start ended at the same record: the
-/// venue was down until somebody had built another program.
+/// Regression: one order made an assertion fail. It killed the leader, then its successor, and
+/// every restart aborted at the same record. The venue was down until a fixed binary was built.
 #[test]
-fn a_record_that_aborts_every_node_is_taken_out_of_the_log_and_of_every_later_replay() {
+fn skipped_poison_record_stays_skipped_in_every_replay() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
     let [alice, _] = &mut clients;
     alice.named_order(2, b'B', *CLIENT_ORDER_ID);
-    alice.hear();
+    alice.poll();
     group.run("all nodes wait before the record", |group| {
         supervise(group);
         (0..3).all(|at| held(group, at).is_some())
@@ -69,7 +69,7 @@ fn a_record_that_aborts_every_node_is_taken_out_of_the_log_and_of_every_later_re
     assert_eq!([1, 2].map(|at| held(&group, at)), [Some(poison); 2]);
     assert!(group.nodes.iter().all(|node| node.aborts == 1));
 
-    // One of them leads, and serves nobody.
+    // A leader is elected, but serves no clients.
     group.run("a leader", |group| leading(group).is_some());
     group.run_for(2 * SECOND);
     assert_eq!(group.leader(), None);
@@ -92,25 +92,26 @@ fn a_record_that_aborts_every_node_is_taken_out_of_the_log_and_of_every_later_re
     assert!(refused(&mut group, leader, poison).contains("was applied"));
     assert!(refused(&mut group, leader, poison + 900).contains("never committed"));
 
-    // The client that had sent it sends it again. Its session may enter nothing until an operator permits it.
-    let [mut alice, bob] = group.log_in(clients.map(|client| client.told));
-    let session = group.tell(leader, r#"{"show_session":{"session":1}}"#);
+    // The client resends the order. Its session is disabled until an operator enables it.
+    let [mut alice, bob] = group.log_in(clients.map(|client| client.messages));
+    let session = group.admin(leader, r#"{"show_session":{"session":1}}"#);
     assert_eq!(session["session"]["entry"], "disabled", "{session}");
     let enable = r#"{"enable":{"session":1}}"#;
-    group.tell(leader, enable);
-    assert!(alice.hear().contains(&b'J'), "it was rejected");
+    group.admin(leader, enable);
+    assert!(alice.poll().contains(&b'J'), "it was rejected");
     let mut clients = [alice, bob];
     trade(&mut group, &mut clients, 3);
-    group.agree();
+    group.await_convergence();
 
-    // A node that starts again replays the log without the record; also if it has only the log itself, as a copy may.
+    // A restarted node replays the log without the record, even if the skip file is missing, as it
+    // may be in a copy.
     for at in 0..3 {
         group.nodes[at].running = None;
         if at == 2 {
             let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
             journal.delete(SKIPPED_NAME).unwrap();
         }
-        group.run("one state", |group| {
+        group.run("convergence", |group| {
             supervise(group);
             let applied = |at: usize| group.nodes[at].status().map(|status| status.applied());
             applied(0).is_some() && applied(0) == applied(1) && applied(1) == applied(2)
@@ -120,20 +121,21 @@ fn a_record_that_aborts_every_node_is_taken_out_of_the_log_and_of_every_later_re
     assert_eq!(
         aborts,
         [1, 1, 2],
-        "the log says it too, but only after the record"
+        "the skip is in the log too, but only after the record"
     );
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     trade(&mut group, &mut clients, 4);
-    group.agree();
+    group.await_convergence();
 }
 
-/// The memory of one machine had a fault, and no record was to blame. The others have applied it, so this node does too.
+/// The panic came from a memory fault on one host, not from the record. The peers have applied it,
+/// so this node retries it.
 #[test]
-fn a_record_that_the_others_have_applied_is_applied_again() {
+fn retries_record_that_peers_have_applied() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     let at = (group.leader().unwrap() + 1) % 3;
     let node = &mut group.nodes[at];
     let last = node.status().unwrap().applied_sequence().0;
@@ -148,22 +150,22 @@ fn a_record_that_the_others_have_applied_is_applied_again() {
     write_poison(&journal, &poison).unwrap();
     node.start();
     assert_eq!(held(&group, at), Some(last - 1));
-    group.run("the end of its waiting", |group| held(group, at).is_none());
+    group.run("the hold to be released", |group| held(group, at).is_none());
     group.trade(&mut clients, 2);
-    group.agree();
+    group.await_convergence();
     assert_eq!(group.nodes[at].aborts, 0);
 }
 
-/// Story: an operator took the record out of the log. Two nodes went on without it. The third one was slow, heard that the others were past the record,
-/// and applied it: the process ended again, at each start.
+/// Regression: an operator skipped the record, and two nodes continued without it. The third was
+/// slow, saw that its peers were past the record, and applied it. It then aborted at every start.
 #[test]
-fn a_slow_node_does_not_apply_what_the_others_have_left_out() {
+fn slow_node_does_not_apply_skipped_record() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
     let [alice, _] = &mut clients;
     alice.named_order(2, b'B', *CLIENT_ORDER_ID);
-    alice.hear();
+    alice.poll();
     group.run("all nodes wait before the record", |group| {
         supervise(group);
         (0..3).all(|at| held(group, at).is_some())
@@ -174,7 +176,7 @@ fn a_slow_node_does_not_apply_what_the_others_have_left_out() {
         let status = group.nodes[at].status();
         status.is_some_and(|status| status.held_index().is_some())
     };
-    group.run("all have come to it", |group| {
+    group.run("all nodes to reach the record", |group| {
         (0..3).all(|at| waits(group, at))
     });
     let leader = leading(&group).unwrap();
@@ -185,6 +187,6 @@ fn a_slow_node_does_not_apply_what_the_others_have_left_out() {
     group.run_for(SECOND);
     assert_eq!(held(&group, slow), Some(poison));
     group.nodes[slow].hanging = None;
-    group.agree();
+    group.await_convergence();
     assert!(group.nodes.iter().all(|node| node.aborts == 1));
 }

@@ -1,6 +1,6 @@
-//! `cluster policy`: a group changes what it acknowledges by, while clients trade.
+//! `cluster policy`: the acknowledgement policy changes while clients trade.
 
-use super::group::Group;
+use super::harness::Group;
 use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_api::config::{AcknowledgementPolicy, AgentName};
 use std::time::Duration;
@@ -8,18 +8,18 @@ use std::time::Duration;
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
 
-/// Asks the leader for the policy until the group has it.
+/// Repeats `set_policy` on the leader until the change is complete.
 #[track_caller]
 pub fn change_to(group: &mut Group, policy: &str) {
     let command = format!(r#"{{"set_policy":{{"policy":"{policy}"}}}}"#);
     for _ in 0..100 {
         let leader = group.await_leader();
-        if group.tell(leader, &command)["done"] == true {
+        if group.admin(leader, &command)["done"] == true {
             return;
         }
         group.run_for(Duration::from_millis(2));
     }
-    panic!("the policy stays");
+    panic!("the policy did not change");
 }
 
 fn hang_journals(group: &mut Group, hanging: Option<AgentName>) {
@@ -28,7 +28,7 @@ fn hang_journals(group: &mut Group, hanging: Option<AgentName>) {
 }
 
 #[test]
-fn a_group_changes_its_policy_while_it_trades_and_keeps_it() {
+fn policy_changes_online_and_survives_restarts() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
@@ -36,9 +36,10 @@ fn a_group_changes_its_policy_while_it_trades_and_keeps_it() {
     hang_journals(&mut group, Some(AgentName::Journal));
     group.trade(&mut clients, 2);
     hang_journals(&mut group, None);
-    group.agree();
+    group.await_convergence();
 
-    // The files still say `durable`. What the group has agreed on counts, also for a node that starts.
+    // The configuration files still have `durable`. The replicated policy takes precedence, even
+    // after a restart.
     let leader = group.await_leader();
     for at in [1, 2, 3].map(|after| (leader + after) % 3) {
         group.nodes[at].running = None;
@@ -48,46 +49,51 @@ fn a_group_changes_its_policy_while_it_trades_and_keeps_it() {
     for at in 0..3 {
         assert_eq!(group.view(at).policy, ClusterPolicy::Replicated);
     }
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     change_to(&mut group, "durable");
     group.trade(&mut clients, 3);
     hang_journals(&mut group, Some(AgentName::Journal));
     let [buyer, seller] = &mut clients;
-    let told = buyer.hear().len();
+    let received = buyer.poll().len();
     buyer.order(4, b'B');
     seller.order(4, b'S');
     group.run_for(Duration::from_millis(50));
-    assert_eq!(buyer.hear().len(), told, "confirmed from memory");
+    assert_eq!(buyer.poll().len(), received, "acknowledged before the sync");
 }
 
-/// Story: a group changed from `durable` to `replicated`, and a machine lost power. Its file still said `durable`, so it took its
-/// short log for complete and helped another node to lead that lacked the same order.
+/// Regression: a cluster changed from `durable` to `replicated`, and a node lost power. Its
+/// configuration still had `durable`, so it treated its log as complete, and elected a node that
+/// lacked the same order.
 #[test]
-fn a_node_that_lost_power_after_the_change_knows_that_it_may_have_forgotten() {
+fn power_loss_after_policy_change_is_possible_data_loss() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
     change_to(&mut group, "replicated");
     group.run_for(LONG);
     let leader = group.leader().unwrap();
-    let (forgetful, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (lossy, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     group.nodes[behind].running = None;
-    group.nodes[forgetful].hanging = Some(AgentName::Journal);
+    group.nodes[lossy].hanging = Some(AgentName::Journal);
     group.trade(&mut clients, 2);
 
-    group.nodes[forgetful].lose_power();
-    group.nodes[forgetful].hanging = None;
+    group.nodes[lossy].lose_power();
+    group.nodes[lossy].hanging = None;
     group.nodes[leader].running = None;
-    group.nodes[forgetful].start();
+    group.nodes[lossy].start();
     group.nodes[behind].start();
     group.run_for(LONG);
-    assert_eq!(group.leader(), None, "without an acknowledged order");
+    assert_eq!(
+        group.leader(),
+        None,
+        "elected without an acknowledged order"
+    );
     group.nodes[leader].start();
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 3);
 }
 
-/// A new group has only its files. If they differ, nobody knows what was meant.
+/// A new cluster takes its policy from the configuration files, so they must agree.
 #[test]
 fn a_new_group_needs_one_policy() {
     let mut group = Group::with(|config| {
@@ -97,11 +103,11 @@ fn a_new_group_needs_one_policy() {
     });
     group.run_for(LONG);
     assert_eq!(group.leader(), None);
-    // A node reports only what it has found by connecting itself.
+    // A node reports only errors on connections that it dialled itself.
     group.run("the reason", |group| {
         group.view(0).members[1].error.is_some()
     });
     let view = group.view(0);
-    let trouble = view.members[1].error.as_ref().unwrap();
-    assert!(trouble.contains("acknowledge.policy"), "{trouble}");
+    let error = view.members[1].error.as_ref().unwrap();
+    assert!(error.contains("acknowledge.policy"), "{error}");
 }

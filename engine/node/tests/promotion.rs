@@ -1,7 +1,7 @@
-//! Who may go on alone, and what becomes of two nodes that both do.
+//! Forced promotion: which nodes may be promoted, and how two competing promotions are resolved.
 
-use super::cut_off::{cut_off, host, leads, serves, until_done};
-use super::group::Group;
+use super::fencing::{fenced_nodes, host, leads, repeat_until, serves};
+use super::harness::Group;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode,
@@ -15,24 +15,24 @@ use std::time::Duration;
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
 
-/// An operator wants the node at `at` to go on alone, whatever is lost. Returns why it does not.
+/// Force-promotes the node at `at`, accepting any loss. Returns the reason if it is refused.
 fn promote(group: &mut Group, at: usize) -> Option<String> {
-    let asked = Command::PromoteNode(PromoteNode {
-        fenced_by: "the others are silent".to_owned(),
+    let request = Command::PromoteNode(PromoteNode {
+        fenced_by: "a test".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
         dry_run: false,
     });
-    match group.command(at, asked) {
+    match group.command(at, request) {
         Outcome::Ok(_) => None,
         Outcome::Error(problem) => Some(problem.message),
     }
 }
 
-/// Story: somebody exchanged the key file of the standby. After its next start, nobody accepted it. It looked as if its group were lost,
-/// and it was promoted while the group traded.
+/// Regression: a standby's key file was replaced. After its next start every peer rejected it, so
+/// the cluster appeared lost, and the standby was promoted while the cluster traded.
 #[test]
-fn a_standby_with_a_wrong_key_does_not_go_on_alone() {
+fn standby_with_wrong_key_is_not_promoted() {
     let mut venue = Venue::with_standby();
     let group = &mut venue.group;
     let standby = &mut group.nodes[STANDBY];
@@ -40,22 +40,23 @@ fn a_standby_with_a_wrong_key_does_not_go_on_alone() {
     standby.key = b"the key of last year";
     standby.start();
     group.run_for(LONG);
-    let why = promote(group, STANDBY).expect("it went on alone");
-    assert!(why.contains("does not accept this one"), "{why}");
-    assert!(why.contains("another group key"), "{why}");
+    let reason = promote(group, STANDBY).expect("it was promoted");
+    assert!(reason.contains("does not accept this one"), "{reason}");
+    assert!(reason.contains("another group key"), "{reason}");
     venue.trade();
 }
 
-/// Story: a copy of the standby's folder was started on another machine, to look at it. Nobody accepted the copy, because the standby itself
-/// was connected. So the copy believed that its group was lost.
+/// Regression: a copy of a standby's directory was started on another host for inspection. The
+/// peers rejected it because the real standby was connected, so to the copy the cluster appeared
+/// lost.
 #[test]
-fn a_stray_copy_of_a_standby_does_not_go_on_alone() {
+fn stray_copy_of_standby_is_not_promoted() {
     let mut venue = Venue::with_standby();
     let group = &mut venue.group;
     group.stop(STANDBY);
     let copy = group.nodes[STANDBY].disk.copy();
     group.nodes[STANDBY].start();
-    group.agree();
+    group.await_convergence();
     group.add(9, &[1, 2, 3, 9]);
     let stray = group.nodes.last_mut().unwrap();
     stray.running = None;
@@ -65,11 +66,11 @@ fn a_stray_copy_of_a_standby_does_not_go_on_alone() {
     members.find(|member| member.node == 9).unwrap().node = 4;
     stray.start();
     group.run_for(LONG);
-    let why = promote(group, STANDBY + 1).expect("it went on alone");
-    assert!(why.contains("does not accept this one"), "{why}");
+    let reason = promote(group, STANDBY + 1).expect("it was promoted");
+    assert!(reason.contains("does not accept this one"), "{reason}");
     assert!(
-        why.contains("a node with our number runs elsewhere"),
-        "{why}"
+        reason.contains("a node with our number runs elsewhere"),
+        "{reason}"
     );
     venue.trade();
 }
@@ -81,10 +82,10 @@ fn lineage(group: &Group, at: usize) -> u64 {
     load.state.group.lineage
 }
 
-/// Story: a standby was copied to a second machine, and both were promoted within the same minutes. Both had the same number for their new
-/// history, so nobody noticed that their logs were different ones.
+/// Regression: a standby was copied to a second host, and both were promoted within minutes. They
+/// chose the same timeline id, so the divergence of their logs went undetected.
 #[test]
-fn two_copies_of_one_node_never_begin_the_same_history() {
+fn two_copies_of_one_node_start_different_timelines() {
     let mut venue = Venue::with_standby();
     venue.lose_site();
     let group = &mut venue.group;
@@ -94,7 +95,7 @@ fn two_copies_of_one_node_never_begin_the_same_history() {
     let mut begun = Vec::new();
     for disk in [copy.copy(), copy] {
         let node = &mut group.nodes[STANDBY];
-        // Each copy is on a machine of its own, without the other one's memory.
+        // Each copy runs on its own host, with its own log buffer.
         node.lose_power();
         node.disk = disk;
         node.machine.set_wall_ns(now_ns);
@@ -107,23 +108,23 @@ fn two_copies_of_one_node_never_begin_the_same_history() {
     assert!(begun[0] != 0 && begun[0] != begun[1], "{begun:x?}");
 }
 
-/// Story: two operators promoted a standby each, and both venues traded. The one that was promoted later ends when they meet, also if the other
-/// one does not know it by its own file.
+/// Regression: two operators each promoted a standby, and both traded (split brain). The later one
+/// exits once they connect, even if it is not in the earlier one's configuration.
 #[test]
-fn of_two_promoted_standbys_the_later_one_ends() {
+fn later_of_two_promoted_standbys_is_fenced() {
     const OTHER: usize = STANDBY + 1;
     for order in [[STANDBY, OTHER], [OTHER, STANDBY]] {
         let mut venue = Venue::with_standby();
         let group = &mut venue.group;
         let leader = group.await_leader();
-        let asked = Command::AddNode(AddNode {
+        let request = Command::AddNode(AddNode {
             node: Some(5),
             standby: true,
         });
-        until_done(group, leader, &asked, ChangeState::AwaitingNode);
+        repeat_until(group, leader, &request, ChangeState::AwaitingNode);
         group.add(5, &[1, 2, 3, 4, 5]);
-        until_done(group, leader, &asked, ChangeState::Done);
-        group.agree();
+        repeat_until(group, leader, &request, ChangeState::Done);
+        group.await_convergence();
         group.network.partition(&[host(4)], &[host(5)]);
         venue.lose_site();
         let group = &mut venue.group;
@@ -134,26 +135,27 @@ fn of_two_promoted_standbys_the_later_one_ends() {
         }
         let [first, second] = order;
         assert!(serves(group, first) && serves(group, second));
-        group.nodes[second].may_end = true;
+        group.nodes[second].may_exit = true;
         group.network.heal_all();
-        group.run("the end of the later one", |group| {
+        group.run("the later one to exit", |group| {
             group.nodes[second].running.is_none()
         });
-        let why = group.nodes[second].ended.as_ref().unwrap().to_string();
-        assert!(why.contains("cluster loss"), "{why}");
-        let node = u64::from(group.nodes[second].number);
-        group.run("the news", |group| {
-            cut_off(group, first).contains(&(node, true))
+        let reason = group.nodes[second].exit.as_ref().unwrap().to_string();
+        assert!(reason.contains("cluster loss"), "{reason}");
+        let node = u64::from(group.nodes[second].id);
+        group.run("the notification", |group| {
+            fenced_nodes(group, first).contains(&(node, true))
         });
         venue.log_in_at(first);
         venue.trade();
     }
 }
 
-/// Story: the wrong node was promoted, and switched off again two seconds later. Then the right one was promoted, and traded. Weeks later the first one got its
-/// power back. It had been promoted earlier, so the good group ended, and everything since then was undone.
+/// Regression: the wrong node was promoted, and powered off two seconds later. Then the right one
+/// was promoted, and traded. Weeks later the first one was powered on. Its promotion was earlier,
+/// so it fenced the live cluster, and everything since was undone.
 #[test]
-fn a_promotion_by_mistake_does_not_end_the_group_that_traded_since() {
+fn mistaken_promotion_does_not_fence_live_cluster() {
     let mut venue = Venue::with_standby();
     let group = &mut venue.group;
     let mistaken = (group.leader().unwrap() + 1) % STANDBY;
@@ -175,13 +177,13 @@ fn a_promotion_by_mistake_does_not_end_the_group_that_traded_since() {
     let group = &mut venue.group;
     group.network.heal_all();
     let old = &mut group.nodes[mistaken];
-    old.may_end = true;
+    old.may_exit = true;
     old.start();
-    group.run("the end of the mistake", |group| {
+    group.run("the mistaken node to exit", |group| {
         group.nodes[mistaken].running.is_none()
     });
-    let why = group.nodes[mistaken].ended.as_ref().unwrap().to_string();
-    assert!(why.contains("has gone on without"), "{why}");
+    let reason = group.nodes[mistaken].exit.as_ref().unwrap().to_string();
+    assert!(reason.contains("has gone on without"), "{reason}");
     group.run_for(LONG);
     assert!(serves(group, STANDBY));
     venue.trade();

@@ -1,6 +1,6 @@
-//! A killed process whose connections something else still holds.
+//! A killed process's connections close at once, even if another process still holds them.
 
-use crate::by_hand::config_text;
+use crate::stepped::config_text;
 use lockstep_api::config::{Config, journal_directory};
 use lockstep_journal::folder::LOCK_NAME;
 use lockstep_journal::storage::{DirectStorage, Storage};
@@ -14,28 +14,28 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 const ADDRESS: &str = "LOCKSTEP_TEST_ADDRESS";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[track_caller]
 fn wait_for<T>(what: &str, mut result: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
         if let Some(result) = result() {
             return result;
         }
-        assert!(Instant::now() < until, "waited in vain for {what}");
+        assert!(Instant::now() < until, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// The next test runs it as a process of its own, and kills it.
+/// The next test runs this as a child process, and kills it.
 #[test]
-#[ignore = "a part of the next test"]
+#[ignore = "the child process of the next test"]
 fn a_process_to_be_killed() {
     let address = std::env::var(ADDRESS).unwrap();
     quick_close::start().unwrap();
     let mut connection = TcpStream::connect(address).unwrap();
-    // Another process has the connection too, until it ends.
+    // A second process holds the socket until the connection closes.
     let shared = OwnedFd::from(connection.try_clone().unwrap());
     let mut other = Command::new("cat");
     let other = other.stdin(Stdio::from(shared)).stdout(Stdio::null());
@@ -44,10 +44,11 @@ fn a_process_to_be_killed() {
     other.wait().unwrap();
 }
 
-/// Story: a killed leader was noticed late. The kernel freed its memory first, and an io_uring kept the clients' connections. Here
-/// another process keeps the connection, and it ends nevertheless.
+/// Regression: a killed leader was detected late. The kernel freed its memory first, and an
+/// io_uring kept the client sockets open. Here another process holds the socket, and the connection
+/// must still close.
 #[test]
-fn the_connections_of_a_killed_process_end_at_once() {
+fn connections_of_killed_process_close_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let part = [
         "--exact",
@@ -61,7 +62,7 @@ fn the_connections_of_a_killed_process_end_at_once() {
         .unwrap();
     listener.set_nonblocking(true).unwrap();
     let (mut connection, _) = wait_for("the child to connect", || listener.accept().ok());
-    connection.set_read_timeout(Some(PATIENCE)).unwrap();
+    connection.set_read_timeout(Some(TIMEOUT)).unwrap();
     connection.read_exact(&mut [0]).unwrap();
     child.kill().unwrap();
     // It may also be a reset.
@@ -71,10 +72,10 @@ fn the_connections_of_a_killed_process_end_at_once() {
     child.wait().unwrap();
 }
 
-/// Story: a supervisor started a killed venue again at once. The process that had closed its connections still held the journal's lock
-/// for a moment, and the start ended with exit code 12: "already running as" a process that was dead.
+/// Regression: a supervisor restarted a killed node at once. The `quick_close` process still held
+/// the journal lock, and the start failed with exit code 12: "already running as" a dead process.
 #[test]
-fn a_start_waits_for_the_lock_of_a_dead_process_and_not_for_that_of_a_living_one() {
+fn startup_waits_only_for_lock_of_dead_process() {
     let data = tempfile::tempdir().unwrap();
     let mut config = Config::parse(&config_text(Ipv4Addr::LOCALHOST.into(), "")).unwrap();
     data.path().clone_into(&mut config.data.directory);
@@ -85,9 +86,10 @@ fn a_start_waits_for_the_lock_of_a_dead_process_and_not_for_that_of_a_living_one
         std::fs::write(journal.join(LOCK_NAME), format!("{process}\n")).unwrap();
         lock
     };
-    let mut living = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-    let process = living.id();
-    // The kernel lets `spawn` return a moment before the new program has its name, and its arguments come even later.
+    let mut live = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    let process = live.id();
+    // `spawn` can return before `exec` has set the child's name, and its arguments appear even
+    // later.
     let name = || std::fs::read(format!("/proc/{process}/cmdline")).unwrap();
     wait_for("its name", || (name() == b"cat\0").then_some(()));
     let lock = hold(process);
@@ -100,10 +102,10 @@ fn a_start_waits_for_the_lock_of_a_dead_process_and_not_for_that_of_a_living_one
     );
     drop(lock);
 
-    // Killed, and not waited for: the kernel still knows its number.
-    living.kill().unwrap();
+    // Killed but not reaped: the process is a zombie.
+    live.kill().unwrap();
     let stat = || std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
-    wait_for("its end", || stat().find(") Z"));
+    wait_for("the zombie", || stat().find(") Z"));
     let is_awaited = || {
         let lock = hold(process);
         let ending = std::thread::spawn(move || {
@@ -115,6 +117,6 @@ fn a_start_waits_for_the_lock_of_a_dead_process_and_not_for_that_of_a_living_one
         started.is_ok()
     };
     assert!(is_awaited());
-    living.wait().unwrap();
-    assert!(is_awaited(), "nobody knows its number any more");
+    live.wait().unwrap();
+    assert!(is_awaited(), "the process has been reaped");
 }

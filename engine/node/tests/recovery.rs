@@ -1,8 +1,8 @@
 //! Disaster recovery does no harm: restores, drills, the checks of `promote` and `switch-site`, and node ids.
 
-use super::cut_off::{host, leads, serves, until_done};
 use super::failures::stop_with_snapshot;
-use super::group::Group;
+use super::fencing::{host, leads, repeat_until, serves};
+use super::harness::Group;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
@@ -40,12 +40,12 @@ pub fn promote(
     at: usize,
     accept_loss: AcceptedLoss,
 ) -> Result<PromotionView, String> {
-    let asked = Command::PromoteNode(PromoteNode {
+    let request = Command::PromoteNode(PromoteNode {
         fenced_by: "a test".to_owned(),
         accept_loss,
         ..PromoteNode::default()
     });
-    match group.command(at, asked) {
+    match group.command(at, request) {
         Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem.message),
     }
@@ -58,23 +58,23 @@ pub fn add_standby(node: Option<u64>) -> Command {
     })
 }
 
-/// Adds standby `number`, whose file names `members`.
-fn join(group: &mut Group, leader: usize, number: u8, members: &[u8]) {
-    let asked = add_standby(Some(number.into()));
-    until_done(group, leader, &asked, ChangeState::AwaitingNode);
-    group.add(number, members);
-    until_done(group, leader, &asked, ChangeState::Done);
+/// Adds standby `id`, with `members` as its `cluster.nodes`.
+fn join(group: &mut Group, leader: usize, id: u8, members: &[u8]) {
+    let request = add_standby(Some(id.into()));
+    repeat_until(group, leader, &request, ChangeState::AwaitingNode);
+    group.add(id, members);
+    repeat_until(group, leader, &request, ChangeState::Done);
 }
 
 /// Node 5 is added by mistake and removed. It never runs.
 fn waste_an_id(group: &mut Group, leader: usize) {
-    until_done(
+    repeat_until(
         group,
         leader,
         &add_standby(Some(5)),
         ChangeState::AwaitingNode,
     );
-    until_done(
+    repeat_until(
         group,
         leader,
         &Command::RemoveNode(RemoveNode { node: 5 }),
@@ -99,22 +99,23 @@ fn production() -> (Venue, MemoryStorage) {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     group.stop(0);
     let backup = restored(&group.nodes[0].disk);
     group.nodes[0].start();
-    let clients = group.log_in(clients.map(|client| client.told));
+    let clients = group.log_in(clients.map(|client| client.messages));
     let mut venue = Venue {
         group,
         clients,
         trades: 1,
     };
     venue.trade();
-    venue.group.agree();
+    venue.group.await_convergence();
     (venue, backup)
 }
 
-/// Starts `disk` with node 1's id and key on a further machine, at the address of host `address`. Returns its place.
+/// Starts `disk` with node 1's id and key on an additional host, whose address ends in `address`.
+/// Returns its index.
 fn start_copy(group: &mut Group, disk: MemoryStorage, address: u8, peers: &[u8]) -> usize {
     group.add_at(9, address, &[&[9][..], peers].concat());
     let copy = group.nodes.last_mut().unwrap();
@@ -207,7 +208,8 @@ fn a_drill_neither_fences_nor_joins_production() {
     }
 }
 
-/// Story: a restored node started from a snapshot, which has no membership. It took the members of its file for the cluster's.
+/// Regression: a restored node started from a snapshot, which has no membership, and used the nodes
+/// in its configuration instead.
 #[test]
 fn a_restored_node_finds_the_membership_before_its_snapshot() {
     let mut venue = Venue::with_standby();
@@ -215,7 +217,7 @@ fn a_restored_node_finds_the_membership_before_its_snapshot() {
     waste_an_id(&mut venue.group, leader);
     venue.trade();
     let group = &mut venue.group;
-    group.agree();
+    group.await_convergence();
     stop_with_snapshot(group, leader);
     group.nodes.iter_mut().for_each(|node| node.lose_power());
     let all = group.nodes[STANDBY].config.cluster.nodes.clone();
@@ -236,14 +238,14 @@ fn a_restored_node_finds_the_membership_before_its_snapshot() {
     assert_eq!(step(group, leader, &add_standby(None)).unwrap().node, 6);
 }
 
-/// Story: after a promotion, the id of a removed standby was offered again. The new node took the old one's entries in the log for its
-/// own, and exited with a false alarm of a split brain.
+/// Regression: after a promotion, the id of a removed standby was offered again. The new node
+/// mistook the old one's log entries for its own, and exited with a false split brain alarm.
 #[test]
 fn a_removed_node_id_is_not_reused_after_a_promotion() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.await_leader();
     waste_an_id(&mut venue.group, leader);
-    venue.group.agree();
+    venue.group.await_convergence();
     venue.lose_site();
     venue.promote("it burned").unwrap();
     let group = &mut venue.group;
@@ -262,7 +264,7 @@ fn the_survivor_of_two_voters_is_promoted_without_accepting_a_loss() {
     let mut group = Group::of(&[1, 2], |_| ());
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.agree();
+    group.await_convergence();
     group.nodes[0].running = None;
     group.run_for(LONG);
     let view = promote(&mut group, 1, AcceptedLoss::Records(0)).unwrap();
@@ -300,7 +302,7 @@ fn a_switch_that_has_begun_is_never_refused_and_can_be_repeated() {
     }
     group.nodes[STANDBY].hanging = None;
     leads(group, STANDBY);
-    group.agree();
+    group.await_convergence();
     for at in [STANDBY, leader] {
         let view = switch(group, at, 4).unwrap();
         assert_eq!((view.moved, view.to, view.voters), (false, 4, vec![4]));
@@ -325,14 +327,15 @@ fn a_switch_to_one_voter_makes_the_policy_durable() {
     group.nodes[STANDBY].lose_power();
     group.nodes[STANDBY].start();
     leads(&mut group, STANDBY);
-    let mut clients = group.log_in_at(STANDBY, clients.map(|client| client.told));
+    let mut clients = group.log_in_at(STANDBY, clients.map(|client| client.messages));
     group.trade(&mut clients, 2);
 }
 
-/// Story: the file of the second standby did not name the first one. It dropped that address when its peers sent it, because its log
-/// did not name that node yet. `switch-site` was refused, with the advice to start a node that was running.
+/// Regression: the second standby's configuration did not list the first. It dropped that address
+/// when its peers sent it, because its log did not contain that node yet. `switch-site` was
+/// refused, with the advice to start a node that was running.
 #[test]
-fn standbys_reach_each_other_although_their_files_do_not_name_each_other() {
+fn standbys_connect_without_configured_addresses() {
     let mut venue = Venue::with_standby();
     let group = &mut venue.group;
     let leader = group.await_leader();

@@ -1,8 +1,8 @@
-//! `cluster replace` and `cluster add`: new nodes come into a group while clients trade.
+//! `cluster replace`, `add` and `remove`: membership changes while clients trade.
 
-use super::by_hand::{Client, formatted};
 use super::failures::stop_with_snapshot;
-use super::group::Group;
+use super::harness::Group;
+use super::stepped::{Client, formatted};
 use lockstep_api::admin::protocol::{
     AddNode, ChangeState, Command, MembershipChange, Outcome, RemoveNode, ReplaceNode,
 };
@@ -15,32 +15,33 @@ use std::time::Duration;
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
 
-/// Takes the next step, if the node leads.
-pub fn step(group: &mut Group, at: usize, asked: &Command) -> Result<MembershipChange, String> {
-    match group.command(at, asked.clone()) {
+/// Sends one request of a membership change. Returns its progress, or the error message.
+pub fn step(group: &mut Group, at: usize, request: &Command) -> Result<MembershipChange, String> {
+    match group.command(at, request.clone()) {
         Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem.message),
     }
 }
 
-/// Clients trade until the new node is in `state`. Returns the number of the new node.
+/// Trades and repeats the request until the change reaches `state`. Returns the id of the affected
+/// node.
 #[track_caller]
 pub fn trade_until(
     group: &mut Group,
     clients: &mut [Client; 2],
     trades: &mut u32,
-    asked: &Command,
+    request: &Command,
     state: ChangeState,
 ) -> u64 {
-    let mut asked = asked.clone();
+    let mut request = request.clone();
     for _ in 0..100 {
         let leader = group.await_leader();
-        let view = step(group, leader, &asked).unwrap();
+        let view = step(group, leader, &request).unwrap();
         if let (
             ChangeState::Proposed,
             Command::AddNode(AddNode { node: new, .. })
             | Command::ReplaceNode(ReplaceNode { by: new, .. }),
-        ) = (view.state, &mut asked)
+        ) = (view.state, &mut request)
         {
             *new = Some(view.node);
         }
@@ -54,22 +55,22 @@ pub fn trade_until(
 }
 
 #[track_caller]
-fn hears_that_it_was_removed(group: &Group, at: usize) {
-    let ended = group.nodes[at].ended.as_ref().expect("it ends");
-    assert_eq!(ended.code, ExitCode::Removed, "{ended}");
-    assert!(ended.message.contains("cluster add"), "{ended}");
+fn assert_removed(group: &Group, at: usize) {
+    let exit = group.nodes[at].exit.as_ref().expect("it exits");
+    assert_eq!(exit.code, ExitCode::Removed, "{exit}");
+    assert!(exit.message.contains("cluster add"), "{exit}");
 }
 
-/// The numbers of the nodes that are left, and that of the new one.
+/// Returns the ids of the remaining nodes and of the new one.
 fn members(group: &Group, lost: usize, new: u8) -> Vec<u8> {
-    let mut members: Vec<_> = group.nodes.iter().map(|node| node.number).collect();
+    let mut members: Vec<_> = group.nodes.iter().map(|node| node.id).collect();
     members.remove(lost);
     members.push(new);
     members
 }
 
 #[test]
-fn a_new_node_takes_the_place_of_one_that_lost_its_disk_and_then_the_leader_may_die() {
+fn replacement_restores_fault_tolerance() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     let mut trades = 1;
@@ -78,42 +79,42 @@ fn a_new_node_takes_the_place_of_one_that_lost_its_disk_and_then_the_leader_may_
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     group.nodes[lost].running = None;
 
-    let node = group.nodes[lost].number.into();
-    let asked = Command::ReplaceNode(ReplaceNode { node, by: None });
-    let refused = step(&mut group, other, &asked).unwrap_err();
+    let node = group.nodes[lost].id.into();
+    let request = Command::ReplaceNode(ReplaceNode { node, by: None });
+    let refused = step(&mut group, other, &request).unwrap_err();
     assert!(refused.contains("give the command there"), "{refused}");
     let by = trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::AwaitingNode,
     );
-    assert_eq!(by, 4, "a number is never used twice");
+    assert_eq!(by, 4, "an id is never reused");
     let by = Some(by);
-    let asked = Command::ReplaceNode(ReplaceNode { node, by });
+    let request = Command::ReplaceNode(ReplaceNode { node, by });
     let members = members(&group, lost, 4);
     group.add(4, &members);
     trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::Done,
     );
-    group.agree();
+    group.await_convergence();
 
-    // The new node is one of the two that are left.
+    // The new node is one of the two survivors.
     group.nodes[leader].running = None;
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     trades += 1;
     group.trade(&mut clients, trades);
 
-    // The old one comes back with its old disk and its old vote. It hears that its place was taken, and ends.
-    group.nodes[lost].may_end = true;
+    // The replaced node returns with its old disk. It is notified of its removal, and exits.
+    group.nodes[lost].may_exit = true;
     group.nodes[lost].start();
     group.run_for(LONG);
-    hears_that_it_was_removed(&group, lost);
+    assert_removed(&group, lost);
     let serving = group.await_leader();
     assert_ne!(serving, lost);
     let view = group.view(serving);
@@ -124,20 +125,21 @@ fn a_new_node_takes_the_place_of_one_that_lost_its_disk_and_then_the_leader_may_
     group.run_for(LONG);
     assert_eq!(group.leader(), None, "an old vote counted");
 
-    // Everybody knows the members after a restart, although two files still name the old ones.
+    // The membership survives a restart, although two configuration files still list the old nodes.
     for at in [leader, other, 3] {
         group.nodes[at].running = None;
         group.nodes[at].start();
     }
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     trades += 1;
     group.trade(&mut clients, trades);
-    group.agree();
+    group.await_convergence();
 }
 
-/// While the new node was being filled, its disk broke too, and the leader changed. The operator repeats the command.
+/// During state sync the new node loses its disk too, and the leader changes. The operator repeats
+/// the command.
 #[test]
-fn a_replacement_that_was_interrupted_goes_on() {
+fn interrupted_replacement_resumes() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     let mut trades = 1;
@@ -145,15 +147,15 @@ fn a_replacement_that_was_interrupted_goes_on() {
     let leader = group.leader().unwrap();
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     group.nodes[lost].running = None;
-    let asked = Command::ReplaceNode(ReplaceNode {
-        node: group.nodes[lost].number.into(),
+    let request = Command::ReplaceNode(ReplaceNode {
+        node: group.nodes[lost].id.into(),
         by: Some(7),
     });
     trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::AwaitingNode,
     );
     let members = members(&group, lost, 7);
@@ -166,40 +168,41 @@ fn a_replacement_that_was_interrupted_goes_on() {
     group.run_for(LONG);
     assert_eq!(group.leader(), None, "one of three is left");
     group.nodes[leader].start();
-    let to = group.nodes[other].number;
+    let to = group.nodes[other].id;
     let before = group.await_leader();
     if before != other {
-        group.tell(
+        group.admin(
             before,
             &format!(r#"{{"transfer_leadership":{{"to":{to}}}}}"#),
         );
     }
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.nodes[3].start();
     trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::Done,
     );
-    group.agree();
+    group.await_convergence();
     group.nodes[other].running = None;
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     trades += 1;
     group.trade(&mut clients, trades);
 }
 
-/// A venue began with one node. Its journal, with its days and open orders, becomes the first copy of a group's log.
+/// A venue starts on a single node. Its journal, with its trading days and open orders, becomes the
+/// cluster's log.
 #[test]
-fn a_node_that_ran_alone_becomes_the_first_of_three_without_a_copy() {
+fn single_node_grows_into_cluster_in_place() {
     let mut group = Group::of(&[1], |_| ());
     let node = &mut group.nodes[0];
     node.running = None;
     let written = std::mem::take(&mut node.config.cluster);
     node.disk = formatted(1, 9);
     node.start();
-    group.run("a gateway", |group| {
+    group.run("order entry", |group| {
         let status = group.nodes[0].status().unwrap();
         status.listening().is_some()
     });
@@ -211,51 +214,51 @@ fn a_node_that_ran_alone_becomes_the_first_of_three_without_a_copy() {
     node.running = None;
     node.config.cluster = written;
     node.start();
-    let mut clients = group.log_in(clients.map(|client| client.told));
-    for number in 2..=3 {
-        let asked = Command::AddNode(AddNode {
-            node: Some(number.into()),
+    let mut clients = group.log_in(clients.map(|client| client.messages));
+    for id in 2..=3 {
+        let request = Command::AddNode(AddNode {
+            node: Some(id.into()),
             standby: false,
         });
         trade_until(
             &mut group,
             &mut clients,
             &mut trades,
-            &asked,
+            &request,
             ChangeState::AwaitingNode,
         );
-        let members: Vec<_> = (1..=number).collect();
-        group.add(number, &members);
+        let members: Vec<_> = (1..=id).collect();
+        group.add(id, &members);
         trade_until(
             &mut group,
             &mut clients,
             &mut trades,
-            &asked,
+            &request,
             ChangeState::Done,
         );
     }
-    group.agree();
+    group.await_convergence();
     group.nodes[0].running = None;
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     trades += 1;
     group.trade(&mut clients, trades);
 
-    // Somebody removes the section `[cluster]`, because it seems to be the quickest way out of a trouble.
+    // Removing the `[cluster]` section must not turn a replica back into a single node.
     let refused =
         lockstep_cluster::membership::bootstrap::refuse_to_run_alone(&group.nodes[0].disk)
             .unwrap_err();
     assert!(refused.message.contains("[cluster]"), "{refused}");
 }
 
-/// The venue keeps its log for years, and the nodes moved its beginning to their archives. A new node needs all of it.
+/// The start of the log has been moved to the archives. A new node needs all of it.
 #[test]
-fn a_new_node_is_filled_from_the_archive() {
+fn new_node_syncs_from_archive() {
     const ORDERS: u32 = 14_000;
     let mut group = Group::new();
     let [mut buyer, _] = group.log_in(Default::default());
     (1..=ORDERS).for_each(|number| buyer.order(number, b'B'));
-    group.run("answers", |_| buyer.hear().len() > ORDERS as usize);
-    group.agree();
+    group.run("responses", |_| buyer.poll().len() > ORDERS as usize);
+    group.await_convergence();
     let leader = group.leader().unwrap();
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     group.nodes[lost].running = None;
@@ -271,14 +274,14 @@ fn a_new_node_is_filled_from_the_archive() {
         node.start();
     }
 
-    let asked = Command::ReplaceNode(ReplaceNode {
-        node: group.nodes[lost].number.into(),
+    let request = Command::ReplaceNode(ReplaceNode {
+        node: group.nodes[lost].id.into(),
         by: Some(4),
     });
     let until = |group: &mut Group, state: ChangeState| {
         for _ in 0..200 {
             let leader = group.await_leader();
-            let view = step(group, leader, &asked).unwrap();
+            let view = step(group, leader, &request).unwrap();
             assert_ne!(view.state, ChangeState::Stuck);
             if view.state == state {
                 return;
@@ -291,12 +294,12 @@ fn a_new_node_is_filled_from_the_archive() {
     let members = members(&group, lost, 4);
     group.add(4, &members);
     until(&mut group, ChangeState::Done);
-    group.agree();
+    group.await_convergence();
 }
 
-/// A venue gives up its second site. The group gets smaller, one node after the other, and a number is never used again.
+/// A venue decommissions its second site, one node at a time. Node ids are never reused.
 #[test]
-fn a_group_shrinks_while_it_trades_and_never_below_what_it_needs() {
+fn cluster_shrinks_online_without_losing_quorum() {
     let mut group = Group::of(&[1, 2, 3, 4, 5], |_| ());
     let mut clients = group.log_in(Default::default());
     let mut trades = 1;
@@ -304,65 +307,66 @@ fn a_group_shrinks_while_it_trades_and_never_below_what_it_needs() {
     let leader = group.leader().unwrap();
     let [last, other, third, fourth] = [4, 3, 2, 1].map(|after| (leader + after) % 5);
     let remove = |group: &Group, at: usize| {
-        let node = group.nodes[at].number.into();
+        let node = group.nodes[at].id.into();
         Command::RemoveNode(RemoveNode { node })
     };
-    let asked = remove(&group, leader);
-    let refused = step(&mut group, leader, &asked).unwrap_err();
+    let request = remove(&group, leader);
+    let refused = step(&mut group, leader, &request).unwrap_err();
     assert!(refused.contains("transfer"), "{refused}");
     for at in [last, other] {
-        let asked = remove(&group, at);
-        group.nodes[at].may_end = true;
+        let request = remove(&group, at);
+        group.nodes[at].may_exit = true;
         trade_until(
             &mut group,
             &mut clients,
             &mut trades,
-            &asked,
+            &request,
             ChangeState::Done,
         );
         group.run_for(LONG);
-        hears_that_it_was_removed(&group, at);
+        assert_removed(&group, at);
     }
     assert_eq!(group.view(leader).members.len(), 3);
     group.nodes[third].running = None;
     group.run_for(LONG);
     trades += 1;
     group.trade(&mut clients, trades);
-    // Two would be left, and one of them is dead.
-    let asked = remove(&group, fourth);
-    let refused = step(&mut group, leader, &asked).unwrap_err();
+    // Two voters would remain, and one of them is down.
+    let request = remove(&group, fourth);
+    let refused = step(&mut group, leader, &request).unwrap_err();
     assert!(refused.contains("stand still"), "{refused}");
-    let asked = Command::AddNode(AddNode::default());
+    let request = Command::AddNode(AddNode::default());
     let by = trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::AwaitingNode,
     );
-    assert_eq!(by, 6, "a number is never used twice");
+    assert_eq!(by, 6, "an id is never reused");
 }
 
-/// Story: the node with the lowest number was removed while it was down, and the others' files no longer named it. It waits for the others
-/// to connect, and nobody did. So it ran for weeks without a word, and its operator believed that it was a member.
+/// Regression: the node with the lowest id was removed while it was down, and dropped from its
+/// peers' configuration. That node only accepts connections, and no peer dialled it. It ran for
+/// weeks without an error, and its operator believed that it was still a member.
 #[test]
-fn a_removed_node_with_the_lowest_number_hears_it_when_it_comes_back() {
+fn removed_node_with_lowest_id_exits_on_return() {
     let mut group = Group::of(&[1, 2, 3, 4], |_| ());
     let mut clients = group.log_in(Default::default());
     let mut trades = 1;
     group.trade(&mut clients, trades);
-    group.agree();
+    group.await_convergence();
     if group.leader() == Some(0) {
-        group.tell(0, r#"{"transfer_leadership":{"to":2}}"#);
-        clients = group.log_in(clients.map(|client| client.told));
+        group.admin(0, r#"{"transfer_leadership":{"to":2}}"#);
+        clients = group.log_in(clients.map(|client| client.messages));
     }
     group.nodes[0].running = None;
-    let asked = Command::RemoveNode(RemoveNode { node: 1 });
+    let request = Command::RemoveNode(RemoveNode { node: 1 });
     trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::Done,
     );
     for at in 1..4 {
@@ -372,29 +376,29 @@ fn a_removed_node_with_the_lowest_number_hears_it_when_it_comes_back() {
         group.nodes[at].start();
     }
     group.await_leader();
-    group.nodes[0].may_end = true;
+    group.nodes[0].may_exit = true;
     group.nodes[0].start();
-    group.run("its end", |group| group.nodes[0].ended.is_some());
-    hears_that_it_was_removed(&group, 0);
-    // It says the same at each start.
-    group.nodes[0].ended = None;
+    group.run("its exit", |group| group.nodes[0].exit.is_some());
+    assert_removed(&group, 0);
+    // It exits in the same way at every start.
+    group.nodes[0].exit = None;
     group.nodes[0].start();
-    group.run("its end", |group| group.nodes[0].ended.is_some());
-    hears_that_it_was_removed(&group, 0);
+    group.run("its exit", |group| group.nodes[0].exit.is_some());
+    assert_removed(&group, 0);
 }
 
-/// Story: a node was down when the operator added a fourth one. The new node got a vote that did not count, because it had never
-/// reached the one that was down. Two of four were left, and the group stood still.
+/// Regression: a node was down when the operator added a fourth. The new voter's vote did not
+/// count, because it had never reached that node. That left two of four, and quorum was lost.
 #[test]
-fn a_further_node_gets_no_vote_while_it_could_stop_the_group() {
+fn learner_gets_no_vote_if_that_could_lose_quorum() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     let mut trades = 1;
     group.trade(&mut clients, trades);
     let leader = group.leader().unwrap();
-    let away = (leader + 1) % 3;
-    group.nodes[away].running = None;
-    let asked = Command::AddNode(AddNode {
+    let down = (leader + 1) % 3;
+    group.nodes[down].running = None;
+    let request = Command::AddNode(AddNode {
         node: Some(4),
         standby: false,
     });
@@ -402,106 +406,109 @@ fn a_further_node_gets_no_vote_while_it_could_stop_the_group() {
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::AwaitingNode,
     );
     group.add(4, &[1, 2, 3, 4]);
     let mut refused = None;
     for _ in 0..100 {
         group.run_for(Duration::from_millis(50));
-        match step(&mut group, leader, &asked) {
+        match step(&mut group, leader, &request) {
             Ok(view) => assert_ne!(view.state, ChangeState::Done),
-            Err(why) => refused = Some(why),
+            Err(reason) => refused = Some(reason),
         }
         if refused.is_some() {
             break;
         }
     }
-    let missing = format!("check that node {} runs", group.nodes[away].number);
+    let missing = format!("check that node {} runs", group.nodes[down].id);
     assert!(
-        refused.as_ref().is_some_and(|why| why.contains(&missing)),
+        refused
+            .as_ref()
+            .is_some_and(|reason| reason.contains(&missing)),
         "{refused:?}"
     );
     trades += 1;
     group.trade(&mut clients, trades);
-    group.nodes[away].start();
-    // Before the leader has heard of it, the command still says that it must be started.
+    group.nodes[down].start();
+    // The command is still refused until the leader has reconnected to that node.
     group.run_for(Duration::from_millis(100));
     trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::Done,
     );
-    group.agree();
+    group.await_convergence();
 }
 
-/// Story: an operator mistyped a number, and `replace` took the vote of a healthy node for good. For the leader the command never
-/// ended. Given again after its success, it said that nothing was done; and `remove 9` succeeded in a group of three.
+/// Regression: an operator mistyped an id, and `replace` permanently removed a healthy voter.
+/// Applied to the leader, the command never completed. Repeated after success, it reported that
+/// nothing was done. `remove 9` succeeded in a cluster of three.
 #[test]
-fn only_a_lost_node_is_replaced_and_repeated_commands_tell_the_truth() {
+fn replace_refuses_live_node_and_is_idempotent() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     let mut trades = 1;
     group.trade(&mut clients, trades);
-    group.agree();
+    group.await_convergence();
     let leader = group.leader().unwrap();
     let lost = (leader + 1) % 3;
-    let number = |group: &Group, at: usize| u64::from(group.nodes[at].number);
+    let id = |group: &Group, at: usize| u64::from(group.nodes[at].id);
     let replace = |node| Command::ReplaceNode(ReplaceNode { node, by: None });
-    let old = number(&group, lost);
+    let old = id(&group, lost);
     let cases = [
         (replace(old), "is alive: stop it first"),
-        (replace(number(&group, leader)), "transfer"),
+        (replace(id(&group, leader)), "transfer"),
         (replace(9), "never met"),
         (Command::RemoveNode(RemoveNode { node: 9 }), "never met"),
     ];
-    for (asked, why) in cases {
-        let refused = step(&mut group, leader, &asked).unwrap_err();
-        assert!(refused.contains(why), "{refused}");
+    for (request, reason) in cases {
+        let refused = step(&mut group, leader, &request).unwrap_err();
+        assert!(refused.contains(reason), "{refused}");
     }
     assert_eq!(group.view(leader).members.len(), 3, "nothing was done");
 
     group.nodes[lost].running = None;
-    let asked = replace(old);
+    let request = replace(old);
     trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::AwaitingNode,
     );
-    // The number was a mistake, and nobody has ever met this node.
-    let dismiss = Command::RemoveNode(RemoveNode { node: 4 });
+    // The id was a mistake, and that node has never connected.
+    let remove = Command::RemoveNode(RemoveNode { node: 4 });
     trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &dismiss,
+        &remove,
         ChangeState::Done,
     );
     let by = trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &asked,
+        &request,
         ChangeState::AwaitingNode,
     );
     assert_eq!(by, 5, "a removed node does not come back");
     let members = members(&group, lost, 5);
     group.add(5, &members);
     let by = Some(by);
-    let go_on = Command::ReplaceNode(ReplaceNode { node: old, by });
+    let resume = Command::ReplaceNode(ReplaceNode { node: old, by });
     trade_until(
         &mut group,
         &mut clients,
         &mut trades,
-        &go_on,
+        &resume,
         ChangeState::Done,
     );
     let leader = group.await_leader();
-    let again = step(&mut group, leader, &asked).unwrap();
+    let again = step(&mut group, leader, &request).unwrap();
     assert_eq!((again.node, again.state), (old, ChangeState::Done));
     assert_eq!(group.view(leader).members.len(), 3, "no further node");
 }
@@ -512,25 +519,25 @@ fn only_a_lost_node_is_replaced_and_repeated_commands_tell_the_truth() {
 fn a_request_without_a_node_id_proposes_one_and_changes_nothing() {
     let mut group = Group::new();
     let leader = group.await_leader();
-    group.agree();
+    group.await_convergence();
     let lost = (leader + 1) % 3;
     group.nodes[lost].running = None;
     group.run_for(LONG);
-    let node = group.nodes[lost].number.into();
+    let node = group.nodes[lost].id.into();
     let add = |standby| {
         Command::AddNode(AddNode {
             node: None,
             standby,
         })
     };
-    for asked in [
+    for request in [
         add(true),
         add(false),
         Command::ReplaceNode(ReplaceNode { node, by: None }),
     ] {
-        let view = step(&mut group, leader, &asked).unwrap();
+        let view = step(&mut group, leader, &request).unwrap();
         assert_eq!((view.node, view.state), (4, ChangeState::Proposed));
         group.run_for(Duration::from_millis(100));
-        assert_eq!(group.view(leader).members.len(), 3, "{asked:?}");
+        assert_eq!(group.view(leader).members.len(), 3, "{request:?}");
     }
 }

@@ -1,9 +1,10 @@
-//! A standby in another place: it slows nobody down, goes on alone when the group is lost, and the group moves to it and back.
+//! A standby at a second site: it adds no latency, can be promoted when the cluster is lost, and
+//! supports a switchover in both directions.
 
-use super::by_hand::Client;
-use super::group::Group;
+use super::harness::Group;
 use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
+use super::stepped::Client;
 use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, NodeRole, Outcome, PromoteNode, PromotionView,
     RemoveNode, SwitchView,
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
-/// The standby's place in [`Group::nodes`].
+/// The standby's index in [`Group::nodes`].
 pub const STANDBY: usize = 3;
 
 pub struct Venue {
@@ -30,7 +31,7 @@ impl Venue {
         let mut clients = group.log_in(Default::default());
         let mut trades = 1;
         group.trade(&mut clients, trades);
-        let asked = Command::AddNode(AddNode {
+        let request = Command::AddNode(AddNode {
             node: Some(4),
             standby: true,
         });
@@ -38,7 +39,7 @@ impl Venue {
             &mut group,
             &mut clients,
             &mut trades,
-            &asked,
+            &request,
             ChangeState::AwaitingNode,
         );
         group.add(4, &[1, 2, 3, 4]);
@@ -46,10 +47,10 @@ impl Venue {
             &mut group,
             &mut clients,
             &mut trades,
-            &asked,
+            &request,
             ChangeState::Done,
         );
-        group.agree();
+        group.await_convergence();
         Self {
             group,
             clients,
@@ -62,10 +63,13 @@ impl Venue {
         self.group.trade(&mut self.clients, self.trades);
     }
 
-    /// The clients come back, at this node, and get all that they have missed.
+    /// Reconnects the clients to the node at `at`, and resumes their sessions.
     pub fn log_in_at(&mut self, at: usize) {
-        let told = self.clients.each_mut().map(|c| std::mem::take(&mut c.told));
-        self.clients = self.group.log_in_at(at, told);
+        let messages = self
+            .clients
+            .each_mut()
+            .map(|c| std::mem::take(&mut c.messages));
+        self.clients = self.group.log_in_at(at, messages);
     }
 
     pub fn lose_site(&mut self) {
@@ -73,13 +77,13 @@ impl Venue {
         self.group.run_for(LONG);
     }
 
-    pub fn promote(&mut self, cut_off: &str) -> Result<PromotionView, String> {
-        let asked = Command::PromoteNode(PromoteNode {
-            fenced_by: cut_off.to_owned(),
+    pub fn promote(&mut self, fenced_by: &str) -> Result<PromotionView, String> {
+        let request = Command::PromoteNode(PromoteNode {
+            fenced_by: fenced_by.to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             ..PromoteNode::default()
         });
-        match self.group.command(STANDBY, asked) {
+        match self.group.command(STANDBY, request) {
             Outcome::Ok(view) => Ok(view.try_into().unwrap()),
             Outcome::Error(problem) => Err(problem.message),
         }
@@ -94,7 +98,7 @@ impl Venue {
 }
 
 #[test]
-fn a_standby_has_everything_and_delays_nobody() {
+fn standby_replicates_without_delaying_commits() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
     let view = venue.group.view(leader);
@@ -106,26 +110,26 @@ fn a_standby_has_everything_and_delays_nobody() {
     assert_eq!((ready(leader), ready(STANDBY)), (1, 1));
     let own = venue.group.view(STANDBY);
     assert_eq!(own.role, NodeRole::Learner);
-    let outlook = own.promotion.unwrap();
-    assert_eq!((outlook.lag_records, outlook.unapplied), (0, 0));
+    let preview = own.promotion.unwrap();
+    assert_eq!((preview.lag_records, preview.unapplied), (0, 0));
 
-    // Story: the next voter was to come in, and the standby of the other site got the vote instead.
-    let asked = Command::AddNode(AddNode::default());
+    // Regression: a request for a new voter gave the vote to the other site's standby instead.
+    let request = Command::AddNode(AddNode::default());
     let trades = &mut venue.trades;
     let next = trade_until(
         &mut venue.group,
         &mut venue.clients,
         trades,
-        &asked,
+        &request,
         ChangeState::AwaitingNode,
     );
     assert_eq!(next, 5);
-    let dismiss = Command::RemoveNode(RemoveNode { node: 5 });
+    let remove = Command::RemoveNode(RemoveNode { node: 5 });
     trade_until(
         &mut venue.group,
         &mut venue.clients,
         trades,
-        &dismiss,
+        &remove,
         ChangeState::Done,
     );
 
@@ -138,20 +142,21 @@ fn a_standby_has_everything_and_delays_nobody() {
         !standby.connected && standby.lag_records > Some(0),
         "{standby:?}"
     );
-    let asked = Command::AddNode(AddNode {
+    let request = Command::AddNode(AddNode {
         node: Some(4),
         standby: true,
     });
-    let filling = step(&mut venue.group, leader, &asked).unwrap();
-    assert_eq!(filling.state, ChangeState::AwaitingNode, "it is away");
+    let progress = step(&mut venue.group, leader, &request).unwrap();
+    assert_eq!(progress.state, ChangeState::AwaitingNode, "it is down");
     venue.group.nodes[STANDBY].start();
-    venue.group.agree();
+    venue.group.await_convergence();
 }
 
-/// Story: the group had moved to its other site, where one node votes, and an older copy of that node's folder was put back. It led at once
-/// with the shorter log: acknowledged orders were gone, and the standbys, which had them, ended because their states differed.
+/// Regression: after a switchover to a site with one voter, that node's directory was rolled back
+/// to an older copy. It became leader at once with the shorter log. Acknowledged orders were lost,
+/// and the standbys that had them exited as diverged.
 #[test]
-fn an_only_voter_that_has_forgotten_does_not_lead_while_standbys_know_more() {
+fn rolled_back_sole_voter_does_not_lead_while_standbys_are_ahead() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
     let moved = venue.group.command(leader, switch_to(4));
@@ -160,7 +165,7 @@ fn an_only_voter_that_has_forgotten_does_not_lead_while_standbys_know_more() {
         venue.await_standby();
         venue.log_in_at(STANDBY);
         venue.trade();
-        venue.group.agree();
+        venue.group.await_convergence();
         venue.group.run_for(Duration::from_millis(300));
         venue.group.stop(STANDBY);
     };
@@ -178,22 +183,23 @@ fn an_only_voter_that_has_forgotten_does_not_lead_while_standbys_know_more() {
     };
     assert!(refused.message.contains("promote --force"), "{refused:?}");
 
-    // A node that has everything goes on.
+    // Promote a node that has the complete log.
     (1..=STANDBY).for_each(|at| venue.group.nodes[at].running = None);
     venue.group.run_for(LONG);
-    let asked = Command::PromoteNode(PromoteNode {
+    let request = Command::PromoteNode(PromoteNode {
         fenced_by: "it is stopped".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
-    let promoted = venue.group.command(0, asked);
+    let promoted = venue.group.command(0, request);
     assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
     venue.group.await_leader();
     venue.log_in_at(0);
     venue.trade();
 }
 
-/// Story: a venue gave up its second site. Its alarm still saw a standby that was ready, with the lag of its last day.
+/// Regression: after a venue removed its second site, the counters still showed a ready standby
+/// with its last lag.
 #[test]
 fn counters_of_standbys_are_zero_when_the_last_one_was_removed() {
     let mut venue = Venue::with_standby();
@@ -209,26 +215,27 @@ fn counters_of_standbys_are_zero_when_the_last_one_was_removed() {
     venue.group.nodes[STANDBY].running = None;
     venue.trade();
     venue.group.nodes[STANDBY].start();
-    venue.group.agree();
+    venue.group.await_convergence();
     venue.group.run_for(Duration::from_millis(300));
     assert_eq!(counters(&venue), [1, 0, 0]);
-    venue.group.nodes[STANDBY].may_end = true;
-    let dismiss = Command::RemoveNode(RemoveNode { node: 4 });
+    venue.group.nodes[STANDBY].may_exit = true;
+    let remove = Command::RemoveNode(RemoveNode { node: 4 });
     let trades = &mut venue.trades;
     trade_until(
         &mut venue.group,
         &mut venue.clients,
         trades,
-        &dismiss,
+        &remove,
         ChangeState::Done,
     );
     venue.group.run_for(Duration::from_millis(300));
     assert_eq!(counters(&venue), [0, 0, 0]);
 }
 
-/// Story: a site burned down. The other one had every order, and its node waited for a majority that never came back.
+/// Regression: a site was lost. The other site's node had every order, but waited for a quorum that
+/// never returned.
 #[test]
-fn a_standby_goes_on_alone_when_its_group_is_lost() {
+fn standby_is_promoted_after_site_loss() {
     let mut venue = Venue::with_standby();
     let refused = venue.promote("by mistake").unwrap_err();
     assert!(refused.contains("switch-site"), "{refused}");
@@ -245,24 +252,24 @@ fn a_standby_goes_on_alone_when_its_group_is_lost() {
     venue.log_in_at(STANDBY);
     venue.trade();
 
-    // The word was false: the old site lives. Its nodes end when they hear that the group has gone on without them.
+    // The old site was not really fenced. Its nodes exit when they learn of the promotion.
     for node in &mut venue.group.nodes[..STANDBY] {
-        node.may_end = true;
+        node.may_exit = true;
         node.start();
     }
-    venue.group.run("the end of the old site", |group| {
+    venue.group.run("the old site to exit", |group| {
         let mut old = group.nodes[..STANDBY].iter();
         old.all(|node| node.running.is_none())
     });
     for node in &venue.group.nodes[..STANDBY] {
-        let why = node.ended.as_ref().unwrap().to_string();
-        assert!(why.contains("cluster rejoin"), "{why}");
+        let reason = node.exit.as_ref().unwrap().to_string();
+        assert!(reason.contains("cluster rejoin"), "{reason}");
     }
     venue.trade();
     let view = venue.group.view(STANDBY);
     assert_eq!((view.members.len(), view.leader), (1, Some(4)));
 
-    // Its lineage survives it.
+    // The timeline survives a restart.
     venue.group.nodes[STANDBY].running = None;
     venue.group.nodes[STANDBY].start();
     venue.await_standby();
@@ -270,32 +277,33 @@ fn a_standby_goes_on_alone_when_its_group_is_lost() {
     venue.trade();
 }
 
-/// Story: a site was lost, and a new node came to the one that went on alone. That one failed before the new node had the whole log. What it
-/// had was from before the loss, so after the restart the new node was taken for one of the lost site, and ended.
+/// Regression: a new node joined a promoted node, which failed before state sync was complete. The
+/// new node's log ended before the promotion, so after the restart it was mistaken for a node of
+/// the lost site, and fenced.
 #[test]
-fn a_new_node_is_filled_after_a_loss_although_the_leader_fails_meanwhile() {
+fn state_sync_after_promotion_survives_leader_crash() {
     let mut venue = Venue::with_standby();
     venue.lose_site();
     venue.promote("the power of site A is off").unwrap();
     venue.await_standby();
     let group = &mut venue.group;
-    for (number, steps) in (5..).zip([1, 2, 3, 4, 5, 6]) {
-        let asked = Command::AddNode(AddNode {
-            node: Some(number.into()),
+    for (id, steps) in (5..).zip([1, 2, 3, 4, 5, 6]) {
+        let request = Command::AddNode(AddNode {
+            node: Some(id.into()),
             standby: true,
         });
         let until = |group: &mut Group, state: ChangeState| {
             for _ in 0..100 {
                 group.await_leader();
-                if step(group, STANDBY, &asked).unwrap().state == state {
+                if step(group, STANDBY, &request).unwrap().state == state {
                     return;
                 }
                 group.run_for(Duration::from_millis(20));
             }
-            panic!("node {number} is never {state:?}");
+            panic!("node {id} is never {state:?}");
         };
         until(group, ChangeState::AwaitingNode);
-        group.add(number, &[4, number]);
+        group.add(id, &[4, id]);
         (0..steps).for_each(|_| group.step());
         group.nodes[STANDBY].running = None;
         group.run_for(Duration::from_millis(50));
@@ -304,22 +312,23 @@ fn a_new_node_is_filled_after_a_loss_although_the_leader_fails_meanwhile() {
     }
 }
 
-/// Story: a standby was told to go on alone. It told the other nodes before its own disk knew it, and they ended. Then its power failed, and
-/// it knew nothing of a promotion. But the others' operators had read that their journals were to be set aside.
+/// Regression: a standby announced its promotion before persisting it, and its peers exited as
+/// fenced. It then lost power, and with it the promotion, but the operators had already been
+/// advised to set the peers' journals aside.
 #[test]
-fn nobody_hears_of_a_promotion_before_it_is_certain() {
+fn promotion_is_announced_only_when_durable() {
     let mut venue = Venue::with_standby();
     (0..2).for_each(|at| venue.group.nodes[at].running = None);
     venue.group.run_for(LONG);
     let standby = &mut venue.group.nodes[STANDBY];
     standby.hanging_helper = Some("votes");
-    let asked = Command::PromoteNode(PromoteNode {
-        fenced_by: "the others burned".to_owned(),
+    let request = Command::PromoteNode(PromoteNode {
+        fenced_by: "the peers are powered off".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
-    let _ = (standby.running.as_ref().unwrap().commands).give(asked, "a test");
-    // The survivor would fail the test if it ended.
+    let _ = (standby.running.as_ref().unwrap().commands).give(request, "a test");
+    // An exit of the surviving voter would fail the test.
     venue.group.run_for(LONG);
     let standby = &mut venue.group.nodes[STANDBY];
     standby.hanging_helper = None;
@@ -329,23 +338,23 @@ fn nobody_hears_of_a_promotion_before_it_is_certain() {
     let leader = venue.group.await_leader();
     venue.log_in_at(leader);
     venue.trade();
-    venue.group.agree();
+    venue.group.await_convergence();
 }
 
 /// Story: a node without a single record was promoted by mistake, and a second, empty venue took orders.
 #[test]
-fn an_empty_node_never_goes_on_alone() {
+fn empty_node_is_never_promoted() {
     let mut group = Group::of(&[1, 2, 3], |_| ());
     (0..2).for_each(|at| group.nodes[at].running = None);
     group.run_for(LONG);
-    let asked = Command::PromoteNode(PromoteNode {
+    let request = Command::PromoteNode(PromoteNode {
         fenced_by: "x".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
         dry_run: false,
     });
-    let Outcome::Error(refused) = group.command(2, asked) else {
-        panic!("it went on alone");
+    let Outcome::Error(refused) = group.command(2, request) else {
+        panic!("it was promoted");
     };
     assert!(
         refused.message.contains("still being filled"),
@@ -353,44 +362,44 @@ fn an_empty_node_never_goes_on_alone() {
     );
 }
 
-/// Story: the promotion of a voter was cut off by a crash. Its log ended with a batch of a later term, so it won the next election, and
-/// orders were lost which the other two had acknowledged.
+/// Regression: a crash interrupted the promotion of a voter. Its log ended with a batch of a later
+/// term, so it won the next election, and orders that the other two had acknowledged were lost.
 #[test]
-fn a_voter_whose_promotion_was_cut_off_wins_no_election_by_it() {
+fn interrupted_promotion_does_not_win_election() {
     let mut venue = Venue::with_standby();
     venue.group.nodes[STANDBY].running = None;
     let leader = venue.group.leader().unwrap();
-    let cut = (leader + 1) % STANDBY;
+    let crashed = (leader + 1) % STANDBY;
     let all = venue.group.nodes[STANDBY].config.cluster.nodes.clone();
-    venue.group.nodes[cut].config.cluster.nodes = all;
+    venue.group.nodes[crashed].config.cluster.nodes = all;
     for steps in 0..200 {
-        venue.group.nodes[cut].running = None;
+        venue.group.nodes[crashed].running = None;
         venue.trade();
         (0..STANDBY).for_each(|at| venue.group.nodes[at].running = None);
-        venue.group.nodes[cut].start();
+        venue.group.nodes[crashed].start();
         venue.group.run_for(LONG);
-        let asked = Command::PromoteNode(PromoteNode {
+        let request = Command::PromoteNode(PromoteNode {
             fenced_by: "x".to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
             dry_run: false,
         });
-        let node = venue.group.nodes[cut].running.as_ref().unwrap();
-        let _ = node.commands.give(asked, "a test");
+        let node = venue.group.nodes[crashed].running.as_ref().unwrap();
+        let _ = node.commands.give(request, "a test");
         (0..steps).for_each(|_| venue.group.step());
-        venue.group.nodes[cut].running = None;
-        venue.group.nodes[cut].start();
+        venue.group.nodes[crashed].running = None;
+        venue.group.nodes[crashed].start();
         venue.group.run_for(Duration::from_millis(300));
-        if venue.group.leader() == Some(cut) {
+        if venue.group.leader() == Some(crashed) {
             assert!(steps > 3, "{steps}");
             return;
         }
-        (0..STANDBY).for_each(|at| match at == cut {
+        (0..STANDBY).for_each(|at| match at == crashed {
             true => {}
             false => venue.group.nodes[at].start(),
         });
         let next = venue.group.await_leader();
-        // Clients that have more than the leader would be refused.
+        // A client that is ahead of the leader would be rejected.
         venue.log_in_at(next);
         venue.trade();
         venue.group.run_for(Duration::from_millis(100));
@@ -398,9 +407,9 @@ fn a_voter_whose_promotion_was_cut_off_wins_no_election_by_it() {
     panic!("never promoted");
 }
 
-/// The venue moves to its other site before the power of the first one is switched off, and comes back later.
+/// A planned switchover before the first site is powered off, and a switchback later.
 #[test]
-fn a_group_moves_to_its_standby_and_back_and_loses_nothing() {
+fn switchover_and_switchback_lose_nothing() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
     let moved = |venue: &mut Venue, at, to| match venue.group.command(at, switch_to(to)) {
@@ -415,7 +424,7 @@ fn a_group_moves_to_its_standby_and_back_and_loses_nothing() {
     venue.group.run_for(LONG);
     venue.trade();
     (0..STANDBY).for_each(|at| venue.group.nodes[at].start());
-    venue.group.agree();
+    venue.group.await_convergence();
 
     assert!(moved(&mut venue, STANDBY, 1).to < 4);
     let leader = venue.group.await_leader();
@@ -430,16 +439,16 @@ fn a_group_moves_to_its_standby_and_back_and_loses_nothing() {
     assert!(votes.eq([(true, false), (true, false), (true, false), (false, true)]));
 }
 
-/// The machine of the standby fails at each moment of its promotion, and the operator gives the command again.
+/// The standby crashes at each step of its promotion, and the operator repeats the command.
 #[test]
-fn a_promotion_that_is_cut_off_changes_nothing_or_everything() {
+fn promotion_is_atomic_across_crashes() {
     let mut venue = Venue::with_standby();
     venue.lose_site();
     let mut failed = 0;
     let last = (0..200).find(|steps| {
         let command = Command::PromoteNode(PromoteNode {
             fenced_by: "the power is off".to_owned(),
-            // After a power cut the node cannot know whether it has forgotten anything.
+            // After a power loss the node cannot rule out data loss.
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
             dry_run: false,
@@ -455,14 +464,15 @@ fn a_promotion_that_is_cut_off_changes_nothing_or_everything() {
         venue.group.run_for(Duration::from_millis(400));
         let leads = venue.group.leader() == Some(STANDBY);
         failed += u32::from(!leads);
-        // Before it is complete, the standby can still follow its old group, which drops what it wrote alone.
+        // Until the promotion is complete, the standby can still follow its old cluster, which
+        // truncates the entries that it wrote.
         if !leads && failed == 4 {
             (0..STANDBY).for_each(|at| venue.group.nodes[at].start());
-            venue.group.agree();
+            venue.group.await_convergence();
             let leader = venue.group.await_leader();
             venue.log_in_at(leader);
             venue.trade();
-            venue.group.agree();
+            venue.group.await_convergence();
             venue.lose_site();
         }
         leads
@@ -472,9 +482,9 @@ fn a_promotion_that_is_cut_off_changes_nothing_or_everything() {
     venue.trade();
 }
 
-/// The leader fails at different moments while the group moves to its other site and back.
+/// The leader fails at various steps of a switchover and a switchback.
 #[test]
-fn a_leader_that_fails_while_the_group_moves_costs_no_order() {
+fn leader_crash_during_switchover_loses_no_order() {
     let mut venue = Venue::with_standby();
     for steps in [0, 4, 6, 7, 8, 9, 10, 11, 12, 14, 17, 21, 30] {
         let leader = venue.group.await_leader();
@@ -488,13 +498,14 @@ fn a_leader_that_fails_while_the_group_moves_costs_no_order() {
         let next = venue.group.await_leader();
         venue.log_in_at(next);
         venue.trade();
-        venue.group.agree();
+        venue.group.await_convergence();
     }
 }
 
-/// Story: a forced recovery took the first node that answered, and removed the one with the last copy of an order (tikv#3092).
+/// Regression (tikv#3092): a forced recovery chose the first node that responded, and removed the
+/// one with the last copy of an order.
 #[test]
-fn the_node_with_the_longest_log_is_the_one_that_goes_on() {
+fn only_node_with_longest_log_is_promoted() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
     let survivor = (leader + 1) % STANDBY;
@@ -514,13 +525,13 @@ fn the_node_with_the_longest_log_is_the_one_that_goes_on() {
     dead.for_each(|at| venue.group.nodes[at].running = None);
     venue.group.network.heal_all();
     venue.group.run_for(LONG);
-    let refused = venue.promote("the others burned").unwrap_err();
+    let refused = venue.promote("the peers are powered off").unwrap_err();
     let expected = format!("node {} is connected and has", survivor + 1);
     assert!(refused.contains(&expected), "{refused}");
 
-    // It hears that the group has gone on without it, and ends.
-    venue.group.nodes[STANDBY].may_end = true;
-    venue.group.tell(
+    // The promotion fences the standby, which exits.
+    venue.group.nodes[STANDBY].may_exit = true;
+    venue.group.admin(
         survivor,
         r#"{"promote_node":{"fenced_by":"they burned","accept_loss":"unknown"}}"#,
     );
@@ -531,17 +542,17 @@ fn the_node_with_the_longest_log_is_the_one_that_goes_on() {
     venue.trade();
 }
 
-/// Story: a group was to move to its other site, where the standby had been down for a day. Nobody had looked.
+/// Regression: a switchover was planned to a site whose standby had been down for a day, unnoticed.
 #[test]
-fn a_group_moves_only_to_standbys_that_can_take_over_and_says_so_before() {
+fn switchover_requires_ready_standbys_and_status_shows_why() {
     let refused = |group: &mut Group, at: usize| match group.command(at, switch_to(4)) {
-        Outcome::Ok(view) => panic!("it moved: {view:?}"),
+        Outcome::Ok(view) => panic!("the switchover was accepted: {view:?}"),
         Outcome::Error(problem) => problem.message,
     };
     let mut group = Group::new();
     let leader = group.await_leader();
-    let why = refused(&mut group, leader);
-    assert!(why.contains("cluster add --standby"), "{why}");
+    let reason = refused(&mut group, leader);
+    assert!(reason.contains("cluster add --standby"), "{reason}");
 
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
@@ -549,16 +560,16 @@ fn a_group_moves_only_to_standbys_that_can_take_over_and_says_so_before() {
     venue.group.nodes[STANDBY].running = None;
     venue.trade();
     venue.group.run_for(LONG);
-    let why = venue.group.view(leader).switch_refused.unwrap();
-    assert!(why.contains("stand still"), "{why}");
-    assert!(refused(&mut venue.group, leader).contains(&why));
+    let reason = venue.group.view(leader).switch_refused.unwrap();
+    assert!(reason.contains("stand still"), "{reason}");
+    assert!(refused(&mut venue.group, leader).contains(&reason));
     venue.group.nodes[STANDBY].start();
-    venue.group.agree();
+    venue.group.await_convergence();
 
-    // A second standby comes, and the two never reach each other.
-    let hosts = [4, 5].map(|number| IpAddr::from([10, 0, 0, number]));
+    // A second standby joins, and the two cannot reach each other.
+    let hosts = [4, 5].map(|id| IpAddr::from([10, 0, 0, id]));
     venue.group.network.partition(&hosts[..1], &hosts[1..]);
-    let asked = Command::AddNode(AddNode {
+    let request = Command::AddNode(AddNode {
         node: Some(5),
         standby: true,
     });
@@ -567,25 +578,32 @@ fn a_group_moves_only_to_standbys_that_can_take_over_and_says_so_before() {
         group,
         clients,
         &mut venue.trades,
-        &asked,
+        &request,
         ChangeState::AwaitingNode,
     );
     group.add(5, &[1, 2, 3, 4, 5]);
-    trade_until(group, clients, &mut venue.trades, &asked, ChangeState::Done);
+    trade_until(
+        group,
+        clients,
+        &mut venue.trades,
+        &request,
+        ChangeState::Done,
+    );
     group.run_for(LONG);
-    let why = group.view(leader).switch_refused.unwrap();
-    assert!(why.contains("has never reached node"), "{why}");
-    assert!(refused(group, leader).contains(&why));
+    let reason = group.view(leader).switch_refused.unwrap();
+    assert!(reason.contains("has never reached node"), "{reason}");
+    assert!(refused(group, leader).contains(&reason));
     venue.trade();
     venue.group.network.heal_all();
-    venue.group.run("the way to the standbys", |group| {
+    venue.group.run("a switchover to be possible", |group| {
         group.view(leader).switch_refused.is_none()
     });
 }
 
-/// The standby lost its link to the leader, and heard from the others how far they were. So it knows what its promotion would lose.
+/// The standby has lost its link to the leader, but the followers gossip their positions, so it can
+/// report what a promotion would lose.
 #[test]
-fn a_standby_that_lags_says_what_its_promotion_would_lose() {
+fn lagging_standby_reports_loss_before_promotion() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
     let host = |at: usize| venue.group.nodes[at].address().ip();
@@ -595,22 +613,24 @@ fn a_standby_that_lags_says_what_its_promotion_would_lose() {
     venue.group.run_for(LONG);
     venue.lose_site();
     let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::default()).unwrap_err();
-    let lacks = refused.split_once("this node lacks ").expect("a number").1;
-    let lacks: u64 = lacks.split(' ').next().unwrap().parse().unwrap();
-    assert!(lacks > 0, "{refused}");
-    // Story: a node had only lost its links. It was promoted while the others traded, because the refusal said what to type.
+    let lag = refused.split_once("this node lacks ").expect("a number").1;
+    let lag: u64 = lag.split(' ').next().unwrap().parse().unwrap();
+    assert!(lag > 0, "{refused}");
+    // Regression: a node was only partitioned. It was promoted while its peers traded, because the
+    // refusal gave the command to type.
     let first = "First ask `lockstep cluster status` on the nodes 1, 2, 3";
     assert!(refused.starts_with(first), "{refused}");
     // Story: `--accept-loss N` took the last report of a lost voter for the end of its log, and more than N records were lost.
-    let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::Records(lacks)).unwrap_err();
+    let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::Records(lag)).unwrap_err();
     assert!(refused.contains("--accept-loss unknown"), "{refused}");
     let view = venue.promote("it burned").unwrap();
-    assert_eq!((view.lag_records, view.loss_known), (lacks, false));
+    assert_eq!((view.lag_records, view.loss_known), (lag, false));
     venue.await_standby();
 }
 
-/// Story: a node restarted, and its file did not list a newer member. `promote` took that member for lost without contacting it,
-/// fenced it, and lost the acknowledged trades that only it had.
+/// Regression: a node restarted with a configuration that did not list a newer member. `promote`
+/// treated that member as lost without contacting it, fenced it, and lost the acknowledged trades
+/// that only it had.
 #[test]
 fn a_node_is_not_promoted_while_it_has_no_address_for_a_member() {
     let mut group = Venue::with_standby().group;

@@ -1,26 +1,29 @@
-//! What a new leader continues: the trading day, the clock, definitions, passwords, and what the last one had announced.
+//! What carries over to a new leader: the trading day, the clock, definitions, passwords and
+//! announcements.
 
-use super::by_hand::{Client, TEN_O_CLOCK_NS};
-use super::group::Group;
+use super::harness::Group;
+use super::stepped::{Client, TEN_O_CLOCK_NS};
 use lockstep_api::config::AfterOutage;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);
-const LOOK: Duration = Duration::from_millis(1_100);
+/// Slightly longer than the period of a node's background checks.
+const CHECK_PERIOD: Duration = Duration::from_millis(1_100);
 
-/// The leader dies, and the next one serves clients.
+/// Kills the leader, and waits until its successor serves clients.
 fn fail_over(group: &mut Group) -> usize {
     let dead = group.await_leader();
     group.nodes[dead].running = None;
     group.await_leader()
 }
 
-/// Story: the first leader of a new group died before it had written the definitions. The next one took this for an
-/// ordinary failover and wrote none: clients were served, but there was no session and no instrument.
+/// Regression: the first leader of a new cluster died before it had written the definitions. Its
+/// successor treated that as an ordinary failover and wrote none, so the venue had no sessions and
+/// no instruments.
 #[test]
-fn a_start_that_its_leader_did_not_complete_is_completed_by_the_next() {
+fn next_leader_completes_interrupted_initialisation() {
     let mut interrupted = 0;
     for steps in 0.. {
         let mut group = Group::new();
@@ -39,112 +42,112 @@ fn a_start_that_its_leader_did_not_complete_is_completed_by_the_next() {
         let mut clients = group.log_in(Default::default());
         group.trade(&mut clients, 1);
         let leader = group.leader().unwrap();
-        let status = group.tell(leader, r#""show_status""#);
+        let status = group.admin(leader, r#""show_status""#);
         assert_eq!(
             (&status["instruments"], &status["sessions"]),
             (&1.into(), &2.into())
         );
-        // Sessions that do not come back after a failover lose their orders.
+        // Sessions that do not reconnect after a failover have their orders cancelled.
         assert_eq!(status["grace_ns"], 30_000_000_000u64);
     }
     assert!(interrupted > 1, "{interrupted}");
 }
 
-/// What an operator has changed since the start must survive a change of the leader, also on a node that has restarted.
+/// An operator's changes must survive a failover, even to a node that has restarted.
 #[test]
-fn definitions_of_the_file_are_not_applied_again_when_the_leader_changes() {
+fn failover_does_not_reapply_configured_definitions() {
     let mut group = Group::new();
     let leader = group.await_leader();
-    group.tell(leader, r#"{"set_grace":{"grace_ns":0}}"#);
-    group.tell(leader, r#"{"define_session":{"id":2,"user":"CAROL"}}"#);
+    group.admin(leader, r#"{"set_grace":{"grace_ns":0}}"#);
+    group.admin(leader, r#"{"define_session":{"id":2,"user":"CAROL"}}"#);
     for other in [1, 2].map(|after| (leader + after) % 3) {
         group.nodes[other].running = None;
         group.nodes[other].start();
-        group.run_for(LOOK);
+        group.run_for(CHECK_PERIOD);
     }
     let next = fail_over(&mut group);
-    assert_eq!(group.tell(next, r#""show_status""#)["grace_ns"], 0);
+    assert_eq!(group.admin(next, r#""show_status""#)["grace_ns"], 0);
     // The session has the password of its entry in the file, which still names bob.
     let address = group.nodes[next].address();
     let mut carol = Client::connect(&group.network, address, "CAROL", Vec::new());
     group.run("a login", |_| {
-        carol.hear();
-        carol.is_in
+        carol.poll();
+        carol.is_logged_in
     });
 }
 
-/// Story: the leader's disk was nearly full, so it refused new orders until an operator made room, although the disks of the
-/// other nodes had plenty.
+/// Regression: the leader's disk was nearly full, so it rejected new orders until an operator freed
+/// space, although its peers had plenty.
 #[test]
-fn a_leader_whose_disk_is_nearly_full_hands_over_before_it_refuses_orders() {
+fn leader_low_on_disk_space_transfers_before_rejecting_orders() {
     let mut group = Group::new();
-    let set_room = |group: &Group, at: usize, free: u64| {
+    let set_free_space = |group: &Group, at: usize, free: u64| {
         let disk = &group.nodes[at].disk;
-        let room = disk.room().unwrap();
-        disk.set_size(room.size - room.free + free);
+        let space = disk.room().unwrap();
+        disk.set_size(space.size - space.free + free);
     };
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
     let first = group.leader().unwrap();
-    set_room(&group, first, 1 << 20);
+    set_free_space(&group, first, 1 << 20);
     group.run("another leader", |group| {
         group.leader().is_some_and(|leader| leader != first)
     });
     let second = group.leader().unwrap();
-    // An order that is refused ends this.
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    // A rejected order would fail the test here.
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 2);
 
-    // If no node has room, the leader stays, and refuses new orders until there is room again.
+    // If all nodes are low on space, the leader stays, and rejects new orders until space is freed.
     let third = 3 - first - second;
-    set_room(&group, third, 1 << 20);
-    group.run_for(2 * LOOK);
-    set_room(&group, second, 1 << 20);
+    set_free_space(&group, third, 1 << 20);
+    group.run_for(2 * CHECK_PERIOD);
+    set_free_space(&group, second, 1 << 20);
     let await_entry = |group: &mut Group, is_cancel_only: bool| {
         for _ in 0..20 {
             let leader = group.await_leader();
-            let status = group.tell(leader, r#""show_status""#);
+            let status = group.admin(leader, r#""show_status""#);
             if status["is_cancel_only"] == is_cancel_only {
                 return;
             }
-            group.run_for(LOOK / 4);
+            group.run_for(CHECK_PERIOD / 4);
         }
         panic!("is_cancel_only should be {is_cancel_only}");
     };
     await_entry(&mut group, true);
     assert_eq!(group.leader(), Some(second));
-    set_room(&group, third, 1 << 30);
+    set_free_space(&group, third, 1 << 30);
     await_entry(&mut group, false);
     assert_eq!(group.leader(), Some(third));
 }
 
-/// Story: a group that was stopped in the evening went on with that trading day on the next morning. The same happened
-/// when two of three machines were away over midnight.
+/// Regression: a cluster that was stopped in the evening continued the same trading day the next
+/// morning. The same happened when quorum was lost over midnight.
 #[test]
-fn a_day_that_ended_while_nobody_was_served_is_closed_before_clients_come_back() {
+fn day_that_ended_during_outage_closes_before_logins() {
     for is_stopped in [true, false] {
         let mut group = Group::new();
         let mut clients = group.log_in(Default::default());
         group.trade(&mut clients, 1);
         let leader = group.leader().unwrap();
-        let day = group.tell(leader, r#""show_day""#);
+        let day = group.admin(leader, r#""show_day""#);
         assert_eq!(
             (&day["open"], &day["date"]),
             (&true.into(), &20_261_217.into())
         );
-        let away = [1, 2, 3].map(|after| (leader + after) % 3);
-        let away = &away[usize::from(!is_stopped)..];
-        for at in away {
+        let down = [1, 2, 3].map(|after| (leader + after) % 3);
+        let down = &down[usize::from(!is_stopped)..];
+        for at in down {
             match is_stopped {
                 true => drop(group.stop(*at)),
                 false => group.nodes[*at].running = None,
             }
         }
-        group.run_for(LOOK);
-        group.pass(22 * HOUR);
-        away.iter().for_each(|at| group.nodes[*at].start());
+        group.run_for(CHECK_PERIOD);
+        group.advance(22 * HOUR);
+        down.iter().for_each(|at| group.nodes[*at].start());
         let leader = group.await_leader();
-        let day = group.tell(leader, r#""show_day""#);
+        let day = group.admin(leader, r#""show_day""#);
         assert_eq!(
             (&day["open"], &day["date"]),
             (&true.into(), &20_261_218.into())
@@ -152,61 +155,63 @@ fn a_day_that_ended_while_nobody_was_served_is_closed_before_clients_come_back()
     }
 }
 
-/// Story: two of three machines were down for an hour, in which an auction should have ended. The third node had followed
-/// a leader before, so it took this for a failover: the auction traded before any member could log in.
+/// Regression: quorum was lost for an hour, during which an auction should have ended. The
+/// surviving node had followed a leader before, so it treated this as a failover, and the auction
+/// uncrossed before any participant could log in.
 #[test]
-fn an_auction_that_fell_due_while_the_group_had_no_majority_does_not_trade() {
+fn auction_due_during_quorum_loss_does_not_uncross() {
     let auction =
         r#"{"start_auction":{"symbol":"AAAA","auction":"volatility","duration_ms":60000}}"#;
     for (outage, state) in [(HOUR, "halted"), (Duration::ZERO, "volatility_auction")] {
         let mut group = Group::with(|config| config.day.after_outage = AfterOutage::Halt);
         let [mut alice, mut bob] = group.log_in(Default::default());
         let first = group.leader().unwrap();
-        group.tell(first, auction);
+        group.admin(first, auction);
         alice.order(1, b'B');
         bob.order(1, b'S');
         group.run("orders", |_| {
             let mut clients = [&mut alice, &mut bob].into_iter();
-            clients.all(|client| client.hear().ends_with(b"A"))
+            clients.all(|client| client.poll().ends_with(b"A"))
         });
         let second = fail_over(&mut group);
-        // Only the third node has what the second one writes, so it must lead.
-        group.tell(second, r#"{"set_grace":{"grace_ns":1000000000000}}"#);
-        group.agree();
-        group.run_for(LOOK);
+        // Only the third node receives this record, so it must win the next election.
+        group.admin(second, r#"{"set_grace":{"grace_ns":1000000000000}}"#);
+        group.await_convergence();
+        group.run_for(CHECK_PERIOD);
         group.nodes[second].running = None;
-        group.run_for(LOOK / 4);
-        group.pass(outage);
+        group.run_for(CHECK_PERIOD / 4);
+        group.advance(outage);
         group.nodes[first].start();
         assert_eq!(group.await_leader(), 3 - first - second);
         let third = group.leader().unwrap();
-        let instruments = group.tell(third, r#""show_instruments""#);
+        let instruments = group.admin(third, r#""show_instruments""#);
         assert_eq!(instruments[0]["state"], state);
     }
 }
 
 /// Story: an operator announced the close of the day. The leader changed, and the day stayed open.
 #[test]
-fn an_announced_close_outlives_the_leader() {
+fn announced_close_survives_failover() {
     let mut group = Group::new();
     let leader = group.await_leader();
     let announce = r#"{"close_day_in":{"delay_ms":2000}}"#;
-    let told = group.tell(leader, announce);
-    let closes_at = told["closes_at"].as_u64().unwrap();
+    let reply = group.admin(leader, announce);
+    let closes_at = reply["closes_at"].as_u64().unwrap();
     let next = fail_over(&mut group);
-    assert_eq!(group.tell(next, r#""show_day""#)["closes_at"], closes_at);
+    assert_eq!(group.admin(next, r#""show_day""#)["closes_at"], closes_at);
     group.run_for(Duration::from_secs(3));
-    let day = group.tell(next, r#""show_day""#);
+    let day = group.admin(next, r#""show_day""#);
     assert_eq!(
         (&day["open"], &day["date"]),
         (&false.into(), &20_261_217.into())
     );
 }
 
-/// Story: an operator edited the file on all nodes and ran `reload --apply` on the leader. After the next failover the old
-/// passwords and the old calendar counted again, and a new user could not log in.
+/// Regression: an operator edited the configuration on all nodes and ran `reload --apply` on the
+/// leader. After the next failover the old passwords and calendar applied again, and a new user
+/// could not log in.
 #[test]
-fn a_new_leader_goes_by_the_file_as_it_is_now() {
+fn new_leader_reloads_configuration() {
     let mut group = Group::new();
     let leader = group.await_leader();
     for node in &mut group.nodes {
@@ -215,29 +220,29 @@ fn a_new_leader_goes_by_the_file_as_it_is_now() {
             text.replace("[day]\n", "[day]\nclose_at = \"17:00\"\n")
         });
     }
-    group.tell(leader, r#"{"reload":{"apply":true}}"#);
+    group.admin(leader, r#"{"reload":{"apply":true}}"#);
     let next = fail_over(&mut group);
     let address = group.nodes[next].address();
     let login = |user| Client::connect(&group.network, address, user, Vec::new());
     let (mut bob, mut carol) = (login("BOB"), login("CAROL"));
-    group.run("answers", |_| {
-        bob.hear();
-        carol.hear();
-        carol.is_in && bob.is_lost
+    group.run("responses", |_| {
+        bob.poll();
+        carol.poll();
+        carol.is_logged_in && bob.is_disconnected
     });
-    assert!(!bob.is_in);
-    let day = group.tell(next, r#""show_day""#);
+    assert!(!bob.is_logged_in);
+    let day = group.admin(next, r#""show_day""#);
     assert_eq!(
         day["closes_at"],
         TEN_O_CLOCK_NS + 7 * HOUR.as_nanos() as u64
     );
 
-    // A file that nobody can read must not keep the venue down.
+    // An invalid configuration file must not keep the venue down.
     let dead = (0..3)
         .find(|at| group.nodes[*at].running.is_none())
         .unwrap();
     group.nodes[dead].start();
-    group.agree();
+    group.await_convergence();
     for node in &mut group.nodes {
         node.edit_file(|text| text + "[nonsense");
     }
@@ -246,59 +251,61 @@ fn a_new_leader_goes_by_the_file_as_it_is_now() {
         &group.network,
         group.nodes[next].address(),
         "CAROL",
-        carol.told,
+        carol.messages,
     );
     group.run("a login", |_| {
-        carol.hear();
-        carol.is_in
+        carol.poll();
+        carol.is_logged_in
     });
 }
 
-/// Story: time synchronisation set the clocks of the followers 15 hours forward. The leader died, and the next one wrote
-/// its time into the log: the day was closed at ten in the morning, and venue time never goes back.
+/// Regression: time synchronisation stepped the followers' clocks 15 hours forward. The leader
+/// died, and its successor wrote its own time into the log. The day closed at ten in the morning,
+/// and venue time never goes back.
 #[test]
-fn a_wrong_clock_does_not_move_the_group_s_time() {
+fn clock_step_does_not_move_cluster_time() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.run_for(LOOK);
+    group.run_for(CHECK_PERIOD);
     let leader = group.leader().unwrap();
-    let leap = |group: &Group, at: usize| {
+    let step_clock = |group: &Group, at: usize| {
         let machine = &group.nodes[at].machine;
         machine.set_wall_ns(machine.wall_ns() + 15 * HOUR.as_nanos() as u64);
     };
-    leap(&group, (leader + 1) % 3);
-    leap(&group, (leader + 2) % 3);
+    step_clock(&group, (leader + 1) % 3);
+    step_clock(&group, (leader + 2) % 3);
     let next = fail_over(&mut group);
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 2);
-    group.run_for(2 * LOOK);
-    let status = group.tell(next, r#""show_status""#);
+    group.run_for(2 * CHECK_PERIOD);
+    let status = group.admin(next, r#""show_status""#);
     let passed_ns = status["timestamp"].as_u64().unwrap() - TEN_O_CLOCK_NS;
     assert!(passed_ns < 60_000_000_000, "{passed_ns}");
     assert_eq!(status["day"]["date"], 20_261_217);
 
-    // The first node comes back with a right clock, and is the better leader.
+    // The first node returns with a correct clock, and takes over leadership.
     group.nodes[leader].start();
-    group.run("the node with a right clock", |group| {
+    group.run("the node with a correct clock", |group| {
         group.leader() == Some(leader)
     });
 }
 
-/// Story: the leader's clock leapt, and its process ended. Clients waited for an election, and the node for an operator.
+/// Regression: the leader exited when its clock stepped. Clients waited for an election, and the
+/// node for an operator.
 #[test]
-fn a_leader_whose_clock_leaps_hands_over_and_stays() {
+fn clock_step_transfers_leadership_without_exit() {
     let mut group = Group::new();
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
-    group.run_for(LOOK);
+    group.run_for(CHECK_PERIOD);
     let leader = group.leader().unwrap();
     let machine = &group.nodes[leader].machine;
     machine.set_wall_ns(machine.wall_ns() - HOUR.as_nanos() as u64);
     group.run("another leader", |group| {
         group.leader().is_some_and(|next| next != leader)
     });
-    let mut clients = group.log_in(clients.map(|client| client.told));
+    let mut clients = group.log_in(clients.map(|client| client.messages));
     group.trade(&mut clients, 2);
-    group.agree();
+    group.await_convergence();
 }

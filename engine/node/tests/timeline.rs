@@ -1,10 +1,10 @@
 //! After possible data loss a client gets a new session name, and after any other recovery it keeps the old one.
 
-use super::by_hand::{Client, SESSION_MARK};
-use super::cut_off::until_done;
-use super::group::Group;
+use super::fencing::repeat_until;
+use super::harness::Group;
 use super::recovery::{self, ACCEPT_ANY_LOSS, add_standby, restored, switch_to};
 use super::site::{STANDBY, Venue};
+use super::stepped::{Client, SESSION_MARK};
 use lockstep_api::admin::protocol::{
     AcceptedLoss, ChangeState, Command, MemberView, OpenDay, Outcome, PromoteNode, Reply,
     SwitchSite,
@@ -22,24 +22,24 @@ const BLANK: [u8; 10] = [b' '; 10];
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
 
-fn connect(group: &Group, at: usize, user: &str, asked: ([u8; 10], u64)) -> Client {
+fn connect(group: &Group, at: usize, user: &str, requested: ([u8; 10], u64)) -> Client {
     let address = group.nodes[at].address();
-    Client::connect_to(&group.network, address, user, asked, Vec::new())
+    Client::connect_to(&group.network, address, user, requested, Vec::new())
 }
 
-/// Logs in, and reads what comes within a moment.
-fn log_in(group: &mut Group, at: usize, user: &str, asked: ([u8; 10], u64)) -> Client {
+/// Logs in, and reads what arrives within 50 ms.
+fn log_in(group: &mut Group, at: usize, user: &str, requested: ([u8; 10], u64)) -> Client {
     group.run("the node listens", |group| {
         group.nodes[at].status().unwrap().listening().is_some()
     });
-    let mut client = connect(group, at, user, asked);
-    group.run("the answer to a login", |_| {
-        client.hear();
-        client.is_in || client.is_lost
+    let mut client = connect(group, at, user, requested);
+    group.run("a login response", |_| {
+        client.poll();
+        client.is_logged_in || client.is_disconnected
     });
     for _ in 0..50 {
         group.step();
-        client.hear();
+        client.poll();
     }
     client
 }
@@ -49,7 +49,7 @@ fn name(client: &Client) -> [u8; 10] {
 }
 
 fn kinds(client: &mut Client) -> String {
-    let kinds = client.hear().into_iter();
+    let kinds = client.poll().into_iter();
     kinds
         .filter(|kind| *kind != SESSION_MARK)
         .map(char::from)
@@ -63,13 +63,13 @@ fn ids(client: &Client) -> Vec<(char, u64)> {
         Outbound::Executed(executed) => Some(('E', executed.match_number().0)),
         _ => None,
     };
-    client.told.iter().filter_map(id).collect()
+    client.messages.iter().filter_map(id).collect()
 }
 
 fn order(group: &mut Group, client: &mut Client, user_ref: u32, side: u8) {
-    let before = client.hear().len();
+    let before = client.poll().len();
     client.order(user_ref, side);
-    group.run("an answer", |_| client.hear().len() > before);
+    group.run("a response", |_| client.poll().len() > before);
 }
 
 fn promote() -> Command {
@@ -80,8 +80,9 @@ fn promote() -> Command {
     })
 }
 
-/// Story: the standby lacked a client's last order when it was promoted. Then the client's resting order traded, so its stream had
-/// the same length again. The client resumed without a sign: it believed in the lost order, and never got the execution.
+/// Regression: the standby lacked a client's last order when it was promoted. Then the client's
+/// resting order traded, so its stream had the same length again. The client resumed without
+/// noticing: it considered the lost order open, and never received the execution.
 #[test]
 fn a_client_does_not_resume_across_a_lossy_promotion() {
     let Venue {
@@ -90,10 +91,10 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
         ..
     } = Venue::with_standby();
     order(&mut group, &mut alice, 1_000, b'B');
-    group.agree();
+    group.await_convergence();
     group.run_for(LONG);
     group.nodes[STANDBY].running = None;
-    let (old, kept) = (name(&alice), alice.told.len() as u64);
+    let (old, kept) = (name(&alice), alice.messages.len() as u64);
     order(&mut group, &mut alice, 1_001, b'B');
     (0..STANDBY).for_each(|at| group.nodes[at].running = None);
     group.nodes[STANDBY].start();
@@ -113,17 +114,17 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
         }
         let beyond = log_in(&mut group, STANDBY, "ALICE", (old, kept + 2));
         assert_eq!(beyond.accepted, Some((old, kept + 1)));
-        assert!(beyond.has_ended && beyond.told.is_empty());
+        assert!(beyond.has_ended && beyond.messages.is_empty());
         let rest = log_in(&mut group, STANDBY, "ALICE", (old, 2));
-        assert!(rest.has_ended && rest.told == alice.told[1..kept as usize]);
-        assert_eq!(log_in(&mut group, STANDBY, "ALICE", (BLANK, 2)).said, "S");
+        assert!(rest.has_ended && rest.messages == alice.messages[1..kept as usize]);
+        assert_eq!(log_in(&mut group, STANDBY, "ALICE", (BLANK, 2)).text, "S");
     }
     let lost = log_in(&mut group, STANDBY, "ALICE", (*b"  20261218", 5));
     assert!(lost.has_ended && lost.accepted == Some((*b"  20261218", 1)));
     let mut alice = log_in(&mut group, STANDBY, "ALICE", (BLANK, 1));
     assert!(name(&alice) != old && name(&alice) == name(&bob));
     assert_eq!(kinds(&mut alice), "RE");
-    assert!(log_in(&mut group, STANDBY, "ALICE", (BLANK, 3)).is_in);
+    assert!(log_in(&mut group, STANDBY, "ALICE", (BLANK, 3)).is_logged_in);
 }
 
 /// A promoted node cannot know whether the uncommitted end of its log was acknowledged or replaced (decision 0054). Here it was replaced,
@@ -138,7 +139,7 @@ fn a_client_finds_a_replaced_tail_by_comparing_its_last_message() {
     group.network.partition(&hosts[..1], &hosts[1..]);
     clients[0].order(2, b'B');
     for _ in 0..5 {
-        clients[0].hear();
+        clients[0].poll();
         group.step();
     }
     group.nodes[stale].running = None;
@@ -154,12 +155,13 @@ fn a_client_finds_a_replaced_tail_by_comparing_its_last_message() {
     let mut again = log_in(&mut group, stale, "ALICE", (name(&alice), 1));
     assert!(again.has_ended);
     assert_eq!([kinds(&mut again), kinds(&mut alice)], ["SAEA", "SAEA"]);
-    assert!(again.told[..3] == alice.told[..3] && again.told[3] != alice.told[3]);
+    assert!(again.messages[..3] == alice.messages[..3] && again.messages[3] != alice.messages[3]);
 }
 
-/// The node on which the operator accepts the loss fails at each moment after that, and so do the others.
+/// The node on which the operator accepts the loss fails at various steps afterwards, alone or with
+/// its peers.
 #[test]
-fn an_accepted_loss_starts_a_timeline_whoever_leads_and_a_failover_does_not() {
+fn accepted_loss_starts_timeline_and_failover_does_not() {
     for (steps, all_fail) in [
         (3, false),
         (3, true),
@@ -179,9 +181,9 @@ fn an_accepted_loss_starts_a_timeline_whoever_leads_and_a_failover_does_not() {
         });
         group.run_for(LONG);
         let accepts = |at: &usize| matches!(group.command(*at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
-        let asked = (0..3).find(accepts).expect("one has the longest log");
+        let accepting = (0..3).find(accepts).expect("one has the longest log");
         (0..steps).for_each(|_| group.step());
-        for at in (0..3).filter(|at| all_fail || *at == asked) {
+        for at in (0..3).filter(|at| all_fail || *at == accepting) {
             group.nodes[at].running = None;
             if all_fail {
                 group.nodes[at].start();
@@ -191,13 +193,13 @@ fn an_accepted_loss_starts_a_timeline_whoever_leads_and_a_failover_does_not() {
         let new = name(&log_in(&mut group, leader, "BOB", (BLANK, 1)));
         assert_ne!(new, name(&clients[0]), "{steps} steps");
         if !all_fail {
-            group.nodes[asked].start();
+            group.nodes[accepting].start();
         }
-        group.agree();
+        group.await_convergence();
         group.run_for(Duration::from_millis(300));
         group.nodes[leader].running = None;
         let leader = group.await_leader();
-        assert_eq!(log_in(&mut group, leader, "ALICE", (BLANK, 2)).said, "S");
+        assert_eq!(log_in(&mut group, leader, "ALICE", (BLANK, 2)).text, "S");
         assert_eq!(name(&log_in(&mut group, leader, "BOB", (BLANK, 1))), new);
     }
 }
@@ -224,7 +226,7 @@ fn session(group: &mut Group) -> [u8; 10] {
 }
 
 fn session_after_failover(group: &mut Group) -> [u8; 10] {
-    group.agree();
+    group.await_convergence();
     group.run_for(LONG);
     let leader = group.await_leader();
     group.nodes[leader].running = None;
@@ -239,15 +241,16 @@ fn restore(group: &mut Group, at: usize) {
     node.disk = restored(&node.disk);
 }
 
-/// Story: a joining node lost power when it had batches but no stored membership. It took itself for the only copy and sent a loss
-/// term to its peers. At the next failover, every client got End of Session.
+/// Regression: a joining node lost power when it had batches but no stored membership. It
+/// considered itself the only replica and sent a loss term to its peers. At the next failover,
+/// every client got End of Session.
 #[test]
 fn a_power_loss_of_a_joining_node_keeps_the_session() {
     let mut group =
         Group::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let old = session(&mut group);
     let (leader, add) = (group.await_leader(), add_standby(Some(4)));
-    until_done(&mut group, leader, &add, ChangeState::AwaitingNode);
+    repeat_until(&mut group, leader, &add, ChangeState::AwaitingNode);
     group.add(4, &[1, 2, 3, 4]);
     group.nodes[STANDBY].running = None;
     group.nodes[STANDBY].config.acknowledge.policy = AcknowledgementPolicy::Replicated;
@@ -260,7 +263,7 @@ fn a_power_loss_of_a_joining_node_keeps_the_session() {
     group.nodes[STANDBY].start();
     let stored = hard_state(&group, STANDBY);
     assert!(!stored.group.is_cluster() && stored.owed_index != 0);
-    until_done(&mut group, leader, &add, ChangeState::Done);
+    repeat_until(&mut group, leader, &add, ChangeState::Done);
     assert_eq!(session_after_failover(&mut group), old);
 }
 
@@ -275,10 +278,11 @@ fn a_restored_follower_keeps_the_session() {
     assert_eq!(session_after_failover(&mut group), old);
 }
 
-/// A restored replica leaves the timeline to its cluster. If there is none, no way back into service may keep the session.
+/// A restored replica adopts its cluster's timeline. Without an intact peer, every recovery path
+/// must start a new session.
 #[test]
 fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
-    for way in ["recover", "promote", "edit the members", "run alone"] {
+    for way in ["recover", "promote", "edit the members", "single node"] {
         let mut group = Group::new();
         let old = session(&mut group);
         (0..3).for_each(|at| restore(&mut group, at));
@@ -289,7 +293,7 @@ fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
         group.nodes[0].running = None;
         match way {
             "edit the members" => group.nodes[0].config.cluster.nodes.truncate(1),
-            "run alone" => group.nodes[0].config.cluster = ClusterConfig::default(),
+            "single node" => group.nodes[0].config.cluster = ClusterConfig::default(),
             _ => {}
         }
         group.nodes[0].start();
@@ -459,10 +463,10 @@ fn a_single_node_starts_a_timeline_only_if_it_may_have_lost_acknowledged_orders(
         group.nodes[0].start();
         assert_eq!(name(&trade(&mut group, 3)), new);
         if new != old {
-            // All clients come at once, and there is one reader.
+            // All clients connect at once, and there is one reader.
             let mut both = ["ALICE", "BOB"].map(|user| connect(&group, 0, user, (old, 1)));
             group.run("the end of both streams", |_| {
-                both.iter_mut().for_each(|client| drop(client.hear()));
+                both.iter_mut().for_each(|client| drop(client.poll()));
                 both.iter().all(|client| client.has_ended)
             });
             assert_eq!(both.each_mut().map(kinds), ["SAE", "SAE"]);
@@ -489,7 +493,7 @@ fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
             assert_eq!(SessionName::parse(&name(&alice)).unwrap().date, date);
             assert!(names.insert(name(&alice)), "{names:?}");
             assert!(ids(&alice).into_iter().all(|id| numbers.insert(id)));
-            group.tell(0, "\"close_day\"");
+            group.admin(0, "\"close_day\"");
             group.command(
                 0,
                 Command::OpenDay(OpenDay {
@@ -514,8 +518,8 @@ fn overwrite_journal(disk: &MemoryStorage, older: &MemoryStorage) {
     }
 }
 
-/// Story: an older copy was written over the journal of a single node. The node cut its stream files without a word, and used the same
-/// sequence numbers for other messages.
+/// Regression: an older copy was written over the journal of a single node. The node silently
+/// truncated its stream files, and reused sequence numbers for different messages.
 #[test]
 fn a_journal_that_is_behind_the_stream_files_starts_a_timeline() {
     for loses_a_day in [false, true] {
@@ -526,13 +530,13 @@ fn a_journal_that_is_behind_the_stream_files_starts_a_timeline() {
         group.nodes[0].start();
         if loses_a_day {
             group.run_for(LONG);
-            group.tell(0, "\"close_day\"");
-            group.tell(0, "\"reopen_day\"");
+            group.admin(0, "\"close_day\"");
+            group.admin(0, "\"reopen_day\"");
         }
         let lost = name(&trade(&mut group, 2));
         group.stop(0);
         overwrite_journal(&group.nodes[0].disk, &older);
-        // The first start cuts the stream files, and is killed before it writes a batch.
+        // The first start truncates the stream files, and is killed before it writes a batch.
         group.nodes[0].start();
         group.nodes[0].running = None;
         group.nodes[0].start();
@@ -549,7 +553,7 @@ fn a_journal_that_is_behind_the_stream_files_starts_a_timeline() {
 fn an_opening_shows_the_session_name_that_clients_get() {
     let mut group = single_node(AcknowledgementPolicy::Local);
     trade(&mut group, 1);
-    group.tell(0, "\"close_day\"");
+    group.admin(0, "\"close_day\"");
     group.run_for(Duration::from_millis(300));
     group.nodes[0].lose_power();
     group.nodes[0].start();
@@ -567,31 +571,35 @@ fn an_opening_shows_the_session_name_that_clients_get() {
         assert_ne!(SessionName::parse(&name).unwrap().timeline, 0);
         let hex = hex::encode(name);
         assert!(result.records[1].record.contains(&hex));
-        group.tell(0, "\"close_day\"");
+        group.admin(0, "\"close_day\"");
     }
     group.command(0, next());
-    assert_eq!(group.tell(0, "\"show_day\"")["open"], false);
+    assert_eq!(group.admin(0, "\"show_day\"")["open"], false);
 }
 
-/// Story: a login to an earlier day was refused while all readers were busy, and its client went on without the end of that day.
+/// Regression: a login to an earlier day was rejected while all readers were busy, and its client
+/// missed the end of that day.
 #[test]
 fn a_login_to_an_earlier_day_waits_for_a_reader() {
     let mut group = single_node(AcknowledgementPolicy::Durable);
     let old = name(&trade(&mut group, 1));
-    group.tell(0, "\"close_day\"");
-    group.tell(0, "\"reopen_day\"");
+    group.admin(0, "\"close_day\"");
+    group.admin(0, "\"reopen_day\"");
     // The first login keeps the only reader for as long as its files are not read.
     group.nodes[0].hanging_helper = Some("stream-history");
     let mut both = ["ALICE", "BOB"].map(|user| connect(&group, 0, user, (old, 1)));
     for _ in 0..300 {
         group.step();
-        both.iter_mut().for_each(|client| drop(client.hear()));
+        both.iter_mut().for_each(|client| drop(client.poll()));
     }
     assert_eq!(group.nodes[0].counter(CounterId::EarlierDayReaders), 1);
-    assert!(both.iter().all(|client| !client.is_in && !client.is_lost));
+    assert!(
+        both.iter()
+            .all(|client| !client.is_logged_in && !client.is_disconnected)
+    );
     group.nodes[0].hanging_helper = None;
     group.run("the end of both streams", |_| {
-        both.iter_mut().for_each(|client| drop(client.hear()));
+        both.iter_mut().for_each(|client| drop(client.poll()));
         both.iter().all(|client| client.has_ended)
     });
     assert_eq!(both.each_mut().map(kinds), ["SAES", "SAES"]);

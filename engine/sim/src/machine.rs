@@ -15,8 +15,8 @@ use lockstep_journal::storage::{
 };
 use lockstep_journal::{ClusterId, JournalId, Lineage};
 use lockstep_net::MemoryNetwork;
-use lockstep_node::by_hand::NodeByHand;
 use lockstep_node::pipeline::{HelperParts, Parts, Pipeline};
+use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_record::Term;
@@ -76,7 +76,7 @@ pub struct Machine {
     pub disk: FaultyStorage,
     pub program: Installed,
     /// `None` while the node is down.
-    pub node: Option<NodeByHand<FaultyStorage>>,
+    pub node: Option<SteppedNode<FaultyStorage>>,
     /// The log of that node, in a cluster.
     pub log: Option<LogObserver>,
     /// Each slow hard-state write and each preemption that has taken effect.
@@ -312,7 +312,7 @@ impl Machine {
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;
         let helpers = HelperParts::none();
         let pipeline = Pipeline::new(&self.config, recovered, parts, helpers, &counters)?;
-        let node = NodeByHand::new(pipeline)?;
+        let node = SteppedNode::new(pipeline)?;
         self.busy_until_ns = vec![0; node.agents.len() + node.helpers.len()];
         self.idle_cycles = vec![0; node.agents.len()];
         self.node = Some(node);

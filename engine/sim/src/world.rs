@@ -27,7 +27,7 @@ use crate::venue;
 pub use finish::SERVES_WITHIN;
 use lockstep_api::config::{AcknowledgementPolicy, AfterOutage};
 use lockstep_net::MemoryNetwork;
-use lockstep_node::by_hand::NodeByHand;
+use lockstep_node::stepped::SteppedNode;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -299,7 +299,7 @@ impl World {
             && self.machines[at]
                 .node
                 .as_ref()
-                .is_some_and(NodeByHand::is_stopped)
+                .is_some_and(SteppedNode::is_stopped)
         {
             self.finish(at)?;
         }

@@ -268,7 +268,7 @@ mod tests {
             levels: lockstep_control::disk_space::Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 0,
             connections_max: 0,
-            open_files: lockstep_node::descriptors::Need::new(0, 0),
+            open_files: lockstep_node::descriptors::Requirement::new(0, 0),
             interfaces: Vec::new(),
             bypass: Default::default(),
             group: None,

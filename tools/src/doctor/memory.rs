@@ -48,7 +48,7 @@ fn open_files(host: &Host, plan: &Plan) -> Finding {
     let Some(limit) = host.hard_limit("Max open files") else {
         return Finding::unknown(NAME, "no /proc/self/limits");
     };
-    match descriptors::share(&plan.open_files, limit) {
+    match descriptors::allocate(&plan.open_files, limit) {
         _ if limit >= wanted => Finding::pass(NAME, format!("{limit}; {wanted} are needed")),
         Ok(share) => Finding::warn(
             NAME,
@@ -206,7 +206,7 @@ mod tests {
             levels: lockstep_control::disk_space::Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 64 << 20,
             connections_max: 1000,
-            open_files: descriptors::Need::new(1000, 100),
+            open_files: descriptors::Requirement::new(1000, 100),
             interfaces: Vec::new(),
             bypass: Default::default(),
             group: None,

@@ -40,7 +40,7 @@ fn venue_restores_from_backup() {
     std::fs::remove_dir_all(folder.data()).expect("remove the data");
     let _ = std::fs::remove_file(folder.log_buffer());
 
-    run_page("Only the cold copy is left", &folder.path);
+    run_page("Restore a single node from backup", &folder.path);
     let venue = fixture.start();
     // The new session restates all orders.
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
@@ -52,7 +52,7 @@ fn venue_restores_from_backup() {
     // The restored venue's backup continues in the same directory.
     std::fs::remove_dir_all(folder.data()).expect("remove the data again");
     let _ = std::fs::remove_file(folder.log_buffer());
-    run_page("Only the cold copy is left", &folder.path);
+    run_page("Restore a single node from backup", &folder.path);
     let venue = fixture.start();
     let (_, later) = stop_cleanly(venue).state().expect("a state");
     assert!(later >= sequence, "{later} of {sequence}");
@@ -227,7 +227,7 @@ fn restore_cluster(has_snapshot: bool) {
         let _ = std::fs::remove_file(lost.log_buffer());
     }
 
-    let mut page = Page::open("Only the cold copy of a group is left");
+    let mut page = Page::open("Restore a cluster from backup");
     succeed(&mut page.next("the new machine", &folder));
     group.start(leader).expect("the node listens");
     succeed(&mut page.next("the new machine", &folder));

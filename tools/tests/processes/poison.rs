@@ -106,12 +106,8 @@ fn single_node_skips_poison_record() {
         "skip_record",
     ]);
     let records = String::from_utf8_lossy(&output.stdout);
-    assert!(records.contains("a fault of the program"), "{records}");
-    assert_eq!(
-        records.matches("a fault of the program").count(),
-        1,
-        "{records}"
-    );
+    assert!(records.contains("software bug"), "{records}");
+    assert_eq!(records.matches("software bug").count(), 1, "{records}");
     let venue = fixture.start();
     stop_cleanly(venue);
     let output = run(&[

@@ -104,7 +104,7 @@ impl Sites {
     }
 
     fn add_standby(&mut self) {
-        let mut page = Page::open("Before anything happens: a standby at another site");
+        let mut page = Page::open("Set up a standby site");
         let leading = self.folder(self.leader);
         let mut adding = page.next("the leader", &leading);
         let adding = adding.start().expect("bash");
@@ -132,7 +132,7 @@ impl Sites {
     }
 
     fn move_there_and_back(&mut self) {
-        let mut page = Page::open("Site A must be switched off");
+        let mut page = Page::open("Planned switchover");
         succeed(&mut page.next("the leader", &self.folder(self.leader)));
         self.flow
             .wait_down(PATIENCE)

@@ -278,7 +278,7 @@ impl HealthMonitor {
         let what = format!(
             "the state of node {} differs from that of a majority of the group: it was the same after batch {same}, and \
              another one after batch {other}. This node has stopped before it could answer anybody. Keep its journal, and \
-             report this; a start applies the log again (docs/cluster.md, \"A node has another state\")",
+             report this; a start applies the log again (docs/cluster.md, \"A node has diverged\")",
             self.node
         );
         Err(Fatal::new(ExitCode::Diverged, what))

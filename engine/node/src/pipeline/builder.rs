@@ -1,12 +1,12 @@
 //! Collects the agents and workers of a node. Each `add_*` method wires one crate.
 //!
 //! To add a pipeline stage, give it an [`AgentName`] and a stop order, and call [`Builder::add_agent`]. To add a consumer of the
-//! committed log, pass it a [`LogShare`] and call [`Builder::add_helper`], as [`Builder::add_backup`] does.
+//! committed log, pass it a [`LogAccess`] and call [`Builder::add_helper`], as [`Builder::add_backup`] does.
 
 use super::parts::{Parts, setup_fatal};
 use super::venue::{Control, Sessions};
-use crate::path::LogShare;
-use crate::stage::{MakeAgent, made};
+use crate::path::LogAccess;
+use crate::stage::{MakeAgent, prebuilt};
 use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS};
 use lockstep_cluster::AdminRequester;
 use lockstep_cluster::ReplicaClient;
@@ -100,7 +100,7 @@ impl<'a> Builder<'a> {
     }
 
     pub fn add_agent(&mut self, name: AgentName, agent: impl Agent + Send + 'static) {
-        self.agents.push((name, made(agent)));
+        self.agents.push((name, prebuilt(agent)));
     }
 
     pub fn add_helper(&mut self, helper: impl Helper + 'static) {
@@ -110,7 +110,7 @@ impl<'a> Builder<'a> {
     /// Adds sealing, archiving and retention.
     pub fn add_archiver<S: Storage>(
         &mut self,
-        log: &LogShare<S>,
+        log: &LogAccess<S>,
         parts: ArchiverParts<S>,
         streams: S,
     ) -> Result<(), Fatal> {
@@ -128,7 +128,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Adds the continuous backup, if it is configured.
-    pub fn add_backup<S: Storage>(&mut self, log: &LogShare<S>) {
+    pub fn add_backup<S: Storage>(&mut self, log: &LogAccess<S>) {
         if let Some(archive) = log
             .archive
             .clone()
@@ -146,7 +146,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Adds the snapshot agent, if a thread is configured for it.
-    pub fn add_snapshots<S: Storage>(&mut self, log: &LogShare<S>, pages: Arc<StatePages>) {
+    pub fn add_snapshots<S: Storage>(&mut self, log: &LogAccess<S>, pages: Arc<StatePages>) {
         if !self.has_snapshots() {
             return;
         }
@@ -305,7 +305,7 @@ fn timing(config: &Config) -> Timing {
 fn limits(config: &Config, connections_max: u32) -> Limits {
     Limits {
         connections_max: connections_max + SPARE_CONNECTIONS,
-        // After a start, all members may connect at once.
+        // After a restart, all participants may connect at once.
         accept_burst: connections_max,
         send_buffer_bytes: config.network.send_buffer_bytes,
         receive_tail_max: 2 * lockstep_wire::soup::CLIENT_FRAME_LENGTH_MAX as u32,

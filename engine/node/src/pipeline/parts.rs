@@ -16,25 +16,27 @@ use lockstep_storage::archiver::ArchiverParts;
 use lockstep_storage::recovery::{Recovered, RecoveryContext, host_of, recover_in};
 use std::sync::Arc;
 
-/// What a node gets from outside, in addition to its configuration and storage.
+/// A node's external dependencies, other than its configuration and storage.
 #[derive(Debug)]
 pub struct Parts<N> {
     pub platform: SharedPlatform,
     pub network: N,
-    /// As configured, or fewer if there are not enough file descriptors.
+    /// The configured limit, or less if there are not enough file descriptors.
     pub connections_max: u32,
-    /// Receives lines for the operator about the start.
+    /// Receives startup messages for the operator.
     pub report: fn(&str),
-    /// If true, the operator confirms that the clock is right, however far it is from the log's last batch.
+    /// The operator confirms that the clock is correct, however far it is from the last batch's
+    /// timestamp.
     pub accept_clock: bool,
     /// If true, recovery uses only the caller's thread, so that a run depends only on its seed.
     pub uses_one_thread: bool,
-    /// By which the nodes of a group know each other; a node that runs alone needs none.
+    /// The key with which the nodes of a cluster authenticate each other. A single node needs none.
     pub cluster_key: Option<SealKey>,
 }
 
 impl<N: Network> Parts<N> {
-    /// Recovers the node with the data folder `data`. Pass the result to [`Pipeline::new`].
+    /// Recovers the node from the data directory `data`. Pass the result to
+    /// [`Pipeline::new`](super::Pipeline::new).
     pub fn recover<S: Storage>(
         &mut self,
         config: &Config,
@@ -61,8 +63,9 @@ impl<N: Network> Parts<N> {
         };
         let recovered = recover_in(data, config, &mut context)?;
         let log_ns = recovered.log.tail.timestamp;
-        // A node of a cluster whose clock is behind the log can take cluster time from a peer, and writes nothing before it has.
-        // A clock that is far ahead still stops it: retention would remove snapshots and segments by that clock.
+        // A replica whose clock is behind the log can take cluster time from a peer, and writes
+        // nothing until it has. A clock that is far ahead is still fatal, because retention would
+        // delete snapshots and segments by it.
         if !config.cluster.is_enabled() || self.platform.wall_ns() >= log_ns {
             self.check_clock(log_ns)?;
         }
@@ -90,7 +93,7 @@ impl<N: Network> Parts<N> {
     }
 }
 
-/// What the helpers get from outside.
+/// The workers' external dependencies.
 #[derive(Debug)]
 pub struct HelperParts<S: Storage> {
     pub archiver: ArchiverParts<S>,
@@ -101,7 +104,7 @@ pub struct HelperParts<S: Storage> {
 }
 
 impl<S: Storage> HelperParts<S> {
-    /// Without archive, key for seals and admin socket.
+    /// Returns parts without an archive, a seal key or an admin socket.
     pub fn none() -> Self {
         Self {
             archiver: ArchiverParts {

@@ -90,26 +90,26 @@ impl Venue {
         if machine.handover().closes_at != Timestamp(0) {
             schedule.continue_close(machine.handover().closes_at.0);
         }
-        // A member of a group sees to the calendar when it leads.
+        // A replica runs the calendar only once it is the leader.
         let mut opening = match config.cluster.is_enabled() {
             false => opening_proposals(config, machine, &mut schedule, venue_now_ns),
             true => at_once(proposals::explained_proposals(config, machine)),
         };
-        let is_alone = !config.cluster.is_enabled();
-        // In a group, the state may be due to another node's disks.
-        let is_cancel_only = is_alone && machine.is_cancel_only();
+        let is_single_node = !config.cluster.is_enabled();
+        // In a cluster, cancel-only mode may have been caused by another node's disks.
+        let is_cancel_only = is_single_node && machine.is_cancel_only();
         let streams = recovered.streams.root();
         let mut space = SpaceWatch::new(config, log, streams, is_cancel_only, counters);
-        // This happens before any client is served.
+        // The first disk space check runs before any client is served.
         let now = Now {
             monotonic_ns: platform.monotonic_ns(),
         };
-        if is_alone {
-            let first_look = space.look(now, platform.wall_ns());
-            opening.extend(first_look.map(Proposal::new));
+        if is_single_node {
+            let first_check = space.look(now, platform.wall_ns());
+            opening.extend(first_check.map(Proposal::new));
         }
         // A follower redirects clients to the leader, so it has no opening records to wait for.
-        let awaited = if is_alone {
+        let awaited = if is_single_node {
             opening.len() + recovered.unlogged.skips.len()
         } else {
             0
@@ -133,8 +133,8 @@ impl Venue {
     }
 }
 
-/// Opens the proofs of passwords from earlier processes since the machine's start. Without them, every member's next
-/// login costs a hash.
+/// Opens the login cache, which survives process restarts until the host reboots. Without it, every
+/// session's next login costs a password hash.
 fn cache<S: Storage, N>(
     config: &Config,
     recovered: &Recovered<S>,
@@ -143,16 +143,19 @@ fn cache<S: Storage, N>(
 ) -> Result<LoginCache, Fatal> {
     let journal = recovered.log.meta.journal_id.to_string();
     let platform = || Arc::clone(&parts.platform);
-    let kept =
+    let persistent =
         LoginCache::open_for_directory(&config.data.directory, &journal, sessions_max, platform());
-    kept.or_else(|error| {
-        (parts.report)(&format!("logins: no proofs outlive this process: {error}"));
-        let made = LoginCache::ephemeral(sessions_max, platform());
-        made.map_err(setup_fatal("key of login proofs"))
+    persistent.or_else(|error| {
+        (parts.report)(&format!(
+            "logins: the login cache will not survive a restart: {error}"
+        ));
+        let ephemeral = LoginCache::ephemeral(sessions_max, platform());
+        ephemeral.map_err(setup_fatal("login cache key"))
     })
 }
 
-/// Gives the event log the symbols of instruments: those in the state, and those that the configuration will define.
+/// Registers instrument symbols with the event log: those in the state, and those that the
+/// configuration will define.
 fn name_instruments(config: &Config, machine: &StateMachine) {
     let defined = machine.instruments().map(|instrument| {
         let symbol = String::from_utf8_lossy(&instrument.symbol);
@@ -162,7 +165,8 @@ fn name_instruments(config: &Config, machine: &StateMachine) {
     event_log::name_instruments(configured.chain(defined).collect());
 }
 
-/// The first records that the node proposes: definitions which the log lacks, and what the schedule demands.
+/// Returns the first records to propose: definitions that are missing from the log, and calendar
+/// events that are due.
 fn opening_proposals(
     config: &Config,
     machine: &StateMachine,
@@ -178,7 +182,7 @@ fn opening_proposals(
     proposals
 }
 
-/// The sessions with their users in the state.
+/// Returns the id and user name of each session in the state.
 fn users(machine: &StateMachine) -> Vec<(u32, User)> {
     let user = |session: SessionView| {
         let name = String::from_utf8_lossy(&session.user).trim_end().to_owned();
@@ -187,13 +191,13 @@ fn users(machine: &StateMachine) -> Vec<(u32, User)> {
     machine.sessions().filter_map(user).collect()
 }
 
-/// Highest id of a session, by the log or by the configuration.
+/// Returns the highest possible session id: the larger of the logged and the configured capacity.
 fn sessions_max(config: &Config, machine: &StateMachine) -> u32 {
-    let bound = machine.bounds().sessions_max;
-    bound.max(config.capacity.sessions_max)
+    let logged = machine.bounds().sessions_max;
+    logged.max(config.capacity.sessions_max)
 }
 
-/// Next outbound number of each session, by id. Index 0 is not used.
+/// Returns each session's next outbound sequence number, indexed by id. Index 0 is unused.
 fn next_numbers(config: &Config, machine: &StateMachine) -> Vec<u64> {
     let highest = sessions_max(config, machine);
     let mut numbers = vec![1; highest as usize + 1];

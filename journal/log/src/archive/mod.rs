@@ -38,7 +38,7 @@ pub enum ArchiveError {
     OtherLog { folder: String, name: String },
     #[error(
         "{folder} has more in {name} than this journal. If the node does not catch up with it, the journal lacks records, and this node has no \
-         backup. Keep the copy. Restoring from it loses what this node has acknowledged since its start: see docs/disaster.md, \"The copy is \
+         backup. Keep the copy. Restoring from it loses what this node has acknowledged since its start: see docs/disaster.md, \"The backup is \
          ahead of the journal\""
     )]
     Ahead { folder: String, name: String },

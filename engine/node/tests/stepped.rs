@@ -1,5 +1,5 @@
-//! Whole nodes on one thread: the code that `serve` runs, with storage and network in memory, and clocks that the test
-//! controls.
+//! Complete nodes stepped on one thread: the code that `serve` runs, with in-memory storage and
+//! network, and simulated clocks.
 
 use lockstep_api::admin::protocol::{Command, Outcome, Reply};
 use lockstep_api::config::{Config, HashCost, JOURNAL_DIRECTORY, hash_password};
@@ -9,8 +9,8 @@ use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, Lineage};
 use lockstep_net::{MemoryNetwork, MemoryStream};
-use lockstep_node::by_hand::NodeByHand;
 use lockstep_node::pipeline::{HelperParts, Parts, Pipeline};
+use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::status::FinalState;
 use lockstep_record::Price;
@@ -32,7 +32,7 @@ pub const TEN_O_CLOCK_NS: u64 = 1_797_501_600_000_000_000;
 pub const STEP: Duration = Duration::from_millis(1);
 pub const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
 
-/// A configuration file.
+/// Returns the text of a configuration file, with `more` appended.
 pub fn config_text(host: IpAddr, more: &str) -> String {
     let hash = hash_password(&Password::new("secret").unwrap(), HashCost::CHEAP).unwrap();
     let session = |id, user, firm| {
@@ -53,7 +53,7 @@ pub fn config_text(host: IpAddr, more: &str) -> String {
     )
 }
 
-/// The disk of a new node.
+/// Returns a freshly formatted disk.
 pub fn formatted(cluster: u8, journal: u8) -> MemoryStorage {
     let disk = MemoryStorage::new();
     let options = FormatOptions {
@@ -68,7 +68,7 @@ pub fn formatted(cluster: u8, journal: u8) -> MemoryStorage {
 }
 
 /// What a node needs to start. Counters and the log buffer are real files in `memory`.
-pub struct Place<'a> {
+pub struct Environment<'a> {
     pub config: &'a Config,
     pub disk: &'a MemoryStorage,
     pub machine: &'a Arc<SimulatedMachine>,
@@ -77,13 +77,13 @@ pub struct Place<'a> {
     pub archive: Option<MemoryStorage>,
 }
 
-impl Place<'_> {
-    /// Starts a node. `change` may give it another state than the one that the log gives.
+impl Environment<'_> {
+    /// Starts a node. `change` may alter the recovered state.
     pub fn start(
         &self,
         cluster_key: Option<SealKey>,
         change: impl FnOnce(StateMachine) -> StateMachine,
-    ) -> NodeByHand<MemoryStorage> {
+    ) -> SteppedNode<MemoryStorage> {
         let mut parts = Parts {
             platform: Arc::clone(self.machine) as _,
             network: self.host.clone(),
@@ -99,21 +99,21 @@ impl Place<'_> {
         let mut helpers = HelperParts::none();
         helpers.archiver.archive.clone_from(&self.archive);
         let pipeline = Pipeline::new(self.config, recovered, parts, helpers, &counters).unwrap();
-        NodeByHand::new(pipeline).unwrap()
+        SteppedNode::new(pipeline).unwrap()
     }
 }
 
-/// A machine with its disk, and the node on it.
+/// A simulated host with its disk and its node.
 struct Venue {
     config: Config,
     disk: MemoryStorage,
     machine: Arc<SimulatedMachine>,
     host: MemoryHost,
-    node: Option<NodeByHand<MemoryStorage>>,
+    node: Option<SteppedNode<MemoryStorage>>,
     /// Counters and the log buffer are real files in memory.
     memory: TempDir,
-    /// Seed for the order in which agents run; 0 = always that of the data flow.
-    turns: u64,
+    /// Seed for the order in which agents run; 0 means pipeline order.
+    schedule_seed: u64,
 }
 
 impl Venue {
@@ -131,14 +131,14 @@ impl Venue {
             machine: Arc::new(machine),
             node: None,
             memory,
-            turns: 0,
+            schedule_seed: 0,
         };
         venue.start();
         venue
     }
 
     fn start(&mut self) {
-        let place = Place {
+        let environment = Environment {
             config: &self.config,
             disk: &self.disk,
             machine: &self.machine,
@@ -146,14 +146,14 @@ impl Venue {
             memory: &self.memory,
             archive: None,
         };
-        self.node = Some(place.start(None, |machine| machine));
+        self.node = Some(environment.start(None, |machine| machine));
     }
 
-    fn node(&mut self) -> &mut NodeByHand<MemoryStorage> {
+    fn node(&mut self) -> &mut SteppedNode<MemoryStorage> {
         self.node.as_mut().unwrap()
     }
 
-    /// Moves the time by a millisecond, and runs everything that is due.
+    /// Advances the clock by a millisecond, and runs everything that is due.
     fn step(&mut self) {
         self.machine.advance(STEP);
         let now = self.machine.now();
@@ -161,15 +161,15 @@ impl Venue {
         self.host
             .network
             .advance(Duration::from_nanos(now.monotonic_ns));
-        if self.turns == 0 {
+        if self.schedule_seed == 0 {
             self.node().cycle(now).unwrap();
             return;
         }
         for _ in 0..12 {
-            self.turns = (self.turns)
+            self.schedule_seed = (self.schedule_seed)
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);
-            let chosen = (self.turns >> 33) as usize;
+            let chosen = (self.schedule_seed >> 33) as usize;
             let node = self.node();
             let chosen = chosen % (node.agents.len() + node.helpers.len());
             match node.agents.get_mut(chosen) {
@@ -194,7 +194,7 @@ impl Venue {
     }
 }
 
-/// Steps all venues in turn until `done` returns true.
+/// Steps all venues until `done` returns true.
 #[track_caller]
 fn run(venues: &mut [Venue], what: &str, mut done: impl FnMut(&mut [Venue]) -> bool) {
     for _ in 0..20_000 {
@@ -203,7 +203,7 @@ fn run(venues: &mut [Venue], what: &str, mut done: impl FnMut(&mut [Venue]) -> b
         }
         venues.iter_mut().for_each(Venue::step);
     }
-    panic!("waited in vain for {what}");
+    panic!("timed out waiting for {what}");
 }
 
 pub const SESSION_MARK: u8 = b'=';
@@ -211,21 +211,20 @@ pub const SESSION_MARK: u8 = b'=';
 pub struct Client {
     stream: MemoryStream,
     unsent: Vec<u8>,
-    /// Of the next order.
+    /// The client order id of the next order.
     client_order_id: [u8; 14],
     bytes: Vec<u8>,
-    /// Payloads of all numbered messages, over all connections. A session of a later timeline begins with [`SESSION_MARK`] and
-    /// its name.
-    pub told: Vec<Vec<u8>>,
-    pub is_in: bool,
-    /// The session name and the number in Login Accepted.
+    /// Payloads of all sequenced messages, across connections. A session on a later timeline begins
+    /// with [`SESSION_MARK`] and its name.
+    pub messages: Vec<Vec<u8>>,
+    pub is_logged_in: bool,
+    /// The session name and sequence number from Login Accepted.
     pub accepted: Option<([u8; 10], u64)>,
-    /// End of Session has come.
+    /// Whether End of Session was received.
     pub has_ended: bool,
-    /// Debug text, and why a login was refused.
-    pub said: String,
-    /// The connection has ended.
-    pub is_lost: bool,
+    /// The payloads of Debug and Login Rejected packets.
+    pub text: String,
+    pub is_disconnected: bool,
 }
 
 impl Client {
@@ -233,20 +232,20 @@ impl Client {
         network: &MemoryNetwork,
         address: SocketAddr,
         user: &str,
-        told: Vec<Vec<u8>>,
+        messages: Vec<Vec<u8>>,
     ) -> Self {
-        let received = told.iter().rev().take_while(|m| m[0] != SESSION_MARK);
+        let received = messages.iter().rev().take_while(|m| m[0] != SESSION_MARK);
         let number = received.count() as u64 + 1;
-        Self::connect_to(network, address, user, ([b' '; 10], number), told)
+        Self::connect_to(network, address, user, ([b' '; 10], number), messages)
     }
 
-    /// Asks for this session name and number.
+    /// Connects and requests this session name and sequence number.
     pub fn connect_to(
         network: &MemoryNetwork,
         address: SocketAddr,
         user: &str,
         (session, number): ([u8; 10], u64),
-        told: Vec<Vec<u8>>,
+        messages: Vec<Vec<u8>>,
     ) -> Self {
         let login = Login {
             session,
@@ -260,12 +259,12 @@ impl Client {
             unsent: request[..length].to_vec(),
             client_order_id: [b' '; 14],
             bytes: Vec::new(),
-            told,
-            is_in: false,
+            messages,
+            is_logged_in: false,
             accepted: None,
             has_ended: false,
-            said: String::new(),
-            is_lost: false,
+            text: String::new(),
+            is_disconnected: false,
         }
     }
 
@@ -280,7 +279,7 @@ impl Client {
         self.order_with(user_ref_num, side, &options);
     }
 
-    /// Enters an order with the client's own id.
+    /// Enters an order with a client order id.
     pub fn named_order(&mut self, user_ref_num: u32, side: u8, client_order_id: [u8; 14]) {
         self.client_order_id = client_order_id;
         self.order(user_ref_num, side);
@@ -307,45 +306,46 @@ impl Client {
         self.unsent.extend_from_slice(&frame[..length]);
     }
 
-    /// Sends what waits and reads what has arrived. Returns the types of all numbered messages so far.
-    pub fn hear(&mut self) -> Vec<u8> {
+    /// Sends pending bytes and reads what has arrived. Returns the types of all sequenced messages
+    /// so far.
+    pub fn poll(&mut self) -> Vec<u8> {
         if !self.unsent.is_empty() {
             match self.stream.write(&self.unsent) {
                 Ok(length) => drop(self.unsent.drain(..length)),
-                Err(error) => self.is_lost |= error.kind() != ErrorKind::WouldBlock,
+                Err(error) => self.is_disconnected |= error.kind() != ErrorKind::WouldBlock,
             }
         }
         let mut buffer = [0; 4096];
         match self.stream.read(&mut buffer) {
-            Ok(0) => self.is_lost = true,
+            Ok(0) => self.is_disconnected = true,
             Ok(length) => self.bytes.extend_from_slice(&buffer[..length]),
-            Err(error) => self.is_lost |= error.kind() != ErrorKind::WouldBlock,
+            Err(error) => self.is_disconnected |= error.kind() != ErrorKind::WouldBlock,
         }
         while let Some(frame) = split_server(&self.bytes).unwrap() {
             match frame.packet_type {
                 b'A' => {
                     let (name, number) = frame.payload.split_first_chunk().unwrap();
                     let number = String::from_utf8_lossy(number).trim().parse().unwrap();
-                    (self.is_in, self.accepted) = (true, Some((*name, number)));
+                    (self.is_logged_in, self.accepted) = (true, Some((*name, number)));
                     let mark = [&[SESSION_MARK], &name[..]].concat();
-                    if name[0] != b' ' && !self.told.contains(&mark) {
-                        self.told.push(mark);
+                    if name[0] != b' ' && !self.messages.contains(&mark) {
+                        self.messages.push(mark);
                     }
                 }
                 b'Z' => self.has_ended = true,
-                b'S' => self.told.push(frame.payload.to_vec()),
+                b'S' => self.messages.push(frame.payload.to_vec()),
                 b'H' => {}
-                b'+' | b'J' => self.said += &String::from_utf8_lossy(frame.payload),
+                b'+' | b'J' => self.text += &String::from_utf8_lossy(frame.payload),
                 other => panic!("{:?}", char::from(other)),
             }
             let length = frame.length();
             self.bytes.drain(..length);
         }
-        self.told.iter().map(|message| message[0]).collect()
+        self.messages.iter().map(|message| message[0]).collect()
     }
 }
 
-/// Lets two clients of each venue trade with each other `trades` times.
+/// Makes the two clients of each venue trade, for a total of `trades` trades per venue.
 fn trade(venues: &mut [Venue], clients: &mut [[Client; 2]], trades: u32) {
     for [buyer, seller] in clients.iter_mut() {
         buyer.order(trades, b'B');
@@ -353,15 +353,15 @@ fn trade(venues: &mut [Venue], clients: &mut [[Client; 2]], trades: u32) {
     }
     run(venues, "executions", |_| {
         let executions = |client: &mut Client| {
-            let told = client.hear();
-            told.iter().filter(|kind| **kind == b'E').count()
+            let kinds = client.poll();
+            kinds.iter().filter(|kind| **kind == b'E').count()
         };
         let all = clients.iter_mut().flatten().map(executions);
         all.sum::<usize>() == 4 * trades as usize
     });
 }
 
-fn log_in(venues: &mut [Venue], told: Vec<[Vec<Vec<u8>>; 2]>) -> Vec<[Client; 2]> {
+fn log_in(venues: &mut [Venue], messages: Vec<[Vec<Vec<u8>>; 2]>) -> Vec<[Client; 2]> {
     run(venues, "listening", |venues| {
         venues.iter_mut().all(|venue| venue.address().is_some())
     });
@@ -372,12 +372,12 @@ fn log_in(venues: &mut [Venue], told: Vec<[Vec<Vec<u8>>; 2]>) -> Vec<[Client; 2]
             Client::connect(network, address, "BOB", bob),
         ]
     };
-    let mut clients: Vec<_> = venues.iter_mut().zip(told).map(connect).collect();
+    let mut clients: Vec<_> = venues.iter_mut().zip(messages).map(connect).collect();
     run(venues, "logins", |_| {
         clients.iter_mut().flatten().for_each(|client| {
-            client.hear();
+            client.poll();
         });
-        clients.iter().flatten().all(|client| client.is_in)
+        clients.iter().flatten().all(|client| client.is_logged_in)
     });
     clients
 }
@@ -385,27 +385,29 @@ fn log_in(venues: &mut [Venue], told: Vec<[Vec<Vec<u8>>; 2]>) -> Vec<[Client; 2]
 /// The messages of every client, by venue, and the final states of the venues.
 type Outcomes = (Vec<[Vec<Vec<u8>>; 2]>, [FinalState; 2]);
 
-fn told(clients: [Client; 2]) -> [Vec<Vec<u8>>; 2] {
-    clients.map(|client| client.told)
+fn messages(clients: [Client; 2]) -> [Vec<Vec<u8>>; 2] {
+    clients.map(|client| client.messages)
 }
 
-fn trade_with_a_kill(turns: u64) -> Outcomes {
+fn trade_with_a_kill(schedule_seed: u64) -> Outcomes {
     let network = MemoryNetwork::new(1);
     let mut venues = [Venue::new(1, &network), Venue::new(2, &network)];
-    venues.iter_mut().for_each(|venue| venue.turns = turns);
+    venues
+        .iter_mut()
+        .for_each(|venue| venue.schedule_seed = schedule_seed);
     let mut clients = log_in(&mut venues, vec![Default::default(), Default::default()]);
     trade(&mut venues, &mut clients, 1);
 
-    // An operator's question waits for the engine, which runs on the same thread.
+    // An admin query waits for the engine, which runs on the same thread.
     let commands = venues[0].node().commands.clone();
     let outcome = commands.give(Command::ShowStatus, "a test");
-    let mut answer = None;
-    run(&mut venues, "an answer", |_| {
-        answer = outcome.try_recv().ok();
-        answer.is_some()
+    let mut response = None;
+    run(&mut venues, "a response", |_| {
+        response = outcome.try_recv().ok();
+        response.is_some()
     });
-    let Some(Outcome::Ok(Reply::Status(status))) = answer else {
-        panic!("{answer:?}");
+    let Some(Outcome::Ok(Reply::Status(status))) = response else {
+        panic!("{response:?}");
     };
     assert_eq!(status.sessions_connected, 2);
 
@@ -413,58 +415,63 @@ fn trade_with_a_kill(turns: u64) -> Outcomes {
     venues[0].node = None;
     venues[0].start();
     let others = clients.pop().unwrap();
-    let before = told(clients.pop().unwrap());
-    assert!(before.iter().all(|told| !told.is_empty()));
+    let before = messages(clients.pop().unwrap());
+    assert!(before.iter().all(|messages| !messages.is_empty()));
     let mut clients = log_in(&mut venues[..1], vec![before]);
     clients.push(others);
     trade(&mut venues, &mut clients, 2);
     let ends = venues.each_mut().map(Venue::stop);
-    (clients.into_iter().map(told).collect(), ends)
+    (clients.into_iter().map(messages).collect(), ends)
 }
 
-/// Story: benches, `serve` and tests each connected agents in their own way, and threads, clocks and disks were fixed
-/// inside. So nothing distributed could run in one process, and no run could be repeated.
+/// Regression: benchmarks, `serve` and tests each wired the agents differently, with threads,
+/// clocks and disks hard-coded. A cluster could not run in one process, and no run was
+/// reproducible.
 #[test]
-fn two_nodes_trade_on_one_thread_come_back_after_a_kill_and_do_the_same_again() {
-    let (told, ends) = trade_with_a_kill(0);
+fn stepped_nodes_trade_and_recover_deterministically() {
+    let (messages, ends) = trade_with_a_kill(0);
     assert!(ends[0].sequence > ends[1].sequence, "two more logins");
     let again = trade_with_a_kill(0);
-    assert!((told, ends) == again, "a run follows from its seed");
+    assert!((messages, ends) == again, "a run is deterministic");
 }
 
-/// Story: a script sent an order and shut down its sending side, as `nc` does at the end of its input. The order counted, but the
-/// connection was closed before the answer.
+/// Regression: a script sent an order and half-closed its connection, as `nc` does at end of input.
+/// The order was accepted, but the connection was closed before the acknowledgement.
 #[test]
-fn a_client_that_has_sent_everything_still_hears_the_answers() {
+fn half_closed_client_receives_acknowledgements() {
     let network = MemoryNetwork::new(1);
     let mut venues = [Venue::new(1, &network)];
     let mut clients = log_in(&mut venues, vec![Default::default()]);
     let [mut client, _other] = clients.pop().unwrap();
     (1..=20).for_each(|number| client.order(number, b'B'));
-    run(&mut venues, "room for the orders", |_| {
-        client.hear();
+    run(&mut venues, "the orders to be sent", |_| {
+        client.poll();
         client.unsent.is_empty()
     });
     client.stream.finish_sending();
     run(&mut venues, "the end of the connection", |_| {
-        client.hear();
-        client.is_lost
+        client.poll();
+        client.is_disconnected
     });
-    let answers = client.hear().iter().filter(|kind| **kind == b'A').count();
-    assert_eq!(answers, 20);
+    let acknowledgements = client.poll().iter().filter(|kind| **kind == b'A').count();
+    assert_eq!(acknowledgements, 20);
 }
 
-/// Agents and helpers may run in any order, as on threads that the system delays. No part may wait for another for
-/// ever, and clients get the same messages.
+/// Agents and workers may run in any order, as they do on preempted threads. Nothing may deadlock,
+/// and clients must receive the same messages.
 #[test]
-fn a_node_makes_progress_with_any_order_of_turns() {
-    let kinds = |(told, _): Outcomes| -> Vec<Vec<u8>> {
-        let streams = told.into_iter().flatten();
+fn node_makes_progress_under_any_schedule() {
+    let kinds = |(messages, _): Outcomes| -> Vec<Vec<u8>> {
+        let streams = messages.into_iter().flatten();
         let kinds = |stream: Vec<Vec<u8>>| stream.iter().map(|message| message[0]).collect();
         streams.map(kinds).collect()
     };
     let expected = kinds(trade_with_a_kill(0));
-    for turns in 1..=5 {
-        assert_eq!(kinds(trade_with_a_kill(turns)), expected, "{turns}");
+    for schedule_seed in 1..=5 {
+        assert_eq!(
+            kinds(trade_with_a_kill(schedule_seed)),
+            expected,
+            "{schedule_seed}"
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Runs a node on one thread, step by step, for tests and the simulator.
 //!
-//! It is the same node that ships, built by [`Pipeline::new`]. The caller chooses which agent or helper works next, and
-//! what time it is. Dropping the node is like killing the process: its memory is lost, and the next node recovers from
-//! the same storage.
+//! This is the production node, built by [`Pipeline::new`]. The caller controls the clock and
+//! chooses which agent or worker runs next. Dropping the node simulates a process kill: its memory
+//! is lost, and the next node recovers from the same storage.
 
 use crate::pipeline::Pipeline;
 use crate::stage::Stage;
@@ -16,31 +16,31 @@ use lockstep_storage::recovery::Finish;
 use lockstep_storage::snapshot::SnapshotRequest;
 use std::sync::Arc;
 
-/// A helper, and when it wants to run next.
-pub struct HandHelper {
+/// A worker and its next wake-up time.
+pub struct SteppedWorker {
     helper: Box<dyn Helper>,
-    /// `None`: it has finished.
+    /// `None` once the worker has finished.
     due_ns: Option<u64>,
 }
 
-impl std::fmt::Debug for HandHelper {
+impl std::fmt::Debug for SteppedWorker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "HandHelper({})", self.helper.name())
+        write!(f, "SteppedWorker({})", self.helper.name())
     }
 }
 
-impl HandHelper {
+impl SteppedWorker {
     pub fn name(&self) -> &'static str {
         self.helper.name()
     }
 
-    /// When it wants to run next, on the monotonic clock. A simulation may skip the time until then.
+    /// The next wake-up time on the monotonic clock. A simulation may skip ahead to it.
     pub fn due_ns(&self) -> Option<u64> {
         self.due_ns
     }
 
-    /// Returns whether it wants to run now. A helper that waits for a call is always due, because running it early does
-    /// no harm.
+    /// Returns whether the worker should run now. One that waits to be woken is always due, because
+    /// a spurious wake-up is harmless.
     pub fn is_due(&self, now: Now) -> bool {
         self.due_ns.is_some_and(|due_ns| now.monotonic_ns >= due_ns)
     }
@@ -57,12 +57,12 @@ impl HandHelper {
     }
 }
 
-/// A node without threads. Its caller runs the agents and helpers.
+/// A node without threads. The caller steps its agents and workers.
 #[derive(Debug)]
-pub struct NodeByHand<S: Storage> {
-    /// In the order of the data flow.
+pub struct SteppedNode<S: Storage> {
+    /// The agents, in pipeline order.
     pub agents: Vec<Stage>,
-    pub helpers: Vec<HandHelper>,
+    pub helpers: Vec<SteppedWorker>,
     pub commands: Commands,
     pub status: Arc<Status>,
     pub snapshot_request: Arc<SnapshotRequest>,
@@ -70,12 +70,12 @@ pub struct NodeByHand<S: Storage> {
     finish: Finish<S>,
 }
 
-impl<S: Storage> NodeByHand<S> {
+impl<S: Storage> SteppedNode<S> {
     /// Creates the agents on this thread. All steps must run on it.
     pub fn new(pipeline: Pipeline<S>) -> Result<Self, Fatal> {
         let agents = pipeline.agents.into_iter();
         let agents = agents.map(|(name, make)| Ok(Stage::new(name, make()?)));
-        let helpers = pipeline.helpers.into_iter().map(|helper| HandHelper {
+        let helpers = pipeline.helpers.into_iter().map(|helper| SteppedWorker {
             helper,
             due_ns: Some(0),
         });
@@ -92,7 +92,7 @@ impl<S: Storage> NodeByHand<S> {
         })
     }
 
-    /// Runs each agent once, and each helper that is due. Returns how much work the agents did.
+    /// Runs each agent and each due worker once. Returns the agents' work count.
     pub fn cycle(&mut self, now: Now) -> Result<usize, Fatal> {
         let mut work = 0;
         for agent in &mut self.agents {
@@ -111,10 +111,14 @@ impl<S: Storage> NodeByHand<S> {
             .all(|agent| agent.is_finished(&self.stop))
     }
 
-    /// Ends a node that has stopped cleanly, so that the next start has nothing to repair. Returns the final state.
+    /// Completes a clean shutdown, so that the next start has nothing to repair. Returns the final
+    /// state.
     pub fn finish(self) -> Result<Option<FinalState>, Fatal> {
-        assert!(self.is_stopped(), "stop it cleanly first, or drop it");
-        // This closes their files, as the end of a process does.
+        assert!(
+            self.is_stopped(),
+            "the node is still running: stop or drop it"
+        );
+        // Closes their files, as a process exit would.
         drop((self.agents, self.helpers));
         self.finish.after_clean_stop()?;
         Ok(self.status.final_state())

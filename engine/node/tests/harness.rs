@@ -1,13 +1,15 @@
-//! A group of whole nodes on one thread, for tests.
+//! Test harness: a cluster of complete nodes, stepped on one thread.
 
-use super::by_hand::{Client, Place, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted};
+use super::stepped::{
+    Client, Environment, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted,
+};
 use lockstep_api::admin::protocol::{ClusterView, Command, Outcome, Request};
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_net::MemoryNetwork;
-use lockstep_node::by_hand::NodeByHand;
+use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_pipeline::status::{FinalState, Status};
@@ -22,36 +24,37 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
-fn host(number: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 0, 0, number)
+fn host(id: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, 0, id)
 }
 
 const KEY: &[u8] = b"the key of this group";
 
 pub struct Node {
-    pub number: u8,
+    pub id: u8,
     pub config: Config,
     pub disk: MemoryStorage,
     pub machine: Arc<SimulatedMachine>,
     host: MemoryHost,
-    pub running: Option<NodeByHand<MemoryStorage>>,
-    /// This part does nothing, as if its disk or its core hung.
+    pub running: Option<SteppedNode<MemoryStorage>>,
+    /// An agent that is not stepped, as if its disk or core had hung.
     pub hanging: Option<AgentName>,
-    /// The same for a helper.
+    /// The name of a worker that is not stepped.
     pub hanging_helper: Option<&'static str>,
-    /// The process may end by itself, and this is why it did.
-    pub may_end: bool,
-    pub ended: Option<Fatal>,
+    /// Whether a fatal exit is expected. Otherwise it fails the test.
+    pub may_exit: bool,
+    /// The error with which the node exited.
+    pub exit: Option<Fatal>,
     /// Counters, the log buffer and the configuration are real files.
     pub memory: TempDir,
     pub archive: Option<MemoryStorage>,
-    /// How often a record has aborted the process.
+    /// The number of times a poison record has aborted the process.
     pub aborts: u32,
-    /// The content of its key file.
+    /// The contents of the cluster key file.
     pub key: &'static [u8],
 }
 
-/// What the panic hook of a process does. Other panics are faults that the test has found.
+/// Emulates the process's panic hook. A panic outside a record is a bug, and fails the test.
 fn note_poison(disk: &MemoryStorage, machine: &SimulatedMachine, panic: Box<dyn Any + Send>) {
     let Some(sequence) = mark::current() else {
         resume_unwind(panic);
@@ -61,7 +64,7 @@ fn note_poison(disk: &MemoryStorage, machine: &SimulatedMachine, panic: Box<dyn 
         sequence: sequence.0,
         program: machine.program(),
         boot: machine.boot_id().unwrap(),
-        why: "a planted panic".to_owned(),
+        why: "an injected panic".to_owned(),
     };
     let journal = disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     write_poison(&journal, &poison).unwrap();
@@ -72,43 +75,43 @@ impl Node {
         read_counter(&self.memory.path().join("counters"), id).unwrap()
     }
 
-    /// `members`: of the group, as the node's file says. `machine`: the last byte of its address.
+    /// `members` is the node's `cluster.nodes`. `machine` is the last byte of its address.
     fn new(
-        number: u8,
+        id: u8,
         machine: u8,
         members: &[u8],
         network: &MemoryNetwork,
         change: &impl Fn(&mut Config),
     ) -> Self {
-        let host = |n: u8| host(if n == number { machine } else { n });
-        let (disk, memory) = (formatted(1, number), tempfile::tempdir().unwrap());
+        let host = |n: u8| host(if n == id { machine } else { n });
+        let (disk, memory) = (formatted(1, id), tempfile::tempdir().unwrap());
         let member = |n: &u8| {
             let host = host(*n);
             format!("{{ node = {n}, address = \"{host}:9000\", clients = \"{host}:7000\" }}")
         };
         let members: Vec<_> = members.iter().map(member).collect();
-        let cluster = format!(
-            "[cluster]\nnode = {number}\nkey_file = \"none\"\nnodes = [{}]\n",
+        let section = format!(
+            "[cluster]\nnode = {id}\nkey_file = \"none\"\nnodes = [{}]\n",
             members.join(", ")
         );
-        let text = config_text(host(number).into(), &cluster);
+        let text = config_text(host(id).into(), &section);
         let mut config = Config::parse(&text).unwrap();
         change(&mut config);
-        let machine = SimulatedMachine::new(u64::from(number), TEN_O_CLOCK_NS, memory.path());
+        let machine = SimulatedMachine::new(u64::from(id), TEN_O_CLOCK_NS, memory.path());
         let mut node = Self {
-            number,
+            id,
             config,
             disk,
             machine: Arc::new(machine),
             host: MemoryHost {
                 network: network.clone(),
-                address: host(number).into(),
+                address: host(id).into(),
             },
             running: None,
             hanging: None,
             hanging_helper: None,
-            may_end: false,
-            ended: None,
+            may_exit: false,
+            exit: None,
             memory,
             archive: None,
             aborts: 0,
@@ -120,7 +123,7 @@ impl Node {
         node
     }
 
-    /// The power goes, and with it the log buffer. The disk has all that was written.
+    /// Simulates a power loss: the log buffer is lost, and the disk keeps every completed write.
     pub fn lose_power(&mut self) {
         self.running = None;
         let memory = tempfile::tempdir().unwrap();
@@ -128,7 +131,7 @@ impl Node {
         let file = std::fs::read_to_string(before.path().join("venue.toml")).unwrap();
         self.edit_file(|_| file);
         let wall_ns = self.machine.wall_ns();
-        let seed = wall_ns ^ u64::from(self.number);
+        let seed = wall_ns ^ u64::from(self.id);
         let booted = SimulatedMachine::new(seed, wall_ns, self.memory.path());
         booted.advance(Duration::from_nanos(self.machine.monotonic_ns()));
         booted.set_wall_ns(wall_ns);
@@ -139,9 +142,9 @@ impl Node {
         self.start_with(|machine| machine);
     }
 
-    /// Starts with another state than the one that the log gives.
+    /// Starts the node with its recovered state altered by `change`.
     pub fn start_with(&mut self, change: impl FnOnce(StateMachine) -> StateMachine) {
-        let place = Place {
+        let environment = Environment {
             config: &self.config,
             disk: &self.disk,
             machine: &self.machine,
@@ -150,7 +153,7 @@ impl Node {
             archive: self.archive.clone(),
         };
         let key = SealKey::new(self.key).unwrap();
-        let started = AssertUnwindSafe(|| place.start(Some(key), change));
+        let started = AssertUnwindSafe(|| environment.start(Some(key), change));
         self.running = match catch_unwind(started) {
             Ok(running) => Some(running),
             Err(panic) => {
@@ -161,7 +164,7 @@ impl Node {
         };
     }
 
-    /// Runs everything that is due, apart from the part that hangs.
+    /// Runs everything that is due, except the hung agent or worker.
     fn cycle(&mut self) {
         let now = self.machine.now();
         let Some(running) = &mut self.running else {
@@ -184,8 +187,8 @@ impl Node {
         let due = due.filter(|helper| Some(helper.name()) != hanging);
         due.for_each(|helper| helper.do_work(now));
         if let Some(fatal) = failed {
-            assert!(self.may_end, "node {}: {fatal}", self.number);
-            (self.running, self.ended) = (None, Some(fatal));
+            assert!(self.may_exit, "node {}: {fatal}", self.id);
+            (self.running, self.exit) = (None, Some(fatal));
         }
     }
 
@@ -217,45 +220,45 @@ impl Group {
         Self::with(|_| ())
     }
 
-    /// Each node has the usual configuration with this change.
+    /// Starts three nodes, with `change` applied to each one's default configuration.
     pub fn with(change: impl Fn(&mut Config)) -> Self {
         Self::of(&[1, 2, 3], change)
     }
 
-    /// A group with these nodes.
+    /// Starts a cluster with these node ids.
     pub fn of(members: &[u8], change: impl Fn(&mut Config)) -> Self {
         let network = MemoryNetwork::new(1);
         let nodes = members.iter();
         Self {
             nodes: nodes
-                .map(|number| Node::new(*number, *number, members, &network, &change))
+                .map(|id| Node::new(*id, *id, members, &network, &change))
                 .collect(),
             network,
             now: Duration::ZERO,
         }
     }
 
-    /// A new machine with an empty journal. `members`: as its file says.
-    pub fn add(&mut self, number: u8, members: &[u8]) {
-        self.add_at(number, number, members);
+    /// Starts a new node with an empty journal. `members` is its `cluster.nodes`.
+    pub fn add(&mut self, id: u8, members: &[u8]) {
+        self.add_at(id, id, members);
     }
 
-    /// The same at the address that the node `former` had.
-    pub fn add_at(&mut self, number: u8, former: u8, members: &[u8]) {
-        let node = Node::new(number, former, members, &self.network, &|_| ());
-        // Its clock shows the same time as those of the others.
+    /// Like [`Self::add`], but at the address of node `former`.
+    pub fn add_at(&mut self, id: u8, former: u8, members: &[u8]) {
+        let node = Node::new(id, former, members, &self.network, &|_| ());
+        // Synchronise its clock with its peers.
         node.machine.advance(self.now);
         self.nodes.push(node);
     }
 
-    /// A millisecond passes, and everything that is due has its turn.
+    /// Advances time by a millisecond, and runs everything that is due.
     pub fn step(&mut self) {
-        self.pass(STEP);
+        self.advance(STEP);
         self.nodes.iter_mut().for_each(Node::cycle);
     }
 
-    /// Moves the time, and nobody does anything.
-    pub fn pass(&mut self, time: Duration) {
+    /// Advances time without running any node.
+    pub fn advance(&mut self, time: Duration) {
         self.now += time;
         self.network.advance(self.now);
         self.nodes
@@ -279,19 +282,19 @@ impl Group {
             }
             self.step();
         }
-        panic!("waited in vain for {what}: {:#?}", self.describe());
+        panic!("timed out waiting for {what}: {:#?}", self.describe());
     }
 
-    /// What each node that runs says of the group, for a failed test.
+    /// Returns each running node's cluster status, for a failure message.
     fn describe(&mut self) -> Vec<Option<Outcome>> {
-        let ask = |node: &Node| {
+        let query = |node: &Node| {
             let running = node.running.as_ref()?;
             Some(running.commands.give(Command::ShowCluster, "a test"))
         };
-        let told: Vec<_> = self.nodes.iter().map(ask).collect();
+        let pending: Vec<_> = self.nodes.iter().map(query).collect();
         self.run_for(Duration::from_secs(3));
-        let told = told.iter().map(|told| told.as_ref()?.try_recv().ok());
-        told.collect()
+        let outcomes = pending.iter().map(|reply| reply.as_ref()?.try_recv().ok());
+        outcomes.collect()
     }
 
     pub fn leader(&self) -> Option<usize> {
@@ -306,53 +309,60 @@ impl Group {
         self.leader().unwrap()
     }
 
-    pub fn log_in(&mut self, told: [Vec<Vec<u8>>; 2]) -> [Client; 2] {
+    pub fn log_in(&mut self, messages: [Vec<Vec<u8>>; 2]) -> [Client; 2] {
         let leader = self.await_leader();
-        self.log_in_at(leader, told)
+        self.log_in_at(leader, messages)
     }
 
-    /// At a node that takes logins. A client whose number is refused starts again at 1, but only on a new timeline.
-    pub fn log_in_at(&mut self, at: usize, told: [Vec<Vec<u8>>; 2]) -> [Client; 2] {
+    /// Logs in at the node at `at`. A client whose sequence number is rejected restarts at 1, which
+    /// is allowed only on a new timeline.
+    pub fn log_in_at(&mut self, at: usize, messages: [Vec<Vec<u8>>; 2]) -> [Client; 2] {
         let address = self.nodes[at].address();
-        let [alice, bob] = told;
+        let [alice, bob] = messages;
         let mut clients = [("ALICE", alice), ("BOB", bob)]
-            .map(|(user, told)| Client::connect(&self.network, address, user, told));
+            .map(|(user, messages)| Client::connect(&self.network, address, user, messages));
         let mut refused_after = [None; 2];
         self.run("logins", |group| {
             for (at, user) in ["ALICE", "BOB"].into_iter().enumerate() {
-                clients[at].hear();
-                if clients[at].said == "S" {
-                    let told = std::mem::take(&mut clients[at].told);
-                    refused_after[at] = Some(told.len());
+                clients[at].poll();
+                if clients[at].text == "S" {
+                    let messages = std::mem::take(&mut clients[at].messages);
+                    refused_after[at] = Some(messages.len());
                     let first = ([b' '; 10], 1);
-                    clients[at] = Client::connect_to(&group.network, address, user, first, told);
+                    clients[at] =
+                        Client::connect_to(&group.network, address, user, first, messages);
                 }
             }
-            clients.iter().all(|client| client.is_in)
+            clients.iter().all(|client| client.is_logged_in)
         });
         for (client, after) in clients.iter().zip(refused_after) {
-            let is_new = |at: usize| client.told.get(at).is_some_and(|m| m[0] == SESSION_MARK);
+            let is_new = |at: usize| {
+                client
+                    .messages
+                    .get(at)
+                    .is_some_and(|m| m[0] == SESSION_MARK)
+            };
             assert!(after.is_none_or(is_new), "messages are lost in one session");
         }
         clients
     }
 
-    /// Both have traded with each other `trades` times.
+    /// Makes the clients trade once more, for a total of `trades` trades.
     pub fn trade(&mut self, [buyer, seller]: &mut [Client; 2], trades: u32) {
         buyer.order(trades, b'B');
         seller.order(trades, b'S');
         self.run("executions", |_| {
             let executions = |client: &mut Client| {
-                let told = client.hear();
-                told.iter().filter(|kind| **kind == b'E').count()
+                let kinds = client.poll();
+                kinds.iter().filter(|kind| **kind == b'E').count()
             };
             executions(buyer) + executions(seller) == 2 * trades as usize
         });
     }
 
-    /// All nodes that run have applied the same, up to the same batch.
-    pub fn agree(&mut self) {
-        self.run("one state", |group| {
+    /// Waits until all running nodes have the same applied index and digest.
+    pub fn await_convergence(&mut self) {
+        self.run("convergence", |group| {
             let applied = group
                 .nodes
                 .iter()
@@ -365,9 +375,9 @@ impl Group {
         });
     }
 
-    /// Gives a command of the admin protocol, and returns the answer.
+    /// Executes an admin command given as JSON, and returns the reply. Panics on an error.
     #[track_caller]
-    pub fn tell(&mut self, at: usize, command: &str) -> Value {
+    pub fn admin(&mut self, at: usize, command: &str) -> Value {
         let request = format!(r#"{{"version":0,"command":{command}}}"#);
         let request = Request::parse(request.as_bytes()).unwrap();
         match self.command(at, request.command) {
@@ -377,16 +387,16 @@ impl Group {
     }
 
     pub fn view(&mut self, at: usize) -> ClusterView {
-        serde_json::from_value(self.tell(at, "\"show_cluster\"")).unwrap()
+        serde_json::from_value(self.admin(at, "\"show_cluster\"")).unwrap()
     }
 
     #[track_caller]
     pub fn command(&mut self, at: usize, command: Command) -> Outcome {
         let node = self.nodes[at].running.as_ref().unwrap();
-        let told = node.commands.give(command, "a test");
+        let response = node.commands.give(command, "a test");
         let mut outcome = None;
-        self.run("the answer to an operator", |_| {
-            outcome = told.try_recv().ok();
+        self.run("an admin response", |_| {
+            outcome = response.try_recv().ok();
             outcome.is_some()
         });
         outcome.unwrap()

@@ -1,6 +1,7 @@
-//! A site that was cut off comes back, and hears that the group has gone on without it, whoever is left to tell it.
+//! Fencing: when a lost site returns after a forced promotion, any node that knows of the promotion
+//! fences it.
 
-use super::group::Group;
+use super::harness::Group;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
@@ -12,95 +13,97 @@ use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// An old node that comes back hears it within this time.
-const HEARS_WITHIN: Duration = Duration::from_secs(3);
+/// A returning node is fenced within this time.
+const FENCED_WITHIN: Duration = Duration::from_secs(3);
 
 pub fn serves(group: &Group, at: usize) -> bool {
     group.nodes[at].status().is_some_and(Status::is_serving)
 }
 
-/// The node at this place leads.
+/// Waits until the node at index `at` is the serving leader.
 pub fn leads(group: &mut Group, at: usize) {
     group.run("its leadership", |group| serves(group, at));
 }
 
-pub fn host(number: u8) -> IpAddr {
-    IpAddr::from([10, 0, 0, number])
+pub fn host(id: u8) -> IpAddr {
+    IpAddr::from([10, 0, 0, id])
 }
 
-/// The operator of the node at `at` repeats a command until it is done.
-pub fn until_done(group: &mut Group, at: usize, asked: &Command, state: ChangeState) {
+/// Repeats a membership command on the node at `at` until the change reaches `state`.
+pub fn repeat_until(group: &mut Group, at: usize, request: &Command, state: ChangeState) {
     for _ in 0..200 {
         leads(group, at);
-        if step(group, at, asked).unwrap().state == state {
+        if step(group, at, request).unwrap().state == state {
             return;
         }
         group.run_for(Duration::from_millis(20));
     }
-    panic!("{asked:?}: never {state:?}");
+    panic!("{request:?}: never {state:?}");
 }
 
-/// A further voter comes in. `at`: the leader. Returns the new node's place.
-fn bring_in(group: &mut Group, at: usize, number: u8, members: &[u8]) -> usize {
-    let asked = Command::AddNode(AddNode {
-        node: Some(number.into()),
+/// Adds a voter through the leader at `at`. Returns the new node's index.
+fn add_voter(group: &mut Group, at: usize, id: u8, members: &[u8]) -> usize {
+    let request = Command::AddNode(AddNode {
+        node: Some(id.into()),
         standby: false,
     });
-    until_done(group, at, &asked, ChangeState::AwaitingNode);
-    group.add(number, members);
-    until_done(group, at, &asked, ChangeState::Done);
+    repeat_until(group, at, &request, ChangeState::AwaitingNode);
+    group.add(id, members);
+    repeat_until(group, at, &request, ChangeState::Done);
     group.nodes.len() - 1
 }
 
 fn remove(group: &mut Group, at: usize, node: u64) {
-    let asked = Command::RemoveNode(RemoveNode { node });
-    until_done(group, at, &asked, ChangeState::Done);
+    let request = Command::RemoveNode(RemoveNode { node });
+    repeat_until(group, at, &request, ChangeState::Done);
 }
 
-/// Which nodes the status names as cut off, and whether they have heard.
-pub fn cut_off(group: &mut Group, at: usize) -> Vec<(u64, bool)> {
+/// Returns the fenced nodes in the cluster status, and whether each has been notified.
+pub fn fenced_nodes(group: &mut Group, at: usize) -> Vec<(u64, bool)> {
     let view = group.view(at).fenced;
     view.iter()
         .map(|known| (known.node, known.notified))
         .collect()
 }
 
-/// The old nodes at `old` get their power back. None of them ever serves a client, and all end in time.
-fn return_in_vain(group: &mut Group, old: &[usize]) {
+/// Restarts the nodes at `old`. Asserts that none of them ever serves a client, and that all exit
+/// in time.
+fn restart_and_assert_fenced(group: &mut Group, old: &[usize]) {
     for at in old {
-        group.nodes[*at].may_end = true;
-        group.nodes[*at].ended = None;
+        group.nodes[*at].may_exit = true;
+        group.nodes[*at].exit = None;
         group.nodes[*at].start();
     }
-    let took = group.run("the end of the old site", |group| {
-        assert!(!old.iter().any(|at| serves(group, *at)), "two venues");
+    let took = group.run("the old site to exit", |group| {
+        assert!(!old.iter().any(|at| serves(group, *at)), "split brain");
         old.iter().all(|at| group.nodes[*at].running.is_none())
     });
-    assert!(took <= HEARS_WITHIN, "{took:?}");
+    assert!(took <= FENCED_WITHIN, "{took:?}");
     for at in old {
-        let why = group.nodes[*at].ended.as_ref().unwrap().to_string();
-        assert!(why.contains("cluster rejoin"), "{why}");
+        let reason = group.nodes[*at].exit.as_ref().unwrap().to_string();
+        assert!(reason.contains("cluster rejoin"), "{reason}");
     }
 }
 
-/// The site of nodes 1 to 3 is lost, node 4 goes on alone, and nodes 5 and 6 take its place. They are at the places 4 and 5.
-fn exchanged() -> Venue {
+/// Loses the site of nodes 1 to 3, promotes node 4, and replaces it with nodes 5 and 6, at indices
+/// 4 and 5.
+fn promoted_and_replaced() -> Venue {
     let mut venue = Venue::with_standby();
     venue.lose_site();
     venue.promote("the power of site A is off").unwrap();
     venue.await_standby();
     let group = &mut venue.group;
-    let five = bring_in(group, STANDBY, 5, &[4, 5]);
-    let six = bring_in(group, STANDBY, 6, &[4, 5, 6]);
+    let five = add_voter(group, STANDBY, 5, &[4, 5]);
+    let six = add_voter(group, STANDBY, 6, &[4, 5, 6]);
     let to = Command::TransferLeadership(TransferLeadership { to: Some(6) });
     assert!(matches!(group.command(STANDBY, to), Outcome::Ok(_)));
     leads(group, six);
-    group.nodes[STANDBY].may_end = true;
+    group.nodes[STANDBY].may_exit = true;
     remove(group, six, 4);
-    group.run("the end of node 4", |group| {
+    group.run("node 4 to exit", |group| {
         group.nodes[STANDBY].running.is_none()
     });
-    // A restart must not take the addresses with it.
+    // The fenced nodes' addresses must survive a restart.
     for at in [five, six] {
         group.nodes[at].running = None;
     }
@@ -111,90 +114,95 @@ fn exchanged() -> Venue {
     venue
 }
 
-/// Story: site A burned, and node 4 of site B went on alone. Later, newer machines took its place, and it was switched off. Then site A got
-/// its power back. Its nodes knew only each other and node 4, and nobody of site B knew them. They elected a leader and took orders.
+/// Regression: site A was lost and node 4 at site B was promoted. Later, new nodes replaced node 4.
+/// When site A returned, its nodes knew only each other and node 4, and no node at site B knew
+/// them. They elected a leader and accepted orders.
 #[test]
-fn a_lost_site_is_told_although_all_whom_it_knew_were_exchanged() {
-    let mut venue = exchanged();
+fn lost_site_is_fenced_after_all_its_peers_were_replaced() {
+    let mut venue = promoted_and_replaced();
     let group = &mut venue.group;
     let leader = group.await_leader();
-    let told = |is_told| [1, 2, 3].map(|node| (node, is_told));
-    assert_eq!(cut_off(group, leader), told(false));
+    let expected = |is_notified| [1, 2, 3].map(|node| (node, is_notified));
+    assert_eq!(fenced_nodes(group, leader), expected(false));
     let address = group.view(leader).fenced[0].address.clone();
     assert_eq!(address.as_deref(), Some("10.0.0.1:9000"));
 
-    // Story: an operator took node 3 off the list, because it would never come back. It did, and nobody told it.
+    // Regression: an operator removed node 3 from the list as permanently lost. It returned, and
+    // was never fenced.
     remove(group, leader, 3);
-    assert_eq!(cut_off(group, leader), told(false)[..2]);
-    return_in_vain(group, &[0, 1, 2]);
-    group.run("the news", |group| {
-        cut_off(group, leader) == told(true)[..2]
+    assert_eq!(fenced_nodes(group, leader), expected(false)[..2]);
+    restart_and_assert_fenced(group, &[0, 1, 2]);
+    group.run("the notifications", |group| {
+        fenced_nodes(group, leader) == expected(true)[..2]
     });
-    let told_by: Vec<FencedView> = group.view(leader).fenced;
+    let at_leader: Vec<FencedView> = group.view(leader).fenced;
     let other = if leader == 4 { 5 } else { 4 };
-    group.run("the news elsewhere", |group| {
+    group.run("the follower's status", |group| {
         let view = group.view(other).fenced;
         view.iter()
             .map(|v| v.notified)
-            .eq(told_by.iter().map(|v| v.notified))
+            .eq(at_leader.iter().map(|v| v.notified))
     });
 
-    // Nobody will ever start node 1 again. The other node hears that too, and a restart changes nothing.
+    // Node 1 is decommissioned. The removal reaches the follower, and survives its restart.
     remove(group, leader, 1);
     let left = [(2, true)];
-    group.run("the news elsewhere", |group| cut_off(group, other) == left);
+    group.run("the follower's status", |group| {
+        fenced_nodes(group, other) == left
+    });
     group.nodes[other].running = None;
     group.nodes[other].start();
-    group.agree();
-    assert_eq!(cut_off(group, other), left);
+    group.await_convergence();
+    assert_eq!(fenced_nodes(group, other), left);
 }
 
-/// A second site is lost in the same way, and its successors are exchanged too. Both old sites are told.
+/// A second site is lost in the same way, and the promoted node is replaced again. Both old sites
+/// are fenced.
 #[test]
-fn the_nodes_of_two_lost_sites_are_told() {
-    let mut venue = exchanged();
+fn two_lost_sites_are_both_fenced() {
+    let mut venue = promoted_and_replaced();
     let group = &mut venue.group;
     group.nodes[4].running = None;
     group.run_for(Duration::from_secs(2));
-    let asked = Command::PromoteNode(PromoteNode {
+    let request = Command::PromoteNode(PromoteNode {
         fenced_by: "node 5 burned".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
         dry_run: false,
     });
-    let promoted = group.command(5, asked);
+    let promoted = group.command(5, request);
     assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
     leads(group, 5);
-    let seven = bring_in(group, 5, 7, &[6, 7]);
+    let seven = add_voter(group, 5, 7, &[6, 7]);
     let to = Command::TransferLeadership(TransferLeadership { to: Some(7) });
     assert!(matches!(group.command(5, to), Outcome::Ok(_)));
     leads(group, seven);
-    group.nodes[5].may_end = true;
+    group.nodes[5].may_exit = true;
     remove(group, seven, 6);
-    let all = cut_off(group, seven);
+    let all = fenced_nodes(group, seven);
     assert!(
         all.iter().map(|(node, _)| *node).eq([1, 2, 3, 5]),
         "{all:?}"
     );
-    return_in_vain(group, &[0, 1, 2]);
-    return_in_vain(group, &[4]);
+    restart_and_assert_fenced(group, &[0, 1, 2]);
+    restart_and_assert_fenced(group, &[4]);
     assert!(serves(group, seven));
 }
 
-/// Only one node of the old site can be reached. It tells the others before it ends.
+/// Only one node of the old site is reachable. It fences its peers before it exits.
 #[test]
-fn one_node_that_hears_it_tells_its_whole_site() {
-    let mut venue = exchanged();
+fn fenced_node_fences_its_whole_site() {
+    let mut venue = promoted_and_replaced();
     let group = &mut venue.group;
     let new = [5, 6].map(host);
     group.network.partition(&new, &[host(1), host(3)]);
-    return_in_vain(group, &[0, 1, 2]);
+    restart_and_assert_fenced(group, &[0, 1, 2]);
 }
 
-/// A group that was stopped and is started again waits for nobody, if all are there. If one is away, that one may have gone on without the
-/// others, so clients wait until it could have told them.
+/// After a full restart with all nodes present, the cluster serves at once. An absent node may have
+/// been promoted, so clients then wait long enough for it to fence its peers.
 #[test]
-fn only_a_group_that_starts_without_one_of_its_members_waits_for_it() {
+fn only_full_restart_with_absent_member_delays_service() {
     let mut venue = Venue::with_standby();
     let group = &mut venue.group;
     let restart = |group: &mut Group, all: &[usize]| {
@@ -206,9 +214,9 @@ fn only_a_group_that_starts_without_one_of_its_members_waits_for_it() {
     let whole = restart(group, &[0, 1, 2, 3]);
     assert!(whole < Duration::from_millis(500), "{whole:?}");
     let without_standby = restart(group, &[0, 1, 2]);
-    assert!(without_standby >= HEARS_WITHIN, "{without_standby:?}");
+    assert!(without_standby >= FENCED_WITHIN, "{without_standby:?}");
 
-    // A change of the leader is no start of the group: nobody waits, although members are away.
+    // A failover is not a full restart: it does not wait, although nodes are absent.
     let leader = group.await_leader();
     let fresh = (leader + 1) % 3;
     group.nodes[fresh].running = None;
@@ -219,17 +227,17 @@ fn only_a_group_that_starts_without_one_of_its_members_waits_for_it() {
     assert!(failover < Duration::from_millis(500), "{failover:?}");
 }
 
-/// Story: only node 2 of the old site could be reached. It heard that the group had gone on, and ended. Then nodes 1 and 3 got their power back. Whenever node 2 was
-/// started, it ended at once, and the other two traded.
+/// Regression: only node 2 of the old site was reachable. It was fenced, and exited. Then nodes 1
+/// and 3 returned. Node 2 exited immediately at every start, and the other two traded.
 #[test]
-fn a_node_that_has_heard_it_tells_those_that_start_later() {
-    let mut venue = exchanged();
+fn fenced_node_fences_peers_that_start_later() {
+    let mut venue = promoted_and_replaced();
     let group = &mut venue.group;
     group
         .network
         .partition(&[5, 6].map(host), &[host(1), host(3)]);
-    return_in_vain(group, &[1]);
-    return_in_vain(group, &[0, 1, 2]);
+    restart_and_assert_fenced(group, &[1]);
+    restart_and_assert_fenced(group, &[0, 1, 2]);
 }
 
 /// Asserts that no running node refuses a handshake, or is refused, once the cluster has settled.
@@ -237,7 +245,7 @@ fn a_node_that_has_heard_it_tells_those_that_start_later() {
 fn assert_no_refusals(group: &mut Group) {
     let refusals = |group: &Group| -> Vec<_> {
         let running = group.nodes.iter().filter(|node| node.running.is_some());
-        let count = running.map(|node| (node.number, node.counter(CounterId::PeerRejections)));
+        let count = running.map(|node| (node.id, node.counter(CounterId::PeerRejections)));
         count.collect()
     };
     group.run_for(Duration::from_secs(1));
@@ -260,18 +268,18 @@ fn a_rejoined_machine_is_not_contacted_under_its_old_id() {
         node: Some(5),
         standby: true,
     });
-    until_done(group, STANDBY, &add, ChangeState::AwaitingNode);
+    repeat_until(group, STANDBY, &add, ChangeState::AwaitingNode);
     group.add_at(5, 1, &[4, 5]);
-    until_done(group, STANDBY, &add, ChangeState::Done);
+    repeat_until(group, STANDBY, &add, ChangeState::Done);
     assert_no_refusals(group);
 }
 
-/// Story: the same happened when a machine with a new disk replaced the node that it had been.
+/// Regression: the same happened when a host with a new disk replaced its own former node.
 #[test]
 fn a_replacement_at_the_same_address_is_not_contacted_under_the_old_id() {
     let mut group = Group::new();
     group.await_leader();
-    group.agree();
+    group.await_convergence();
     group.nodes[0].running = None;
     group.run_for(Duration::from_secs(2));
     let leader = group.await_leader();
@@ -279,8 +287,8 @@ fn a_replacement_at_the_same_address_is_not_contacted_under_the_old_id() {
         node: 1,
         by: Some(4),
     });
-    until_done(&mut group, leader, &replace, ChangeState::AwaitingNode);
+    repeat_until(&mut group, leader, &replace, ChangeState::AwaitingNode);
     group.add_at(4, 1, &[2, 3, 4]);
-    until_done(&mut group, leader, &replace, ChangeState::Done);
+    repeat_until(&mut group, leader, &replace, ChangeState::Done);
     assert_no_refusals(&mut group);
 }

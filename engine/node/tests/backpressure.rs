@@ -1,6 +1,6 @@
-//! Nodes of a group get more than their buffers hold.
+//! Backpressure: replicas receive more than their log buffers hold.
 
-use super::group::Group;
+use super::harness::Group;
 use lockstep_api::config::{AgentName, Config};
 use lockstep_runtime::counters::CounterId;
 
@@ -10,12 +10,13 @@ fn durable(group: &Group, at: usize) -> u64 {
     group.nodes[at].counter(CounterId::DurablePosition)
 }
 
-/// Story: `/dev/shm` was small, so one node had a shorter log buffer than the others. The disks hung for a moment under
-/// load, and it filled with batches that were not committed. The disks came back, and the group committed everything. But
-/// the news of that was behind a batch that found no room, so the node followed nobody until its restart. With a leader that had
-/// restarted meanwhile, the whole group stood still. So a leader writes no more than the shortest log buffer takes.
+/// Regression: `/dev/shm` was small, so one node had a smaller log buffer than its peers. The disks
+/// stalled briefly under load, and the buffer filled with uncommitted batches. The cluster then
+/// committed them all, but the new commit index was queued behind a batch that did not fit, so the
+/// node stopped following until it was restarted. If the leader had restarted meanwhile, the whole
+/// cluster stalled. A leader therefore writes no more than the smallest log buffer holds.
 #[test]
-fn a_node_with_a_shorter_log_buffer_goes_on_after_it_was_full() {
+fn node_with_smaller_log_buffer_resumes_after_it_fills() {
     let short = 2;
     let mut group = Group::with(|config: &mut Config| {
         if config.cluster.node != short as u64 + 1 {
@@ -23,7 +24,7 @@ fn a_node_with_a_shorter_log_buffer_goes_on_after_it_was_full() {
         }
     });
     if group.await_leader() == short {
-        group.tell(short, r#"{"transfer_leadership":{"to":1}}"#);
+        group.admin(short, r#"{"transfer_leadership":{"to":1}}"#);
         group.run("another leader", |group| {
             group.leader().is_some_and(|leader| leader != short)
         });
@@ -39,13 +40,13 @@ fn a_node_with_a_shorter_log_buffer_goes_on_after_it_was_full() {
             orders += 1;
             buyer.order(orders, b'B');
         });
-        buyer.hear();
+        buyer.poll();
         group.nodes[leader].counter(CounterId::LogBufferFull) > 0
     });
     let ahead = durable(&group, leader) - durable(&group, short);
     assert!((SHORT_RING / 2..=SHORT_RING).contains(&ahead), "{ahead}");
     group.nodes.iter_mut().for_each(|node| node.hanging = None);
-    group.run("all answers", |_| buyer.hear().len() > orders as usize);
-    group.agree();
+    group.run("all responses", |_| buyer.poll().len() > orders as usize);
+    group.await_convergence();
     assert_eq!(group.leader(), Some(leader));
 }

@@ -20,6 +20,11 @@ const META: &str = "journal.meta";
 const ASIDE_MAX: u32 = 1000;
 
 pub fn rejoin(reach: &Reach) -> Result<(), Fatal> {
+    if reach.socket.is_some() {
+        let what =
+            "`cluster rejoin` acts on a stopped node, so --socket cannot select it: use --config";
+        return Err(Fatal::new(ExitCode::Usage, what));
+    }
     let config = reach.config.load()?;
     crate::output::announce_target(&config.data.directory);
     lockstep_node::refuse_second_start(&config)?;

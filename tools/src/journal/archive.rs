@@ -69,8 +69,9 @@ pub struct RestoreArguments {
     #[arg(long)]
     rebuild: bool,
     /// Restore for a drill, with a new cluster identity: the node can never fence or join production, or write to its
-    /// archive. Implies --rebuild. Without --archive, the directory must be a file-level copy that was never started
-    #[arg(long, conflicts_with_all = ["segment", "snapshot", "replace"])]
+    /// archive. Needs an explicit DIR, and implies --rebuild. Without --archive, the directory must be a file-level copy that was never started
+    // The configured directory is production's, and the drill marker is permanent.
+    #[arg(long, requires = "directory", conflicts_with_all = ["segment", "snapshot", "replace"])]
     drill: bool,
     /// Print one JSON object
     #[arg(long)]

@@ -201,6 +201,27 @@ fn destructive_commands_print_their_directory_and_need_a_valid_file() {
     );
 }
 
+/// Regression: each of these took a destructive default. `rejoin` ignored `--socket` and reformatted the configured node, the drill
+/// marked the production directory, and a list flag without its value erased the list.
+#[test]
+fn an_omitted_argument_selects_nothing_destructive() {
+    let fixture = Fixture::formatted(plan());
+    let config = fixture.folder.config();
+    for (line, remedy) in [
+        ("cluster --socket other.sock rejoin --yes", "--config"),
+        ("journal restore --archive archive --drill", "<DIR>"),
+        (
+            "admin define instrument --id 1 --tick-bands",
+            "a value is required",
+        ),
+        ("admin define session --id 1 --permitted-firms=", "`none`"),
+        ("admin set-schedule AAPL --random-end 1s", "--trading"),
+    ] {
+        let (code, text) = run_in(config.parent().expect("a directory"), "", line);
+        assert!(code == 2 && text.contains(remedy), "{line}: {text}");
+    }
+}
+
 #[test]
 fn an_address_in_use_is_exit_code_22() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("bind");

@@ -16,7 +16,10 @@ pub fn duration(ns: u64) -> String {
 pub fn parse_duration(text: &str) -> Result<u64, NotationError> {
     let span = SpanParser::new().parse_span(text.trim());
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    let duration = duration.ok().filter(|duration| !duration.is_negative());
+    // jiff also accepts `HH:MM:SS`, which an operator would mean as a time of day.
+    let duration = duration
+        .ok()
+        .filter(|duration| !duration.is_negative() && !text.contains(':'));
     let duration = duration.ok_or_else(|| NotationError::NotDuration(text.to_owned()))?;
     u64::try_from(duration.as_nanos()).map_err(|_| NotationError::TooLarge(text.to_owned()))
 }
@@ -77,6 +80,7 @@ mod tests {
             "s",
             "-1s",
             "1s ago",
+            "00:30:00",
             "5 months",
             "1s5",
             "999999d",

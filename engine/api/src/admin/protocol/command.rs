@@ -484,6 +484,8 @@ pub enum NextState {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true)
+    .args(["pre_open", "opening_auction", "trading", "closing_auction", "closed", "none"]))]
 pub struct SetSchedule {
     /// The instrument.
     pub symbol: String,
@@ -491,8 +493,7 @@ pub struct SetSchedule {
     #[serde(default)]
     pub schedule: ScheduleTimes,
     /// Remove the schedule. Required if no time is given.
-    #[arg(long, conflicts_with = "ScheduleTimes",
-        required_unless_present_any = ["pre_open", "opening_auction", "trading", "closing_auction", "closed"])]
+    #[arg(long, conflicts_with = "ScheduleTimes")]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub none: bool,
 }

@@ -1,7 +1,7 @@
 //! The arguments of the commands that define firms, sessions and instruments.
 
 use super::IdOrName;
-use crate::config::definition::{InstrumentFields, SessionFields};
+use crate::config::definition::{InstrumentFields, List, SessionFields, parse_list};
 use clap::Args;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,10 +33,10 @@ pub struct DefineSession {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub firm: Option<IdOrName>,
-    /// Codes or ids of up to 16 other firms for which the session may enter orders. An empty list removes them.
+    /// Codes or ids of up to 16 other firms for which the session may enter orders. An empty list (`none` on the command line) removes them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[arg(long, value_name = "FIRM,...", value_delimiter = ',', num_args = 0..)]
-    pub permitted_firms: Option<Vec<IdOrName>>,
+    #[arg(long, value_name = "FIRM,...", value_parser = parse_list::<IdOrName>)]
+    pub permitted_firms: Option<List<IdOrName>>,
     #[serde(flatten)]
     #[command(flatten)]
     pub fields: SessionFields,

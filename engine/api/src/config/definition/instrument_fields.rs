@@ -4,7 +4,7 @@
 //! and the configuration reference are derived from [`InstrumentFields`]. To add a field, declare it there and add its
 //! row to `InstrumentFields::parts`.
 
-use super::text::entries;
+use super::text::{List, entries, parse_list};
 use crate::config::units::{Milliseconds, Percent, Price, Stored, Value};
 use clap::{Args, ValueEnum};
 use lockstep_core::inspect::AuctionRules;
@@ -26,10 +26,10 @@ pub struct InstrumentFields {
     #[arg(long, value_name = "QUANTITY")]
     pub lot_size: Option<u32>,
     /// Tick sizes for higher prices: up to 20 bands in ascending order of price. `tick_size` applies below the first
-    /// band. An empty list removes all bands.
+    /// band. An empty list (`none` on the command line) removes all bands.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[arg(long, value_name = "FROM_PRICE:TICK_SIZE,...", value_delimiter = ',', num_args = 0..)]
-    pub tick_bands: Option<Vec<TickBand>>,
+    #[arg(long, value_name = "FROM_PRICE:TICK_SIZE,...", value_parser = parse_list::<TickBand>)]
+    pub tick_bands: Option<List<TickBand>>,
     /// How an aggressor's quantity is allocated among the displayed orders at one price (docs/matching.md).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
@@ -250,7 +250,10 @@ mod tests {
         let toml = "static_collar = \"2.5%\"\n\
             tick_bands = [{ from_price = 10.0, tick_size = 0.05 }, { from_price = 50.0, tick_size = 0.1 }]";
         assert_eq!(toml::from_str(toml).ok(), Some(fields));
-        assert_eq!(options("define --tick-bands").tick_bands, Some(Vec::new()));
+        assert_eq!(
+            options("define --tick-bands none").tick_bands,
+            Some(Vec::new())
+        );
         assert_eq!(options("define"), InstrumentFields::default());
     }
 }

@@ -17,4 +17,4 @@ pub use schedule::ScheduleTimes;
 pub use session::{
     PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms,
 };
-pub use text::{Entries, changes, entries, milliseconds, padded, trimmed};
+pub use text::{Entries, List, changes, entries, milliseconds, padded, parse_list, trimmed};

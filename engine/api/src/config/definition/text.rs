@@ -2,6 +2,8 @@
 
 use lockstep_runtime::notation;
 use serde::Serialize;
+use std::fmt::Display;
+use std::str::FromStr;
 use toml::Value;
 
 /// Keys and values in the notation of the configuration file, in declaration order.
@@ -58,4 +60,17 @@ pub fn padded<const N: usize>(text: &str) -> [u8; N] {
         *to = from;
     }
     field
+}
+
+/// A list that is one value on the command line. clap would take a `Vec` for a repeated flag.
+pub type List<T> = Vec<T>;
+
+/// Parses a comma-separated list. The empty list is `none`, so that an unset shell variable cannot erase a list.
+pub fn parse_list<T: FromStr<Err: Display>>(text: &str) -> Result<List<T>, String> {
+    let parse = |item: &str| item.parse().map_err(|error: T::Err| error.to_string());
+    match text {
+        "none" => Ok(Vec::new()),
+        "" => Err("give a comma-separated list, or `none` for an empty one".to_owned()),
+        _ => text.split(',').map(parse).collect(),
+    }
 }

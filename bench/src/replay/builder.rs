@@ -7,7 +7,7 @@ use lockstep_core::{ApplyError, Capacity, StateMachine};
 use lockstep_journal::folder::{
     AcknowledgementPolicy, FolderError, FormatOptions, HardState, OpenOptions, format,
 };
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::{DirectStorage, StorageError};
 use lockstep_journal::writer::{JournalError, JournalWriter};
@@ -153,7 +153,7 @@ impl JournalBuilder {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::Alone,
+            commit_mode: CommitMode::SingleNode,
         };
         let mut journal = Journal::open(&storage, &start)?;
         store_term(&mut journal, 1)?;

@@ -1,6 +1,6 @@
 //! The trading days of the configured calendar, as the dates and timestamps that go into the log.
 //!
-//! Days are compared by date, because a timestamp in one time zone says nothing about the day in another.
+//! Days are compared by date, because the date of a timestamp depends on the time zone.
 
 use crate::config::{DayConfig, TimeOfDay, Weekday};
 use jiff::civil::Date;
@@ -17,18 +17,20 @@ const HALF_DAY_NS: u64 = 43_200 * 1_000_000_000;
 pub struct VenueDay {
     /// YYYYMMDD.
     pub date: u32,
-    /// The midnight before it opens, in ns since the Unix epoch. Times in messages count from it.
+    /// The midnight before the open, in ns since the Unix epoch. Message timestamps are relative to
+    /// it.
     pub midnight_ns: u64,
     pub opens_ns: u64,
     /// When the day ends: at its close or, without one, at the end of its date.
     pub ends_ns: u64,
     /// Its close, if the configuration has one.
     pub close_ns: Option<u64>,
-    /// How times of day in the schedules of instruments become points in time.
+    /// Maps the times of day in instrument schedules to timestamps.
     pub times: SetDayTimes,
 }
 
-/// The trading day of a date, even if the calendar has none. `None` if it is no valid date or needs more than 64 bits.
+/// The trading day of a date, even if the calendar has none. `None` if the date is invalid or a
+/// timestamp overflows `u64`.
 pub fn venue_day(config: &DayConfig, date: u32) -> Option<VenueDay> {
     let (zone, on) = (config.time_zone.zone(), date_of(date)?);
     let is_evening = config.begins_on_the_evening_before();
@@ -104,7 +106,7 @@ pub fn next_break_ns(config: &DayConfig, now_ns: u64) -> Option<u64> {
     openings.chain(midnight).filter(|at| *at > now_ns).min()
 }
 
-/// A point in time on the venue's clock, for people.
+/// Formats a timestamp in the venue's time zone.
 pub fn clock_text(config: &DayConfig, at_ns: u64) -> String {
     let at = Timestamp::from_nanosecond(i128::from(at_ns)).unwrap_or(Timestamp::MAX);
     let zoned = at.to_zoned(config.time_zone.zone());
@@ -117,7 +119,7 @@ fn calendar_date(config: &DayConfig, now_ns: u64) -> Option<u32> {
     Some(number_of(now.to_zoned(config.time_zone.zone()).date()))
 }
 
-/// Converts a date from the log. `None` if there is no such date.
+/// Converts a YYYYMMDD date. `None` if it is invalid.
 pub fn date_of(number: u32) -> Option<Date> {
     let (year, month, day) = (number / 10_000, number / 100 % 100, number % 100);
     Date::new(year.try_into().ok()?, month as i8, day as i8).ok()
@@ -130,7 +132,8 @@ fn number_of(date: Date) -> u32 {
         + u32::from(day.unsigned_abs())
 }
 
-/// When clocks in the zone show `at`. If they skip this time, later by the skipped time.
+/// The timestamp of local time `at`. A time in a DST gap is shifted forward by the length of the
+/// gap.
 fn instant(date: Date, at: TimeOfDay, zone: &TimeZone) -> Option<u64> {
     let clock = date
         .at(0, 0, 0, 0)
@@ -139,15 +142,16 @@ fn instant(date: Date, at: TimeOfDay, zone: &TimeZone) -> Option<u64> {
     u64::try_from(zoned.timestamp().as_nanosecond()).ok()
 }
 
-/// The instant from which times of day count: 12 hours before noon. So 09:00 is 09:00 on the clock also on a day when
-/// clocks change at night. On other days this is midnight.
+/// The origin of times of day: 12 hours before noon, so that 09:00 is 09:00 local time even on the
+/// day of a DST transition. On other days this is midnight.
 fn clock_zero(date: Date, zone: &TimeZone) -> Option<u64> {
     let noon = TimeOfDay::from_ms(43_200_000)?;
     instant(date, noon, zone)?.checked_sub(HALF_DAY_NS)
 }
 
-/// The part of a DayOpen with the seed for the day's random displays. The bytes are random, so that nobody outside can
-/// predict the displays. If there are none, the state keeps its seed.
+/// The DayOpen part that seeds the day's random iceberg display quantities, so that participants
+/// cannot predict them. If no random bytes are available, the part is omitted and the state keeps
+/// its seed.
 pub fn random_seed(platform: &SharedPlatform) -> Vec<(PartTag, Vec<u8>)> {
     let seed = platform.random_id().ok();
     let part = seed.map(|seed| (PartTag::RANDOM_SEED, seed[..8].to_vec()));
@@ -171,7 +175,7 @@ pub fn day_open(day: &VenueDay) -> DayOpen {
 }
 
 /// The name of a date's next trading session, given the name of the last one: `20261217`, `20261217B`, `20261217C`.
-/// Each comes after the one before in byte order, as the state machine demands.
+/// The names ascend in byte order, as the state machine requires.
 pub fn next_session_name(date: u32, last: &[u8; 10]) -> Option<[u8; 10]> {
     let letter = match last {
         [.., letter @ b'B'..=b'Y'] => letter + 1,
@@ -199,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn days_begin_and_end_on_the_clocks_of_their_zone() {
+    fn days_follow_the_time_zone() {
         let zurich = config("time_zone = \"Europe/Zurich\"\nclose_at = \"17:30:07\"");
         let winter = venue_day(&zurich, 20_261_217).unwrap();
         assert_eq!(winter.midnight_ns, ns("2026-12-16T23:00:00Z"));
@@ -214,10 +218,10 @@ mod tests {
         }
     }
 
-    /// Story: schedules counted from midnight, so on the two days a year when clocks change, trading began an hour
-    /// early or late.
+    /// Regression: schedules counted from midnight, so trading began an hour early or late on DST
+    /// transition days.
     #[test]
-    fn nine_o_clock_is_nine_o_clock_when_clocks_change() {
+    fn schedule_times_follow_dst_transitions() {
         let zurich = config("time_zone = \"Europe/Zurich\"");
         let cases = [
             (20_260_329, "2026-03-29T07:00:00Z", 23),
@@ -261,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_opened_by_hand_before_its_date_has_the_midnight_before() {
+    fn day_opened_early_uses_preceding_midnight() {
         let now = ns("2026-12-17T20:00:00Z");
         let tomorrow = day_opened_at(&config(""), 20_261_218, now).unwrap();
         assert_eq!(tomorrow.midnight_ns, ns("2026-12-17T00:00:00Z"));

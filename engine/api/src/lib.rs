@@ -1,6 +1,6 @@
 //! What a node shares with its operators and tools: the configuration, the admin protocol, and the records that they propose.
 //!
-//! Tools depend on this crate to talk to a node. It holds no agent and no state of a running node.
+//! Tools use this crate to communicate with a node. It contains no agents and no runtime state.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod admin;

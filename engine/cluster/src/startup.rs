@@ -13,12 +13,12 @@ use crate::replication::catch_up::CatchUpReader;
 use crate::replication::hard_state::{HardStateWriter, PersistentState};
 use crate::transport::{LinkCounters, PeerEndpoint};
 use lockstep_api::config::Config;
-use lockstep_journal::filling::Offer;
 use lockstep_journal::folder::{
     AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN,
 };
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
+use lockstep_journal::state_sync::StateSyncSender;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
 use lockstep_journal::{ClusterId, Lineage, LogBuffer, LogTail};
 use lockstep_net::Waker;
@@ -151,7 +151,7 @@ pub fn prepare<S: Storage>(
     let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
     let (writer, to_writer) =
         HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced);
-    let offer = Offer::new(
+    let offer = StateSyncSender::new(
         log.storage.clone(),
         log.streams.clone(),
         log.meta,

@@ -1,15 +1,16 @@
-//! Watches the free disk space, warns early, and stops new orders before the log has no space left.
+//! Monitors free disk space, warns early, and stops new orders before the log runs out of space.
 //!
-//! The operator's thread checks once a second, and up to ten times while the log grows quickly. Below a limit it sends
-//! a record in the node's own name that disables order entry ([`lockstep_core::Scope::Node`]), and enables it again
-//! when there is space. So every replay gives the same result, and what an operator has disabled stays disabled. The
-//! remaining space is for cancels and their answers.
+//! The operator worker checks once a second, and up to ten times a second while the log grows
+//! quickly. Below a limit it submits a record in the node's own name that disables order entry
+//! ([`lockstep_core::Scope::Node`]), and re-enables it when there is space. So every replay gives
+//! the same result, and what an operator has disabled stays disabled. The remaining space is for
+//! cancels and their responses.
 
 use lockstep_api::config::definition::record;
 use lockstep_api::config::{Config, DiskConfig};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::segment::segment_number;
-use lockstep_journal::storage::{DiskRoom, Storage};
+use lockstep_journal::storage::{DiskSpace, Storage};
 use lockstep_record::command::SetEntryState;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
@@ -21,14 +22,14 @@ use std::time::Duration;
 /// The identity in these records.
 pub const SPACE: &str = "disk space";
 const DAY_NS: u64 = 86_400 * 1_000_000_000;
-/// Time between two measurements of what the last day has written. Each reads the length of every file.
+/// Interval between measurements of the last day's growth. Each reads the length of every file.
 const GROWTH_PERIOD_NS: u64 = 300 * 1_000_000_000;
-/// The next check comes before the log can write this part of the space that is reserved for cancels.
-const PART_BETWEEN_LOOKS: u64 = 8;
+/// The next check is due before the log can fill 1/N of the space that is reserved for cancels.
+const RESERVE_DIVISOR: u64 = 8;
 /// A warning that still applies is repeated after this time.
 const REPEAT_NS: u64 = 3_600 * 1_000_000_000;
 
-/// The limits for free space, in bytes on the disk with less of it.
+/// Free space thresholds, in bytes on the fuller disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Levels {
     pub warn: u64,
@@ -38,9 +39,8 @@ pub struct Levels {
 }
 
 impl Levels {
-    /// Limits that the configuration does not set follow from the segment size. The log grows by whole segments, and
-    /// one is made in advance. So two segments leave room for it, and for what streams and snapshots write in the
-    /// meantime.
+    /// Defaults derive from the segment size. The log grows by whole segments, and one is
+    /// preallocated. Two segments cover that, and what streams and snapshots write in the meantime.
     pub fn new(config: &DiskConfig, segment_bytes: u64) -> Self {
         Self {
             warn: config.warn_bytes.unwrap_or(16 * segment_bytes),
@@ -49,85 +49,85 @@ impl Levels {
         }
     }
 
-    /// Returns whether new orders are refused: from the limit on, until the free space is one and a half times the
-    /// limit.
-    fn keeps_orders_out(&self, is_out: bool, free: u64) -> bool {
-        let bound = match is_out {
+    /// Returns whether new orders are refused. Hysteresis: from below the limit until free space is
+    /// 1.5 times the limit.
+    fn refuses_orders(&self, is_refusing: bool, free: u64) -> bool {
+        let threshold = match is_refusing {
             true => self.cancel_only.saturating_add(self.cancel_only / 2),
             false => self.cancel_only,
         };
-        free < bound
+        free < threshold
     }
 }
 
-/// The present disk space.
+/// The current disk space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
     /// The disk with less free space.
-    pub room: DiskRoom,
+    pub disk: DiskSpace,
     /// How long it lasts at the rate of the last 24 hours. `None` if nothing grows, or if this is not known yet.
     pub days_left: Option<u64>,
 }
 
-/// A folder whose disk is watched, in any kind of storage.
-trait Place: Send + std::fmt::Debug {
+/// A directory whose disk is monitored, in any kind of storage.
+trait Volume: Send + std::fmt::Debug {
     fn describe(&self) -> String;
-    fn room(&self) -> Option<DiskRoom>;
+    fn space(&self) -> Option<DiskSpace>;
     /// Bytes that were added in the last 24 hours and continue to be added.
-    fn day_growth(&self, look: &Look) -> u64;
+    fn day_growth(&self, input: &GrowthInput) -> u64;
 }
 
-/// What is needed to calculate the growth of a folder.
+/// Inputs for calculating a directory's growth.
 #[derive(Debug)]
-struct Look {
+struct GrowthInput {
     wall_ns: u64,
     /// Length of the log.
     position: u64,
 }
 
 #[derive(Debug)]
-struct JournalPlace<S> {
+struct JournalVolume<S> {
     folder: S,
     segment_bytes: u64,
     /// True if segments are moved to an archive, so that the log does not grow without end.
     is_archived: bool,
 }
 
-impl<S: Storage> Place for JournalPlace<S> {
+impl<S: Storage> Volume for JournalVolume<S> {
     fn describe(&self) -> String {
         self.folder.describe()
     }
 
-    fn room(&self) -> Option<DiskRoom> {
-        self.folder.room().ok()
+    fn space(&self) -> Option<DiskSpace> {
+        self.folder.space().ok()
     }
 
-    fn day_growth(&self, look: &Look) -> u64 {
-        let since_ns = look.wall_ns.saturating_sub(DAY_NS);
+    fn day_growth(&self, input: &GrowthInput) -> u64 {
+        let since_ns = input.wall_ns.saturating_sub(DAY_NS);
         match self.is_archived {
             true => 0,
-            false => log_growth(&self.folder, look.position, self.segment_bytes, since_ns),
+            false => log_growth(&self.folder, input.position, self.segment_bytes, since_ns),
         }
     }
 }
 
 #[derive(Debug)]
-struct StreamsPlace<S> {
+struct StreamsVolume<S> {
     folder: S,
     keep_days: usize,
 }
 
-impl<S: Storage> Place for StreamsPlace<S> {
+impl<S: Storage> Volume for StreamsVolume<S> {
     fn describe(&self) -> String {
         self.folder.describe()
     }
 
-    fn room(&self) -> Option<DiskRoom> {
-        self.folder.room().ok()
+    fn space(&self) -> Option<DiskSpace> {
+        self.folder.space().ok()
     }
 
     /// Streams grow only at first. Later one day is removed for each new one.
-    fn day_growth(&self, _: &Look) -> u64 {
+    fn day_growth(&self, _: &GrowthInput) -> u64 {
         let days = day_directories(&self.folder).unwrap_or_default();
         match days.first() {
             Some(today) if date_count(&days) <= self.keep_days => day_bytes(&self.folder, today),
@@ -136,19 +136,19 @@ impl<S: Storage> Place for StreamsPlace<S> {
     }
 }
 
-/// The result of a check: the place with the least free space, and how long that lasts.
+/// The result of a check: the volume with the least free space, and how long that lasts.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct Measurement {
     fullest: usize,
     free: u64,
     days_left: Option<u64>,
 }
 
-/// Order entry as the log has it. In a group, another node's disks may have been the reason.
+/// The order entry state in the log. In a cluster, another node's disks may have caused it.
 #[derive(Debug)]
 struct Entry {
     is_cancel_only: bool,
-    is_of_group: bool,
+    is_cluster: bool,
     /// The disks were full at the last check of this term.
     had_time: bool,
 }
@@ -158,40 +158,40 @@ impl Entry {
         (self.is_cancel_only, self.had_time) = (is_cancel_only, false);
     }
 
-    /// Returns whether the log must be told. A leader of a group has the time until the next check to hand over to a node with
-    /// more room. Then no order is refused.
+    /// Returns whether a record must be submitted. A cluster leader has until the next check to
+    /// transfer leadership to a node with more space, so that no order is refused.
     fn must_change(&mut self, is_full: bool) -> bool {
         let had_time = std::mem::replace(&mut self.had_time, is_full);
-        let waits = is_full && self.is_of_group && !had_time;
+        let waits = is_full && self.is_cluster && !had_time;
         let must_change = is_full != self.is_cancel_only && !waits;
         self.is_cancel_only ^= must_change;
         must_change
     }
 }
 
-/// Watches the disks of journal and streams, which may be the same disk.
+/// Monitors the disks of journal and streams, which may be the same disk.
 #[derive(Debug)]
-pub struct SpaceWatch {
+pub struct SpaceMonitor {
     levels: Levels,
-    places: Vec<Box<dyn Place>>,
+    volumes: Vec<Box<dyn Volume>>,
     buffer: Arc<LogBuffer>,
-    /// By this node's disks.
+    /// According to this node's disks.
     is_cancel_only: bool,
     entry: Entry,
     growth: u64,
     next_growth_ns: u64,
     next_warning_ns: u64,
     /// Time of the last check, and the log's length at that time.
-    looked: (Now, u64),
+    last_check: (Now, u64),
     /// Time from the last check to the next one.
-    next_look: Duration,
+    next_check: Duration,
     space: Option<Space>,
     free: Counter,
     days: Counter,
 }
 
-impl SpaceWatch {
-    /// `streams` is the folder of streams. `is_cancel_only` is the present state in the log.
+impl SpaceMonitor {
+    /// `streams` is the streams directory. `is_cancel_only` is the current state in the log.
     pub fn new<S: Storage>(
         config: &Config,
         log: &OpenLog<S>,
@@ -200,32 +200,32 @@ impl SpaceWatch {
         counters: &Counters,
     ) -> Self {
         let segment_bytes = log.meta.segment_data_length;
-        let places: [Box<dyn Place>; 2] = [
-            Box::new(JournalPlace {
+        let volumes: [Box<dyn Volume>; 2] = [
+            Box::new(JournalVolume {
                 folder: log.storage.clone(),
                 segment_bytes,
                 is_archived: config.archive.directory.is_some(),
             }),
-            Box::new(StreamsPlace {
+            Box::new(StreamsVolume {
                 folder: streams.clone(),
                 keep_days: config.streams.keep_days as usize,
             }),
         ];
         Self {
             levels: Levels::new(&config.disk, segment_bytes),
-            places: places.into_iter().filter(|p| is_watched(&**p)).collect(),
+            volumes: volumes.into_iter().filter(|p| is_watched(&**p)).collect(),
             buffer: Arc::clone(&log.buffer),
             is_cancel_only,
             entry: Entry {
                 is_cancel_only,
-                is_of_group: config.cluster.is_enabled(),
+                is_cluster: config.cluster.is_enabled(),
                 had_time: false,
             },
             growth: 0,
             next_growth_ns: 0,
             next_warning_ns: 0,
-            looked: (Now { monotonic_ns: 0 }, 0),
-            next_look: Duration::ZERO,
+            last_check: (Now { monotonic_ns: 0 }, 0),
+            next_check: Duration::ZERO,
             space: None,
             free: counters.counter(CounterId::DiskFreeBytes),
             days: counters.counter(CounterId::DiskDaysLeft),
@@ -238,94 +238,94 @@ impl SpaceWatch {
     }
 
     /// Time until the next check. It follows from how fast the log grew between the last two checks.
-    pub fn next_look(&self) -> Duration {
-        self.next_look
+    pub fn next_check(&self) -> Duration {
+        self.next_check
     }
 
-    fn note_pace(&mut self, now: Now) {
+    fn update_interval(&mut self, now: Now) {
         let position = self.buffer.published_position().0;
-        let (then, before) = std::mem::replace(&mut self.looked, (now, position));
-        let room = self.levels.cancel_only / PART_BETWEEN_LOOKS;
+        let (then, before) = std::mem::replace(&mut self.last_check, (now, position));
+        let space = self.levels.cancel_only / RESERVE_DIVISOR;
         let elapsed = now.monotonic_ns.saturating_sub(then.monotonic_ns);
         let grown = position.saturating_sub(before);
-        self.next_look = time_to_fill(room, grown, Duration::from_nanos(elapsed));
+        self.next_check = time_to_fill(space, grown, Duration::from_nanos(elapsed));
     }
 
-    /// Whether this node has too little room for new orders.
+    /// Whether this node has too little space for new orders.
     pub fn is_nearly_full(&self) -> bool {
         self.is_cancel_only
     }
 
-    /// This node begins to lead. `is_cancel_only` is the present state in the log.
+    /// Called when this node becomes leader. `is_cancel_only` is the current state in the log.
     pub fn begin_term(&mut self, is_cancel_only: bool) {
         self.entry.begin_term(is_cancel_only);
     }
 
     /// Checks the disks, logs warnings for the operator, and returns the record that is due.
-    pub fn look(&mut self, now: Now, wall_ns: u64) -> Option<Vec<u8>> {
-        let seen = self.measure(now, wall_ns)?;
+    pub fn check(&mut self, now: Now, wall_ns: u64) -> Option<Vec<u8>> {
+        let measurement = self.measure(now, wall_ns)?;
         let has_changed = self.entry.must_change(self.is_cancel_only);
         if self.entry.is_cancel_only != self.is_cancel_only {
             return None; // Another node may take over.
         }
-        self.say(&seen, has_changed, now);
+        self.log_status(&measurement, has_changed, now);
         has_changed.then(|| entry_record(self.is_cancel_only))
     }
 
     /// Checks the disks while another node leads, and logs warnings for the operator.
-    pub fn watch(&mut self, now: Now, wall_ns: u64) {
+    pub fn check_as_follower(&mut self, now: Now, wall_ns: u64) {
         let before = self.is_cancel_only;
-        let Some(seen) = self.measure(now, wall_ns) else {
+        let Some(measurement) = self.measure(now, wall_ns) else {
             return;
         };
         let has_changed = self.is_cancel_only != before;
         if self.is_cancel_only && (has_changed || now.monotonic_ns >= self.next_warning_ns) {
             self.next_warning_ns = now.monotonic_ns + REPEAT_NS;
             tracing::error!(
-                folder = %self.places[seen.fullest].describe(),
-                free_mib = seen.free >> 20,
-                "disk space: this node will stop when its disk is full, and would refuse new orders if it led; make room now \
+                folder = %self.volumes[measurement.fullest].describe(),
+                free_mib = measurement.free >> 20,
+                "disk space: this node will stop when its disk is full, and would refuse new orders as leader; free space now \
                  (operations.md, \"Alarm: disk space\")"
             );
         } else if !self.is_cancel_only {
-            self.say(&seen, false, now);
+            self.log_status(&measurement, false, now);
         }
     }
 
     /// Measures the free space, and decides whether this node has too little for new orders.
-    fn measure(&mut self, now: Now, wall_ns: u64) -> Option<Seen> {
-        self.note_pace(now);
-        let rooms = self.places.iter().enumerate();
-        let rooms = rooms.filter_map(|(at, place)| Some((place.room()?, at)));
-        let (room, fullest) = rooms.min_by_key(|(room, _)| room.free)?;
-        let free = room.free;
+    fn measure(&mut self, now: Now, wall_ns: u64) -> Option<Measurement> {
+        self.update_interval(now);
+        let disks = self.volumes.iter().enumerate();
+        let disks = disks.filter_map(|(at, volume)| Some((volume.space()?, at)));
+        let (disk, fullest) = disks.min_by_key(|(disk, _)| disk.free)?;
+        let free = disk.free;
         if now.monotonic_ns >= self.next_growth_ns {
             self.next_growth_ns = now.monotonic_ns + GROWTH_PERIOD_NS;
             let position = self.buffer.published_position().0;
-            let look = Look { wall_ns, position };
-            let growth = self.places.iter().map(|place| place.day_growth(&look));
+            let input = GrowthInput { wall_ns, position };
+            let growth = self.volumes.iter().map(|volume| volume.day_growth(&input));
             self.growth = growth.sum();
         }
-        let days_left = room.free.checked_div(self.growth);
-        self.space = Some(Space { room, days_left });
-        self.free.set(room.free);
+        let days_left = disk.free.checked_div(self.growth);
+        self.space = Some(Space { disk, days_left });
+        self.free.set(disk.free);
         self.days.set(days_left.unwrap_or(u64::MAX));
-        self.is_cancel_only = self.levels.keeps_orders_out(self.is_cancel_only, free);
-        Some(Seen {
+        self.is_cancel_only = self.levels.refuses_orders(self.is_cancel_only, free);
+        Some(Measurement {
             fullest,
             free,
             days_left,
         })
     }
 
-    fn say(&mut self, seen: &Seen, changed: bool, now: Now) {
-        let Seen {
+    fn log_status(&mut self, measurement: &Measurement, changed: bool, now: Now) {
+        let Measurement {
             fullest,
             free,
             days_left,
-        } = *seen;
+        } = *measurement;
         // Formatted only if it is logged, so that a check allocates nothing.
-        let folder = || self.places[fullest].describe();
+        let folder = || self.volumes[fullest].describe();
         let few_days = days_left.is_some_and(|days| days < self.levels.warn_days);
         let is_low = free < self.levels.warn || few_days;
         let free_mib = free >> 20;
@@ -333,7 +333,7 @@ impl SpaceWatch {
             tracing::warn!(
                 folder = %folder(),
                 free_mib,
-                "disk space: there is room again, orders are taken"
+                "disk space: recovered, accepting new orders again"
             );
         }
         if !(is_low || self.is_cancel_only) {
@@ -346,7 +346,7 @@ impl SpaceWatch {
                     folder = %folder(),
                     free_mib,
                     wanted_mib,
-                    "disk space: CANCEL-ONLY, new orders are refused until there is room; make room now \
+                    "disk space: CANCEL-ONLY, new orders are refused until space is available; free space now \
                      (operations.md, \"Alarm: disk space\")"
                 );
             } else {
@@ -354,7 +354,7 @@ impl SpaceWatch {
                     folder = %folder(),
                     free_mib,
                     days_left,
-                    "disk space is running out; make room, or let `[archive]` take old segments away \
+                    "disk space is running out; free space, or configure `[archive]` to move old segments \
                      (operations.md, \"Alarm: disk space\")"
                 );
             }
@@ -362,40 +362,40 @@ impl SpaceWatch {
     }
 }
 
-fn is_watched(place: &dyn Place) -> bool {
-    let is_watched = place.room().is_some();
+fn is_watched(volume: &dyn Volume) -> bool {
+    let is_watched = volume.space().is_some();
     if !is_watched {
-        let folder = place.describe();
-        tracing::warn!(%folder, "its free space cannot be read and is not watched");
+        let folder = volume.describe();
+        tracing::warn!(%folder, "cannot read free disk space; this directory is not monitored");
     }
     is_watched
 }
 
-/// How long `room` bytes last if `grown` bytes took `elapsed`. If `room` is 0, there is no limit to watch.
-fn time_to_fill(room: u64, grown: u64, elapsed: Duration) -> Duration {
-    if room == 0 || grown == 0 {
+/// How long `space` bytes last if `grown` bytes took `elapsed`. 0 bytes means no limit.
+fn time_to_fill(space: u64, grown: u64, elapsed: Duration) -> Duration {
+    if space == 0 || grown == 0 {
         return Duration::MAX;
     }
-    let ns = elapsed.as_nanos() * u128::from(room) / u128::from(grown);
+    let ns = elapsed.as_nanos() * u128::from(space) / u128::from(grown);
     Duration::from_nanos(u64::try_from(ns).unwrap_or(u64::MAX))
 }
 
-/// Bytes of the log in segments written since then. Segments made in advance do not count.
+/// Bytes of the log in segments written since `since_ns`, excluding preallocated segments.
 fn log_growth<S: Storage>(folder: &S, position: u64, segment_bytes: u64, since_ns: u64) -> u64 {
     let names = folder.list().unwrap_or_default();
     let written = names.iter().filter_map(|name| {
         let begin = segment_number(name)? * segment_bytes;
-        let modified_ns = folder.examine(name).ok()?.modified_ns;
+        let modified_ns = folder.stat(name).ok()?.modified_ns;
         (modified_ns >= since_ns).then(|| position.saturating_sub(begin).min(segment_bytes))
     });
     written.sum()
 }
 
-fn entry_record(keeps_out: bool) -> Vec<u8> {
+fn entry_record(is_cancel_only: bool) -> Vec<u8> {
     let body = SetEntryState {
         id: 0,
         scope: b'N',
-        state: if keeps_out { b'D' } else { b'E' },
+        state: if is_cancel_only { b'D' } else { b'E' },
         _reserved: [0; 2],
     };
     record(&body, &[], SPACE)
@@ -409,36 +409,36 @@ mod tests {
     const SEGMENT: u64 = 64 << 20;
 
     #[test]
-    fn orders_stay_out_until_there_is_clearly_room_again() {
+    fn cancel_only_has_hysteresis() {
         let levels = Levels::new(&DiskConfig::default(), SEGMENT);
         assert_eq!(
             (levels.cancel_only, levels.warn),
             (2 * SEGMENT, 16 * SEGMENT)
         );
-        let mut is_out = false;
+        let mut is_refusing = false;
         let mut at = |free| {
-            is_out = levels.keeps_orders_out(is_out, free);
-            is_out
+            is_refusing = levels.refuses_orders(is_refusing, free);
+            is_refusing
         };
         assert!(!at(2 * SEGMENT));
         assert!(at(2 * SEGMENT - 1));
-        assert!(at(2 * SEGMENT + 1), "a few bytes more are no room");
+        assert!(at(2 * SEGMENT + 1), "a few more bytes are not enough");
         assert!(!at(3 * SEGMENT));
         assert!(!at(2 * SEGMENT));
         let never = DiskConfig {
             cancel_only_bytes: Some(0),
             ..DiskConfig::default()
         };
-        assert!(!Levels::new(&never, SEGMENT).keeps_orders_out(false, 0));
+        assert!(!Levels::new(&never, SEGMENT).refuses_orders(false, 0));
     }
 
-    /// Story: a leader with a full disk handed over. When it led again it refused orders at once, although another node had
-    /// room.
+    /// Regression: a leader with a full disk transferred leadership. When re-elected it refused
+    /// orders at once, although another node had space.
     #[test]
     fn a_full_leader_has_time_to_hand_over_in_each_term() {
         let mut entry = Entry {
             is_cancel_only: false,
-            is_of_group: true,
+            is_cluster: true,
             had_time: false,
         };
         assert!(!entry.must_change(true));
@@ -447,12 +447,12 @@ mod tests {
         assert!(entry.must_change(true), "no other node has taken over");
         assert!(!entry.must_change(true));
         assert!(entry.must_change(false));
-        entry.is_of_group = false;
-        assert!(entry.must_change(true), "a node that runs alone");
+        entry.is_cluster = false;
+        assert!(entry.must_change(true), "single node");
     }
 
     #[test]
-    fn the_disks_are_looked_at_more_often_while_the_log_grows_quickly() {
+    fn checks_more_often_while_the_log_grows_quickly() {
         let second = Duration::from_secs(1);
         assert_eq!(time_to_fill(16 << 20, 4 << 20, second), 4 * second);
         assert_eq!(time_to_fill(16 << 20, 160 << 20, second), second / 10);
@@ -460,9 +460,10 @@ mod tests {
         assert_eq!(time_to_fill(0, 160 << 20, second), Duration::MAX);
     }
 
-    /// Story: a default venue keeps its whole log, and nobody was warned that the disk would be full in a week.
+    /// Regression: a default venue keeps its whole log, and there was no warning that the disk
+    /// would be full in a week.
     #[test]
-    fn the_pace_counts_what_the_log_wrote_and_not_what_was_made_ahead() {
+    fn growth_excludes_preallocated_segments() {
         let folder = MemoryStorage::new();
         folder.set_now_ns(3 * DAY_NS);
         for name in [0, 1, 2, 3].map(lockstep_journal::segment::segment_name) {

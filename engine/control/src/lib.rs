@@ -1,4 +1,4 @@
-//! What operators and the calendar ask of the venue: admin socket, definitions, trading days, disk space.
+//! The control plane: admin socket, definitions, trading calendar and disk space monitoring.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod admin;

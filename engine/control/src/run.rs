@@ -1,6 +1,7 @@
-//! The operator's helper: sends definitions, day changes and commands to the log, and watches the clock and the disks.
+//! The operator worker: submits definitions, day changes and commands to the log, and monitors the
+//! clock and the disks.
 //!
-//! It writes records into a ring of its own, like a gateway, and changes nothing by itself.
+//! Like order entry, it writes records into its own ring and never changes the state directly.
 
 use crate::admin::submit::Submitter;
 use crate::admin::{AdminServer, CommandContext, Prepared};
@@ -30,9 +31,10 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Time between two checks while a change of the day is near, or while the log fills the disk quickly.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
 
-/// In a group: between two looks whether this node leads. On its thread the helper sleeps longer, because consensus wakes it.
+/// Poll interval for leadership in a cluster. On a real thread the worker sleeps longer, because
+/// consensus wakes it.
 const TERM_PAUSE: Duration = Duration::from_millis(5);
-/// At the start, the pause between two checks whether this node leads.
+/// Poll interval for leadership at startup.
 const LEAD_PAUSE: Duration = Duration::from_millis(1);
 
 /// The operator's helper.
@@ -51,7 +53,7 @@ pub struct OperatorParts {
     pub server: Option<AdminServer>,
     /// The first records that the node sends to the log.
     pub opening: Vec<Proposal>,
-    /// Decisions about records that the log does not have yet.
+    /// Poison record skips that are not in the log yet.
     pub skips: Skips,
     /// The last batch that recovery has applied.
     pub begun: LogIndex,
@@ -67,7 +69,7 @@ impl OperatorHelper {
     pub fn new(parts: OperatorParts) -> Self {
         let interests = parts.server.as_ref().map(AdminServer::interests);
         let (context, steps) = (parts.context, parts.steps.clone());
-        let side = Side {
+        let operator = Operator {
             server: parts.server,
             commands: parts.commands,
             stop: parts.stop,
@@ -76,7 +78,7 @@ impl OperatorHelper {
         Self {
             task: Task::new(
                 steps,
-                side.run(context, parts.skips, parts.opening, parts.begun),
+                operator.run(context, parts.skips, parts.opening, parts.begun),
             ),
             sleeper: parts.sleeper,
             interests: interests.unwrap_or_default(),
@@ -99,7 +101,7 @@ impl Helper for OperatorHelper {
     )]
     fn sleep(&mut self, timeout: Duration) {
         if timeout < TERM_PAUSE {
-            // It waits for the engine's answer, and new requests wait until it has finished.
+            // A command is waiting for the engine, and new requests wait until it has finished.
             std::thread::sleep(timeout);
         } else {
             let timeout = timeout.max(PERIOD_MIN);
@@ -110,56 +112,56 @@ impl Helper for OperatorHelper {
 
 /// Passes commands to the helper without the admin socket, for tests and the simulator.
 #[derive(Clone, Debug, Default)]
-pub struct Commands(Arc<Mutex<VecDeque<Given>>>);
+pub struct Commands(Arc<Mutex<VecDeque<QueuedCommand>>>);
 
 #[derive(Debug)]
-struct Given {
+struct QueuedCommand {
     command: Command,
     identity: String,
     outcome: Sender<Outcome>,
 }
 
 impl Commands {
-    fn waiting(&self) -> MutexGuard<'_, VecDeque<Given>> {
+    fn waiting(&self) -> MutexGuard<'_, VecDeque<QueuedCommand>> {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Has a command executed with this identity at the helper's next step.
+    /// Queues a command for execution under this identity at the worker's next step.
     pub fn give(&self, command: Command, identity: &str) -> Receiver<Outcome> {
-        let (outcome, told) = channel();
-        self.waiting().push_back(Given {
+        let (outcome, reply) = channel();
+        self.waiting().push_back(QueuedCommand {
             command,
             identity: identity.to_owned(),
             outcome,
         });
-        told
+        reply
     }
 
-    async fn carry_out(&self, context: &mut CommandContext) {
+    async fn execute_all(&self, context: &mut CommandContext) {
         loop {
-            let Some(given) = self.waiting().pop_front() else {
+            let Some(queued) = self.waiting().pop_front() else {
                 return;
             };
-            let outcome = context.execute(&given.command, &given.identity).await;
+            let outcome = context.execute(&queued.command, &queued.identity).await;
             // The sender need not wait for the result.
-            let _ = given.outcome.send(outcome);
+            let _ = queued.outcome.send(outcome);
         }
     }
 }
 
-/// How long the helper may sleep if nobody wakes it.
+/// How long the worker may sleep unless it is woken.
 fn pause(context: &CommandContext) -> Duration {
     let then_ns = context.venue_now_ns() + PERIOD.as_nanos() as u64;
     match context.schedule.is_due_by(then_ns) {
         true => PERIOD_MIN,
-        false => context.space.next_look().clamp(PERIOD_MIN, PERIOD),
+        false => context.space.next_check().clamp(PERIOD_MIN, PERIOD),
     }
 }
 
-/// Takes the numbers of the records that were taken out, and of those that say so.
+/// Receives pairs of sequence numbers: a skipped record, and the record that logs the skip.
 type NoteLogged = Box<dyn Fn(&[(u64, u64)]) -> Result<(), Fatal> + Send + Sync>;
 
-/// Decisions of operators about records, made while the node was stopped. The log gets them first.
+/// Poison record skips that operators ordered while the node was stopped. They are logged first.
 pub struct Skips {
     skips: Vec<Skip>,
     note: NoteLogged,
@@ -191,22 +193,22 @@ impl Skips {
             && let Err(fatal) = (self.note)(&logged)
         {
             tracing::warn!(
-                "the next start writes an operator's decision into the log again: {fatal}"
+                "cannot mark a poison record skip as logged; the next start will log it again: {fatal}"
             );
         }
     }
 }
 
-struct Side {
+struct Operator {
     server: Option<AdminServer>,
     commands: Commands,
     stop: Arc<Stop>,
     steps: Steps,
 }
 
-impl Side {
-    /// Sends the records of the start to the log. Then opens and closes days as scheduled and executes commands, until
-    /// the node stops.
+impl Operator {
+    /// Submits the startup records. Then opens and closes days as scheduled and executes commands,
+    /// until the node stops.
     async fn run(
         mut self,
         mut context: CommandContext,
@@ -218,7 +220,7 @@ impl Side {
         let is_cluster = context.config.cluster.is_enabled();
         let mut prepared = None;
         if is_cluster {
-            // Clients are told who leads.
+            // Clients can now be redirected to the leader.
             context.status.set_logins_settled();
             prepared = Some(Prepared {
                 index: begun,
@@ -229,44 +231,45 @@ impl Side {
         }
         let mut term = None;
         let mut clock = ClockWatch::default();
-        let mut has_said_hangup = false;
-        let mut next_look_ns = 0;
+        let mut has_logged_hangup = false;
+        let mut next_check_ns = 0;
         while !self.stop.is_requested() {
             if is_cluster {
-                // While the engine waits before a record, the leader cannot serve clients. It only takes the operator's decision.
+                // While the engine holds at a poison record, the leader cannot serve clients. It
+                // only accepts the command to skip it.
                 if term != context.status.leading() && context.status.held().is_none() {
                     term = self
                         .follow_leadership(&mut context, term, prepared.take())
                         .await;
-                    next_look_ns = 0;
+                    next_check_ns = 0;
                 }
-                context.watch_group(self.now()).await;
+                context.check_health(self.now()).await;
             }
             let now = self.now();
-            if !is_cluster || now.monotonic_ns >= next_look_ns {
+            if !is_cluster || now.monotonic_ns >= next_check_ns {
                 let until_next = match is_cluster && term.is_none() {
-                    true => context.watch_disks(now),
-                    false if !self.look(&mut context, &mut clock).await => return,
+                    true => context.check_disks(now),
+                    false if !self.check(&mut context, &mut clock).await => return,
                     false => pause(&context),
                 };
-                next_look_ns = now.monotonic_ns + until_next.as_nanos() as u64;
+                next_check_ns = now.monotonic_ns + until_next.as_nanos() as u64;
             }
             context.submitter.report_late();
-            // The term's first batch carries out what was due before it.
+            // The term's first batch executes what was due before it.
             if !has_begun && !is_cluster && context.status.applied().index > begun {
                 has_begun = true;
-                context.say_what_is_closed().await;
+                context.log_trading_blockers().await;
             }
             if signals::take_reload_request() {
                 if !signals::is_hangup_a_closed_terminal() {
                     reload_on_signal(&mut context).await;
-                } else if !std::mem::replace(&mut has_said_hangup, true) {
+                } else if !std::mem::replace(&mut has_logged_hangup, true) {
                     tracing::warn!(
                         "SIGHUP is ignored: the venue was started from a terminal, which may have been closed; use `lockstep admin reload --apply`"
                     );
                 }
             }
-            self.commands.carry_out(&mut context).await;
+            self.commands.execute_all(&mut context).await;
             if let Some(server) = &mut self.server {
                 server.serve(&mut context).await;
             }
@@ -282,7 +285,7 @@ impl Side {
         }
     }
 
-    /// The node's role has changed. Returns the term in which it leads now and serves clients.
+    /// Handles a role change. Returns the term in which this node is now leader and serves clients.
     async fn follow_leadership(
         &self,
         context: &mut CommandContext,
@@ -290,7 +293,7 @@ impl Side {
         prepared: Option<Prepared>,
     ) -> Option<Term> {
         if let Some(term) = before {
-            tracing::warn!(%term, "cluster: this node does not lead any more");
+            tracing::warn!(%term, "cluster: this node is no longer leader");
         }
         let term = context.status.leading()?;
         let begun_ns = self.steps.now_ns();
@@ -298,29 +301,30 @@ impl Side {
             return None;
         }
         let after_ms = (self.steps.now_ns() - begun_ns) / 1_000_000;
-        tracing::info!(%term, after_ms, "cluster: this node leads and serves clients");
+        tracing::info!(%term, after_ms, "cluster: this node is leader and serving clients");
         if context.status.leader_history.follows_outage() {
-            context.say_what_is_closed().await;
+            context.log_trading_blockers().await;
         }
         Some(term)
     }
 
-    /// Puts in order what is due by the calendar and by the disks. False if the node stops first.
-    async fn look(&self, context: &mut CommandContext, clock: &mut ClockWatch) -> bool {
+    /// Submits the records that the calendar and the disk monitor require. Returns false if the
+    /// node stops first.
+    async fn check(&self, context: &mut CommandContext, clock: &mut ClockWatch) -> bool {
         let due = context.schedule.due(context.venue_now_ns());
         clock.check(context.clock_ahead_ns());
         let now = self.now();
         if !context.submitter.push(&due).await {
             return false;
         }
-        match context.space.look(now, context.platform.wall_ns()) {
+        match context.space.check(now, context.platform.wall_ns()) {
             Some(record) => context.submitter.push(&[record]).await,
             None => true,
         }
     }
 
-    /// Sends the records of the start, and puts the logins into force whose definitions were accepted. Returns false if
-    /// the node stops first.
+    /// Submits the startup records, and activates the logins whose definitions were accepted.
+    /// Returns false if the node stops first.
     async fn open(
         &self,
         context: &mut CommandContext,
@@ -356,7 +360,7 @@ impl Side {
 async fn reload_on_signal(context: &mut CommandContext) {
     if context.config.cluster.is_enabled() && !context.status.is_serving() {
         tracing::info!(
-            "this node does not lead; it reads the configuration file again when it does"
+            "reload deferred: this node rereads the configuration file when it becomes leader"
         );
         return;
     }

@@ -9,7 +9,7 @@ use lockstep_runtime::platform::SharedPlatform;
 
 /// The identity in records that follow from the calendar.
 const IDENTITY: &str = "schedule";
-/// The same for a close whose announcement has the operator's identity, in an earlier record.
+/// The identity in a close that an operator announced in an earlier record.
 const ANNOUNCED_BEFORE: &str = "schedule: announced before";
 /// Unless the venue stops, a close that is due is in the log much sooner than this.
 const CLOSE_DELAY_NS: u64 = 10_000_000_000;
@@ -48,7 +48,7 @@ struct AnnouncedClose {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Due {
     Open(VenueDay),
-    /// Has the identity of the one who closes the day.
+    /// Holds the identity that closes the day.
     Close(String),
 }
 
@@ -139,7 +139,7 @@ impl Schedule {
         });
     }
 
-    /// Closes the open day at `at_ns`, as it was announced before this node led or started.
+    /// Closes the open day at `at_ns`, as announced before this node started or became leader.
     pub fn continue_close(&mut self, at_ns: u64) {
         self.announce_close(at_ns, ANNOUNCED_BEFORE);
     }
@@ -310,9 +310,10 @@ mod tests {
         assert!(started_late.is_empty(), "started after the close");
     }
 
-    /// Story: a venue that was started after the close looked healthy, refused every login, and did not say until when.
+    /// Regression: a venue that was started after the close looked healthy and refused every login,
+    /// without reporting until when.
     #[test]
-    fn a_closed_day_says_when_the_next_one_opens() {
+    fn reports_next_opening_while_closed() {
         let mut s =
             schedule("open_at = \"08:00\"\nclose_at = \"17:00\"\nclosed_weekdays = [\"sunday\"]");
         assert_eq!(s.opens_after(MIDNIGHT + HOUR), Some(MIDNIGHT + 8 * HOUR));
@@ -361,10 +362,10 @@ mod tests {
         s.note_opened(20_261_122);
         assert!(kinds(&mut s, MIDNIGHT + 25 * HOUR).is_empty());
         assert_eq!(kinds(&mut s, MIDNIGHT + 48 * HOUR), CLOSE_AND_OPEN);
-        let mut by_hand = schedule("opening = \"operator\"\nclose_at = \"17:00\"");
-        by_hand.note_opened(20_261_122);
-        assert!(kinds(&mut by_hand, MIDNIGHT + 40 * HOUR).is_empty());
-        assert_eq!(kinds(&mut by_hand, MIDNIGHT + 41 * HOUR), [Kind::DAY_CLOSE]);
+        let mut manual = schedule("opening = \"operator\"\nclose_at = \"17:00\"");
+        manual.note_opened(20_261_122);
+        assert!(kinds(&mut manual, MIDNIGHT + 40 * HOUR).is_empty());
+        assert_eq!(kinds(&mut manual, MIDNIGHT + 41 * HOUR), [Kind::DAY_CLOSE]);
     }
 
     #[test]
@@ -381,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn no_day_opens_on_weekends_and_holidays_but_an_operator_s_own_stays_open() {
+    fn only_operators_open_weekends_and_holidays() {
         let mut s = schedule(
             "closed_weekdays = [\"saturday\", \"sunday\"]\nholidays = [\"2026-11-23\"]\nclose_at = \"17:00\"",
         );
@@ -395,12 +396,12 @@ mod tests {
     }
 
     #[test]
-    fn the_operator_opens_his_own_days() {
+    fn operator_mode_never_opens_or_closes_automatically() {
         let mut s = schedule("opening = \"operator\"");
         assert!(kinds(&mut s, MIDNIGHT + HOUR).is_empty());
         s.note_opened(20_261_121);
         let next_day = kinds(&mut s, MIDNIGHT + 30 * HOUR);
-        assert!(next_day.is_empty(), "only he closes it");
+        assert!(next_day.is_empty(), "only an operator closes it");
     }
 
     /// Story: an operator entered a half day whose close had passed. The reload closed the day at once, and cancelled
@@ -457,9 +458,9 @@ mod tests {
         assert_eq!(midnight, CLOSE_AND_OPEN);
     }
 
-    /// Story: `close-day` took effect at once, and nobody could cancel it after a mistake.
+    /// Regression: `close-day` took effect at once, so a mistake could not be cancelled.
     #[test]
-    fn an_announced_close_can_be_taken_back() {
+    fn announced_close_can_be_cancelled() {
         let mut s = schedule("close_at = \"17:00\"");
         assert_eq!(kinds(&mut s, MIDNIGHT + HOUR), OPEN);
         s.announce_close(MIDNIGHT + 2 * HOUR, "uid 5");

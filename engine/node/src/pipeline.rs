@@ -10,23 +10,18 @@ mod venue;
 pub use parts::{HelperParts, Parts};
 
 use crate::path::OrderPath;
-use crate::replica;
 use crate::stage::MakeAgent;
-use builder::{Builder, ControlEnds, OrderEntryEnds};
+use builder::{Builder, ClusterEnds, ControlEnds, OrderEntryEnds};
 use lockstep_api::config::{AgentName, Config, Idle};
 use lockstep_cluster::ClusterTime;
-use lockstep_cluster::LinkCounters;
-use lockstep_cluster::protocol::capabilities;
-use lockstep_cluster::startup::{LogEnds, SharedParts};
 use lockstep_control::run::{Commands, Skips};
-use lockstep_journal::archive::{ArchiveError, note_archive};
+use lockstep_journal::archive::{ArchiveError, set_archive_location};
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_net::Waker;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::segments::SegmentWorker;
 use lockstep_pipeline::status::Status;
-use lockstep_raft::NodeId;
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
@@ -75,6 +70,11 @@ impl<S: Storage> Pipeline<S> {
         let platform = Arc::clone(&parts.platform);
         let wakers = Wakers::new(config)?;
         let venue = Venue::new(config, &recovered, &parts, wakers.gateway.clone(), counters)?;
+        let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the control worker"))?;
+        let operator_waker = sleeper.waker();
+        let cluster = time.map(|time| {
+            ClusterEnds::new(&recovered, &mut parts, time, venue.logins, sleeper.waker())
+        });
         let Recovered {
             machine,
             log,
@@ -83,17 +83,6 @@ impl<S: Storage> Pipeline<S> {
             finish,
             unlogged,
         } = recovered;
-        let log_ends = LogEnds {
-            committed: log.committed,
-            tail: log.tail,
-        };
-        let logged_members = machine
-            .members()
-            .iter()
-            .map(|m| NodeId(m.report.node))
-            .collect();
-        let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the control worker"))?;
-        let operator_waker = sleeper.waker();
 
         let mut path = OrderPath::new(
             config,
@@ -111,34 +100,13 @@ impl<S: Storage> Pipeline<S> {
         path.log.streams = Some(streams.root().clone());
         path.consensus.waker = wakers.engine();
 
-        let cluster = match path.replica.zip(time) {
+        let cluster = match path.replica.zip(cluster.transpose()?) {
+            Some((replica, ends)) => {
+                Some(node.add_replica(path.consensus, replica, &path.log, ends)?)
+            }
             None => {
                 node.add_agent(AgentName::Consensus, path.consensus.into_agent(path.solo));
                 None
-            }
-            Some(((replica_log, digests), time)) => {
-                let shared = SharedParts {
-                    digests,
-                    time,
-                    logins: venue.logins,
-                    report: capabilities::of_this_binary(config.cluster.node, &*platform),
-                    operator: operator_waker.clone(),
-                    counters: LinkCounters::new(counters),
-                    logged_members,
-                };
-                let peers = parts.for_peers()?;
-                let built = replica::build(
-                    config,
-                    path.consensus,
-                    replica_log,
-                    log_ends,
-                    &path.log,
-                    shared,
-                    peers,
-                )?;
-                node.agents.push((AgentName::Consensus, built.agent));
-                node.helpers.extend(built.helpers);
-                Some(built.requests)
             }
         };
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
@@ -199,7 +167,7 @@ fn usable_archive<S: Storage>(journal: &S, archive: Option<S>) -> Result<Option<
     let Some(archive) = archive else {
         return Ok(None);
     };
-    match note_archive(journal, &archive) {
+    match set_archive_location(journal, &archive) {
         Ok(()) => Ok(Some(archive)),
         Err(ArchiveError::Storage(error)) => Err(storage_fatal(&error)),
         Err(error) => {

@@ -136,7 +136,7 @@ fn reply_names_operator_of_previous_change() {
         &["feature confirm quantity_max"],
     );
     let text = venue.output(ben, &limit(300));
-    assert_contains(&text, &["uid 1 pid 5 asked for", "for ever"]);
+    assert_contains(&text, &["uid 1 pid 5 requested", "finalising"]);
 
     // Regression: the first operator changed the request after the second had reviewed it.
     let confirm = |record: u64| {
@@ -148,10 +148,13 @@ fn reply_names_operator_of_previous_change() {
     let record = shown["pending"]["record"].as_u64().unwrap();
     assert_contains(
         &venue.output(ben, &confirm(record - 1)),
-        &["another change"],
+        &["a different change"],
     );
     assert_contains(&venue.output(ann, &confirm(record)), &["another user"]);
-    assert_contains(&venue.output(ben, &confirm(record)), &["is 400 for ever"]);
+    assert_contains(
+        &venue.output(ben, &confirm(record)),
+        &["is 400 permanently"],
+    );
     assert_contains(&venue.output(ann, &limit(300)), &["is final"]);
 }
 
@@ -222,9 +225,9 @@ fn reply_shows_fallback_value() {
     };
     let guard = r#","guards":[{"counts":"rejects","threshold":3,"window_ns":1000}]"#;
     let text = venue.output(ann, &set("130", guard));
-    assert_contains(&text, &["is exceeded, it is 199999.99 again, as without"]);
+    assert_contains(&text, &["is exceeded, it reverts to 199999.99, as without"]);
     let text = venue.output(ann, &set("1000", guard));
-    assert_contains(&text, &["if a guard is exceeded, it is 130.00 again\""]);
+    assert_contains(&text, &["if a guard is exceeded, it reverts to 130.00\""]);
     venue.output(ann, &set("900", r#","at":"day_open""#));
     let revert = r#"{"revert_feature":{"name":"price_max"}}"#;
     let text = venue.output(ben, revert);

@@ -82,9 +82,9 @@ fn skipped_poison_record_stays_skipped_in_every_replay() {
     );
     let refused = |group: &mut Group, at, sequence| skip(group, at, sequence).unwrap_err();
     assert!(refused(&mut group, leader, poison - 1).contains("was applied"));
-    assert!(refused(&mut group, leader, poison + 900).contains("waits before record"));
+    assert!(refused(&mut group, leader, poison + 900).contains("holds at record"));
     let other = (leader + 1) % 3;
-    assert!(refused(&mut group, other, poison).contains("leads the group"));
+    assert!(refused(&mut group, other, poison).contains("is the leader"));
 
     skip(&mut group, leader, poison).unwrap();
     let leader = group.await_leader();

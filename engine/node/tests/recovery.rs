@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::ClusterId;
-use lockstep_journal::folder::{HARD_STATE_NAME, read_meta, remake};
+use lockstep_journal::folder::{HARD_STATE_NAME, read_meta, rebuild_metadata};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_runtime::counters::CounterId;
 use lockstep_storage::drill::Drill;
@@ -88,7 +88,7 @@ pub fn restored(disk: &MemoryStorage) -> MemoryStorage {
     let journal = disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     journal.delete(HARD_STATE_NAME).unwrap();
     assert_eq!(
-        remake(&journal, &read_meta(&journal).unwrap()).unwrap(),
+        rebuild_metadata(&journal, &read_meta(&journal).unwrap()).unwrap(),
         [HARD_STATE_NAME]
     );
     disk

@@ -82,7 +82,7 @@ fn replacement_restores_fault_tolerance() {
     let node = group.nodes[lost].id.into();
     let request = Command::ReplaceNode(ReplaceNode { node, by: None });
     let refused = step(&mut group, other, &request).unwrap_err();
-    assert!(refused.contains("give the command there"), "{refused}");
+    assert!(refused.contains("run the command there"), "{refused}");
     let by = trade_until(
         &mut group,
         &mut clients,

@@ -83,7 +83,7 @@ fn leader_low_on_disk_space_transfers_before_rejecting_orders() {
     let mut group = Group::new();
     let set_free_space = |group: &Group, at: usize, free: u64| {
         let disk = &group.nodes[at].disk;
-        let space = disk.room().unwrap();
+        let space = disk.space().unwrap();
         disk.set_size(space.size - space.free + free);
     };
     let mut clients = group.log_in(Default::default());

@@ -46,7 +46,7 @@ impl BatchLog for Appender {
     }
 
     fn release(&mut self) {
-        Self::rest(self);
+        Self::deactivate(self);
     }
 
     fn resume_at(&mut self, end: LogEnd) -> LogTail {

@@ -83,7 +83,7 @@ impl<S: Storage> JournalAgent<S> {
         let worked = match action {
             WriteAction::Wait => return Ok(0),
             WriteAction::Write => self.writer.do_work(),
-            WriteAction::WriteAtOnce => self.writer.do_work_at_once(),
+            WriteAction::WriteAtOnce => self.writer.do_work_undelayed(),
         };
         let work = worked.map_err(|e| journal_fatal(&e))?;
         let counts = self.writer.counts();

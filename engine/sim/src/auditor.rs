@@ -240,7 +240,7 @@ impl Auditor {
             skips: skips.clone(),
             poison: None,
         });
-        let mut reader = JournalReader::beside_writer(journal, &meta, options);
+        let mut reader = JournalReader::concurrent(journal, &meta, options);
         while reader.tail().index < index {
             let Some(batch) = reader.next_batch().map_err(|e| failed(&e))? else {
                 break;
@@ -430,7 +430,7 @@ impl Auditor {
             until: None,
             verify: true,
         };
-        let mut reader = JournalReader::beside_writer(journal, &meta, options);
+        let mut reader = JournalReader::concurrent(journal, &meta, options);
         while reader.next_batch().map_err(|e| failed(&e))?.is_some() {}
         Ok((reader.tail().term, reader.tail().index))
     }

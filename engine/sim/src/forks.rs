@@ -5,7 +5,7 @@ use crate::auditor::{Auditor, Key, StreamMessage};
 use crate::invariant::{Invariant, Violation};
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_journal::folder::read_meta;
-use lockstep_journal::recovery::{Decides, RecoveryError, RecoveryOptions, cut_at, recover};
+use lockstep_journal::recovery::{CommitMode, RecoveryError, RecoveryOptions, cut_at, recover};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BootId, LogTail};
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,7 +89,7 @@ pub fn cut_at_damage(disk: &MemoryStorage) -> Result<(), Box<dyn Error>> {
     let options = RecoveryOptions {
         from: LogTail::EMPTY,
         witness_index: 0,
-        decides: Decides::Alone,
+        commit_mode: CommitMode::SingleNode,
         held_sequence: u64::MAX,
         boot_id: BootId::ZERO,
         log_buffer: None,

@@ -501,7 +501,7 @@ impl Machine {
         let disk = self.disk.inner();
         let is_slow = self.busy_until_ns.iter().any(|at| *at > disk.now_ns());
         // A thread that is blocked on a slow disk does not poll for its other completions.
-        let cycles_min = match disk.is_at_work() && !is_slow {
+        let cycles_min = match disk.has_pending_operations() && !is_slow {
             true => IDLE_CYCLES_WITH_IO,
             false => IDLE_CYCLES,
         };

@@ -5,7 +5,7 @@
 //! own thread, and an error only delays it.
 
 use lockstep_journal::LogBuffer;
-use lockstep_journal::archive::{Archive, ArchiveError, LiveCopy};
+use lockstep_journal::archive::{Archive, ArchiveError, ContinuousBackup};
 use lockstep_journal::folder::JournalMeta;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::agent::Now;
@@ -35,7 +35,7 @@ pub struct BackupWorker<S: Storage> {
     archive: S,
     buffer: Arc<LogBuffer>,
     /// `None` before the first step and after an error.
-    copy: Option<LiveCopy<S, S>>,
+    copy: Option<ContinuousBackup<S, S>>,
     has_failed: bool,
     /// Consecutive steps in which the backup was ahead of this node.
     was_ahead: u32,
@@ -68,7 +68,7 @@ impl<S: Storage> BackupWorker<S> {
             Some(copy) => copy,
             None => {
                 let archive = Archive::open(self.archive.clone())?;
-                let copy = LiveCopy::new(&self.journal, &self.meta, archive);
+                let copy = ContinuousBackup::new(&self.journal, &self.meta, archive);
                 self.copy.insert(copy)
             }
         };

@@ -102,7 +102,7 @@ impl Replayer {
     /// Applies one batch.
     pub fn apply(&mut self, batch: &BatchView<'_>, sink: &mut dyn EventSink) -> Result<(), Fatal> {
         self.apply_with(batch, |machine, info, records| {
-            machine.apply_with_prefetch(info, records, batch.coming(), sink)
+            machine.apply_with_prefetch(info, records, batch.prefetch_bytes(), sink)
         })
     }
 
@@ -114,7 +114,7 @@ impl Replayer {
         sink: &mut S,
     ) -> Result<(), Fatal> {
         self.apply_with(batch, |machine, info, records| {
-            machine.apply_for(info, records, batch.coming(), sink)
+            machine.apply_for(info, records, batch.prefetch_bytes(), sink)
         })
     }
 

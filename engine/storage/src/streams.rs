@@ -16,7 +16,8 @@ use lockstep_journal::BootId;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError, WriteMode, exists};
 use lockstep_journal::stream::{
     Begin, DayEnd, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX, StreamError, StreamMarks,
-    StreamOptions, StreamProgress, StreamReader, StreamSlot, StreamWriter, cut_to_mark, has_marked,
+    StreamOptions, StreamProgress, StreamReader, StreamSlot, StreamWriter, matches_mark,
+    truncate_to_mark,
 };
 use lockstep_pipeline::journal::{storage_code, storage_fatal};
 use lockstep_record::SessionId;
@@ -167,7 +168,7 @@ impl<S: Storage> DayStreams<S> {
             opened => opened.map_err(|e| storage_fatal(&e))?,
         };
         for (session, mark) in marks.iter() {
-            let has = has_marked(&folder, session, mark, !self.continuing);
+            let has = matches_mark(&folder, session, mark, !self.continuing);
             if !has.map_err(|e| stream_fatal(&e))? {
                 return Ok(Some(session));
             }
@@ -187,7 +188,7 @@ impl<S: Storage> DayStreams<S> {
         let folder = self.day(marks.session_name())?;
         if !self.continuing {
             self.remove_unmarked(&folder, marks)?;
-            DayEnd::forget(&folder).map_err(|e| storage_fatal(&e))?;
+            DayEnd::remove(&folder).map_err(|e| storage_fatal(&e))?;
         }
         self.clear_sessions();
         self.session_name = *marks.session_name();
@@ -197,7 +198,7 @@ impl<S: Storage> DayStreams<S> {
             .map_err(|e| stream_fatal(&e))?;
         for (session, mark) in marks.iter() {
             if !self.continuing {
-                cut_to_mark(&folder, session, mark).map_err(|e| stream_fatal(&e))?;
+                truncate_to_mark(&folder, session, mark).map_err(|e| stream_fatal(&e))?;
             }
             let slot = self.add_session(SessionId(session))?;
             let end = self.writer.end_of(slot, mark.packets);
@@ -340,7 +341,7 @@ impl<S: Storage> StreamStore for DayStreams<S> {
             self.begun.push(*session_name);
             Begin::Resume
         } else {
-            DayEnd::forget(&folder).map_err(|e| storage_fatal(&e))?;
+            DayEnd::remove(&folder).map_err(|e| storage_fatal(&e))?;
             Begin::Fresh
         };
         self.writer

@@ -13,7 +13,9 @@ use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+/// Bytes of a batch header.
 pub const BATCH_HEADER_LENGTH: usize = 192;
+/// The first 8 bytes of every batch.
 pub const BATCH_MAGIC: [u8; 8] = *b"LKSBATCH";
 
 /// The stored form of [`BatchHeader`].
@@ -52,84 +54,134 @@ pub(crate) const HEADER_CHECKSUM: usize = 160;
 /// The fields of a batch header, and why each exists. Magic, version and fixed lengths are not repeated here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
-    /// Tells the state machine what the batch is: commands, or the start of a term.
+    /// The type of the batch, such as commands or the start of a term. The journal does not
+    /// interpret it.
     pub kind: u8,
-    /// The group of nodes that the log belongs to. A batch from another cluster is refused.
+    /// The cluster that the log belongs to. A batch from another cluster is rejected.
     pub cluster_id: ClusterId,
-    /// The history that the batch belongs to. It changes only when an operator forces a node to become the leader, so
-    /// that the histories before and after this can be told apart.
+    /// The timeline of the batch. It changes only at a forced promotion, so that diverged histories
+    /// can be distinguished.
     pub lineage: Lineage,
-    /// The period of the leader that made the batch. It never decreases, so a batch of an old leader is recognised.
+    /// The Raft term of the leader that created the batch. It never decreases, which exposes
+    /// batches of an old leader.
     pub term: u64,
-    /// The number of the batch in the log: 1 for the first one, then always one more. A gap shows that a batch is missing.
+    /// The Raft log index: 1 for the first batch, then consecutive. A gap exposes a missing batch.
     pub index: u64,
     /// The sequence of the first record; in an empty batch, of the next record to come. Records do not store their own
     /// sequence, so it is counted from here.
     pub first_sequence: u64,
-    /// The number of records. The next batch's `first_sequence` follows from it, without a look at the records.
+    /// The number of records. It gives the next batch's `first_sequence` without parsing the
+    /// records.
     pub record_count: u32,
     /// Bytes of all records, without padding. The end of the batch follows from it.
     pub body_length: u32,
-    /// The time at which all records of the batch happen, in ns since the Unix epoch, UTC. It is stored because every
-    /// node and every replay must use the same time. Each batch has a later one than the batch before.
+    /// The time of all records in the batch, in ns since the Unix epoch, UTC; strictly increasing.
+    /// It is stored because every node and every replay must use the same time.
     pub timestamp: u64,
-    /// The highest index known to be committed when the batch was made. It proves to recovery that the log must reach at
-    /// least up to there: if it does not, it is damaged.
+    /// The highest index known to be committed when the batch was created. Recovery treats a log
+    /// that ends before this index as damaged.
     pub commit_index: u64,
-    /// Index of the batch after which `digest` was taken; 0 = no digest. The engine works later than the sequencer, so
-    /// this is an earlier batch.
+    /// Index of the batch after which `digest` was taken; 0 = no digest. The engine lags the
+    /// sequencer, so this is an earlier batch.
     pub digest_index: u64,
     /// The digest of all events up to `digest_index`. A replay compares it with its own, and stops if they differ.
     pub digest: u64,
-    /// The version of the matching rules that apply. A state machine with another version refuses the batch.
+    /// The version of the matching rules that apply. A state machine with another version rejects
+    /// the batch.
     pub feature_set_version: u64,
-    /// Detects damage to the records. It is separate from `header_checksum`, so that a header can be verified alone.
+    /// Checksum of the records. It is separate from `header_checksum`, so that a header can be
+    /// verified without them.
     pub body_checksum: Checksum,
-    /// `header_checksum` of the batch before; zero for index 1. It links all batches to a chain, so that no batch can be
-    /// replaced by another one unnoticed.
+    /// `header_checksum` of the previous batch; zero for index 1. It chains the batches, so that
+    /// none can be replaced undetected.
     pub previous_checksum: Checksum,
     /// Detects damage to the header. It covers `body_checksum`, and so the records too.
     pub header_checksum: Checksum,
-    /// Where the batch begins in the log. A batch that a faulty disk wrote to another place is recognised by it. It
-    /// cannot be calculated: before the end of a segment, a leader leaves a gap that depends on the space it reserved,
-    /// not on the final length of the batch.
+    /// Where the batch begins in the log, which exposes a misdirected write. It cannot be derived:
+    /// the gap that a leader leaves at the end of a segment depends on the space it reserved, not
+    /// on the final length of the batch.
     pub position: LogPosition,
 }
 
 /// The reason why bytes are not a valid batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum BatchError {
+    /// The magic is missing.
     #[error("no batch begins here")]
     NotABatch,
+    /// The input ends inside the batch.
     #[error("only {available} bytes are left")]
-    Short { available: u64 },
+    Short {
+        /// Bytes in the input.
+        available: u64,
+    },
+    /// The header does not match its checksum.
     #[error("the header's checksum is wrong")]
     HeaderChecksum,
+    /// The records do not match their checksum.
     #[error("the records' checksum is wrong")]
     BodyChecksum,
+    /// The format version is not [`FORMAT_VERSION`].
     #[error("format version {version} {}", remedy(*.version))]
-    OtherFormat { version: u16 },
+    OtherFormat {
+        /// The version in the header.
+        version: u16,
+    },
+    /// The checksum matches, but a field is out of range.
     #[error("the header's checksum is right, but a fixed field has an impossible value")]
     Malformed,
-    #[error("it is a whole batch, but it belongs at log position {found}")]
-    Misplaced { found: LogPosition },
+    /// The batch is valid but at the wrong position, as after a misdirected write.
+    #[error("the batch is valid, but it belongs at log position {found}")]
+    Misplaced {
+        /// The position in the header.
+        found: LogPosition,
+    },
 }
 
 /// The reason why a valid batch does not continue the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum OrderError {
+    /// The batch belongs to another cluster.
     #[error("it belongs to cluster {found}")]
-    Cluster { found: ClusterId },
+    Cluster {
+        /// The cluster id in the header.
+        found: ClusterId,
+    },
+    /// The index is not the previous one plus 1.
     #[error("its index is {found}, expected {expected}")]
-    Index { expected: u64, found: u64 },
+    Index {
+        /// The next index of the log.
+        expected: u64,
+        /// The index in the header.
+        found: u64,
+    },
+    /// `previous_checksum` is not the header checksum of the log's last batch.
     #[error("it does not continue the chain of checksums")]
     Chain,
+    /// The sequence numbers do not continue.
     #[error("its first sequence is {found}, expected {expected}")]
-    Sequence { expected: u64, found: u64 },
+    Sequence {
+        /// The next sequence number of the log.
+        expected: u64,
+        /// `first_sequence` in the header.
+        found: u64,
+    },
+    /// The term decreases.
     #[error("its term {found} is lower than {last}")]
-    Term { last: u64, found: u64 },
+    Term {
+        /// The term of the log's last batch.
+        last: u64,
+        /// The term in the header.
+        found: u64,
+    },
+    /// The timestamp does not increase.
     #[error("its timestamp {found} is not above {last}")]
-    Timestamp { last: u64, found: u64 },
+    Timestamp {
+        /// The timestamp of the log's last batch, in ns.
+        last: u64,
+        /// The timestamp in the header, in ns.
+        found: u64,
+    },
 }
 
 impl BatchHeader {
@@ -251,7 +303,8 @@ impl BatchHeader {
         }
     }
 
-    /// Returns the header if the batch belongs at `position`. A misdirected write leaves valid batches at wrong places.
+    /// Returns the header if the batch belongs at `position`. A misdirected write leaves valid
+    /// batches at wrong positions.
     #[inline(always)]
     pub(crate) fn at(self, position: LogPosition) -> Result<Self, BatchError> {
         if self.position == position {
@@ -280,7 +333,7 @@ impl BatchHeader {
 
     /// Whether this batch has a valid position after `tail`: directly after it or at the start of the next segment, and
     /// all in one segment.
-    pub fn is_placed_behind(&self, tail: &LogTail, segment_data_length: u64) -> bool {
+    pub fn is_positioned_after(&self, tail: &LogTail, segment_data_length: u64) -> bool {
         let (position, end) = (self.position, tail.position);
         let has_gap = end.offset_in_segment(segment_data_length) != 0
             && position == end.next_segment(segment_data_length);
@@ -332,8 +385,11 @@ pub struct LogTail {
     pub position: LogPosition,
     /// Index of the last batch; 0 in an empty log.
     pub index: u64,
+    /// Term of the last batch; 0 in an empty log.
     pub term: u64,
+    /// Sequence number of the next record.
     pub next_sequence: u64,
+    /// Timestamp of the last batch, in ns since the Unix epoch; 0 in an empty log.
     pub timestamp: u64,
     /// `header_checksum` of the last batch; zero in an empty log.
     pub header_checksum: Checksum,
@@ -366,10 +422,12 @@ impl LogTail {
 /// A batch that is read in place: a decoded header, and a reference to the bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchView<'a> {
+    /// The decoded header.
     pub header: BatchHeader,
+    /// Where the batch begins in the log.
     pub position: LogPosition,
     bytes: &'a [u8],
-    behind: &'a [u8],
+    following: &'a [u8],
 }
 
 impl<'a> BatchView<'a> {
@@ -396,32 +454,33 @@ impl<'a> BatchView<'a> {
         Ok(Self::in_segment(header, bytes, position))
     }
 
-    /// Makes a view of the complete batch at the start of `bytes`, whose decoded header is `header`. More bytes may follow.
+    /// Returns a view of the complete batch at the start of `bytes`, whose decoded header is
+    /// `header`. More bytes may follow.
     pub(crate) fn in_segment(header: BatchHeader, bytes: &'a [u8], position: LogPosition) -> Self {
-        let (bytes, behind) = bytes.split_at(header.length() as usize);
+        let (bytes, following) = bytes.split_at(header.length() as usize);
         Self {
             header,
             position,
             bytes,
-            behind,
+            following,
         }
     }
 
-    /// Makes a view of `bytes`, which are exactly one valid batch. Nothing is verified.
+    /// Returns a view of `bytes`, which must be exactly one valid batch. Nothing is verified.
     pub(crate) fn trusted(bytes: &'a [u8], position: LogPosition) -> Self {
         Self {
             header: BatchHeader::parse(bytes),
             position,
             bytes,
-            behind: &[],
+            following: &[],
         }
     }
 
     /// The bytes where the next batch's records begin, if a batch follows in this segment. They are not verified: use
     /// them only for prefetching.
     #[inline(always)]
-    pub fn coming(&self) -> &'a [u8] {
-        self.behind.get(BATCH_HEADER_LENGTH..).unwrap_or(&[])
+    pub fn prefetch_bytes(&self) -> &'a [u8] {
+        self.following.get(BATCH_HEADER_LENGTH..).unwrap_or(&[])
     }
 
     /// The records, without gaps. They are 8-aligned if the log is.

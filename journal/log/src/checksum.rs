@@ -1,6 +1,6 @@
 //! Checksums that detect accidental damage: CRC-32C in a 16-byte field (docs/journal-format.md, "Batch").
 //!
-//! The crate `crc32c` finds the processor's CRC instruction at run time, also in a static binary.
+//! The `crc32c` crate detects the CPU's CRC instruction at run time, also in a static binary.
 
 use std::fmt;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -17,8 +17,10 @@ pub const CHECKSUM_ALGORITHM: u8 = 1;
 pub struct Checksum(pub [u8; 16]);
 
 impl Checksum {
+    /// The all-zero field: the predecessor of batch 1, and a placeholder while a header is encoded.
     pub const ZERO: Self = Self([0; 16]);
 
+    /// The checksum of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self::of_crc(crc32c::crc32c(bytes))
     }
@@ -30,14 +32,14 @@ impl Checksum {
         Self::of_crc(crc32c::crc32c_append(crc, &bytes[field + 16..]))
     }
 
-    /// Whether both have the same CRC-32C. It is compared before the format version is read, so that a program never takes a
-    /// header with a newer algorithm for a damaged one.
+    /// Whether both have the same CRC-32C. It is compared before the format version is read, so
+    /// that a header with a newer algorithm is never mistaken for a damaged one.
     #[inline(always)]
     pub fn has_crc_of(&self, other: &Self) -> bool {
         self.0[..4] == other.0[..4]
     }
 
-    /// Makes the field from a CRC-32C.
+    /// Wraps a CRC-32C.
     pub fn of_crc(crc: u32) -> Self {
         let mut field = [0; 16];
         field[..4].copy_from_slice(&crc.to_le_bytes());

@@ -54,7 +54,7 @@ const _: () = assert!(std::mem::offset_of!(Common, checksum) == CHECKSUM);
 /// Version of the journal's format, in the header of each file and each batch. No release wrote versions 0 and 1.
 pub const FORMAT_VERSION: u16 = 2;
 
-/// What to do about data of a version that this build does not read.
+/// The remedy for a format version that this build cannot read.
 pub(crate) fn remedy(version: u16) -> &'static str {
     match version {
         0 | 1 => {
@@ -64,18 +64,28 @@ pub(crate) fn remedy(version: u16) -> &'static str {
     }
 }
 
+/// The reason why a header block is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum HeaderBlockError {
+    /// The block is all zeros or missing.
     #[error("all its bytes are zero")]
     Empty,
+    /// The magic is not that of the expected file type.
     #[error("its first 8 bytes, which name the file type, are wrong")]
     Magic,
+    /// The block does not match its checksum.
     #[error("its checksum is wrong")]
     Checksum,
+    /// The format version is not [`FORMAT_VERSION`].
     #[error("format version {version} {}", remedy(*.version))]
-    OtherFormat { version: u16 },
+    OtherFormat {
+        /// The version in the header.
+        version: u16,
+    },
+    /// The checksum matches, but a field is out of range.
     #[error("its checksum is right, but a field has an impossible value")]
     Malformed,
+    /// The cluster id or journal id is not this journal's.
     #[error("it belongs to another journal")]
     OtherJournal,
 }
@@ -143,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn every_damaged_byte_is_found_and_never_taken_for_a_newer_format() {
+    fn damage_is_not_mistaken_for_newer_format() {
         let good = block(FORMAT_VERSION);
         assert_eq!(
             check(&good, *b"LKSTEST."),
@@ -161,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn another_format_says_which_build_reads_it() {
+    fn version_error_names_remedy() {
         for (version, remedy) in [(3, "use the newer build"), (1, "no release reads it")] {
             let mut bytes = block(version);
             // The checksum of another version may be longer.

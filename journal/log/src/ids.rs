@@ -1,4 +1,4 @@
-//! Random identities of 16 bytes: of a cluster, a lineage of the log, a journal, a log buffer and a boot.
+//! Random 16-byte ids of a cluster, a timeline, a journal, a log buffer and a boot.
 #![allow(
     missing_debug_implementations,
     reason = "hidden types that the derive of `KnownLayout` generates"
@@ -16,6 +16,7 @@ macro_rules! ids {
         pub struct $name(pub [u8; 16]);
 
         impl $name {
+            /// The all-zero id, which stands for "none".
             pub const ZERO: Self = Self([0; 16]);
         }
 
@@ -34,19 +35,20 @@ macro_rules! ids {
 }
 
 ids! {
-    /// The group of nodes that share one log. Made by `format` of its first node.
+    /// Identifies the nodes that share one log. Created by `format` on the first node.
     ClusterId;
-    /// One history of the log. It changes only if an operator forces a site to lead which cannot reach the old one.
+    /// Identifies one history of the log. It changes only at a forced promotion.
     Lineage;
-    /// One node's copy of the log.
+    /// Identifies one node's copy of the log.
     JournalId;
-    /// One life of a log buffer, between two initialisations.
+    /// Identifies one initialisation of a log buffer.
     LogBufferId;
-    /// One boot of the machine.
+    /// Identifies one boot of the machine.
     BootId;
 }
 
-/// Returns 16 random bytes of the operating system. Never use them where the result must be deterministic.
+/// Returns 16 random bytes from the operating system. Never use them where the result must be
+/// deterministic.
 pub fn random_id() -> io::Result<[u8; 16]> {
     let mut id = [0; 16];
     getrandom::fill(&mut id)?;
@@ -54,7 +56,7 @@ pub fn random_id() -> io::Result<[u8; 16]> {
 }
 
 impl Lineage {
-    /// The lineage with this number, if `self` is the first one of the log. Number 0 is the first one.
+    /// Derives the id of timeline `number` from `self`, the id of timeline 0.
     pub fn numbered(mut self, number: u64) -> Self {
         for (byte, mark) in self.0.iter_mut().zip(number.to_le_bytes()) {
             *byte ^= mark;
@@ -64,6 +66,7 @@ impl Lineage {
 }
 
 impl LogBufferId {
+    /// Returns a new id from the operating system's random source.
     pub fn random() -> io::Result<Self> {
         random_id().map(Self)
     }
@@ -76,7 +79,7 @@ impl BootId {
         Self::parse(&text).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                "/proc/sys/kernel/random/boot_id is no UUID",
+                "/proc/sys/kernel/random/boot_id is not a UUID",
             )
         })
     }

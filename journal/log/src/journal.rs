@@ -1,8 +1,8 @@
 //! Opens a journal in one call: locks the folder, recovers the log, repairs its end, and prepares a fresh log buffer.
 
-mod left;
+mod leftover;
 
-pub use left::{TakeError, own_log_buffer, take_log_buffer};
+pub use leftover::{TakeError, own_log_buffer, take_log_buffer};
 
 use crate::folder::{
     AcknowledgementPolicy, FolderError, HARD_STATE_NAME, HardState, HardStateError, HardStateFile,
@@ -11,7 +11,7 @@ use crate::folder::{
 use crate::log_buffer::{DEFAULT_FOLDER, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
 use crate::recovery::{
-    Applied, Decides, Recovery, RecoveryError, RecoveryOptions, read_log, recover_telling,
+    Applied, CommitMode, Recovery, RecoveryError, RecoveryOptions, read_log, recover_with_progress,
 };
 use crate::segment::{SegmentPreparer, SegmentSupply};
 use crate::storage::{FileId, Storage, StorageError};
@@ -23,9 +23,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use thiserror::Error;
 
-/// What a start needs to know about the machine. A simulator supplies its own values.
+/// The properties of the machine that a start depends on. The simulator supplies its own values.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Host {
+    /// Id of the current boot.
     pub boot_id: BootId,
     /// Id of the log buffer that will be created. New for each start.
     pub log_buffer_id: LogBufferId,
@@ -44,51 +45,58 @@ impl Host {
     }
 }
 
+/// Options of [`Journal::open`].
 #[derive(Clone, Debug)]
 pub struct StartOptions {
+    /// The acknowledgement policy and its checks.
     pub open: OpenOptions,
     /// `None`: uses [`Host::current`].
     pub host: Option<Host>,
     /// `None`: uses a new name in [`Host::log_buffer_folder`].
     pub log_buffer_path: Option<PathBuf>,
+    /// Bytes of the log buffer's ring; a power of two.
     pub ring_length: u64,
-    /// The shortest acceptable log buffer, if there is no room for `ring_length`.
+    /// The smallest acceptable ring in bytes, if there is not enough memory for `ring_length`.
     pub ring_length_min: u64,
     /// The end of the log at a verified snapshot. [`LogTail::EMPTY`]: start at the beginning of the log.
     pub from: LogTail,
     /// The index of a batch that is known to exist, from a snapshot or a peer; 0 = none.
     pub witness_index: u64,
-    pub decides: Decides,
-    /// In a group: batches with this record or later ones are not applied, but return to the log buffer; `u64::MAX` = none.
+    /// Whether this node commits on its own or as part of a cluster.
+    pub commit_mode: CommitMode,
+    /// In a cluster: the batch with this sequence number and later ones are not applied, but are
+    /// republished in the log buffer; `u64::MAX` = none.
     pub held_sequence: u64,
 }
 
 /// The end of the batches on disk that recovery has verified and that may be applied.
 ///
-/// If features are active, recovery changes nothing before these batches are applied: a program without one of the features
-/// must leave the journal as it is.
+/// If features are active, recovery changes nothing until these batches are applied: a binary that
+/// does not support one of the features must leave the journal untouched.
 #[derive(Debug)]
 pub struct VerifiedPosition {
     position: AtomicU64,
-    /// Recovery has verified everything, and waits.
-    is_whole: AtomicBool,
+    /// Whether recovery has verified everything and is waiting.
+    is_complete: AtomicBool,
     is_interrupted: AtomicBool,
     /// Whether everything up to the position could be applied.
     applied: Mutex<Option<bool>>,
-    told: Condvar,
+    applied_changed: Condvar,
 }
 
 impl VerifiedPosition {
+    /// Starts at `from`, the position at which recovery begins.
     pub fn new(from: LogPosition) -> Self {
         Self {
             position: AtomicU64::new(from.0),
-            is_whole: AtomicBool::new(false),
+            is_complete: AtomicBool::new(false),
             is_interrupted: AtomicBool::new(false),
             applied: Mutex::new(None),
-            told: Condvar::new(),
+            applied_changed: Condvar::new(),
         }
     }
 
+    /// The position up to which batches may be applied now.
     pub fn get(&self) -> LogPosition {
         LogPosition(self.position.load(Ordering::Acquire))
     }
@@ -97,12 +105,12 @@ impl VerifiedPosition {
         self.position.store(position.0, Ordering::Release);
     }
 
-    /// Whether recovery waits for [`Self::set_applied`]. The position does not change any more then.
-    pub fn is_whole(&self) -> bool {
-        self.is_whole.load(Ordering::Acquire)
+    /// Whether recovery is waiting for [`Self::set_applied`]. The position is then final.
+    pub fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::Acquire)
     }
 
-    /// Ends recovery soon, if it has not changed anything yet.
+    /// Aborts recovery soon, if it has not changed anything yet.
     pub fn interrupt(&self) {
         self.is_interrupted.store(true, Ordering::Release);
     }
@@ -111,21 +119,21 @@ impl VerifiedPosition {
         self.is_interrupted.load(Ordering::Acquire)
     }
 
-    /// Says whether everything up to the position could be applied.
+    /// Reports whether everything up to the position could be applied, and wakes recovery.
     pub fn set_applied(&self, is_applied: bool) {
         *self.applied.lock().unwrap_or_else(PoisonError::into_inner) = Some(is_applied);
-        self.told.notify_one();
+        self.applied_changed.notify_one();
     }
 
     fn await_applied(&self) -> Result<(), OpenError> {
-        self.is_whole.store(true, Ordering::Release);
+        self.is_complete.store(true, Ordering::Release);
         let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             match *applied {
                 Some(true) => return Ok(()),
                 Some(false) => return Err(OpenError::NotApplied),
                 None => {
-                    let waited = self.told.wait(applied);
+                    let waited = self.applied_changed.wait(applied);
                     applied = waited.unwrap_or_else(PoisonError::into_inner);
                 }
             }
@@ -133,19 +141,27 @@ impl VerifiedPosition {
     }
 }
 
-/// The reason why a journal does not start. Each one asks the operator for a different action.
+/// The reason why a journal cannot be opened. Each variant needs a different action from the
+/// operator.
 #[derive(Debug, Error)]
 pub enum OpenError {
+    /// The directory is not a usable journal.
     #[error(transparent)]
     Folder(#[from] FolderError),
+    /// A log buffer could not be opened or created.
     #[error(transparent)]
     LogBuffer(#[from] LogBufferError),
+    /// Recovery rejected the log.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
+    /// The hard state could not be read or stored.
     #[error(transparent)]
     HardState(#[from] HardStateError),
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// The directory was moved after a crash, and acknowledged batches exist only in the original's
+    /// log buffer (row R28).
     #[error(
         "{missing} batches that were acknowledged (from index {}) are not in this journal, but in the log buffer \
          {log_buffer} of {folder}. That folder is gone: this one was moved from another file system after a crash, \
@@ -154,36 +170,49 @@ pub enum OpenError {
         last_index + 1
     )]
     LeftBehind {
+        /// Path of that log buffer.
         log_buffer: PathBuf,
+        /// Path of the original directory.
         folder: PathBuf,
+        /// The number of committed batches that this journal is missing.
         missing: u64,
+        /// Index of this journal's last batch.
         last_index: u64,
     },
+    /// The caller could not apply the verified log ([`VerifiedPosition::set_applied`]).
     #[error("the log could not be applied; nothing was changed")]
     NotApplied,
+    /// The boot id or a random id could not be obtained.
     #[error("cannot read this boot's id, or random numbers: {0}")]
     Ids(std::io::Error),
 }
 
-/// A journal that this process holds: it is recovered, and agents can be made from it.
+/// A recovered journal, locked by this process. It creates the writer and preparer agents.
 ///
-/// Everything up to `recovery.tail` is in the segments and synced. Replay reads the segments up to `recovery.committed`
-/// ([`Self::reader`]); from there the engine reads the log buffer. In a node alone both are the end of the log. In a
-/// group, the batches between them are in the log buffer too, and only the group knows whether they are committed.
+/// Everything up to `recovery.tail` is in the segments and synced. Replay reads the segments up to
+/// `recovery.committed` ([`Self::reader`]); from there the engine reads the log buffer. On a single
+/// node both are the end of the log. In a cluster, the batches between them are also in the log
+/// buffer, and consensus decides whether they are committed.
 #[derive(Debug)]
 pub struct Journal<S: Storage> {
+    /// The locked directory.
     pub folder: JournalFolder<S>,
+    /// What recovery found and decided.
     pub recovery: Recovery,
+    /// The result of applying those decisions.
     pub applied: Applied,
+    /// The log buffer of this run.
     pub buffer: Arc<LogBuffer>,
+    /// The open hard state file.
     pub hard_state: HardStateFile<S>,
+    /// The state shared by the writer and the segment preparer.
     pub supply: Arc<SegmentSupply>,
-    /// How the writer writes.
+    /// The policy that determines the writer's write mode.
     policy: AcknowledgementPolicy,
 }
 
 impl<S: Storage> Journal<S> {
-    /// Recovers the journal in `storage` and takes it for this process. An error leaves all acknowledged batches
+    /// Locks and recovers the journal in `storage`. An error leaves all acknowledged batches
     /// untouched.
     pub fn open(storage: &S, options: &StartOptions) -> Result<Self, OpenError> {
         let folder = JournalFolder::open(storage.clone(), options.open)?;
@@ -208,7 +237,7 @@ impl<S: Storage> Journal<S> {
         let mut hard_state = HardStateFile::open_or_create(storage, &meta)?;
         let default_path = || LogBuffer::path_in(&host.log_buffer_folder, log_buffer_id);
         let path = options.log_buffer_path.clone().unwrap_or_else(default_path);
-        forget_log_buffer(&mut hard_state, used.filter(|used| *used != path))?;
+        release_log_buffer(&mut hard_state, used.filter(|used| *used != path))?;
         hard_state.set_log_buffer_path(&path);
         let owner = owner(&folder, hard_state.file_id());
         let buffer_options = LogBufferOptions {
@@ -233,12 +262,13 @@ impl<S: Storage> Journal<S> {
             policy: Some(options.open.policy),
             ..*hard_state.state()
         })?;
-        left::remove_unnamed(&buffer_options.owner, log_buffer_id, &host);
+        leftover::remove_unnamed(&buffer_options.owner, log_buffer_id, &host);
         let supply = SegmentSupply::new(applied.prepared);
-        let policy = match options.decides {
-            Decides::Alone => options.open.policy,
-            // The policy of a group changes while it runs, and then counts what is on stable storage. So each write is synced.
-            Decides::InCluster => AcknowledgementPolicy::Durable,
+        let policy = match options.commit_mode {
+            CommitMode::SingleNode => options.open.policy,
+            // A cluster's policy can change at run time, and then counts what is on stable storage.
+            // So each write is synced.
+            CommitMode::Cluster => AcknowledgementPolicy::Durable,
         };
         Ok(Self {
             folder,
@@ -257,14 +287,15 @@ impl<S: Storage> Journal<S> {
         JournalWriter::new(&self.folder, Arc::clone(&self.buffer), self.policy, supply)
     }
 
-    /// The helper that creates segments before they are needed.
+    /// The worker that preallocates segments.
     pub fn preparer(&self) -> SegmentPreparer<S> {
         let storage = self.folder.storage().clone();
         SegmentPreparer::new(storage, *self.folder.meta(), Arc::clone(&self.supply))
     }
 
-    /// Reads everything that may be applied, for replay. Recovery has just verified what was on disk, so only the order is
-    /// checked, unless it has also written batches from the log buffer: nothing has read those back yet.
+    /// Returns a reader of all batches that may be applied, for replay. Recovery has just verified
+    /// the disk, so only the order is checked, unless it also wrote batches from the log buffer,
+    /// which have not been read back yet.
     pub fn reader(&self, from: LogTail) -> JournalReader<S> {
         let until = Some(self.recovery.committed.position);
         let options = ReadOptions {
@@ -275,8 +306,9 @@ impl<S: Storage> Journal<S> {
         JournalReader::new(self.folder.storage().clone(), self.folder.meta(), options)
     }
 
-    /// Begins a new term, higher than any in the hard state and the log. It is on disk when this returns. A node alone
-    /// calls it before its first batch; in a group, terms begin with elections.
+    /// Begins a new term, higher than any in the hard state and the log. It is on disk when this
+    /// returns. A single node calls it before its first batch; in a cluster, terms begin with
+    /// elections.
     pub fn begin_term(&mut self) -> Result<u64, StorageError> {
         let state = *self.hard_state.state();
         let term = state.term.max(self.recovery.tail.term) + 1;
@@ -295,16 +327,16 @@ impl<S: Storage> Journal<S> {
         self.hard_state.store(&HardState { loss_term, ..state })
     }
 
-    /// Removes the log buffer, which nobody needs after [`Self::stopped`]. If this fails, it only wastes memory until
-    /// the next start.
+    /// Removes the log buffer, which is not needed after [`Self::stopped`]. A failure only wastes
+    /// memory until the next start.
     pub fn remove_log_buffer(&self) {
         let _ = std::fs::remove_file(self.buffer.path());
     }
 
-    /// The last step of a clean stop, after the writer was drained and synced. It stores that the log is complete up to
-    /// its end; the next start checks this, and forgets it before the log can change.
+    /// The last step of a clean stop, after the writer was drained and synced. It records that the
+    /// log is complete; the next start checks this record, and clears it before the log can change.
     pub fn stopped(&mut self, commit_index: u64) -> Result<(), HardStateError> {
-        // Reads the file again, because the consensus of a group has stored terms and votes since the start.
+        // Reopens the file, because consensus has stored terms and votes since the start.
         self.hard_state = HardStateFile::open(self.folder.storage(), self.folder.meta())?;
         let state = *self.hard_state.state();
         self.hard_state.store(&HardState {
@@ -327,8 +359,8 @@ fn owner<S: Storage>(folder: &JournalFolder<S>, hard_state: FileId) -> Owner {
     }
 }
 
-/// Recovers the log with the help of the last run's log buffer, and writes the result to the segments. Then the log
-/// buffer is no longer needed; its path is returned.
+/// Recovers the log using the last run's log buffer, and writes the result to the segments. Also
+/// returns the path of that log buffer, which is then no longer needed.
 fn recover_and_apply<S: Storage>(
     folder: &JournalFolder<S>,
     options: &StartOptions,
@@ -340,7 +372,7 @@ fn recover_and_apply<S: Storage>(
     let load = HardStateLoad::read(storage, meta).ok();
     let owner = owner(folder, storage.file_id(HARD_STATE_NAME).unwrap_or_default());
     let configured = options.log_buffer_path.as_deref();
-    let own = |load| left::take_own(load, configured, &owner, host);
+    let own = |load| leftover::take_own(load, configured, &owner, host);
     let mut previous = load.as_ref().map(own).transpose()?.flatten();
     if let Some(path) =
         configured.filter(|path| previous.as_ref().is_none_or(|p| p.path() != *path))
@@ -355,29 +387,30 @@ fn recover_and_apply<S: Storage>(
     let recovery_options = RecoveryOptions {
         from: options.from,
         witness_index: options.witness_index,
-        decides: options.decides,
+        commit_mode: options.commit_mode,
         held_sequence: options.held_sequence,
         boot_id: host.boot_id,
         log_buffer,
     };
-    let mut recovery = recover_telling(storage, meta, &recovery_options, verified)?;
+    let mut recovery = recover_with_progress(storage, meta, &recovery_options, verified)?;
     if let Some(load) = &load {
-        left::refuse_unsaved(&owner, load, host, &recovery.tail)?;
-        let copied = left::check_original(load, host, &recovery.tail)?;
+        leftover::refuse_unsaved(&owner, load, host, &recovery.tail)?;
+        let copied = leftover::check_original(load, host, &recovery.tail)?;
         recovery.findings.extend(copied);
     }
-    // What counts is the policy of the run that has ended. The configuration may name another one now.
+    // The policy of the last run applies. The configuration may name another one now.
     let policy = recovery.hard_state.policy.unwrap_or(options.open.policy);
-    // The log buffer is gone, and with it batches that this member may have confirmed. Or this folder is a copy, and the
-    // original has gone on since.
+    // Acknowledged batches may be lost if the log buffer is gone, or if this directory is a copy
+    // and the original has advanced since.
     let has_lost_memory = policy != AcknowledgementPolicy::Durable && recovery.has_lost_log_buffer;
     let is_copy = load.as_ref().is_some_and(|load| load.is_copy);
-    if options.decides == Decides::InCluster && (has_lost_memory || is_copy) {
+    if options.commit_mode == CommitMode::Cluster && (has_lost_memory || is_copy) {
         recovery.owed_index = OWED_UNKNOWN;
     }
-    // A node of a cluster decides on a new timeline later, when it knows its membership: its peers may have what it has lost.
+    // A replica decides on a new timeline later, once its membership is known: its peers may have
+    // what it has lost.
     let mut loss_term = recovery.hard_state.loss_term;
-    if options.decides == Decides::Alone {
+    if options.commit_mode == CommitMode::SingleNode {
         let (stored, log_term) = (recovery.hard_state, recovery.tail.term);
         // An earlier start in a cluster may have left the loss to peers.
         let is_owed = recovery.owed_index == OWED_UNKNOWN;
@@ -390,15 +423,16 @@ fn recover_and_apply<S: Storage>(
         verified.await_applied()?;
     }
     folder.remove_unfinished()?;
-    note_loss(storage, meta, &recovery, loss_term)?;
+    record_loss(storage, meta, &recovery, loss_term)?;
     let applied = recovery.apply(storage, meta, log_buffer)?;
     let used = previous.map(|previous| previous.path().to_owned());
     Ok((recovery, applied, used))
 }
 
-/// Stores in the hard state which batches other nodes may count on, before recovery cuts them, and that a new timeline is due.
-/// This must be the first write of a start: later ones erase the evidence.
-fn note_loss<S: Storage>(
+/// Records possible data loss in the hard state, before recovery truncates batches that peers may
+/// rely on, and whether a new timeline is due. This must be the first write of a start: later ones
+/// erase the evidence.
+fn record_loss<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
     recovery: &Recovery,
@@ -427,7 +461,7 @@ fn note_loss<S: Storage>(
 
 /// Removes the last run's log buffer, whose batches are in the segments now. The hard state stops naming it first, so
 /// that a crash in between does not look like a loss.
-fn forget_log_buffer<S: Storage>(
+fn release_log_buffer<S: Storage>(
     hard_state: &mut HardStateFile<S>,
     unneeded: Option<PathBuf>,
 ) -> Result<(), OpenError> {
@@ -440,7 +474,7 @@ fn forget_log_buffer<S: Storage>(
         ..state
     })?;
     if let Some(path) = unneeded {
-        // If this fails, it only wastes memory; `journal buffers` shows the file.
+        // A failure only wastes memory; `journal buffers` lists the file.
         let _ = std::fs::remove_file(path);
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The log of a node: batches of records in a log buffer, and all files that keep them.
+//! The log of a node: batches of records in a log buffer, and the files that persist them.
 //!
 //! ```text
 //! sequencer ─Appender─▶ log buffer (ring in shared memory) ─LogBufferReader─▶ engine, replication
@@ -11,15 +11,17 @@
 //! A node calls [`Journal::open`], replays [`Journal::reader`], takes its [`LogBuffer::reader`]s and then the one
 //! [`LogBuffer::appender`]. It runs [`Journal::writer`] and [`Journal::preparer`] as agents.
 //!
-//! The journal is also the log of consensus. It knows batches, positions, terms and indices, but never what a record
-//! means, and it never reads a clock. It reports success only for bytes that are stored as the policy demands.
-//! `docs/journal-format.md` defines the formats and the decisions of recovery.
+//! The journal is also the Raft log. It handles batches, positions, terms and indices, but never
+//! interprets a record or reads a clock. It reports success only for bytes that are stored as the
+//! acknowledgement policy requires. `docs/journal-format.md` specifies the formats and the
+//! decisions of recovery.
+
+#![warn(missing_docs)]
 
 pub mod archive;
 pub mod batch;
 mod bytes;
 mod checksum;
-pub mod filling;
 pub mod folder;
 mod header_block;
 mod ids;
@@ -33,6 +35,7 @@ pub mod recovery;
 pub mod seal;
 pub mod segment;
 pub mod snapshot;
+pub mod state_sync;
 pub mod storage;
 pub mod stream;
 #[cfg(test)]

@@ -10,7 +10,7 @@ use rustix::fs::{Advice, FlockOperation};
 use rustix::io::Errno;
 use rustix::mm::{MapFlags, ProtFlags};
 
-/// Bytes of a huge page, which the processor and the disk handle as one piece.
+/// Bytes of a huge page, which is contiguous for both the TLB and DMA.
 pub const HUGE_PAGE_LENGTH: u64 = 2 << 20;
 
 /// Takes an exclusive `flock` without waiting; `false` if another open file holds it.
@@ -22,8 +22,8 @@ pub fn try_lock(file: &File) -> io::Result<bool> {
     }
 }
 
-/// Ends a `flock`. Closing the file is not enough while another process has the descriptor too, for example one that this
-/// process has just forked.
+/// Releases a `flock`. Closing the file is not enough while another process shares the descriptor,
+/// for example a child that was just forked.
 pub fn unlock(file: &File) {
     // This fails only for a descriptor that is not open.
     let _ = rustix::fs::flock(file, FlockOperation::Unlock);
@@ -43,7 +43,8 @@ pub fn reserve(file: &File, offset: u64, length: u64) -> io::Result<()> {
     }
 }
 
-/// Drops the file's pages from the page cache, except mapped and changed ones. The kernel may ignore this.
+/// Drops the file's pages from the page cache, except mapped and dirty ones. The kernel may ignore
+/// this.
 pub fn drop_pages(file: &File) {
     let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
 }
@@ -54,7 +55,7 @@ pub fn file_system_magic(file: &File) -> io::Result<u64> {
 }
 
 /// Free bytes for an ordinary user on the file system that holds `file`, and the size of that file system.
-pub fn file_system_room(file: &File) -> io::Result<(u64, u64)> {
+pub fn file_system_space(file: &File) -> io::Result<(u64, u64)> {
     let status = rustix::fs::fstatvfs(file)?;
     Ok((
         status.f_bavail.saturating_mul(status.f_frsize),

@@ -8,7 +8,7 @@ const PAUSES: u32 = 9;
 /// Longest pause, so that a stalled disk does not stop the work for nine times as long.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// Returns how long to leave the disk alone after a piece of work that took `took`.
+/// Returns how long to pause after a unit of disk work that lasted `took`.
 pub fn pause(took: Duration) -> Duration {
     (took * PAUSES).min(PAUSE_MAX)
 }

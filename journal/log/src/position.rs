@@ -10,11 +10,17 @@ pub const BLOCK_LENGTH: u64 = 4096;
 pub const BATCH_ALIGNMENT: u64 = 64;
 /// Longest batch, header and padding included.
 pub const BATCH_LENGTH_MAX: u64 = 1 << 20;
+/// Default bytes of log per segment.
 pub const SEGMENT_DATA_LENGTH_DEFAULT: u64 = 64 << 20;
+/// Minimum bytes of log per segment.
 pub const SEGMENT_DATA_LENGTH_MIN: u64 = 2 * BLOCK_LENGTH;
+/// Maximum bytes of log per segment.
 pub const SEGMENT_DATA_LENGTH_MAX: u64 = 1 << 30;
+/// Default bytes of the log buffer's ring.
 pub const RING_LENGTH_DEFAULT: u64 = 64 << 20;
+/// Minimum bytes of the ring.
 pub const RING_LENGTH_MIN: u64 = 1 << 20;
+/// Maximum bytes of the ring.
 pub const RING_LENGTH_MAX: u64 = 16 << 30;
 
 const _: () = assert!(BLOCK_LENGTH.is_multiple_of(BATCH_ALIGNMENT));
@@ -53,6 +59,7 @@ impl LogPosition {
         Self((self.segment(segment_data_length) + 1) * segment_data_length)
     }
 
+    /// The position `length` bytes further on.
     pub const fn plus(self, length: u64) -> Self {
         Self(self.0 + length)
     }
@@ -72,7 +79,8 @@ pub const fn batch_length(body_length: u64) -> u64 {
 
 /// Longest body of a batch that fits into segments and a ring of these lengths.
 ///
-/// At most a quarter of the ring, so that it has room for the writer, the open batch and a slow consumer.
+/// At most a quarter of the ring, which leaves space for the writer, the open batch and a slow
+/// consumer.
 pub const fn body_length_max(segment_data_length: u64, ring_length: u64) -> u64 {
     let mut batch = BATCH_LENGTH_MAX;
     if batch > segment_data_length {

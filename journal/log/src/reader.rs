@@ -1,9 +1,9 @@
 //! Reads the batches of a journal in order, from mapped segments and without a copy.
 //!
-//! It also works while another process writes to the folder: it then ends after the last verified batch, and can be
-//! asked again later. Segments that may still be written are copied past the page cache. If the end of the log is known
-//! from recovery, anything missing before it counts as damage. The reader returns only batches that verify and continue
-//! the log.
+//! It also works while another process writes to the directory: it then stops after the last
+//! verified batch, and can be polled again later. Segments that may still be written are read with
+//! direct I/O. If the end of the log is known from recovery, anything missing before it counts as
+//! damage. The reader returns only batches that verify and continue the log.
 
 mod terms;
 
@@ -17,44 +17,54 @@ use crate::storage::{Storage, StorageError};
 use crate::{BatchView, LogPosition, LogTail};
 use thiserror::Error;
 
-/// Why nothing follows at a position.
+/// The reason why there is no next batch at a position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum EndReason {
     /// Nothing has been written there.
     #[error("zeros")]
     Zeros,
+    /// The segment is missing or ends before this position.
     #[error("the segment is missing or too short")]
     NoSegment,
+    /// The bytes are not a valid batch.
     #[error("{0}")]
-    NotWhole(BatchError),
-    #[error("a whole batch that does not continue the log: {0}")]
+    Invalid(BatchError),
+    /// The batch is valid, but does not continue the log.
+    #[error("a valid batch that does not continue the log: {0}")]
     DoesNotFollow(OrderError),
 }
 
+/// An error while reading the log.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ReadError {
+    /// A batch before the known end of the log is missing or invalid.
     #[error(
         "segment {segment}, file offset {offset}: the batch of sequence {sequence} cannot be read: {reason}"
     )]
     Damaged {
+        /// Number of the segment.
         segment: u64,
+        /// Byte offset in the segment's file.
         offset: u64,
+        /// Sequence number of the batch's first record.
         sequence: u64,
+        /// What was found instead.
         reason: EndReason,
     },
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
 
-/// What to read.
+/// The range to read, and how to verify it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadOptions {
     /// The end of the log before the first batch to read.
     pub from: LogTail,
     /// The end of the log, if it is known. Then a missing batch before it is an error.
     pub until: Option<LogPosition>,
-    /// Verify both checksums. If false, only the order of the batches is checked; this is for bytes which this process
-    /// has just verified, as in the replay after recovery.
+    /// Whether to verify both checksums. If false, only the order of the batches is checked; this
+    /// is for bytes that this process has just verified, as in the replay after recovery.
     pub verify: bool,
 }
 
@@ -67,6 +77,7 @@ impl ReadOptions {
     };
 }
 
+/// Reads batches from the segments in log order.
 #[derive(Debug)]
 pub struct JournalReader<S: Storage> {
     source: SegmentSource<S>,
@@ -79,6 +90,8 @@ pub struct JournalReader<S: Storage> {
 }
 
 impl<S: Storage> JournalReader<S> {
+    /// Creates a reader that maps every segment. For a journal in use, prefer
+    /// [`Self::concurrent`].
     pub fn new(storage: S, meta: &JournalMeta, options: ReadOptions) -> Self {
         let source = SegmentSource::new(storage, meta.segment_data_length);
         Self::over(source, meta, options)
@@ -86,8 +99,8 @@ impl<S: Storage> JournalReader<S> {
 
     /// Reads a journal while another thread or process writes to it, without delaying the writer. It always verifies
     /// checksums, because a batch may be only half written.
-    pub fn beside_writer(storage: S, meta: &JournalMeta, options: ReadOptions) -> Self {
-        let source = SegmentSource::beside_writer(storage, meta.segment_data_length);
+    pub fn concurrent(storage: S, meta: &JournalMeta, options: ReadOptions) -> Self {
+        let source = SegmentSource::concurrent(storage, meta.segment_data_length);
         let verify = true;
         Self::over(source, meta, ReadOptions { verify, ..options })
     }
@@ -153,11 +166,12 @@ impl<S: Storage> JournalReader<S> {
         Ok(Some(BatchView::in_segment(header, bytes, position)))
     }
 
-    /// Returns the next batch if its index is at most `commit_index`. It reads segments, so it keeps no space in the
-    /// log buffer: use it to apply the log outside the engine, and to send old batches to a slow peer.
+    /// Returns the next batch if its index is at most `commit_index`. It reads segments, so it pins
+    /// no space in the log buffer: use it to apply the log outside the engine, and to send old
+    /// batches to a slow peer.
     ///
-    /// Bytes that were read before the commit index moved are read again, because a group may have dropped those
-    /// batches since.
+    /// Bytes that were read before the commit index advanced are read again, because they may have
+    /// been truncated since.
     pub fn next_committed(
         &mut self,
         commit_index: u64,
@@ -172,7 +186,7 @@ impl<S: Storage> JournalReader<S> {
         self.next_batch()
     }
 
-    /// Returns the header of the next batch and stays before it.
+    /// Returns the header of the next batch without consuming it.
     pub fn peek(&mut self) -> Result<Option<BatchHeader>, ReadError> {
         if self
             .options
@@ -233,7 +247,7 @@ impl<S: Storage> JournalReader<S> {
         Ok(())
     }
 
-    /// Moves to the start of the newest segment whose first batch fulfils `early`.
+    /// Moves to the start of the newest segment whose first batch satisfies `early`.
     fn seek(&mut self, early: impl Fn(&BatchHeader) -> bool) -> Result<(), ReadError> {
         for number in self.source.numbers()?.into_iter().rev() {
             let begin = LogPosition(number * self.meta.segment_data_length);
@@ -284,19 +298,19 @@ pub(crate) fn check(
         return Err(if zeros {
             EndReason::Zeros
         } else {
-            EndReason::NotWhole(BatchError::NotABatch)
+            EndReason::Invalid(BatchError::NotABatch)
         });
     }
     if verify {
-        let view = BatchView::verified(bytes, position).map_err(EndReason::NotWhole)?;
+        let view = BatchView::verified(bytes, position).map_err(EndReason::Invalid)?;
         return Ok(view.header);
     }
     let header = BatchHeader::parse(bytes);
     if header.length() > bytes.len() as u64 {
         let available = bytes.len() as u64;
-        return Err(EndReason::NotWhole(BatchError::Short { available }));
+        return Err(EndReason::Invalid(BatchError::Short { available }));
     }
-    header.at(position).map_err(EndReason::NotWhole)
+    header.at(position).map_err(EndReason::Invalid)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 pub const DATA_LENGTH: u64 = 16 << 10;
 
-/// A folder on the file system that the build writes to: a disk where `/tmp` may be memory.
+/// A directory on the build's file system, which is a disk even where `/tmp` is tmpfs.
 pub fn disk_folder() -> TempDir {
     let test = std::env::current_exe().unwrap();
     tempfile::tempdir_in(test.parent().unwrap()).unwrap()
@@ -52,7 +52,7 @@ pub fn log_buffer_options(folder: &TempDir, segment_data_length: u64) -> LogBuff
 }
 
 /// A formatted journal with all parts that a running node uses.
-pub struct Bench<S: Storage> {
+pub struct Harness<S: Storage> {
     pub meta: JournalMeta,
     pub storage: S,
     pub buffer: Arc<LogBuffer>,
@@ -66,7 +66,7 @@ pub struct Bench<S: Storage> {
     pub ring_folder: TempDir,
 }
 
-impl<S: Storage> Bench<S> {
+impl<S: Storage> Harness<S> {
     pub fn new(storage: S, policy: AcknowledgementPolicy) -> Self {
         Self::with_length(storage, policy, DATA_LENGTH)
     }
@@ -104,7 +104,7 @@ impl<S: Storage> Bench<S> {
     /// Appends one batch of one record per length, committing up to `commit_index`.
     pub fn append(&mut self, kind: u8, lengths: &[usize], commit_index: u64) -> Published {
         let total: usize = lengths.iter().sum();
-        self.appender.begin(total).expect("room");
+        self.appender.begin(total).expect("the ring has space");
         let tail = *self.appender.tail();
         let mut body = Vec::with_capacity(total);
         for (at, length) in lengths.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! The journal's writer: copies new batches from the log buffer to segments, as an agent that never waits.
+//! The journal's writer: an agent that copies new batches from the log buffer to segments without
+//! blocking.
 //!
 //! It writes everything between the durable and the published position at once, so one write can hold many batches. Up
 //! to [`WriterOptions::depth`] writes are in progress, never two to the same block, and the durable position follows
@@ -29,12 +30,12 @@ const _: () = assert!(WRITE_LENGTH_MAX.is_multiple_of(BLOCK_LENGTH));
 /// With a depth above 1, a write of at least this length is submitted while others are in flight.
 pub const PIPELINED_LENGTH_MIN: u64 = 64 << 10;
 
-/// If less than this is left to write, the next write waits until the answers that the last write allowed have been
-/// sent. Submitting a write costs the core some 20 µs on a virtual disk, which would delay those answers. If more is
-/// left, the disk should not wait.
+/// If fewer bytes than this are pending, the next write is delayed until the responses released by
+/// the last write have been sent. Submitting a write costs the core some 20 µs on a virtual disk,
+/// which would delay those responses. With more pending, the disk should not wait.
 pub const HELD_LENGTH_MAX: u64 = 8 << 10;
-/// How many duty cycles such a write waits: in the first, the commit is published and applied; at the start of the
-/// next, the answers leave.
+/// Duty cycles for which such a write is delayed: in the first, the commit is published and
+/// applied; at the start of the next, the responses are sent.
 const HELD_CYCLES: u32 = 2;
 /// A write costs the core that submits it some 55 µs (doorbell, interrupt, kernel worker). So while each duty cycle
 /// adds at least [`GATHERING_LENGTH_MIN`] to the log, a write waits until it has this length.
@@ -49,11 +50,11 @@ const SYNC_TOKEN: u64 = u64::MAX;
 const ZEROS_TOKEN: u64 = u64::MAX - 1;
 const ZEROS_SYNC_TOKEN: u64 = u64::MAX - 2;
 
-/// How the writer works; the policy says what a completed write means.
+/// Options of a [`JournalWriter`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WriterOptions {
-    /// Writes in flight, 1 to [`LANE_DEPTH_MAX`]; clamped. More than 1 helps only when batches come faster than
-    /// the medium takes them.
+    /// Writes in flight; clamped to 1..=[`LANE_DEPTH_MAX`]. More than 1 helps only when batches
+    /// arrive faster than the disk completes writes.
     pub depth: usize,
 }
 
@@ -63,23 +64,33 @@ impl Default for WriterOptions {
     }
 }
 
-/// Fatal: stop the node. With the policy `durable`, nothing after the durable position may be acknowledged.
+/// A fatal error of the writer: stop the node. With the policy `durable`, nothing after the durable
+/// position may be acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum JournalError {
+    /// A segment could not be opened, written or synced.
     #[error("journal write failed, stopping: {0}")]
     Write(StorageError),
+    /// The next segment is needed, and its preparation failed.
     #[error("segment {number} could not be prepared, stopping: {source}")]
-    Prepare { number: u64, source: StorageError },
+    Prepare {
+        /// Number of the segment.
+        number: u64,
+        /// The preparer's error.
+        source: StorageError,
+    },
 }
 
 /// Counts since the start, for the node's counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WriterCounts {
+    /// Writes submitted.
     pub writes: u64,
+    /// Bytes submitted, counting a rewritten block each time.
     pub bytes: u64,
     /// Duty cycles in which the next segment was needed but not prepared.
     pub stalls: u64,
-    /// How many times the log continued in the next segment.
+    /// Segment rollovers.
     pub changes: u64,
 }
 
@@ -104,11 +115,12 @@ struct OpenSegment<F> {
 #[derive(Clone, Copy, Debug)]
 struct Flight {
     token: u64,
-    /// The durable position after this write and all earlier ones have ended.
+    /// The durable position once this write and all earlier ones have completed.
     end: LogPosition,
     ended: bool,
 }
 
+/// Writes published batches to the segments, and advances the durable position.
 #[derive(Debug)]
 pub struct JournalWriter<S: Storage> {
     buffer: Arc<LogBuffer>,
@@ -120,7 +132,7 @@ pub struct JournalWriter<S: Storage> {
     lane: Option<S::Lane>,
     current: Option<OpenSegment<S::File>>,
     next: Option<OpenSegment<S::File>>,
-    /// The previous segment until its sync has ended, for policies that do not sync each write.
+    /// The previous segment until its sync has completed, for policies that do not sync each write.
     retiring: Option<OpenSegment<S::File>>,
     /// The first dropped batch, while zeros must be written over it.
     dropped: Option<truncate::Dropped<S::File>>,
@@ -139,7 +151,8 @@ pub struct JournalWriter<S: Storage> {
 }
 
 impl<S: Storage> JournalWriter<S> {
-    /// `supply` is shared with the [`crate::segment::SegmentPreparer`] of the same folder.
+    /// Creates a writer. `supply` is shared with the [`crate::segment::SegmentPreparer`] of the
+    /// same directory.
     pub fn new(
         folder: &JournalFolder<S>,
         buffer: Arc<LogBuffer>,
@@ -150,7 +163,7 @@ impl<S: Storage> JournalWriter<S> {
         assert_eq!(
             data_length,
             buffer.identity().segment_data_length,
-            "of one journal"
+            "the log buffer belongs to another journal"
         );
         let durable = buffer.durable_position();
         let segment = durable.segment(data_length);
@@ -178,12 +191,13 @@ impl<S: Storage> JournalWriter<S> {
         }
     }
 
-    /// Call it before the first duty cycle.
+    /// Sets the options. Call it before the first duty cycle.
     pub fn with_options(mut self, options: WriterOptions) -> Self {
         self.depth = options.depth.clamp(1, LANE_DEPTH_MAX);
         self
     }
 
+    /// The counters since the writer was created.
     pub fn counts(&self) -> WriterCounts {
         self.counts
     }
@@ -204,10 +218,9 @@ impl<S: Storage> JournalWriter<S> {
         self.cycle(true)
     }
 
-    /// The same for a caller that lets time pass between its calls: no write is held back. What [`Self::do_work`] holds back
-    /// waits for a number of calls, or until a call finds little more to write, and both presume that it is called all the
-    /// time.
-    pub fn do_work_at_once(&mut self) -> Result<usize, JournalError> {
+    /// Like [`Self::do_work`], but never delays a write, for a caller that sleeps between calls.
+    /// The delays of `do_work` are counted in calls, and assume a busy loop.
+    pub fn do_work_undelayed(&mut self) -> Result<usize, JournalError> {
         self.cycle(false)
     }
 
@@ -230,7 +243,7 @@ impl<S: Storage> JournalWriter<S> {
             && self.buffer.durable_position() == self.buffer.published_position()
     }
 
-    /// What is missing until [`Self::is_drained`] is true.
+    /// The work that remains until [`Self::is_drained`] is true.
     pub fn unfinished(&self) -> Unfinished {
         Unfinished {
             bytes: self.buffer.published_position().0 - self.submitted.0,
@@ -274,8 +287,8 @@ impl<S: Storage> JournalWriter<S> {
         Ok(work)
     }
 
-    /// Whether the next write waits: for the answers that completed writes allow (`ended`: some completed in this duty
-    /// cycle), or until there is more to write.
+    /// Whether the next write is delayed: for the responses that completed writes release (`ended`:
+    /// some completed in this duty cycle), or to batch more bytes.
     fn is_held(&mut self, ended: bool, published: LogPosition) -> bool {
         let pending = published.0 - self.submitted.0;
         let brought = published.0 - self.seen.0;
@@ -337,8 +350,8 @@ impl<S: Storage> JournalWriter<S> {
         if self.in_flight.is_empty() {
             // Leaves out the last block if it is not full. Otherwise the next write, which needs the same block, must
             // wait for this one.
-            let alone = self.depth > 1 && worthwhile;
-            return Some(if alone {
+            let skips_partial_block = self.depth > 1 && worthwhile;
+            return Some(if skips_partial_block {
                 pipelined
             } else {
                 published.block_ceil().min(limit)
@@ -385,7 +398,8 @@ impl<S: Storage> JournalWriter<S> {
         {
             return Ok(true);
         }
-        // A sync covers only writes that have ended, so all writes to the old segment must have ended.
+        // A sync covers only completed writes, so all writes to the old segment must have
+        // completed.
         let busy = self.retiring.is_some() || !self.in_flight.is_empty();
         if busy || !self.open_segment(number)? {
             self.counts.stalls += u64::from(!busy);
@@ -414,7 +428,7 @@ impl<S: Storage> JournalWriter<S> {
         Ok(())
     }
 
-    /// Uses an idle cycle to open the next segment, so that the change to it needs no system call.
+    /// Uses an idle cycle to open the next segment, so that the rollover needs no system call.
     fn open_ahead(&mut self) -> Result<usize, JournalError> {
         let Some(current) = &self.current else {
             return Ok(0);

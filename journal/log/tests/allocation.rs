@@ -1,7 +1,7 @@
 //! The hot path allocates nothing: append, seal, read and write to disk, checked with a counting allocator.
 
 use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{Journal, LogTail, RING_LENGTH_MIN, SealFields, StartOptions};
 use lockstep_testkit_alloc::process_allocations;
@@ -30,7 +30,7 @@ fn append_read_and_write_allocate_nothing() {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
-        decides: Decides::Alone,
+        commit_mode: CommitMode::SingleNode,
     };
     let journal = Journal::open(&storage, &options).unwrap();
     let mut reader = journal.buffer.reader().unwrap();

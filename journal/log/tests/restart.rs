@@ -1,10 +1,10 @@
-//! `kill -9` at any moment (trial 1).
+//! `kill -9` at any moment.
 //!
 //! A child process writes a journal and reports what it has acknowledged. The parent kills it, recovers the journal,
 //! and compares it with the reports.
 
 use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
-use lockstep_journal::recovery::{Decides, Finding};
+use lockstep_journal::recovery::{CommitMode, Finding};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{Journal, LogTail, RING_LENGTH_MIN, SealFields, StartOptions};
 use std::io::{BufRead, BufReader, Write};
@@ -34,7 +34,7 @@ fn start_options(policy: AcknowledgementPolicy, ring: PathBuf) -> StartOptions {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
-        decides: Decides::Alone,
+        commit_mode: CommitMode::SingleNode,
     }
 }
 
@@ -117,14 +117,14 @@ fn journaling_child() {
     });
 }
 
-struct Place {
+struct Fixture {
     folder: TempDir,
     ring: TempDir,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
-        let place = Self {
+        let fixture = Self {
             folder: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
             ring: tempfile::tempdir_in("/dev/shm")
                 .or_else(|_| tempfile::tempdir())
@@ -134,8 +134,8 @@ impl Place {
             segment_data_length: 128 << 10,
             ..FormatOptions::new_cluster(0).unwrap()
         };
-        format(&place.storage(), &options).unwrap();
-        place
+        format(&fixture.storage(), &options).unwrap();
+        fixture
     }
 
     fn storage(&self) -> DirectStorage {
@@ -196,14 +196,14 @@ impl Place {
 }
 
 fn cycles(name: &str, policy: AcknowledgementPolicy, keep_ring: bool) {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let mut taken = 0;
     for cycle in 0..CYCLES {
-        let acknowledged = place.run_and_kill(name, 10 + cycle * 67);
+        let acknowledged = fixture.run_and_kill(name, 10 + cycle * 67);
         if !keep_ring {
-            std::fs::remove_file(place.ring()).unwrap();
+            std::fs::remove_file(fixture.ring()).unwrap();
         }
-        let journal = place.recover(policy);
+        let journal = fixture.recover(policy);
         let tail = journal.recovery.tail;
         assert!(
             tail.index >= acknowledged,
@@ -221,7 +221,7 @@ fn cycles(name: &str, policy: AcknowledgementPolicy, keep_ring: bool) {
     if policy == AcknowledgementPolicy::Local {
         assert!(
             taken > 0,
-            "no kill came before the disk: the test shows nothing"
+            "vacuous test: every kill came after the disk write"
         );
     }
 }
@@ -239,9 +239,9 @@ fn durable_acknowledgements_survive_kill_9_and_the_loss_of_the_log_buffer() {
 
 #[test]
 fn a_clean_stop_leaves_nothing_to_do() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     for _ in 0..3 {
-        let mut journal = place.recover_any();
+        let mut journal = fixture.recover_any();
         let term = journal.begin_term().unwrap();
         let mut appender = journal
             .buffer
@@ -258,15 +258,15 @@ fn a_clean_stop_leaves_nothing_to_do() {
         writer.sync().unwrap();
         journal.stopped(last.index).unwrap();
         drop((writer, appender, journal));
-        std::fs::remove_file(place.ring()).unwrap();
-        let journal = place.recover_any();
+        std::fs::remove_file(fixture.ring()).unwrap();
+        let journal = fixture.recover_any();
         assert_eq!(journal.recovery.findings, [Finding::CleanStop]);
         assert_eq!(journal.recovery.tail.index, last.index);
         assert_eq!(journal.hard_state.state().commit_index, last.index);
     }
 }
 
-impl Place {
+impl Fixture {
     fn recover_any(&self) -> Journal<DirectStorage> {
         let options = start_options(AcknowledgementPolicy::Durable, self.ring());
         Journal::open(&self.storage(), &options).unwrap()

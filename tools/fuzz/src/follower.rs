@@ -9,7 +9,7 @@ pub mod received {
     use lockstep_journal::journal::Host;
     use lockstep_journal::log_buffer::DEFAULT_FOLDER;
     use lockstep_journal::reader::{JournalReader, ReadOptions};
-    use lockstep_journal::recovery::Decides;
+    use lockstep_journal::recovery::CommitMode;
     use lockstep_journal::segment::SegmentPreparer;
     use lockstep_journal::storage::MemoryStorage;
     use lockstep_journal::writer::JournalWriter;
@@ -77,7 +77,7 @@ pub mod received {
                 from: LogTail::EMPTY,
                 witness_index: 0,
                 held_sequence: u64::MAX,
-                decides: Decides::InCluster,
+                commit_mode: CommitMode::Cluster,
             };
             let journal = Journal::open(&formatted(), &options).expect("a new journal");
             journal.remove_log_buffer();

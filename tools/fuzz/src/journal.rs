@@ -7,7 +7,7 @@ use lockstep_journal::folder::{
 };
 use lockstep_journal::log_buffer::{LogBufferImage, Owner, PreviousLogBuffer};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::recovery::{Decides, RecoveryOptions, recover};
+use lockstep_journal::recovery::{CommitMode, RecoveryOptions, recover};
 use lockstep_journal::segment::{
     SegmentHeader, SegmentPreparer, SegmentSupply, prepare_now, segment_name,
 };
@@ -346,7 +346,7 @@ pub mod recovery {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::Alone,
+            commit_mode: CommitMode::SingleNode,
             boot_id: base.boot_id,
             log_buffer,
         };

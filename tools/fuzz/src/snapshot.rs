@@ -204,13 +204,13 @@ pub mod snapshot_file {
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        use lockstep_journal::snapshot::{SnapshotFacts, SnapshotWriter};
+        use lockstep_journal::snapshot::{SnapshotInfo, SnapshotWriter};
         use lockstep_journal::{Lineage, LogTail};
         let storage = MemoryStorage::new();
         let mut writer = SnapshotWriter::create(&storage, 5).expect("memory");
         writer.section(1).expect("memory");
         writer.bytes(&[7; 100]).expect("memory");
-        let facts = SnapshotFacts {
+        let info = SnapshotInfo {
             cluster_id: ClusterId([1; 16]),
             lineage: Lineage([3; 16]),
             tail: LogTail {
@@ -224,7 +224,7 @@ pub mod snapshot_file {
             engine_version: String::new(),
             stream_index: 0,
         };
-        writer.finish(&facts).expect("memory");
+        writer.finish(&info).expect("memory");
         let whole = storage.get(&snapshot_name(5)).expect("written");
         vec![whole[..4096].to_vec(), whole]
     }

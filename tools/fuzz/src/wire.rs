@@ -388,7 +388,7 @@ pub mod ouch_outbound {
 
 /// A prefix of a PROXY protocol header is either incomplete or parses like the whole header.
 pub mod proxy_header {
-    use lockstep_wire::proxy::{PROXY_HEADER_PREFIX_LENGTH, PROXY_HEADER_LENGTH_MAX, ProxyHeader};
+    use lockstep_wire::proxy::{PROXY_HEADER_LENGTH_MAX, PROXY_HEADER_PREFIX_LENGTH, ProxyHeader};
 
     pub fn run(data: &[u8]) {
         let whole = ProxyHeader::parse(data);

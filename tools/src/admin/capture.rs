@@ -11,8 +11,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The node has room for 1 MiB of packets between two requests.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The node buffers up to 1 MiB of packets between two requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct CaptureArguments {
@@ -20,13 +20,13 @@ pub struct CaptureArguments {
     #[arg(long, value_name = "PATH")]
     out: PathBuf,
     /// Stop after this time [default: when interrupted]
-    #[arg(long, value_name = "DURATION", value_parser = super::patience)]
+    #[arg(long, value_name = "DURATION", value_parser = super::parse_timeout)]
     duration: Option<Duration>,
 }
 
 impl CaptureArguments {
     pub fn run(&self, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-        // The node answers before the file is made, so that an error leaves no empty file.
+        // Query before creating the file, so that an error leaves no empty file.
         let first: PacketsView = connection.view(Command::CapturePackets)?;
         if self.out == Path::new("-") {
             return self.copy(first, connection, &mut io::stdout().lock(), printed);
@@ -36,7 +36,7 @@ impl CaptureArguments {
             Fatal::new(write_code(&error), what)
         };
         let mut open = OpenOptions::new();
-        // Packets have the orders of clients, so only this user may read them.
+        // The packets contain client orders, so only the owner may read the file.
         open.write(true).create(true).truncate(true).mode(0o600);
         let mut file = open.open(&self.out).map_err(failed)?;
         self.copy(first, connection, &mut file, |result| {
@@ -56,21 +56,21 @@ impl CaptureArguments {
         let mut is_last = false;
         loop {
             let packets = hex::decode(&view.packets).map_err(|_| {
-                let what = "the node's answer cannot be read: `packets` is not hexadecimal";
+                let what = "cannot decode the node's response: `packets` is not hexadecimal";
                 Fatal::new(ExitCode::CheckFailed, what)
             })?;
-            // Whole records, so an interrupted command leaves a file that can be read.
+            // Flush whole records, so that an interrupted capture leaves a valid file.
             check(out.write_all(&packets).and_then(|()| out.flush()))?;
             if view.missed > 0 {
                 print_error(format_args!(
-                    "{} packets are missing: too many at once",
+                    "{} packets dropped: the capture buffer was full",
                     view.missed
                 ));
             }
             if is_last {
                 return Ok(());
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
             is_last = self
                 .duration
                 .is_some_and(|duration| began.elapsed() >= duration);

@@ -2,7 +2,7 @@
 
 use super::connection::NodeConnection;
 
-use super::{Reach, confirm, execute, print, rejoin, site, table};
+use super::{ClientOptions, confirm, execute, print, rejoin, site, table};
 use crate::journal::{self, loss::LossArguments};
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 #[derive(Args)]
 pub struct ClusterArguments {
     #[command(flatten)]
-    pub(super) reach: Reach,
+    pub(super) options: ClientOptions,
     #[command(subcommand)]
     command: Subcommands,
 }
@@ -39,49 +39,53 @@ enum Subcommands {
 }
 
 pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
-    let reach = &arguments.reach;
-    let connection = &mut NodeConnection::new(reach);
+    let options = &arguments.options;
+    let connection = &mut NodeConnection::new(options);
     let command = match &arguments.command {
         Subcommands::Protocol(command) => Command::from(command.clone()),
         Subcommands::Digest => {
             let view: ClusterView = connection.view(Command::ShowCluster)?;
-            print(reach, &view, || table::cluster::digests(&view))?;
+            print(options, &view, || table::cluster::digests(&view))?;
             return table::cluster::check_digests(&view);
         }
-        Subcommands::Loss(loss) => return journal::cluster_loss(loss, reach.json),
-        Subcommands::Rejoin => return rejoin::rejoin(reach),
+        Subcommands::Loss(loss) => return journal::cluster_loss(loss, options.json),
+        Subcommands::Rejoin => return rejoin::rejoin(options),
     };
-    confirm::confirm(reach, &command, connection)?;
+    confirm::confirm(options, &command, connection)?;
     match command {
         Command::ShowCluster => {
             let view: ClusterView = connection.view(command)?;
-            print(reach, &view, || table::cluster::status(&view))?;
+            print(options, &view, || table::cluster::status(&view))?;
             table::cluster::check_leader(&view)
         }
         Command::AcceptLoss(_) => {
             let reply = connection.execute(command)?;
-            print(reach, &reply, || {
-                "the loss is accepted; `lockstep cluster status` shows who leads\n".to_owned()
+            print(options, &reply, || {
+                "data loss accepted; `lockstep cluster status` shows the leader\n".to_owned()
             })
         }
-        Command::ReplaceNode(ReplaceNode { node, by }) => join(reach, connection, by, |by| {
+        Command::ReplaceNode(ReplaceNode { node, by }) => join(options, connection, by, |by| {
             Command::ReplaceNode(ReplaceNode { node, by })
         }),
-        Command::AddNode(AddNode { node, standby }) => join(reach, connection, node, |node| {
+        Command::AddNode(AddNode { node, standby }) => join(options, connection, node, |node| {
             Command::AddNode(AddNode { node, standby })
         }),
-        Command::RemoveNode(RemoveNode { node }) => remove(reach, connection, node),
-        Command::SetPolicy(set) => set_policy(reach, connection, set.policy),
-        Command::SwitchSite(switch) => site::switch(reach, connection, switch.to),
-        Command::PromoteNode(promote) => site::promote(reach, connection, promote),
-        Command::SkipPoison(poison) => skip(reach, connection, poison.sequence),
-        command => execute(reach, command, connection),
+        Command::RemoveNode(RemoveNode { node }) => remove(options, connection, node),
+        Command::SetPolicy(set) => set_policy(options, connection, set.policy),
+        Command::SwitchSite(switch) => site::switch(options, connection, switch.to),
+        Command::PromoteNode(promote) => site::promote(options, connection, promote),
+        Command::SkipPoison(poison) => skip(options, connection, poison.sequence),
+        command => execute(options, command, connection),
     }
 }
 
 /// Returns when the removal is committed.
-fn remove(reach: &Reach, connection: &mut NodeConnection<'_>, node: u64) -> Result<(), Fatal> {
-    let mut has_left = "is no member of the group.";
+fn remove(
+    options: &ClientOptions,
+    connection: &mut NodeConnection<'_>,
+    node: u64,
+) -> Result<(), Fatal> {
+    let mut has_left = "is not a member of the cluster.";
     loop {
         let change: MembershipChange = connection.view(Command::RemoveNode(RemoveNode { node }))?;
         if change.state == ChangeState::Done {
@@ -91,10 +95,13 @@ fn remove(reach: &Reach, connection: &mut NodeConnection<'_>, node: u64) -> Resu
                 let voters = view.members.iter().filter(|member| member.voter);
                 site::policy_note(voters.count(), view.policy)
             });
-            return print(reach, &change, || format!("node {node} {has_left}\n{note}"));
+            return print(options, &change, || {
+                format!("node {node} {has_left}\n{note}")
+            });
         }
-        has_left = "is no member any more. Stop it, and take it out of `cluster.nodes` of the other files.";
-        std::thread::sleep(STEP_PAUSE);
+        has_left =
+            "has been removed. Stop it, and delete it from `cluster.nodes` on the other nodes.";
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -105,51 +112,62 @@ struct Skipped {
 }
 
 /// A standalone node cannot start with a poison record, so the decision is written to its journal directory.
-fn skip(reach: &Reach, connection: &mut NodeConnection<'_>, sequence: u64) -> Result<(), Fatal> {
+fn skip(
+    options: &ClientOptions,
+    connection: &mut NodeConnection<'_>,
+    sequence: u64,
+) -> Result<(), Fatal> {
     let command = Command::SkipPoison(SkipPoison { sequence });
-    // If the file cannot be read, the connection says so.
+    // If the file is unreadable, the connection attempt reports the error.
     // With `--socket`, a file that happens to be found may belong to another node.
-    let config = reach.config.load().ok().filter(|_| reach.socket.is_none());
+    let config = options
+        .config
+        .load()
+        .ok()
+        .filter(|_| options.socket.is_none());
     let Some(config) = config.filter(|config| !config.cluster.is_enabled()) else {
-        return execute(reach, command, connection);
+        return execute(options, command, connection);
     };
     let directory = config::journal_directory(&config);
     crate::output::announce_target(&directory);
     let journal = DirectStorage::open(&directory);
     let journal = journal.map_err(|e| Fatal::new(storage_code(&e), e.to_string()))?;
     let (user, process) = (own_uid(), std::process::id());
-    let note = reach.note.as_ref().map(|note| format!(": {note}"));
+    let note = options.note.as_ref().map(|note| format!(": {note}"));
     let by = format!("uid {user} pid {process}{}", note.unwrap_or_default());
     match skip_while_stopped(&journal, sequence, &by) {
-        Err(fatal) if fatal.code == ExitCode::JournalLocked => execute(reach, command, connection),
+        Err(fatal) if fatal.code == ExitCode::JournalLocked => {
+            execute(options, command, connection)
+        }
         Err(fatal) => Err(fatal),
-        Ok(()) => print(reach, &Skipped { skipped: sequence }, || {
-            format!("record {sequence} is taken out of the log; start the venue\n")
+        Ok(()) => print(options, &Skipped { skipped: sequence }, || {
+            format!("record {sequence} is skipped; start the node\n")
         }),
     }
 }
 
-/// Between two requests for the next step.
-const STEP_PAUSE: Duration = Duration::from_millis(200);
-/// Between two lines that say how far a copy is.
-const COPY_PAUSE: Duration = Duration::from_secs(5);
+/// Interval between polls of a change in progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between progress lines during state sync.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Asks for one step after the other, and tells each new state. `next`: the request for the node with this number. A request without
-/// a number changes nothing, and every request after the leader's proposal has that one, so only one node is ever added.
+/// Polls a membership change to completion, and prints each new state. `next` builds the request
+/// for a node id. A request without an id changes nothing, and all later requests carry the id that
+/// the leader proposed, so at most one node is added.
 fn join(
-    reach: &Reach,
+    options: &ClientOptions,
     connection: &mut NodeConnection<'_>,
     mut node: Option<u64>,
     next: impl Fn(Option<u64>) -> Command,
 ) -> Result<(), Fatal> {
-    let (mut told, mut told_at) = (None, Instant::now());
+    let (mut printed, mut printed_at) = (None, Instant::now());
     loop {
         let view: MembershipChange = connection.view(next(node))?;
-        let is_due = view.copied.is_some() && told_at.elapsed() >= COPY_PAUSE;
-        if Some(view.state) != told || is_due {
-            told_at = Instant::now();
+        let is_due = view.copied.is_some() && printed_at.elapsed() >= PROGRESS_INTERVAL;
+        if Some(view.state) != printed || is_due {
+            printed_at = Instant::now();
             let is_standby = matches!(next(node), Command::AddNode(AddNode { standby: true, .. }));
-            print(reach, &view, || progress(&view, is_standby))?;
+            print(options, &view, || progress(&view, is_standby))?;
         }
         match view.state {
             ChangeState::Done => return Ok(()),
@@ -163,14 +181,14 @@ fn join(
             }
             _ => {}
         }
-        told = Some(view.state);
-        std::thread::sleep(STEP_PAUSE);
+        printed = Some(view.state);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Returns when the change is committed.
 fn set_policy(
-    reach: &Reach,
+    options: &ClientOptions,
     connection: &mut NodeConnection<'_>,
     policy: ClusterPolicy,
 ) -> Result<(), Fatal> {
@@ -180,15 +198,15 @@ fn set_policy(
             connection.view(Command::SetPolicy(SetPolicy { policy, dry_run }))?;
         dry_run |= view.started;
         if view.done {
-            let place = match policy {
-                ClusterPolicy::Durable => "on the disks",
-                ClusterPolicy::Replicated => "in the memory",
+            let medium = match policy {
+                ClusterPolicy::Durable => "on disk",
+                ClusterPolicy::Replicated => "in memory",
             };
-            return print(reach, &view, || {
-                format!("from now on an order is acknowledged when it is {place} of a majority\n")
+            return print(options, &view, || {
+                format!("orders are now acknowledged when {medium} on a quorum\n")
             });
         }
-        std::thread::sleep(STEP_PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -196,7 +214,7 @@ fn progress(view: &MembershipChange, is_standby: bool) -> String {
     let node = view.node;
     match view.state {
         ChangeState::Done if is_standby => format!(
-            "node {node} is a standby: it has the whole log and no vote. `lockstep cluster status` says what it lacks at any time.\n"
+            "node {node} is a standby: caught up and non-voting. `lockstep cluster status` shows its replication lag.\n"
         ),
         ChangeState::Proposed => {
             let arguments = match view.replaces {
@@ -209,38 +227,36 @@ fn progress(view: &MembershipChange, is_standby: bool) -> String {
             )
         }
         ChangeState::AwaitingNode => {
-            let place = match view.replaces {
-                Some(old) => format!("node {node} in the place of node {old}"),
-                None => format!("node {node} as a further one"),
+            let entry = match view.replaces {
+                Some(old) => format!("node {node} instead of node {old}"),
+                None => format!("node {node} added"),
             };
             format!(
-                "Start node {node} now. Its configuration is that of any other node, with `cluster.node = {node}`, its own addresses \
-                 and folders, and {place} in `cluster.nodes`. Copy the group's key and `journal.meta` from the journal folder of \
-                 this node. Then `lockstep format --config venue.toml --like journal.meta` and `lockstep serve --config venue.toml`.\n"
+                "Start node {node} now. Configure it like the other nodes, with `cluster.node = {node}`, its own addresses \
+                 and directories, and {entry} in `cluster.nodes`. Copy the cluster key and `journal.meta` from the journal directory of \
+                 this node. Then run `lockstep format --config venue.toml --like journal.meta` and `lockstep serve --config venue.toml`.\n"
             )
         }
         ChangeState::Copying => {
             let copied = view.copied.map(table::cluster::mebibytes);
             format!(
-                "node {node} copies the newest part of the log from another node: {}\n",
+                "node {node} is copying the recent log from a peer (state sync): {}\n",
                 copied.unwrap_or_default()
             )
         }
         ChangeState::CatchingUp => {
-            let lacks = view.lag_batches.unwrap_or(0);
-            format!("node {node} gets the log; it lacks {lacks} batches\n")
+            let lag = view.lag_batches.unwrap_or(0);
+            format!("node {node} is catching up: {lag} batches behind\n")
         }
         ChangeState::Connecting => format!(
-            "node {node} has the log, and does not reach all other nodes yet: its log and `cluster status` there name them\n"
+            "node {node} has caught up but is not connected to all peers yet: see its event log, or `lockstep cluster status` on it\n"
         ),
-        ChangeState::Reconfiguring => "the group changes its members\n".to_owned(),
+        ChangeState::Reconfiguring => "committing the membership change\n".to_owned(),
         ChangeState::Done if view.replaces == Some(node) => format!(
-            "node {node} is no member any more: it was replaced or removed before. `lockstep cluster status` shows the members.\n"
+            "node {node} was already replaced or removed. `lockstep cluster status` shows the members.\n"
         ),
         ChangeState::Done => {
-            format!(
-                "node {node} votes. Put it into `cluster.nodes` of the other nodes' files too.\n"
-            )
+            format!("node {node} is now a voter. Add it to `cluster.nodes` on the other nodes.\n")
         }
         ChangeState::Stuck => format!("node {node} cannot catch up\n"),
     }

@@ -1,8 +1,8 @@
-//! Asks for confirmation of commands that cannot be undone, and shows first what they will affect.
+//! Previews the effect of irreversible commands, and prompts for confirmation.
 //!
 //! `--yes` confirms in advance and skips the lookup, which is the quickest way in an emergency.
 
-use super::Reach;
+use super::ClientOptions;
 use super::connection::{NodeConnection, not_found};
 use lockstep_api::admin::protocol::{
     BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, LEVELS_MAX, MassCancel,
@@ -12,63 +12,71 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use std::io::{BufRead, IsTerminal, Write};
 
-/// Asks before a command that cannot be undone. Returns an error if it must not be sent.
+/// Prompts before an irreversible command. Returns an error if it must not be sent.
 pub fn confirm(
-    reach: &Reach,
+    options: &ClientOptions,
     command: &Command,
     connection: &mut NodeConnection<'_>,
 ) -> Result<(), Fatal> {
-    let Some(effect) = command.attributes().confirmation.filter(|_| !reach.yes) else {
+    let Some(effect) = command.attributes().confirmation.filter(|_| !options.yes) else {
         return Ok(());
     };
-    let hit = match describe(command, effect, connection) {
-        Ok(hit) => hit,
-        // The node may be too busy to answer, and this is when such a command is needed. So only the question is asked.
+    let preview = match describe(command, effect, connection) {
+        Ok(preview) => preview,
+        // An overloaded node may time out exactly when the command is needed, so prompt without a
+        // preview.
         Err(why) if why.code == ExitCode::Unconfirmed => {
             format!("{effect} (no details: the node did not respond in time)")
         }
         Err(why) => return Err(why),
     };
-    // The operator may need more time than the node keeps a silent connection.
-    connection.hang_up();
-    confirm_hit(&hit)
+    // The operator may take longer than the node's idle timeout.
+    connection.disconnect();
+    confirm_effect(&preview)
 }
 
-/// Asks before something that cannot be undone. `hit`: what it will do.
-pub fn confirm_hit(hit: &str) -> Result<(), Fatal> {
-    decide(hit, is_terminal(), ask)
+/// Prompts before an irreversible action, which `preview` describes.
+pub fn confirm_effect(preview: &str) -> Result<(), Fatal> {
+    decide(preview, is_terminal(), prompt_effect)
 }
 
-/// Whether a person can be asked.
+/// Whether the session is interactive.
 pub fn is_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-fn decide(hit: &str, is_terminal: bool, ask: impl FnOnce(&str) -> String) -> Result<(), Fatal> {
+fn decide(
+    preview: &str,
+    is_terminal: bool,
+    prompt_effect: impl FnOnce(&str) -> String,
+) -> Result<(), Fatal> {
     if !is_terminal {
         let what = format!(
-            "admin: this cannot be taken back: {hit}. Nothing was done; add --yes to do it"
+            "admin: this cannot be undone: {preview}. Nothing was done; add --yes to confirm"
         );
         return Err(Fatal::new(ExitCode::Usage, what));
     }
-    if is_yes(&ask(hit)) {
+    if is_yes(&prompt_effect(preview)) {
         return Ok(());
     }
     Err(Fatal::new(ExitCode::Usage, "admin: nothing was done"))
 }
 
-pub fn is_yes(answer: &str) -> bool {
-    ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
+pub fn is_yes(input: &str) -> bool {
+    ["y", "yes"].contains(&input.trim().to_ascii_lowercase().as_str())
 }
 
-fn ask(hit: &str) -> String {
-    answer(&format!("This cannot be taken back: {hit}.\nDo it? [y/N] "))
+fn prompt_effect(preview: &str) -> String {
+    prompt(&format!(
+        "This cannot be undone: {preview}.\nProceed? [y/N] "
+    ))
 }
 
-/// Asks a person in a terminal. If the answer cannot be read, it is empty, which is no "yes".
-pub fn answer(question: &str) -> String {
+/// Prompts on the terminal and returns the input. A read error yields an empty string, which does
+/// not confirm.
+pub fn prompt(message: &str) -> String {
     let mut line = String::new();
-    eprint!("{question}");
+    eprint!("{message}");
     let _ = std::io::stderr().flush();
     let _ = std::io::stdin().lock().read_line(&mut line);
     line.trim().to_owned()
@@ -85,7 +93,7 @@ fn describe(
             let status: StatusView = connection.view(Command::ShowStatus)?;
             format!(
                 "it closes trading day {}: the day orders among {} open orders are cancelled, and the streams of {} \
-                 sessions end ({} connected). {} will not open again by itself; use reopen-day",
+                 sessions end ({} connected). {} will not reopen automatically; use reopen-day",
                 status.day.date,
                 status.open_orders,
                 status.sessions,
@@ -95,71 +103,71 @@ fn describe(
         }
         Command::Kill(scope) => {
             let whose = orders_of(scope.session.as_ref(), scope.firm.as_ref(), connection)?;
-            format!("it cancels {whose}, and refuses new ones until `enable`")
+            format!("it cancels {whose}, and rejects new ones until `enable`")
         }
-        Command::MassCancel(cancel) => format!("it cancels {}", chosen(cancel, connection)?),
+        Command::MassCancel(cancel) => {
+            format!("it cancels {}", selected_orders(cancel, connection)?)
+        }
         Command::CancelOrder(cancel) => {
             let SessionView { id, user, .. } = session(&cancel.session, connection)?;
             format!(
-                "it cancels what is open of order {} of session {id} ({})",
+                "it cancels the open quantity of order {} of session {id} ({})",
                 cancel.user_ref,
                 escaped(&user)
             )
         }
-        Command::BreakTrade(asked) => {
+        Command::BreakTrade(request) => {
             let show = Command::ShowTrade(ShowTrade {
-                match_number: asked.match_number,
+                match_number: request.match_number,
             });
             let trade: TradeView = connection.view(show)?;
-            format!("it breaks {}; both sides hear so", trade_text(&trade))
+            format!("it breaks {}; both sides are notified", trade_text(&trade))
         }
         Command::RetireInstrument(retire) => {
             let orders = orders_in(&retire.symbol, connection)?;
             let symbol = escaped(&retire.symbol);
-            format!(
-                "it takes {symbol} out of trading for good and cancels its {orders} open orders"
-            )
+            format!("it delists {symbol} permanently and cancels its {orders} open orders")
         }
-        Command::FinaliseFeature(asked) => for_ever(&asked.name, connection)?,
-        Command::ReplaceNode(asked) => format!(
-            "node {} loses its vote and never comes back under its number{}",
-            asked.node,
-            presence(asked.node, connection)?
+        Command::FinaliseFeature(request) => describe_finalise(&request.name, connection)?,
+        Command::ReplaceNode(request) => format!(
+            "node {} is removed permanently and its id is never reused{}",
+            request.node,
+            presence(request.node, connection)?
         ),
-        Command::RemoveNode(asked) if is_cut_off(asked.node, connection)? => format!(
-            "`lockstep cluster status` does not name node {node} any more, which was cut off. If it comes back at its old address, it is still told \
-             that the group has gone on",
-            node = asked.node
+        Command::RemoveNode(request) if is_fenced(request.node, connection)? => format!(
+            "`lockstep cluster status` no longer lists fenced node {node}. If it returns at its old address, it is still notified \
+             that it is fenced",
+            node = request.node
         ),
-        Command::RemoveNode(asked) => format!(
-            "node {} loses its vote and never comes back under its number, and the group has one node less{}",
-            asked.node,
-            presence(asked.node, connection)?
+        Command::RemoveNode(request) => format!(
+            "node {} is removed permanently, its id is never reused, and the cluster shrinks by one node{}",
+            request.node,
+            presence(request.node, connection)?
         ),
-        Command::SkipPoison(asked) => format!(
-            "record {} is never applied, now or in any later replay. Its sender gets a reject and may enter no orders until \
+        Command::SkipPoison(request) => format!(
+            "record {} is skipped, now and in every later replay. Its sender gets a reject and may enter no orders until \
              `lockstep admin enable`",
-            asked.sequence
+            request.sequence
         ),
         Command::AcceptLoss(_) => {
             let view: ClusterView = connection.view(Command::ShowCluster)?;
             let ends = super::table::cluster::log_ends(&view);
             format!(
-                "the group goes on with the longest log that is there, and forgets the rest: {ends}"
+                "the cluster resumes from the longest available log, and any later records are lost: {ends}"
             )
         }
         _ => effect.to_owned(),
     })
 }
 
-/// Whether the node belongs to a site that was cut off, and has still to be told.
-fn is_cut_off(node: u64, connection: &mut NodeConnection<'_>) -> Result<bool, Fatal> {
+/// Whether the node is listed as fenced.
+fn is_fenced(node: u64, connection: &mut NodeConnection<'_>) -> Result<bool, Fatal> {
     let view: ClusterView = connection.view(Command::ShowCluster)?;
     Ok(view.fenced.iter().any(|known| known.node == node))
 }
 
-/// What it means that a feature becomes final, also for instruments with a value of their own.
-pub fn for_ever(name: &str, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
+/// Describes the effect of finalising a feature, including its per-instrument overrides.
+pub fn describe_finalise(name: &str, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
     let features: Vec<FeatureView> = connection.view(Command::ShowFeatures)?;
     let feature = features.into_iter().find(|feature| feature.name == name);
     let own = feature.map_or_else(Vec::new, |feature| feature.instruments);
@@ -170,24 +178,24 @@ pub fn for_ever(name: &str, connection: &mut NodeConnection<'_>) -> Result<Strin
     let own = match &own[..] {
         [] => String::new(),
         own => format!(
-            ". These instruments keep another value until they are retired: {}",
+            ". These instruments keep their overrides until they are retired: {}",
             own.join(", ")
         ),
     };
     Ok(format!(
-        "{} keeps its value for ever: nobody can change or revert it, a planned change is dropped, and its guards end{own}",
+        "{} becomes permanent: it cannot be changed or reverted, any scheduled change is dropped, and its guards end{own}",
         escaped(name)
     ))
 }
 
-/// Whether a node that is to go is alive.
+/// Describes the connection state of a node that is about to be removed.
 fn presence(node: u64, connection: &mut NodeConnection<'_>) -> Result<&'static str, Fatal> {
     let view: ClusterView = connection.view(Command::ShowCluster)?;
     let member = view.members.iter().find(|member| member.node == node);
     Ok(match member.map(|member| member.connected) {
         Some(true) => ". It is ALIVE now",
         Some(false) => ". It is not connected now",
-        None => ". It is no member now",
+        None => ". It is not a member",
     })
 }
 
@@ -253,7 +261,10 @@ fn of_venue(connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
 }
 
 /// Describes the orders from which a mass cancel selects, then the filters.
-fn chosen(cancel: &MassCancel, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
+fn selected_orders(
+    cancel: &MassCancel,
+    connection: &mut NodeConnection<'_>,
+) -> Result<String, Fatal> {
     let mut text = orders_of(cancel.session.as_ref(), cancel.firm.as_ref(), connection)?;
     let mut only = Vec::new();
     if let (Some(_), Some(firm)) = (&cancel.session, &cancel.firm) {
@@ -272,7 +283,7 @@ fn chosen(cancel: &MassCancel, connection: &mut NodeConnection<'_>) -> Result<St
     );
     only.extend(cancel.group_id.map(|group| format!("of group {group}")));
     if !only.is_empty() {
-        text += &format!("; of these only those {}", only.join(", "));
+        text += &format!("; limited to those {}", only.join(", "));
     }
     Ok(text)
 }
@@ -300,24 +311,22 @@ fn orders_in(symbol: &str, connection: &mut NodeConnection<'_>) -> Result<String
 mod tests {
     use super::*;
 
-    /// Story: `kill --venue` was typed into the wrong window, and cancelled every order at once.
+    /// Regression: `kill --venue`, typed into the wrong window, cancelled every order without a
+    /// prompt.
     #[test]
     fn only_a_yes_on_a_terminal_confirms() {
-        let never = |_: &str| unreachable!("nobody is there to answer");
+        let never = |_: &str| unreachable!("prompted without a terminal");
         let refused = decide("it cancels 7 orders", false, never).unwrap_err();
         assert_eq!(refused.code, ExitCode::Usage);
         for part in ["7 orders", "--yes", "Nothing was done"] {
             assert!(refused.message.contains(part), "{refused}");
         }
-        for answer in ["y\n", " YES \n"] {
-            assert!(
-                decide("", true, |_| answer.to_owned()).is_ok(),
-                "{answer:?}"
-            );
+        for input in ["y\n", " YES \n"] {
+            assert!(decide("", true, |_| input.to_owned()).is_ok(), "{input:?}");
         }
-        for answer in ["", "\n", "n\n", "yess\n", "\u{4}"] {
-            let refused = decide("", true, |_| answer.to_owned()).unwrap_err();
-            assert_eq!(refused.code, ExitCode::Usage, "{answer:?}");
+        for input in ["", "\n", "n\n", "yess\n", "\u{4}"] {
+            let refused = decide("", true, |_| input.to_owned()).unwrap_err();
+            assert_eq!(refused.code, ExitCode::Usage, "{input:?}");
         }
     }
 }

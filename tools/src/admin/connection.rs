@@ -1,6 +1,6 @@
 //! The connection to a node, which is opened when it is first needed.
 
-use super::{PATIENCE, RELOAD_PATIENCE, Reach, client_fatal, socket};
+use super::{ClientOptions, PATIENCE, RELOAD_PATIENCE, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, ProblemCode, Reply, UnexpectedReply};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -8,50 +8,50 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::time::Duration;
 
 pub struct NodeConnection<'a> {
-    reach: &'a Reach,
+    options: &'a ClientOptions,
     patience: Duration,
-    /// The configuration file must be right as a whole.
+    /// A reload requires the whole configuration file to be valid.
     is_reload: bool,
     client: Option<AdminClient>,
 }
 
 impl<'a> NodeConnection<'a> {
-    pub fn new(reach: &'a Reach) -> Self {
+    pub fn new(options: &'a ClientOptions) -> Self {
         Self {
-            reach,
-            patience: reach.timeout.unwrap_or(PATIENCE),
+            options,
+            patience: options.timeout.unwrap_or(PATIENCE),
             is_reload: false,
             client: None,
         }
     }
 
     /// For `reload`, which takes longer, and for which the node reads the configuration file.
-    pub fn for_reload(reach: &'a Reach) -> Self {
+    pub fn for_reload(options: &'a ClientOptions) -> Self {
         Self {
-            patience: reach.timeout.unwrap_or(RELOAD_PATIENCE),
+            patience: options.timeout.unwrap_or(RELOAD_PATIENCE),
             is_reload: true,
-            ..Self::new(reach)
+            ..Self::new(options)
         }
     }
 
-    /// Sends a command with the operator's note, and returns the node's answer.
+    /// Sends a command with the operator's note, and returns the reply.
     pub fn execute(&mut self, command: Command) -> Result<Reply, Fatal> {
         let client = match &mut self.client {
             Some(client) => client,
             None => {
-                let path = socket::path(self.reach, self.is_reload)?;
+                let path = socket::path(self.options, self.is_reload)?;
                 let client = AdminClient::connect_within(&path, self.patience);
                 self.client.insert(client.map_err(|e| client_fatal(&e))?)
             }
         };
-        let note = self.reach.note.as_deref();
-        let (has_acted, has_effect) = (&self.reach.has_acted, command.has_effect());
-        let answer = client.execute(command, note);
+        let note = self.options.note.as_deref();
+        let (has_acted, has_effect) = (&self.options.has_acted, command.has_effect());
+        let result = client.execute(command, note);
         // Other errors have the exit code for an unknown result already, or mean that the node did not execute the request.
-        if has_effect && matches!(answer, Ok(_) | Err(ClientError::Answer(_))) {
+        if has_effect && matches!(result, Ok(_) | Err(ClientError::InvalidResponse(_))) {
             has_acted.set(true);
         }
-        answer.map_err(|error| {
+        result.map_err(|error| {
             let mut why = client_fatal(&error);
             let is_deposed =
                 matches!(&error, ClientError::Problem(it) if it.code == ProblemCode::NotLeader);
@@ -63,8 +63,8 @@ impl<'a> NodeConnection<'a> {
         })
     }
 
-    /// Ends the connection. The next question opens another.
-    pub fn hang_up(&mut self) {
+    /// Closes the connection. The next request reconnects.
+    pub fn disconnect(&mut self) {
         self.client = None;
     }
 
@@ -74,11 +74,12 @@ impl<'a> NodeConnection<'a> {
         command: Command,
     ) -> Result<T, Fatal> {
         T::try_from(self.execute(command)?)
-            .map_err(|e| client_fatal(&ClientError::Answer(e.to_string())))
+            .map_err(|e| client_fatal(&ClientError::InvalidResponse(e.to_string())))
     }
 }
 
-/// The error of a lookup before a command. If the node does not know the firm or session, the command is not sent.
+/// Annotates the error of a preliminary lookup: if the firm or session does not exist, the command
+/// is not sent.
 pub fn not_found(mut why: Fatal) -> Fatal {
     if why.code == ExitCode::CheckFailed {
         why.message += "; nothing was done";

@@ -1,9 +1,9 @@
-//! `lockstep feature …`: shows and changes the rules of matching of a running venue.
+//! `lockstep feature …`: shows and changes the matching rules of a running venue.
 
 mod change;
 
 use super::connection::NodeConnection;
-use super::{Reach, print, table};
+use super::{ClientOptions, print, table};
 use crate::journal::{self, ArchiveArguments};
 use crate::output::print_error;
 use change::{change, confirm, revert, show_orders};
@@ -23,7 +23,7 @@ use std::path::PathBuf;
 #[derive(Args)]
 pub struct FeatureArguments {
     #[command(flatten)]
-    pub(super) reach: Reach,
+    pub(super) options: ClientOptions,
     /// Serve `list`, `show`, `check`, `operators`, `nodes` and `history` by replaying the log in this data directory,
     /// instead of querying a running node
     #[arg(long, value_name = "DIR", global = true, conflicts_with_all = ["config", "socket"])]
@@ -32,7 +32,7 @@ pub struct FeatureArguments {
     command: Subcommands,
 }
 
-/// Where the answers come from.
+/// The data source for queries.
 enum Source<'a> {
     Node(NodeConnection<'a>),
     /// The state at the end of a log.
@@ -42,7 +42,7 @@ enum Source<'a> {
 impl<'a> Source<'a> {
     fn new(arguments: &'a FeatureArguments) -> Result<Self, Fatal> {
         Ok(match &arguments.dir {
-            None => Self::Node(NodeConnection::new(&arguments.reach)),
+            None => Self::Node(NodeConnection::new(&arguments.options)),
             Some(directory) => Self::Log(Box::new(journal::last_state(directory)?)),
         })
     }
@@ -81,7 +81,7 @@ impl<'a> Source<'a> {
         match self {
             Self::Node(node) => Ok(node),
             Self::Log(_) => {
-                let what = "only a running node can do this: leave `--dir` out";
+                let what = "this command requires a running node: omit `--dir`";
                 Err(Fatal::new(ExitCode::Usage, what))
             }
         }
@@ -155,42 +155,42 @@ fn setting(text: &str) -> Result<(String, String), String> {
 }
 
 pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
-    let reach = &arguments.reach;
+    let options = &arguments.options;
     if let Subcommands::History { directory, archive } = &arguments.command {
         if let (Some(one), Some(other)) = (directory, &arguments.dir) {
             let [one, other] = [one, other].map(|path| path.display().to_string());
             let what = format!(
-                "two folders, {} and {}: `history` shows one log, so leave `--dir` out",
+                "two directories given, {} and {}: `history` reads one log, so omit `--dir`",
                 escaped(&one),
                 escaped(&other)
             );
             return Err(Fatal::new(ExitCode::Usage, what));
         }
         let directory = directory.as_ref().or(arguments.dir.as_ref());
-        return history(reach, directory, archive);
+        return history(options, directory, archive);
     }
     let mut source = Source::new(arguments)?;
     if let Source::Node(node) = &mut source
         && arguments.command.is_query()
     {
-        tell_if_behind(node);
+        warn_if_stale(node);
     }
     match &arguments.command {
         Subcommands::Protocol(command) => match command.clone().into() {
             Command::ShowFeatures => {
                 let all = source.features()?;
-                print(reach, &all, || table::feature::list(&all))
+                print(options, &all, || table::feature::list(&all))
             }
             Command::ShowFeatureNodes => {
                 let members = source.members()?;
-                print(reach, &members, || table::feature::members(&members))
+                print(options, &members, || table::feature::members(&members))
             }
-            Command::RevertFeature(wanted) => revert(reach, wanted, source.node()?),
-            Command::ConfirmFeature(wanted) => confirm(reach, wanted, source.node()?),
+            Command::RevertFeature(wanted) => revert(options, wanted, source.node()?),
+            Command::ConfirmFeature(wanted) => confirm(options, wanted, source.node()?),
             command => {
                 let node = source.node()?;
-                super::confirm::confirm(reach, &command, node)?;
-                change(reach, command, node)
+                super::confirm::confirm(options, &command, node)?;
+                change(options, command, node)
             }
         },
         Subcommands::Show { name } => {
@@ -202,67 +202,69 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
                 let what = format!("no feature {}; see `lockstep feature list`", escaped(name));
                 Fatal::new(ExitCode::CheckFailed, what)
             })?;
-            print(reach, &feature, || table::feature::one(&feature))
+            print(options, &feature, || table::feature::one(&feature))
         }
         Subcommands::Check(activation) => {
             let checked = source.check(&activation.value())?;
-            if reach.json || checked.refusal.is_none() {
-                print(reach, &checked, || table::feature::checked(&checked))?;
+            if options.json || checked.refusal.is_none() {
+                print(options, &checked, || table::feature::checked(&checked))?;
             }
             match checked.refusal {
                 None => Ok(()),
                 Some(why) => Err(Fatal::new(
                     ExitCode::CheckFailed,
-                    format!("it would be refused: {}", escaped(&why)),
+                    format!("the activation would be refused: {}", escaped(&why)),
                 )),
             }
         }
         Subcommands::Activate(activation) => {
             let (wanted, node) = (activation.value(), source.node()?);
-            show_orders(reach, &wanted, node)?;
-            change(reach, Command::ActivateFeature(wanted), node)
+            show_orders(options, &wanted, node)?;
+            change(options, Command::ActivateFeature(wanted), node)
         }
         Subcommands::Operators { operators: None } => {
             let operators = source.operators()?;
-            print(reach, &operators, || table::feature::operators(&operators))
+            print(options, &operators, || {
+                table::feature::operators(&operators)
+            })
         }
         &Subcommands::Operators {
             operators: Some(operators),
         } => {
             let command = Command::SetFeatureOperators(SetFeatureOperators { operators });
-            change(reach, command, source.node()?)
+            change(options, command, source.node()?)
         }
         Subcommands::History { .. } => unreachable!("handled above"),
     }
 }
 
-/// `directory`: if it is left out, that of the running node.
+/// `directory` defaults to the running node's data directory.
 fn history(
-    reach: &Reach,
+    options: &ClientOptions,
     directory: Option<&PathBuf>,
     archive: &ArchiveArguments,
 ) -> Result<(), Fatal> {
     let directory = match directory {
         Some(directory) => directory.clone(),
         None => {
-            let mut node = NodeConnection::new(reach);
-            tell_if_behind(&mut node);
+            let mut node = NodeConnection::new(options);
+            warn_if_stale(&mut node);
             let status: StatusView = node.view(Command::ShowStatus)?;
             // The path may be relative to the node's working directory.
             PathBuf::from(format!("/proc/{}/cwd", status.pid)).join(status.data_directory)
         }
     };
-    journal::feature_history(&directory, archive, reach.json)
+    journal::feature_history(&directory, archive, options.json)
 }
 
-/// Says on standard error if the node may not know the present rules: it has no contact to the leader of its group, or has not
-/// applied all that it knows to be committed.
-fn tell_if_behind(node: &mut NodeConnection<'_>) {
-    // A node that runs alone has no group, and a node that does not answer is reported by the question itself.
+/// Warns on standard error if the node's features may be stale: it is not connected to a leader, or
+/// has not applied all committed batches.
+fn warn_if_stale(node: &mut NodeConnection<'_>) {
+    // A standalone node has no cluster status, and the query itself reports an unresponsive node.
     let Ok(group) = node.view::<ClusterView>(Command::ShowCluster) else {
         return;
     };
-    let Some(why) = behind(&group) else {
+    let Some(why) = stale_reason(&group) else {
         return;
     };
     let as_of = node.view::<StatusView>(Command::ShowStatus);
@@ -271,27 +273,27 @@ fn tell_if_behind(node: &mut NodeConnection<'_>) {
         |status| {
             let at = Utc(status.timestamp);
             format!(
-                " It knows the log up to record {} at {at}.",
+                " It has applied the log up to record {} at {at}.",
                 status.sequence
             )
         },
     );
     print_error(format_args!(
-        "node {} {why}, so the rules may be others by now.{as_of} Ask the leader",
+        "node {} {why}, so this output may be stale.{as_of} Query the leader",
         group.node
     ));
 }
 
-/// Why a node may not know the present rules.
-fn behind(group: &ClusterView) -> Option<&'static str> {
+/// Why a node's features may be stale.
+fn stale_reason(group: &ClusterView) -> Option<&'static str> {
     let Some(leader) = group.leader else {
-        return Some("knows no node that leads its group");
+        return Some("has no leader");
     };
-    let is_cut_off = |member: &MemberView| member.node == leader && !member.connected;
-    if leader != group.node && group.members.iter().any(is_cut_off) {
-        Some("has no connection to the node that led its group")
+    let is_lost_leader = |member: &MemberView| member.node == leader && !member.connected;
+    if leader != group.node && group.members.iter().any(is_lost_leader) {
+        Some("is not connected to its last known leader")
     } else if group.applied < group.committed {
-        Some("has not caught up with its group")
+        Some("has not applied all committed batches")
     } else {
         None
     }
@@ -301,9 +303,9 @@ fn behind(group: &ClusterView) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    /// Story: a node that was cut off from its group showed the rules of an hour ago as the present ones.
+    /// Regression: a partitioned node showed hour-old rules as current.
     #[test]
-    fn a_node_that_may_not_know_the_present_rules_says_so() {
+    fn detects_stale_node() {
         let group = |leader: Option<u64>, connected: bool, applied: u64| {
             let member = |node: u64, connected: bool| serde_json::json!({"node": node, "clients": "", "voter": true, "connected": connected});
             let view = serde_json::json!({
@@ -312,11 +314,11 @@ mod tests {
             });
             serde_json::from_value::<ClusterView>(view).unwrap()
         };
-        assert_eq!(behind(&group(Some(2), true, 9)), None);
-        assert_eq!(behind(&group(Some(1), false, 9)), None);
-        assert!(behind(&group(None, true, 9)).is_some());
-        assert!(behind(&group(Some(2), false, 9)).is_some());
-        assert!(behind(&group(Some(2), true, 8)).is_some());
+        assert_eq!(stale_reason(&group(Some(2), true, 9)), None);
+        assert_eq!(stale_reason(&group(Some(1), false, 9)), None);
+        assert!(stale_reason(&group(None, true, 9)).is_some());
+        assert!(stale_reason(&group(Some(2), false, 9)).is_some());
+        assert!(stale_reason(&group(Some(2), true, 8)).is_some());
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! `lockstep admin …`, `lockstep cluster …` and `lockstep feature …`, clients of a node's admin socket, and `lockstep counters`.
 //!
-//! It prints tables, or the node's answer as JSON with `--json`. The exit code is 1 if the state machine refused the
-//! command, and 26 if the result is unknown. It must also work with a broken configuration file (`socket`) and with a
-//! node that does not answer (`--timeout`).
+//! They print tables, or the reply as JSON with `--json`. The exit code is 1 if the state machine
+//! refused the command, and 26 if the result is unknown. They must also work with an invalid
+//! configuration file (`--socket`) and with an unresponsive node (`--timeout`).
 
 mod capture;
 
@@ -43,48 +43,49 @@ use std::time::Duration;
 #[derive(Args)]
 pub struct AdminArguments {
     #[command(flatten)]
-    reach: Reach,
+    options: ClientOptions,
     #[command(subcommand)]
     command: Subcommands,
 }
 
-/// How to reach a node, and how to talk to it.
+/// Connection and output options shared by all admin commands.
 #[derive(Args)]
-pub struct Reach {
+pub struct ClientOptions {
     #[command(flatten)]
     config: crate::config_file::ConfigFile,
     /// Admin socket of the node [default: from the configuration]
     #[arg(long, value_name = "PATH", global = true, conflicts_with = "config")]
     socket: Option<PathBuf>,
-    /// Print the node's answer as JSON
+    /// Print the reply as JSON
     #[arg(long, global = true)]
     json: bool,
     /// A reason; the log stores it with your identity
     #[arg(long, value_name = "TEXT", global = true)]
     note: Option<String>,
-    /// Do not ask before commands that cannot be undone
+    /// Do not prompt before irreversible commands
     #[arg(long, global = true)]
     yes: bool,
-    /// Give up if the node has not answered after this time; default: 10s, for a reload 60s
-    #[arg(long, value_name = "DURATION", global = true, value_parser = patience)]
+    /// Response timeout [default: 10s; 60s for a reload]
+    #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
-    /// The node has received a request of this process that may have changed something.
+    /// Set once the node has received a request from this process that may have taken effect.
     #[arg(skip)]
     has_acted: Cell<bool>,
 }
 
-impl Reach {
+impl ClientOptions {
     /// Once a request may have taken effect, no failure may claim that nothing was done, whatever fails later: a poll, the next
     /// step, decoding or printing. A refusal keeps its exit code.
-    fn truthful(&self, result: Result<(), Fatal>) -> Result<(), Fatal> {
+    fn qualify_error(&self, result: Result<(), Fatal>) -> Result<(), Fatal> {
         result.map_err(|mut why| {
             if self.has_acted.get() {
-                why.message = why
-                    .message
-                    .replace("nothing was done", "earlier steps of the command stand");
+                why.message = why.message.replace(
+                    "nothing was done",
+                    "earlier steps of the command remain in effect",
+                );
                 if ![ExitCode::CheckFailed, ExitCode::Unconfirmed].contains(&why.code) {
                     why.code = ExitCode::Unconfirmed;
-                    why.message += ". The command was sent before this, and may have taken effect";
+                    why.message += ". The command was already sent and may have taken effect";
                 }
             }
             why
@@ -110,36 +111,36 @@ enum Subcommands {
     Capture(capture::CaptureArguments),
 }
 
-/// Longer than the node itself waits for the result of a command.
+/// Longer than the node's own timeout for the result of a command.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// A reload may send thousands of definitions to the log.
 const RELOAD_PATIENCE: Duration = Duration::from_secs(60);
 
-fn patience(text: &str) -> Result<Duration, String> {
-    let patience = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
-    let is_some = !patience.is_zero();
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
+    let is_some = !timeout.is_zero();
     is_some
-        .then_some(patience)
-        .ok_or_else(|| "give it some time".to_owned())
+        .then_some(timeout)
+        .ok_or_else(|| "the duration must be greater than zero".to_owned())
 }
 
 pub fn run(arguments: &AdminArguments) -> Result<(), Fatal> {
-    arguments.reach.truthful(admin(arguments))
+    arguments.options.qualify_error(admin(arguments))
 }
 
 pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
-    arguments.reach.truthful(cluster::cluster(arguments))
+    arguments.options.qualify_error(cluster::cluster(arguments))
 }
 
 pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
-    arguments.reach.truthful(feature::feature(arguments))
+    arguments.options.qualify_error(feature::feature(arguments))
 }
 
 fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
-    let reach = &arguments.reach;
+    let options = &arguments.options;
     let mut connection = match arguments.command {
-        Subcommands::Protocol(AdminCommand::Reload(_)) => NodeConnection::for_reload(reach),
-        _ => NodeConnection::new(reach),
+        Subcommands::Protocol(AdminCommand::Reload(_)) => NodeConnection::for_reload(options),
+        _ => NodeConnection::new(options),
     };
     let command = match &arguments.command {
         Subcommands::HashPassword => return password::print_hash(),
@@ -149,13 +150,13 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
         Subcommands::Define(define) => define.request()?,
         Subcommands::Protocol(command) => command.clone().into(),
     };
-    confirm::confirm(reach, &command, &mut connection)?;
-    execute(reach, command, &mut connection)
+    confirm::confirm(options, &command, &mut connection)?;
+    execute(options, command, &mut connection)
 }
 
 /// Sends a command and prints its reply. Fails unless every record of the command was applied.
 fn execute(
-    reach: &Reach,
+    options: &ClientOptions,
     command: Command,
     connection: &mut NodeConnection<'_>,
 ) -> Result<(), Fatal> {
@@ -165,21 +166,22 @@ fn execute(
         Command::ShowBook(query) => pages::book(query, connection)?.into(),
         command => connection.execute(command).map_err(&hint)?,
     };
-    print(reach, &reply, || table::render(&reply))?;
+    print(options, &reply, || table::render(&reply))?;
     match &reply {
         Reply::Records(result) => table::verdict(result).map_err(hint),
         _ => Ok(()),
     }
 }
 
-/// Adds to an error that leaves the result of `command` unknown how to find out whether it took effect.
+/// Returns a function that appends, to an error with an unknown result, how to check whether
+/// `command` took effect.
 fn with_verification_hint(command: &Command) -> impl Fn(Fatal) -> Fatal + use<> {
     let (is_view, verification) = (command.is_view(), command.attributes().verification);
     move |mut fatal| {
         if fatal.code == ExitCode::Unconfirmed && !is_view {
             fatal.message += &format!(
-                ". Sent, not yet confirmed: its sequence is not known, and it may have taken effect. Run `lockstep \
-                 {verification}` to see; `lockstep journal inspect DIR --show records` lists every command that is in the log"
+                ". Sent, not yet confirmed: its sequence is unknown, and it may have taken effect. Run `lockstep \
+                 {verification}` to check; `lockstep journal inspect DIR --show records` lists every logged command"
             );
         }
         fatal
@@ -191,8 +193,8 @@ fn client_fatal(error: &ClientError) -> Fatal {
         ClientError::NoSocket(_) | ClientError::NotRunning(_) => ExitCode::NotRunning,
         ClientError::Forbidden(_) => ExitCode::NotPermitted,
         ClientError::NotSent { .. } => ExitCode::NotRunning,
-        ClientError::NotAnswered { .. } => ExitCode::Unconfirmed,
-        ClientError::Answer(_) => ExitCode::NewerFormat,
+        ClientError::NoResponse { .. } => ExitCode::Unconfirmed,
+        ClientError::InvalidResponse(_) => ExitCode::NewerFormat,
         ClientError::Problem(problem) => problem_code(problem),
     };
     Fatal::new(code, format!("admin: {error}"))
@@ -214,11 +216,11 @@ fn problem_code(problem: &Problem) -> ExitCode {
 
 /// Prints `reply` as JSON with `--json`, and otherwise the result of `text`. A closed pipe is not an error.
 fn print(
-    reach: &Reach,
+    options: &ClientOptions,
     reply: &impl Serialize,
     text: impl FnOnce() -> String,
 ) -> Result<(), Fatal> {
-    if !reach.json {
+    if !options.json {
         return crate::output::print(&text());
     }
     let json = serde_json::to_string(reply).map_err(|e| Fatal::new(ExitCode::Io, e.to_string()))?;

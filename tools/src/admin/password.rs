@@ -5,13 +5,13 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::soup::Password;
 use std::io::{BufRead, IsTerminal};
 
-const PROMPT: &str = "password (up to 10 characters, case does not matter): ";
+const PROMPT: &str = "password (up to 10 characters, case-insensitive): ";
 
 pub fn print_hash() -> Result<(), Fatal> {
     // With spare capacity, because a reallocation would leave a copy.
     let mut line = zeroize::Zeroizing::new(String::with_capacity(256));
     let read = match std::io::stdin().is_terminal() {
-        // Not shown while it is typed.
+        // Read without echo.
         true => rpassword::prompt_password(PROMPT).map(|typed| line = typed.into()),
         false => std::io::stdin().lock().read_line(&mut line).map(|_| ()),
     };

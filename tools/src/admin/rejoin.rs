@@ -1,9 +1,11 @@
-//! `lockstep cluster rejoin`: a node of an old site comes back to a group that has gone on without it.
+//! `lockstep cluster rejoin`: prepares a fenced node to rejoin the cluster after a forced
+//! promotion.
 //!
-//! Its log may have an end that the group does not know, so it cannot follow. The journal is set aside and kept for audit, and an
-//! empty one is made, which the group fills. Each step leaves a state from which the command goes on when it is given again.
+//! Its log may have diverged, so it cannot become a follower. The journal is set aside for audit,
+//! and an empty one is formatted for state sync. The command can be repeated after a crash at any
+//! step.
 
-use super::Reach;
+use super::ClientOptions;
 use crate::output::print;
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_cluster::fencing::marker;
@@ -16,25 +18,26 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 const META: &str = "journal.meta";
-/// A node whose journal was set aside so often has another problem.
+/// Limit on set-aside journals. Reaching it indicates another problem.
 const ASIDE_MAX: u32 = 1000;
 
-pub fn rejoin(reach: &Reach) -> Result<(), Fatal> {
-    if reach.socket.is_some() {
+pub fn rejoin(options: &ClientOptions) -> Result<(), Fatal> {
+    if options.socket.is_some() {
         let what =
             "`cluster rejoin` acts on a stopped node, so --socket cannot select it: use --config";
         return Err(Fatal::new(ExitCode::Usage, what));
     }
-    let config = reach.config.load()?;
+    let config = options.config.load()?;
     crate::output::announce_target(&config.data.directory);
     lockstep_node::refuse_second_start(&config)?;
-    print(&prepare(&config, reach.yes, &mut || Ok(()))?)
+    print(&prepare(&config, options.yes, &mut || Ok(()))?)
 }
 
-/// Returns what to do next. `before_step` is called before each change of the disk; an error ends the command there, like a crash.
+/// Returns the operator's next steps. `before_step` runs before each change to the disk; an error
+/// from it simulates a crash.
 fn prepare(
     config: &Config,
-    is_sure: bool,
+    is_confirmed: bool,
     before_step: &mut dyn FnMut() -> Result<(), Fatal>,
 ) -> Result<String, Fatal> {
     let data = config.data.directory.clone();
@@ -46,16 +49,17 @@ fn prepare(
     };
     let is_free = |number: &u32| !aside(*number).exists();
     let free = (1..ASIDE_MAX).find(is_free);
-    let free = free.ok_or_else(|| failed(&data, "it has too many journals that were set aside"))?;
+    let free = free.ok_or_else(|| failed(&data, "too many set-aside journals"))?;
     let last = if !journal.exists() || free > 1 && !journal.join(META).exists() {
-        // An earlier call ended before it had made the new journal. `journal.meta` is its last file.
+        // An earlier run was interrupted before it completed the new journal. `journal.meta` is
+        // written last.
         free - 1
     } else if is_unused(&journal)? {
         return Ok(next_steps(&aside(free - 1), buffer(free - 1), config));
     } else {
-        refuse_present(&journal, is_sure)?;
+        refuse_if_needed(&journal, is_confirmed)?;
         before_step()?;
-        // First, so that a node of a lost site never begins an empty venue.
+        // Written first, so that a node of a lost site never bootstraps an empty venue.
         mark(&data, config.cluster.node)?;
         if streams.exists() {
             before_step()?;
@@ -80,7 +84,7 @@ fn prepare(
     Ok(next_steps(&aside(last), buffer(last), config))
 }
 
-/// Writes down which number this machine had.
+/// Persists the node's previous id.
 fn mark(data: &Path, node: u64) -> Result<(), Fatal> {
     let preparing = data.join(format!("{REJOINED_NAME}.preparing"));
     let written = File::create(&preparing).and_then(|mut file| {
@@ -97,26 +101,25 @@ fn buffer_aside(buffer: &Path, number: u32) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Refuses to set a journal aside that the group may still need. A node that has heard that the group has gone on needs no question.
-fn refuse_present(journal: &Path, is_sure: bool) -> Result<(), Fatal> {
+/// Refuses to set aside a journal that the cluster may still need. A node with a fencing marker
+/// needs no confirmation.
+fn refuse_if_needed(journal: &Path, is_confirmed: bool) -> Result<(), Fatal> {
     if journal.join(marker::NAME).exists() {
         return Ok(());
     }
     let why = match hard_state(journal)?.group.lineage {
-        0 if is_sure => return Ok(()),
+        0 if is_confirmed => return Ok(()),
         0 => {
-            "this node has not heard that its group has gone on without it. If the group is only down, start its nodes: nothing is lost"
+            "this node has not been notified that it is fenced. If the cluster is only down, start its nodes: nothing is lost"
         }
-        _ => {
-            "this node has gone on after the loss of a site, so its journal may be the only good one"
-        }
+        _ => "this node has run since a forced promotion, so its journal may be the only valid one",
     };
-    let remedy = match is_sure {
+    let remedy = match is_confirmed {
         false => {
-            "If another site has gone on without this node, start it: it hears so, and ends. If it cannot reach that site, add --yes"
+            "If another site was force-promoted, start this node: it is notified that it is fenced, and exits. If it cannot reach that site, add --yes"
         }
         true => {
-            "If another site has gone on after that, start this node: it hears so, and ends. Then give the command again"
+            "If another site was force-promoted later, start this node: it is notified that it is fenced, and exits. Then repeat the command"
         }
     };
     let what = format!(
@@ -154,7 +157,7 @@ fn next_steps(aside: &Path, buffer: Option<PathBuf>, config: &Config) -> String 
     let archive = config.archive.directory.as_ref();
     let archive = archive.map_or(String::new(), |archive| {
         format!(
-            "The archive {} belongs to the old journal: put an empty folder into `archive.directory`.\n",
+            "The archive {} belongs to the old journal: set `archive.directory` to an empty directory.\n",
             archive.display()
         )
     });
@@ -163,11 +166,11 @@ fn next_steps(aside: &Path, buffer: Option<PathBuf>, config: &Config) -> String 
         format!(" (with `--log-buffer {}`)", buffer.display())
     });
     format!(
-        "The old journal is kept in {}; `lockstep cluster loss` lists what only it has{buffer}. This node has an empty journal now.\n\
-         Give `lockstep cluster add` to the leader of the group, with `--standby` if this node is to stay without a vote. Put the number \
-         that it names into `cluster.node` here, and the present members into `cluster.nodes`. Then `lockstep serve --config venue.toml`.\n\
-         {archive}If this was a mistake, and the node has not joined again: remove the folder `{JOURNAL_DIRECTORY}` and the file `{REJOINED_NAME}` beside it, and give all that \
-         was set aside its old name.\n",
+        "The old journal is kept in {}; `lockstep cluster loss` lists what was lost with it{buffer}. This node now has an empty journal.\n\
+         Run `lockstep cluster add` on the leader, with `--standby` for a non-voting node. Here, set `cluster.node` to the id \
+         that it prints, and `cluster.nodes` to the current members. Then run `lockstep serve --config venue.toml`.\n\
+         {archive}To undo this before the node rejoins: remove the directory `{JOURNAL_DIRECTORY}` and the file `{REJOINED_NAME}` beside it, and restore the \
+         original names of everything that was set aside.\n",
         aside.display()
     )
 }
@@ -200,9 +203,9 @@ mod tests {
         (folder, config)
     }
 
-    /// The machine fails before each step, and the operator gives the command again.
+    /// Crashes before each step in turn, then repeats the command.
     #[test]
-    fn a_return_that_was_cut_off_is_completed_by_the_next_call() {
+    fn interrupted_rejoin_resumes() {
         let crash = || Fatal::new(ExitCode::Io, "a power cut");
         for crashes_at in 0.. {
             let (folder, config) = old_node();
@@ -220,13 +223,13 @@ mod tests {
             });
             let is_complete = first.is_ok();
             if crashes_at == 4 {
-                // The new journal was begun: `journal.meta` comes last.
+                // Simulate a partly formatted journal: `journal.meta` is written last.
                 assert!(!journal.exists());
                 fs::create_dir(&journal).unwrap();
                 fs::write(journal.join(HARD_STATE_NAME), "a part").unwrap();
             }
-            let said = prepare(&config, true, &mut || Ok(())).unwrap();
-            assert!(said.contains("journal.aside-1"), "{said}");
+            let printed = prepare(&config, true, &mut || Ok(())).unwrap();
+            assert!(printed.contains("journal.aside-1"), "{printed}");
             assert!(is_unused(&journal).unwrap(), "crash {crashes_at}");
             let kept = data.join("journal.aside-1");
             assert_eq!(fs::read(kept.join(META)).unwrap(), meta);

@@ -1,9 +1,9 @@
-//! `lockstep cluster promote` and `lockstep cluster switch-site`: another site goes on.
+//! `lockstep cluster promote` and `lockstep cluster switch-site`: site failover and switchover.
 
-use super::confirm::{answer, is_yes};
+use super::confirm::{is_yes, prompt};
 use super::connection::NodeConnection;
-use super::table::site::{may_trade, time_step};
-use super::{Reach, print};
+use super::table::site::{split_brain_warning, time_step};
+use super::{ClientOptions, print};
 use crate::admin::confirm::is_terminal;
 use lockstep_api::admin::protocol::{
     ClusterPolicy, ClusterView, Command, PromoteNode, PromotionView, SwitchSite, SwitchView,
@@ -12,15 +12,19 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::utc::Utc;
 use std::time::{Duration, Instant};
 
-/// Between two looks whether the node serves clients.
-const LOOK_PAUSE: Duration = Duration::from_millis(1);
-/// A node that needs longer has a problem that its log names.
+/// Interval between checks whether the node serves clients.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Time for a promoted node to start serving. If it takes longer, its event log has the reason.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Moves the votes to the site of node `to`.
-pub fn switch(reach: &Reach, connection: &mut NodeConnection<'_>, to: u64) -> Result<(), Fatal> {
+/// Switches over to the site of node `to`.
+pub fn switch(
+    options: &ClientOptions,
+    connection: &mut NodeConnection<'_>,
+    to: u64,
+) -> Result<(), Fatal> {
     let view: SwitchView = connection.view(Command::SwitchSite(SwitchSite { to }))?;
-    print(reach, &view, || {
+    print(options, &view, || {
         let SwitchView {
             from,
             to: leader,
@@ -29,11 +33,13 @@ pub fn switch(reach: &Reach, connection: &mut NodeConnection<'_>, to: u64) -> Re
         } = view;
         let result = if view.moved {
             format!(
-                "node {leader} leads, {after_ms} ms after node {from} was asked. Nothing was lost. The nodes of the other site are standbys \
-                 now; `lockstep cluster switch-site {from}` on node {leader} moves the group back"
+                "node {leader} is the leader, {after_ms} ms after the request to node {from}. Nothing was lost. The nodes of the other site are standbys \
+                 now; `lockstep cluster switch-site {from}` on node {leader} switches back"
             )
         } else {
-            format!("node {to} votes already, and node {leader} leads: nothing was changed")
+            format!(
+                "node {to} is already a voter, and node {leader} is the leader: nothing was changed"
+            )
         };
         let note = policy_note(view.voters.len(), view.policy);
         format!("{result}\n{note}")
@@ -51,32 +57,32 @@ pub fn policy_note(voters: usize, policy: ClusterPolicy) -> &'static str {
     }
 }
 
-/// Makes the node go on alone, and waits until clients can log in there.
+/// Force-promotes the node, and waits until clients can log in.
 pub fn promote(
-    reach: &Reach,
+    options: &ClientOptions,
     connection: &mut NodeConnection<'_>,
     mut promote: PromoteNode,
 ) -> Result<(), Fatal> {
     // An unattended promotion skips the dry run, because every moment counts.
-    if promote.fenced_by.is_empty() || !reach.yes {
-        promote.fenced_by = confirmed(reach, connection, &promote)?;
+    if promote.fenced_by.is_empty() || !options.yes {
+        promote.fenced_by = confirmed(options, connection, &promote)?;
     }
     // Without `--yes`, the operator has read the time step and agreed.
-    promote.accept_clock |= !reach.yes;
+    promote.accept_clock |= !options.yes;
     let begun = Instant::now();
     let view: PromotionView = connection.view(Command::PromoteNode(promote))?;
     loop {
         let group: ClusterView = connection.view(Command::ShowCluster)?;
         if group.serving {
             let after = begun.elapsed();
-            return print(reach, &view, || done(&group, &view, after));
+            return print(options, &view, || done(&group, &view, after));
         }
         if begun.elapsed() > PATIENCE {
             let what =
-                "cluster: the node goes on alone, but clients cannot log in yet; its log says why";
+                "cluster: the node is promoted, but clients cannot log in yet; see its event log";
             return Err(Fatal::new(ExitCode::Unconfirmed, what));
         }
-        std::thread::sleep(LOOK_PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -85,17 +91,17 @@ fn done(group: &ClusterView, view: &PromotionView, after: Duration) -> String {
     let next = if group.drill {
         "This is a drill: no node can join it. Delete its data directory afterwards"
     } else {
-        "`lockstep cluster loss` lists what is lost when the old journal can be read. Bring further nodes in soon: `lockstep cluster add`"
+        "`lockstep cluster loss` lists what was lost, once the old journal is readable. Restore redundancy soon: `lockstep cluster add`"
     };
     format!(
-        "node {node} goes on alone from record {}; clients can log in, {} ms after the command.\n{}.\n{next}\n",
+        "node {node} is promoted and continues from record {}; clients can log in, {} ms after the command.\n{}.\n{next}\n",
         view.sequence + 1,
         after.as_millis(),
         effects(view)
     )
 }
 
-/// What an operator reads before a promotion and after it.
+/// The effects of a promotion, as printed before and after it.
 fn effects(view: &PromotionView) -> String {
     let policy = if view.becomes_durable {
         ". The policy changes from `replicated` to `durable`, so each acknowledgement waits for the disk: with one voter, \
@@ -106,12 +112,12 @@ fn effects(view: &PromotionView) -> String {
     loss(view) + policy
 }
 
-/// What a promotion loses, as far as the node knows.
+/// The data loss of a promotion, as far as the node can determine it.
 fn loss(view: &PromotionView) -> String {
     let known = match view.lag_records {
-        0 => "No record of which another node has told is lost".to_owned(),
-        lacks => format!(
-            "{lacks} records of {} ms are lost, which other nodes had",
+        0 => "No record that a peer reported is lost".to_owned(),
+        lag => format!(
+            "{lag} records ({} ms) that peers reported are lost",
             view.lag_ms
         ),
     };
@@ -119,60 +125,63 @@ fn loss(view: &PromotionView) -> String {
     let end = Utc(view.timestamp);
     match view.last_contact_ms {
         _ if view.loss_known => {
-            format!("{known}, and no acknowledged one. The last record here is of {end}")
+            format!(
+                "{known}, and no other acknowledged record. The last local record is from {end}"
+            )
         }
         Some(ms) => format!(
-            "{known}. The last record here is of {end}. Voters of the group were last heard {ms} ms ago; what they acknowledged after that is lost \
+            "{known}. The last local record is from {end}. The last contact with a voter was {ms} ms ago; anything acknowledged after that is lost \
              too"
         ),
         None => format!(
-            "{known}. The last record here is of {end}. No voter of the group was heard since this one's start, so it cannot know what else is \
-             lost"
+            "{known}. The last local record is from {end}. This node has had no contact with a voter since it started, so any further \
+             loss is unknown"
         ),
     }
 }
 
-/// Says what would be lost, and asks how the others were cut off and whether to go on. Returns the first answer.
+/// Shows the expected loss, and prompts for the fencing method and for confirmation. Returns the
+/// fencing method.
 fn confirmed(
-    reach: &Reach,
+    options: &ClientOptions,
     connection: &mut NodeConnection<'_>,
-    asked: &PromoteNode,
+    request: &PromoteNode,
 ) -> Result<String, Fatal> {
     let check = PromoteNode {
-        accept_loss: asked.accept_loss,
+        accept_loss: request.accept_loss,
         dry_run: true,
         ..PromoteNode::default()
     };
     let view: PromotionView = connection.view(Command::PromoteNode(check))?;
-    connection.hang_up();
+    connection.disconnect();
     let effects = effects(&view);
     if !is_terminal() {
-        let missing = if asked.fenced_by.is_empty() {
-            "say how the other nodes were fenced: --fenced-by \"…\", and add --yes to do it"
+        let missing = if request.fenced_by.is_empty() {
+            "state how the other nodes were fenced with --fenced-by \"…\", and add --yes to confirm"
         } else {
-            "add --yes to do it"
+            "add --yes to confirm"
         };
         let what = format!(
-            "cluster: {}this cannot be taken back. {effects}. Nothing was done; {missing}",
-            may_trade(&view)
+            "cluster: {}this cannot be undone. {effects}. Nothing was done; {missing}",
+            split_brain_warning(&view)
         );
         return Err(Fatal::new(ExitCode::Usage, what));
     }
     eprintln!(
-        "{}This cannot be taken back. This node goes on alone from record {}. {effects}.\nIf one of the other nodes still serves clients, \
+        "{}This cannot be undone. This node is force-promoted and continues from record {}. {effects}.\nIf one of the other nodes still serves clients, \
          both sites acknowledge orders, and those of one site are lost.",
-        may_trade(&view),
+        split_brain_warning(&view),
         view.sequence + 1
     );
-    let fenced_by = if asked.fenced_by.is_empty() {
-        answer("How were the other nodes fenced? It is recorded in the log: ")
+    let fenced_by = if request.fenced_by.is_empty() {
+        prompt("How were the other nodes fenced? It is recorded in the log: ")
     } else {
-        asked.fenced_by.clone()
+        request.fenced_by.clone()
     };
     if fenced_by.trim().is_empty() {
         return Err(Fatal::new(ExitCode::Usage, "cluster: nothing was done"));
     }
-    if reach.yes || is_yes(&answer("Do it? [y/N] ")) {
+    if options.yes || is_yes(&prompt("Proceed? [y/N] ")) {
         return Ok(fenced_by);
     }
     Err(Fatal::new(ExitCode::Usage, "cluster: nothing was done"))

@@ -1,25 +1,29 @@
 //! Finds the admin socket for a command.
 
-use super::Reach;
+use super::ClientOptions;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::escaped;
 use std::path::{Path, PathBuf};
 
-pub fn path(reach: &Reach, is_reload: bool) -> Result<PathBuf, Fatal> {
-    if let Some(path) = &reach.socket {
+pub fn path(options: &ClientOptions, is_reload: bool) -> Result<PathBuf, Fatal> {
+    if let Some(path) = &options.socket {
         return Ok(path.clone());
     }
-    if is_reload && reach.config.find().is_some() {
+    if is_reload && options.config.find().is_some() {
         // The node would read the same file and reject it with the same message.
-        let config = reach.config.load().map_err(|mut why| {
+        let config = options.config.load().map_err(|mut why| {
             why.message = format!("{}; nothing was reloaded", why.message.trim_end());
             why
         })?;
         return Ok(config.admin.socket_path(&config.data.directory));
     }
-    reach.config.admin_socket().map_err(|mut why| {
-        let remedy = "or name the node's admin socket with --socket PATH";
-        why.message = format!("{}; {remedy}{}", why.message.trim_end(), others());
+    options.config.admin_socket().map_err(|mut why| {
+        let remedy = "or specify the node's admin socket with --socket PATH";
+        why.message = format!(
+            "{}; {remedy}{}",
+            why.message.trim_end(),
+            other_sockets_hint()
+        );
         why
     })
 }
@@ -29,7 +33,7 @@ fn shown(path: &Path) -> String {
 }
 
 /// Other admin sockets on this host with the usual name, as a hint.
-fn others() -> String {
+fn other_sockets_hint() -> String {
     let sockets = std::fs::read_to_string("/proc/net/unix").unwrap_or_default();
     let mut paths = listening(&sockets);
     paths.retain(|path| Path::new(path).exists());
@@ -37,7 +41,7 @@ fn others() -> String {
         return String::new();
     }
     let paths: Vec<String> = paths.iter().map(|path| shown(Path::new(path))).collect();
-    format!("; on this host there are: {}", paths.join(" "))
+    format!("; admin sockets on this host: {}", paths.join(" "))
 }
 
 /// Absolute paths of listening sockets named `admin.sock`, from the kernel's list of Unix sockets.

@@ -4,7 +4,7 @@ use super::Plan;
 use super::finding::Finding;
 use super::host::Host;
 use lockstep_control::disk_space::Levels;
-use lockstep_journal::storage::{RoomGauge, Volatility};
+use lockstep_journal::storage::{SpaceGauge, Volatility};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     let folder = existing(&plan.data);
     findings.push(volatility(&folder));
     findings.push(
-        match RoomGauge::open(&folder).and_then(|gauge| gauge.read()) {
+        match SpaceGauge::open(&folder).and_then(|gauge| gauge.read()) {
             Ok(usage) => space(usage.free, &plan.levels),
             Err(error) => Finding::unknown(SPACE, error.to_string()),
         },

@@ -119,7 +119,7 @@ fn quorum(view: &ClusterView) -> Finding {
 
 fn standby(view: &ClusterView, member: &MemberView) -> Finding {
     let name = format!("standby {}", member.node);
-    let all = site::hindrances(view, member);
+    let all = site::failover_blockers(view, member);
     if all.is_empty() {
         let message = format!("if this site were lost now, {}", site::loss(member));
         return Finding::pass(name, message);
@@ -162,7 +162,7 @@ fn last_switchover(journal: &Path) -> Result<Option<u64>, String> {
         from: LogTail::EMPTY,
         ..ReadOptions::ALL
     };
-    let reader = JournalReader::beside_writer(storage, &meta, all).seek_index(first);
+    let reader = JournalReader::concurrent(storage, &meta, all).seek_index(first);
     let mut reader = reader.map_err(|e| text(&e))?;
     let mut moved = None;
     while let Some(batch) = reader.next_batch().map_err(|e| text(&e))? {

@@ -9,13 +9,13 @@ use super::walk::{Break, Location, Visitor, walk};
 use clap::Args;
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{
-    Archive, ArchiveEntry, ArchiveError, ArchiveKind, Keeper, LayeredStorage, note_archive,
-    restore_end,
+    Archive, ArchiveEntry, ArchiveError, ArchiveKind, Keeper, LayeredStorage, restore_open_segment,
+    set_archive_location,
 };
 use lockstep_journal::batch::BATCH_MAGIC;
 use lockstep_journal::folder::{
     AcknowledgementPolicy, HardStateError, HardStateLoad, JournalFolder, OpenOptions,
-    begin_restore, end_restore, read_meta, remake as rebuild_metadata,
+    begin_restore, end_restore, read_meta, rebuild_metadata,
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
 use lockstep_journal::segment::{SegmentSource, segment_number};
@@ -119,14 +119,14 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
     reject_damaged(&opened, &closed)?;
     let target = DirectStorage::create(&arguments.out).map_err(|e| storage_failure(&e))?;
     if arguments.trim {
-        note_archive(opened.storage.journal(), &target).map_err(|e| failure(&e))?;
+        set_archive_location(opened.storage.journal(), &target).map_err(|e| failure(&e))?;
     }
     let mut archive = Archive::open(target).map_err(|e| failure(&e))?;
     let segments = closed.iter().map(|number| (ArchiveKind::Segment, *number));
     let whole = opened
         .snapshots
         .iter()
-        .filter(|listed| listed.facts.is_some());
+        .filter(|listed| listed.info.is_some());
     let snapshots = whole.map(|listed| (ArchiveKind::Snapshot, listed.index));
     let before = archive.entries().len();
     let files: Vec<_> = segments.chain(snapshots).collect();
@@ -395,7 +395,7 @@ fn restore_files(
         progress.file_done();
     }
     if arguments.segment.is_empty() && arguments.snapshot.is_empty() {
-        let end = restore_end(archive, opened.storage.journal());
+        let end = restore_open_segment(archive, opened.storage.journal());
         restored.extend(end.map_err(|e| failure(&e))?);
     }
     if rebuilds {
@@ -446,7 +446,7 @@ fn begin_folder(
         return Ok(vec![first.kind.name(first.number)]);
     }
     // A continuous backup of a log that is still in its first segment.
-    let restored = restore_end(archive, &storage).map_err(|e| failure(&e))?;
+    let restored = restore_open_segment(archive, &storage).map_err(|e| failure(&e))?;
     if restored.is_empty() {
         let message = "cannot determine the journal's identity: neither the directory nor the archive has a segment";
         return Err(Failure::new(ExitCode::JournalMissing, message));

@@ -3,16 +3,16 @@
 use super::finding::Finding;
 use super::output::Failure;
 use clap::Args;
-use lockstep_journal::archive::{Archive, ArchiveKind, LayeredStorage, noted_archive};
+use lockstep_journal::archive::{Archive, ArchiveKind, LayeredStorage, archive_location};
 use lockstep_journal::folder::{
     HardStateError, HardStateLoad, JournalMeta, LOCK_NAME, META_NAME, read_meta,
 };
 use lockstep_journal::journal::own_log_buffer;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::{SegmentHeader, SegmentSource, segment_number};
-use lockstep_journal::snapshot::{self, SnapshotFacts, SnapshotFile};
+use lockstep_journal::snapshot::{self, SnapshotFile, SnapshotInfo};
 use lockstep_journal::storage::{DirectStorage, StorageError};
 use lockstep_journal::{
     BatchHeader, BootId, HeaderBlockError, LogPosition, LogTail, SEGMENT_DATA_LENGTH_MAX,
@@ -39,7 +39,7 @@ pub struct OpenedJournal {
     pub holder: Option<u32>,
     /// Numbers of the existing segments, in ascending order.
     pub segments: Vec<u64>,
-    /// Snapshots in ascending order. `facts` is `None` if the header is damaged.
+    /// Snapshots in ascending order. `info` is `None` if the header is damaged.
     pub snapshots: Vec<SnapshotEntry>,
     /// Problems of the meta file, the hard state or the log buffer.
     pub findings: Vec<Finding>,
@@ -76,7 +76,7 @@ pub struct ArchiveArguments {
 #[derive(Clone, Debug)]
 pub struct SnapshotEntry {
     pub index: u64,
-    pub facts: Option<SnapshotFacts>,
+    pub info: Option<SnapshotInfo>,
 }
 
 /// Opens a journal. `directory` is the data directory or the journal directory in it. `log_buffer`
@@ -107,7 +107,7 @@ pub fn open_with_archive(
     if opened.segments.first().is_none_or(|first| *first == 0) {
         return Ok(opened);
     }
-    let noted = noted_archive(&journal);
+    let noted = archive_location(&journal);
     let noted = noted.map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
     let Some(folder) = noted else {
         return Ok(opened);
@@ -196,11 +196,11 @@ impl OpenedJournal {
 
     /// How commitment is decided. In a cluster, a leader may still overwrite the tail of a node's
     /// log.
-    pub fn decides(&self) -> Decides {
+    pub fn commit_mode(&self) -> CommitMode {
         let load = self.hard_state.as_ref();
         match load.is_some_and(|load| load.state.group.is_cluster()) {
-            true => Decides::InCluster,
-            false => Decides::Alone,
+            true => CommitMode::Cluster,
+            false => CommitMode::SingleNode,
         }
     }
 
@@ -208,7 +208,7 @@ impl OpenedJournal {
     pub fn reader(&self, options: ReadOptions) -> JournalReader<LayeredStorage> {
         let storage = self.storage.clone();
         if self.is_live() {
-            JournalReader::beside_writer(storage, &self.meta, options)
+            JournalReader::concurrent(storage, &self.meta, options)
         } else {
             JournalReader::new(storage, &self.meta, options)
         }
@@ -246,11 +246,11 @@ impl OpenedJournal {
     /// Returns whether a snapshot replaces everything before this segment.
     fn is_trimmed(&self, first: u64) -> bool {
         let length = self.meta.segment_data_length;
-        let mut facts = self
+        let mut info = self
             .snapshots
             .iter()
-            .filter_map(|entry| entry.facts.as_ref());
-        facts.any(|facts| facts.tail.position.segment(length) >= first)
+            .filter_map(|entry| entry.info.as_ref());
+        info.any(|info| info.tail.position.segment(length) >= first)
     }
 
     /// The first segment, if earlier ones were trimmed.
@@ -278,11 +278,11 @@ impl OpenedJournal {
     }
 
     /// The newest snapshot according to the headers.
-    pub fn newest_snapshot(&self) -> Option<&SnapshotFacts> {
+    pub fn newest_snapshot(&self) -> Option<&SnapshotInfo> {
         self.snapshots
             .iter()
             .rev()
-            .find_map(|entry| entry.facts.as_ref())
+            .find_map(|entry| entry.info.as_ref())
     }
 
     fn observe_own(&mut self) -> Result<(), Failure> {
@@ -416,7 +416,7 @@ fn snapshots(storage: &LayeredStorage, meta: &JournalMeta) -> Result<Vec<Snapsho
         let file = SnapshotFile::open(storage, index, meta.cluster_id);
         SnapshotEntry {
             index,
-            facts: file.ok().map(|file| file.header().facts.clone()),
+            info: file.ok().map(|file| file.header().info.clone()),
         }
     });
     Ok(entries.collect())

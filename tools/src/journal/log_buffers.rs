@@ -47,7 +47,7 @@ impl Use {
         if matches!(locked, Err(LogBufferError::Locked { .. })) {
             return Self::Running;
         }
-        if !buffer.owner().is_there() {
+        if !buffer.owner().exists() {
             return Self::Orphaned;
         }
         match named_by(buffer) {

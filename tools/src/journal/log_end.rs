@@ -5,7 +5,7 @@ use super::finding::{Finding, Severity};
 use super::journal_dir::OpenedJournal;
 use super::output::Failure;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
-use lockstep_journal::recovery::{self, Decides, Recovery, RecoveryError, RecoveryOptions};
+use lockstep_journal::recovery::{self, CommitMode, Recovery, RecoveryError, RecoveryOptions};
 use lockstep_journal::{BatchView, BootId, LogTail};
 use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::ExitCode;
@@ -92,14 +92,14 @@ pub fn classify(
 /// Index of the last batch that this journal shows to be committed. `u64::MAX` on a single node,
 /// where every batch is committed.
 pub fn committed_index(opened: &OpenedJournal) -> Result<u64, Failure> {
-    if opened.decides() == Decides::Alone {
+    if opened.commit_mode() == CommitMode::SingleNode {
         return Ok(u64::MAX);
     }
     let buffer = opened.usable_log_buffer();
     let stored = opened.hard_state.as_ref();
     let stored = stored.map_or(0, |load| load.state.commit_index);
     let buffered = buffer.map_or(0, |buffer| buffer.commit_index);
-    let snapshot = opened.newest_snapshot().map(|facts| facts.tail);
+    let snapshot = opened.newest_snapshot().map(|info| info.tail);
     let known = stored.max(buffered);
     let known = known.max(snapshot.map_or(0, |tail| tail.index));
     if opened.is_live() && buffer.is_some() {
@@ -116,7 +116,7 @@ pub fn classify_end(opened: &OpenedJournal, from: &LogTail) -> Result<LogEnd, Fa
     if opened.is_live() {
         return classify_live(opened, from);
     }
-    let newest = opened.newest_snapshot().map(|facts| facts.tail);
+    let newest = opened.newest_snapshot().map(|info| info.tail);
     match classify_from(opened, from)? {
         // Row R26: recovery starts after the newest snapshot and does not read earlier batches.
         log_end if log_end.outcome == Outcome::Damaged => match newest {
@@ -129,7 +129,7 @@ pub fn classify_end(opened: &OpenedJournal, from: &LogTail) -> Result<LogEnd, Fa
 
 /// The options that start-up would pass to recovery.
 fn options<'a>(opened: &'a OpenedJournal, from: &LogTail) -> Result<RecoveryOptions<'a>, Failure> {
-    let witness = opened.newest_snapshot().map(|facts| facts.tail.index);
+    let witness = opened.newest_snapshot().map(|info| info.tail.index);
     let boot_id = BootId::current().map_err(|error| {
         Failure::new(ExitCode::Setup, format!("cannot read the boot id: {error}"))
     })?;
@@ -137,7 +137,7 @@ fn options<'a>(opened: &'a OpenedJournal, from: &LogTail) -> Result<RecoveryOpti
         from: *from,
         witness_index: witness.unwrap_or(0),
         held_sequence: u64::MAX,
-        decides: opened.decides(),
+        commit_mode: opened.commit_mode(),
         boot_id,
         log_buffer: opened.usable_log_buffer().map(ObservedLogBuffer::image),
     })

@@ -199,7 +199,7 @@ fn scan_discarded(opened: &OpenedJournal, tail: &LogTail) -> Result<Discarded, F
     let mut scan = DiscardScan {
         tail: *tail,
         discarded: Discarded {
-            snapshot: opened.newest_snapshot().map(|facts| facts.tail.index),
+            snapshot: opened.newest_snapshot().map(|info| info.tail.index),
             stopped_index: stopped_index.filter(|index| *index > tail.index),
             ..Discarded::default()
         },

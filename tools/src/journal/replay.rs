@@ -303,7 +303,7 @@ fn unreachable_fatal(opened: &OpenedJournal, reached: &LogTail, log_end: &LogEnd
          --from-snapshot {} begins after the damage",
         reached.next_sequence - 1,
         log_end.tail.next_sequence - 1,
-        opened.newest_snapshot().map_or(0, |facts| facts.tail.index)
+        opened.newest_snapshot().map_or(0, |info| info.tail.index)
     );
     Fatal::new(ExitCode::JournalDamaged, message)
 }

@@ -94,7 +94,7 @@ pub fn run(command: &SnapshotCommand) -> Result<(), Fatal> {
 }
 
 fn header_json(header: &SnapshotHeader) -> Value {
-    let (facts, tail) = (&header.facts, &header.facts.tail);
+    let (info, tail) = (&header.info, &header.info.tail);
     json!({
         "index": tail.index,
         "sequence": tail.next_sequence - 1,
@@ -102,12 +102,12 @@ fn header_json(header: &SnapshotHeader) -> Value {
         "time": Utc(tail.timestamp).to_string(),
         "time_ns": tail.timestamp,
         "bytes": header.file_length,
-        "state_hash": hex::encode(facts.state_hash),
-        "digest": format!("{:016x}", facts.digest),
-        "engine_version": facts.engine_version,
-        "image_version": facts.image_version,
-        "feature_set_version": facts.feature_set_version,
-        "day_opened_by": (facts.stream_index != 0).then_some(facts.stream_index),
+        "state_hash": hex::encode(info.state_hash),
+        "digest": format!("{:016x}", info.digest),
+        "engine_version": info.engine_version,
+        "image_version": info.image_version,
+        "feature_set_version": info.feature_set_version,
+        "day_opened_by": (info.stream_index != 0).then_some(info.stream_index),
         "position": tail.position.0,
     })
 }
@@ -140,11 +140,11 @@ fn list(arguments: &ListArguments, out: &mut impl Write) -> Result<(), Failure> 
         match header {
             Ok(header) => table.row([
                 index.to_string(),
-                (header.facts.tail.next_sequence - 1).to_string(),
-                Utc(header.facts.tail.timestamp).to_string(),
+                (header.info.tail.next_sequence - 1).to_string(),
+                Utc(header.info.tail.timestamp).to_string(),
                 header.file_length.to_string(),
-                header.facts.engine_version.to_string(),
-                hex::encode(header.facts.state_hash),
+                header.info.engine_version.to_string(),
+                hex::encode(header.info.state_hash),
             ]),
             Err(error) => {
                 let reason = format!("unusable: {error}");
@@ -217,13 +217,13 @@ fn replay_mismatch(
     loaded: &LoadedSnapshot,
 ) -> Result<Option<String>, Failure> {
     let extent = Extent {
-        until_index: Some(loaded.header.facts.tail.index),
+        until_index: Some(loaded.header.info.tail.index),
         ..Extent::default()
     };
     let (replayed, _) = replay(opened, &extent, NullSink)?;
     replayed.result(&extent)?;
     let hash = replayed.machine.state_hash();
-    let same = hash == loaded.header.facts.state_hash
+    let same = hash == loaded.header.info.state_hash
         && replayed.machine.last_index() == loaded.machine.last_index();
     Ok((!same).then(|| {
         format!(
@@ -294,12 +294,12 @@ fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failu
     }
     match header {
         Some(header) => {
-            let tail = &header.facts.tail;
+            let tail = &header.info.tail;
             row(out, "taken", snapshot_name(tail.index))?;
             row(out, "by", by)?;
             row(out, "sequence", tail.next_sequence - 1)?;
             row(out, "bytes", header.file_length)?;
-            row(out, "state hash", hex::encode(header.facts.state_hash))?;
+            row(out, "state hash", hex::encode(header.info.state_hash))?;
         }
         None => row(out, "taken", "none: the newest snapshot is up to date")?,
     }

@@ -5,7 +5,7 @@ use super::output::Failure;
 use super::replay::Extent;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::LogTail;
-use lockstep_journal::snapshot::{SnapshotFacts, SnapshotFile};
+use lockstep_journal::snapshot::{SnapshotFile, SnapshotInfo};
 use lockstep_pipeline::poison::Exclusions;
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
@@ -60,10 +60,10 @@ fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
     let length = opened.meta.segment_data_length;
     let mut reason = String::new();
     for listed in &opened.snapshots {
-        let serves = |facts: &&SnapshotFacts| {
-            facts.tail.position.segment(length) >= first && is_within(facts, extent)
+        let serves = |info: &&SnapshotInfo| {
+            info.tail.position.segment(length) >= first && is_within(info, extent)
         };
-        if listed.facts.as_ref().filter(serves).is_none() {
+        if listed.info.as_ref().filter(serves).is_none() {
             continue;
         }
         match from_snapshot(opened, listed.index) {
@@ -79,20 +79,20 @@ fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
 }
 
 /// Returns whether the snapshot contains nothing after the requested end.
-fn is_within(facts: &SnapshotFacts, extent: &Extent) -> bool {
+fn is_within(info: &SnapshotInfo, extent: &Extent) -> bool {
     extent
         .until
-        .is_none_or(|until| facts.tail.next_sequence <= until.saturating_add(1))
+        .is_none_or(|until| info.tail.next_sequence <= until.saturating_add(1))
         && extent
             .until_time
-            .is_none_or(|until| Utc(facts.tail.timestamp) <= until)
+            .is_none_or(|until| Utc(info.tail.timestamp) <= until)
 }
 
 fn from_snapshot(opened: &OpenedJournal, index: u64) -> Result<Begin, Unusable> {
     let file = SnapshotFile::open(&opened.storage, index, opened.meta.cluster_id)?;
     let loaded = load(&file, Capacity::default())?;
     Ok(Begin {
-        tail: loaded.header.facts.tail,
+        tail: loaded.header.info.tail,
         replayer: Replayer::after_snapshot(loaded.machine),
     })
 }

@@ -276,7 +276,7 @@ impl<S: Storage> Walk<'_, S> {
             } else if is_zero(&rest[..rest.len().min(BATCH_HEADER_LENGTH)]) {
                 Found::Other(EndReason::Zeros)
             } else {
-                Found::Other(EndReason::NotWhole(BatchError::NotABatch))
+                Found::Other(EndReason::Invalid(BatchError::NotABatch))
             };
         }
         let unit = (at / BATCH_ALIGNMENT as usize) as u32;
@@ -287,7 +287,7 @@ impl<S: Storage> Walk<'_, S> {
         };
         let batch = match view {
             Ok(batch) => batch,
-            Err(error) => return Found::Other(EndReason::NotWhole(error)),
+            Err(error) => return Found::Other(EndReason::Invalid(error)),
         };
         match batch.header.follows(&self.tail, self.meta.cluster_id) {
             Ok(()) => Found::Batch(batch),

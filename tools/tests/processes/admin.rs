@@ -86,7 +86,7 @@ fn show_commands_report_venue_state() {
     assert_eq!(sessions[1]["connected"], false);
     for view in [
         "day",
-        "bounds",
+        "capacity",
         "counters",
         "firms",
         "instruments",
@@ -281,7 +281,7 @@ fn reload_shows_diff_then_applies_it() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut witness = Witness::new(venue.address, folder);
-    assert_eq!(good(folder, &["reload"]), "nothing differs\n");
+    assert_eq!(good(folder, &["reload"]), "no changes\n");
     std::fs::write(folder.config(), more_definitions(folder)).expect("write");
     let shown = good(folder, &["reload"]);
     let kinds: Vec<_> = shown
@@ -365,9 +365,9 @@ fn client_explains_unreachable_node() {
     let folder = &fixture.folder;
     good(folder, &["show", "day"]);
     venue.kill().expect("an exit");
-    bad(folder, &["show", "day"], 24, "nobody listens");
+    bad(folder, &["show", "day"], 24, "connection refused");
     std::fs::remove_file(socket(folder)).expect("it was left behind");
-    bad(folder, &["show", "day"], 24, "no socket");
+    bad(folder, &["show", "day"], 24, "no such socket");
     assert_eq!(run(&["admin", "show", "day"]).status.code(), Some(2));
     // A stale socket file from a killed node does not prevent the next start.
     let venue = fixture.start();
@@ -436,7 +436,7 @@ fn roles_come_from_peer_credentials() {
         let refused = as_other_user(command).expect("a process");
         assert_eq!(refused.status.code(), Some(25), "{command:?}");
         let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert!(printed.contains("user 65534 may not"), "{printed}");
+        assert!(printed.contains("user 65534 is not permitted"), "{printed}");
     }
     assert_eq!(json(&fixture.folder, &["show", "day"])["open"], true);
     stop_cleanly(venue);

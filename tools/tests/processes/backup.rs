@@ -218,7 +218,7 @@ fn restore_cluster(has_snapshot: bool) {
         group.kill(node).expect("an exit");
     }
     wait_until("the warning about the missing leader", || {
-        features().contains("knows no node that leads its group")
+        features().contains("has no leader")
     });
     for node in 0..NODES {
         group.kill(node).expect("an exit");

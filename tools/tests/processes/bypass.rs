@@ -205,7 +205,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     let view = status();
     assert_eq!(view.fallbacks, view.takeovers - 1, "{view:?}");
     let log = stop_cleanly(venue).log;
-    assert!(!log.contains("kernel bypass was changed"), "{log}");
+    assert!(!log.contains("kernel bypass changed"), "{log}");
     let is_warning = |line: &&str| line.contains("a bypassed connection cannot fall back");
     let warnings: Vec<_> = log.lines().filter(is_warning).collect();
     assert!(

@@ -57,8 +57,8 @@ fn time_zone_change_keeps_day_open() {
     replace(folder, &second, &first);
     assert!(good(folder, &["reload"]).contains("set_day_times"));
     let applied = good(folder, &["reload", "--apply"]);
-    assert!(applied.contains("counts at once: day"), "{applied}");
-    assert_eq!(good(folder, &["reload"]), "nothing differs\n");
+    assert!(applied.contains("effective immediately: day"), "{applied}");
+    assert_eq!(good(folder, &["reload"]), "no changes\n");
     assert_eq!(json(folder, &["show", "day"])["open"], true);
     stop_cleanly(venue);
 }
@@ -225,7 +225,12 @@ fn open_day_after_closing_time_is_rejected() {
         "time_zone = \"{zone}\"\nclose_at = \"01:00\""
     )));
     let folder = &fixture.folder;
-    bad(folder, &["open-day"], 1, "is over by the calendar");
+    bad(
+        folder,
+        &["open-day"],
+        1,
+        "has ended according to the calendar",
+    );
     replace(folder, "\"01:00\"", "\"23:00\"");
     good(folder, &["reload", "--apply"]);
     let opens = || json(folder, &["show", "day"])["open"] == true;
@@ -251,7 +256,12 @@ fn reload_never_closes_open_day_immediately() {
     replace(folder, "close_at = \"23:00\"", &half);
     for command in [&["reload"][..], &["reload", "--apply"]] {
         let printed = good(folder, command);
-        for part in ["left out", "06:00:00", "with 1 open orders", "close-day"] {
+        for part in [
+            "is not applied",
+            "06:00:00",
+            "with 1 open orders",
+            "close-day",
+        ] {
             assert!(printed.contains(part), "{part}: {printed}");
         }
         assert!(!printed.contains("set_day_times"), "{printed}");

@@ -80,7 +80,7 @@ fn timed_out_command_is_reported_and_never_executed_later() {
     assert_eq!(halted.status.code(), Some(26), "{log}");
     for part in [
         "not yet confirmed",
-        "sequence is not known",
+        "sequence is unknown",
         "lockstep admin show instruments",
     ] {
         assert!(log.contains(part), "{log} should contain {part:?}");
@@ -123,7 +123,7 @@ fn destructive_commands_accept_names_and_preview_their_effect() {
         folder,
         &["mass-cancel", "--firm", "DEMO", "--side", "B"],
         2,
-        "of these only those of side B",
+        "limited to those of side B",
     );
     bad(folder, &["retire", "AAPL"], 2, "its 2 open orders");
     bad(folder, &["kill", "--firm", "NONE"], 1, "no firm NONE");

@@ -244,7 +244,7 @@ fn logs_client_operator_and_market_events() {
             ("reason", "wrong password"),
         ],
         &[
-            ("event", "operator's command done"),
+            ("event", "admin command executed"),
             ("command", "AAPL"),
             ("identity", "fat finger"),
         ],

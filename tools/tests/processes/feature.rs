@@ -179,7 +179,7 @@ fn feature_activates_between_orders_and_reverts() {
     assert_eq!(ask(&["check", "quantity_max=0"]).0, Some(1));
     assert_eq!(ask(&["activate", "quantity_max=99"]).0, Some(2));
     // Story: there was no output at all.
-    assert!(ask(&["nodes"]).1.contains("runs alone"));
+    assert!(ask(&["nodes"]).1.contains("standalone node"));
     // Story: given two directories, the command silently read the first.
     assert_eq!(ask(&["history", data]).0, Some(2));
 }
@@ -217,7 +217,7 @@ fn history_shows_scheduler_and_retired_overrides() {
     for code in ["0x00", "0x99"] {
         let guard = format!("reject-{code}=1/10s");
         let guarded = ["activate", "price_max=9", "--guard", &guard];
-        bad(folder, &guarded, 2, &["no request is rejected"]);
+        bad(folder, &guarded, 2, &["unknown reject code"]);
     }
     // Story: the prompt did not mention that the instrument's override becomes final too.
     good(folder, &["activate", "quantity_max=500"]);
@@ -360,7 +360,7 @@ fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
         folder,
         &["finalise", "professional_customers"],
         2,
-        &["for ever", "--yes"],
+        &["becomes permanent", "--yes"],
     );
     good(folder, &[&revert[..], &["--yes"]].concat());
     client.receive_for(b'C', 1);

@@ -220,7 +220,7 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
     wanted["static_collar"] = "15%".into();
     assert_eq!(definition(folder), wanted);
     // The file does not mention these rules, so neither a reload nor a start removes them.
-    assert_eq!(good(folder, &["reload"]), "nothing differs\n");
+    assert_eq!(good(folder, &["reload"]), "no changes\n");
     bad(
         folder,
         &["define", "instrument", "--id", "1"],
@@ -361,7 +361,7 @@ fn limits_throttles_and_protections_show_usage() {
         json(folder, &["show", "status"])["grace_ns"],
         5_000_000_000u64
     );
-    assert_eq!(json(folder, &["show", "bounds"])["positions_max"], 64);
+    assert_eq!(json(folder, &["show", "capacity"])["positions_max"], 64);
     bad(folder, &["show", "session", "99"], 1, "session 99");
     stop_cleanly(venue);
 }

@@ -184,7 +184,7 @@ fn cluster_skips_poison_record() {
         own.is_some_and(|member| {
             member["problems"]
                 .to_string()
-                .contains("waits before record")
+                .contains("holds at poison record")
         })
     };
     wait_until("all nodes wait", || {

@@ -113,14 +113,11 @@ fn policy_does_not_undo_a_later_change() {
         succeed(&mut cluster_command(leader, &["policy", "durable"]));
         let log = std::fs::read_to_string(leader.log()).expect("the log");
         let is_change =
-            |line: &&str| line.contains("the policy changes") && line.contains("Replicated");
+            |line: &&str| line.contains("policy change started") && line.contains("Replicated");
         let changes = log.lines().filter(is_change).count();
         assert!(changes <= 1, "the policy was changed again");
     });
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        error.contains("another command has changed it"),
-        "{output:?}"
-    );
+    assert!(error.contains("another command changed it"), "{output:?}");
     assert_eq!(status(leader).policy, ClusterPolicy::Durable);
 }

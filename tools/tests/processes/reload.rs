@@ -100,7 +100,7 @@ fn rejected_user_change_locks_no_user_out() {
     let mut file = File::new(folder);
     file.write(&USERS);
     let venue = fixture.start();
-    assert_eq!(good(folder, &["reload"]), "nothing differs\n");
+    assert_eq!(good(folder, &["reload"]), "no changes\n");
     let mixed = [
         (1, "T2", "ONE"),
         (2, "T1", "TWO"),
@@ -137,13 +137,13 @@ fn rejected_user_change_locks_no_user_out() {
     );
     let ended = stop_cleanly(venue);
     assert!(
-        ended.log.contains("the file's login does not count"),
+        ended.log.contains("configured login ignored"),
         "{}",
         ended.log
     );
 }
 
-/// Story: `reload` printed "nothing differs" although it changed which users could log in.
+/// Story: `reload` printed "no changes" although it changed which users could log in.
 #[test]
 fn a_reload_shows_changed_logins_but_never_a_hash() {
     let fixture = Fixture::formatted(plan());
@@ -159,7 +159,7 @@ fn a_reload_shows_changed_logins_but_never_a_hash() {
         lines,
         [
             "proposed  login T1 of session 1: password changed",
-            "proposed  login T4 of session 4: removed; he may not log in any more",
+            "proposed  login T4 of session 4: removed; the user can no longer log in",
         ]
     );
     let response = json(folder, &["reload"]).to_string();
@@ -169,7 +169,7 @@ fn a_reload_shows_changed_logins_but_never_a_hash() {
     );
     assert_logins(&venue, &[("T1", "ONE"), ("T4", "FOUR")], &[("T1", "NEW")]);
     good(folder, &["reload", "--apply"]);
-    assert_eq!(good(folder, &["reload"]), "nothing differs\n");
+    assert_eq!(good(folder, &["reload"]), "no changes\n");
     assert_logins(
         &venue,
         &[("T1", "NEW"), ("T2", "TWO")],

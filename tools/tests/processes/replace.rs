@@ -61,7 +61,7 @@ fn replacement_under_load_restores_fault_tolerance() {
     let new = group.create_replacement(lost, 4).expect("a new node");
     group.start(new).expect("the node listens");
     wait_until("its promotion to voter", || {
-        has_printed(&mut flow, "node 4 votes")
+        has_printed(&mut flow, "node 4 is now a voter")
     });
     assert_succeeds(replace);
 
@@ -201,7 +201,7 @@ fn node_formatted_with_wrong_key_reports_working_remedy() {
     wait_until("the reason", || {
         let output = cluster_command(&folder, &["status"]).output_in_time();
         text = String::from_utf8_lossy(&output.expect("the binary runs").stdout).into_owned();
-        text.contains("correct node 3")
+        text.contains("fix node 3")
     });
     assert!(text.contains("delete its data folder"), "{text}");
 

@@ -123,7 +123,7 @@ impl Sites {
         assert_succeeds(adding);
         self.await_converged();
         let printed = succeed(&mut page.next("the leader", &leading));
-        let ready = "If this site were lost now, and standby 4 went on alone: ";
+        let ready = "If this site were lost now and standby 4 were promoted: ";
         assert!(printed.contains(ready), "{printed}");
         page.close();
         assert_eq!(diagnosis(&leading, "standby 4"), "pass");
@@ -225,7 +225,7 @@ fn two_site_runbooks_work_as_written() {
         status(&promoted).leader.is_none()
     });
     let printed = succeed(&mut page.next("node 4", &promoted));
-    assert!(printed.contains("node 4 goes on alone"), "{printed}");
+    assert!(printed.contains("node 4 is promoted"), "{printed}");
 
     // Only the disk was recovered. No later batch records the commit of its last batches.
     let copy = promoted.path.join("old-data");
@@ -326,6 +326,6 @@ fn two_site_runbooks_work_as_written() {
     // The only journal of the surviving timeline cannot be set aside by mistake.
     sites.group.kill(STANDBY).expect("an exit");
     let error = fail(&mut cluster_command(&promoted, &["rejoin"]));
-    assert!(error.contains("may be the only good one"), "{error}");
+    assert!(error.contains("may be the only valid one"), "{error}");
     assert!(promoted.journal().join("journal.meta").exists());
 }

@@ -116,7 +116,7 @@ fn tool_takes_snapshot_if_node_has_no_agent() {
     let socket = socket.to_str().expect("UTF-8");
     let (code, _, printed) = take(folder, &["--socket", socket]);
     assert_eq!(code, 1);
-    assert!(printed.contains("agent `snapshot`"), "{printed}");
+    assert!(printed.contains("`snapshot` agent"), "{printed}");
     let (code, report, printed) = take(folder, &[]);
     assert_eq!(
         (code, &report["by"]),

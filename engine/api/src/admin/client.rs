@@ -1,4 +1,4 @@
-//! The client's side of the admin socket: sends one request and waits for its answer.
+//! A blocking client for the admin socket: sends one request and waits for its response.
 #![expect(clippy::disallowed_methods, reason = "runs in the command-line tool")]
 
 use super::frame::{FrameReader, RESPONSE_LENGTH_MAX, write_frame};
@@ -11,25 +11,25 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Time limit for an answer if the caller sets none. Except for a large reload, the node never waits this long.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(60);
+/// Default response timeout. Only a large reload takes the node this long.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Error)]
 pub enum ClientError {
-    #[error("{}: there is no socket; is the node running, and is this its socket?", .0.display())]
+    #[error("{}: no such socket; check that the node is running and that this is its socket", .0.display())]
     NoSocket(PathBuf),
-    #[error("{}: nobody listens; the node is not running", .0.display())]
+    #[error("{}: connection refused; the node is not running", .0.display())]
     NotRunning(PathBuf),
-    #[error("{}: permission denied; `[admin]` of the configuration lists who may connect", .0.display())]
+    #[error("{}: permission denied; the configuration section `[admin]` lists the permitted users", .0.display())]
     Forbidden(PathBuf),
-    /// The node did not receive the whole request, so it cannot have carried out anything.
+    /// The request was not sent completely, so the node cannot have executed it.
     #[error("{}: not sent, nothing was done: {error}", path.display())]
     NotSent { path: PathBuf, error: io::Error },
-    /// The node received the request and did not answer.
-    #[error("{}: the node received the request but did not answer: {error}", path.display())]
-    NotAnswered { path: PathBuf, error: io::Error },
-    #[error("the node's answer cannot be read: {0}")]
-    Answer(String),
+    /// The request was sent, but no response arrived.
+    #[error("{}: the node received the request but did not respond: {error}", path.display())]
+    NoResponse { path: PathBuf, error: io::Error },
+    #[error("cannot decode the node's response: {0}")]
+    InvalidResponse(String),
     /// The node refused the request.
     #[error("{}", .0.message)]
     Problem(Problem),
@@ -40,18 +40,18 @@ pub enum ClientError {
 pub struct AdminClient {
     stream: UnixStream,
     path: PathBuf,
-    patience: Duration,
+    timeout: Duration,
     reader: FrameReader,
     last_id: u64,
 }
 
 impl AdminClient {
     pub fn connect(path: &Path) -> Result<Self, ClientError> {
-        Self::connect_within(path, ANSWER_PATIENCE)
+        Self::connect_within(path, RESPONSE_TIMEOUT)
     }
 
-    /// Connects. The connection and each request may take at most `patience`.
-    pub fn connect_within(path: &Path, patience: Duration) -> Result<Self, ClientError> {
+    /// Connects. `timeout` applies to the connection attempt and to each request.
+    pub fn connect_within(path: &Path, timeout: Duration) -> Result<Self, ClientError> {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound => ClientError::NoSocket(path.to_owned()),
             io::ErrorKind::ConnectionRefused => ClientError::NotRunning(path.to_owned()),
@@ -62,15 +62,15 @@ impl AdminClient {
             },
         };
         Ok(Self {
-            stream: connect_within(path, patience).map_err(failed)?,
+            stream: connect_within(path, timeout).map_err(failed)?,
             path: path.to_owned(),
-            patience,
+            timeout,
             reader: FrameReader::new(RESPONSE_LENGTH_MAX),
             last_id: 0,
         })
     }
 
-    /// Sends a command and returns its reply. For a paginated list, it requests all pages and joins them.
+    /// Sends a command and returns its reply. Fetches and joins all pages of a paginated list.
     pub fn execute(&mut self, command: Command, note: Option<&str>) -> Result<Reply, ClientError> {
         let mut request = Request {
             version: VERSION,
@@ -88,20 +88,20 @@ impl AdminClient {
 
     /// Sends one request and returns its response. Sets `after` to the cursor of the next page.
     fn exchange(&mut self, request: &mut Request) -> Result<Reply, ClientError> {
-        let until = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.timeout;
         self.last_id += 1;
         request.id = self.last_id;
         let content = request.content();
         let mut frame = Vec::with_capacity(content.len() + 4);
         write_frame(&mut frame, &content);
-        self.send(&frame, until)
+        self.send(&frame, deadline)
             .map_err(|error| ClientError::NotSent {
                 path: self.path.clone(),
                 error,
             })?;
         let decode = request.command.declaration().decode_response;
-        let response =
-            decode(&self.read_frame(until)?).map_err(|e| ClientError::Answer(e.to_string()))?;
+        let response = decode(&self.read_frame(deadline)?)
+            .map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
         request.after = response.next;
         match response.outcome {
             Outcome::Ok(reply) => Ok(reply),
@@ -115,24 +115,25 @@ impl AdminClient {
         command: Command,
         note: Option<&str>,
     ) -> Result<T, ClientError> {
-        T::try_from(self.execute(command, note)?).map_err(|e| ClientError::Answer(e.to_string()))
+        T::try_from(self.execute(command, note)?)
+            .map_err(|e| ClientError::InvalidResponse(e.to_string()))
     }
 
-    fn send(&mut self, mut frame: &[u8], until: Instant) -> io::Result<()> {
+    fn send(&mut self, mut frame: &[u8], deadline: Instant) -> io::Result<()> {
         while !frame.is_empty() {
-            self.stream.set_write_timeout(Some(left(until)?))?;
+            self.stream.set_write_timeout(Some(remaining(deadline)?))?;
             match self.stream.write(frame) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(length) => frame = &frame[length..],
-                Err(error) if is_passing(&error) => {}
+                Err(error) if is_transient(&error) => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(())
     }
 
-    fn read_frame(&mut self, until: Instant) -> Result<Vec<u8>, ClientError> {
-        let not_answered = |error| ClientError::NotAnswered {
+    fn read_frame(&mut self, deadline: Instant) -> Result<Vec<u8>, ClientError> {
+        let no_response = |error| ClientError::NoResponse {
             path: self.path.clone(),
             error,
         };
@@ -141,54 +142,54 @@ impl AdminClient {
             let frame = self
                 .reader
                 .next_frame()
-                .map_err(|e| ClientError::Answer(e.to_string()))?;
+                .map_err(|e| ClientError::InvalidResponse(e.to_string()))?;
             if let Some(frame) = frame {
                 return Ok(frame);
             }
-            let left = left(until).map_err(not_answered)?;
+            let remaining = remaining(deadline).map_err(no_response)?;
             self.stream
-                .set_read_timeout(Some(left))
-                .map_err(not_answered)?;
+                .set_read_timeout(Some(remaining))
+                .map_err(no_response)?;
             match self.stream.read(&mut bytes) {
-                Ok(0) => return Err(not_answered(io::ErrorKind::UnexpectedEof.into())),
+                Ok(0) => return Err(no_response(io::ErrorKind::UnexpectedEof.into())),
                 Ok(length) => self.reader.push(&bytes[..length]),
-                Err(error) if is_passing(&error) => {}
-                Err(error) => return Err(not_answered(error)),
+                Err(error) if is_transient(&error) => {}
+                Err(error) => return Err(no_response(error)),
             }
         }
     }
 }
 
-/// Time until an instant. An error if it has passed.
-fn left(until: Instant) -> io::Result<Duration> {
-    let left = until.saturating_duration_since(Instant::now());
-    if left.is_zero() {
-        return Err(io::Error::new(io::ErrorKind::TimedOut, "the time is up"));
+/// The time remaining until the deadline, or `TimedOut` if it has passed.
+fn remaining(deadline: Instant) -> io::Result<Duration> {
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    if remaining.is_zero() {
+        return Err(io::Error::new(io::ErrorKind::TimedOut, "timed out"));
     }
-    Ok(left)
+    Ok(remaining)
 }
 
-/// Returns whether the call can be repeated after this error.
-fn is_passing(error: &io::Error) -> bool {
+/// Returns whether the call can be retried after this error.
+fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut | io::ErrorKind::Interrupted
     )
 }
 
-/// Connects in a thread of its own. If a node hangs and its queue of connections is full, the kernel would wait for
-/// ever.
-fn connect_within(path: &Path, patience: Duration) -> io::Result<UnixStream> {
+/// Connects on a separate thread, because `connect` blocks indefinitely if a hung node's listen
+/// backlog is full.
+fn connect_within(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
     let (done, connected) = sync_channel(1);
     let path = path.to_owned();
     std::thread::Builder::new()
         .name("connect".into())
         .spawn(move || {
-            // If the time is up, there is no receiver any more.
+            // The receiver is gone after a timeout.
             let _ = done.send(UnixStream::connect(path));
         })?;
-    let too_late = |_| io::Error::new(io::ErrorKind::TimedOut, "the node takes no connection");
-    connected.recv_timeout(patience).map_err(too_late)?
+    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "connect timed out");
+    connected.recv_timeout(timeout).map_err(timed_out)?
 }
 
 #[cfg(test)]
@@ -196,18 +197,18 @@ mod tests {
     use super::*;
     use std::os::unix::net::UnixListener;
 
-    /// Story: a node hung, and the operator's halt command hung with it for a minute, without saying whether it had
-    /// arrived.
+    /// Regression: a node hung, and `halt` blocked for a minute without reporting whether the
+    /// request was delivered.
     #[test]
-    fn a_node_that_does_not_answer_is_reported_after_the_time_limit() {
+    fn times_out_on_unresponsive_node() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("s");
         let _listener = UnixListener::bind(&path).unwrap();
-        let patience = Duration::from_millis(20);
-        let mut client = AdminClient::connect_within(&path, patience).unwrap();
+        let timeout = Duration::from_millis(20);
+        let mut client = AdminClient::connect_within(&path, timeout).unwrap();
         let sent = client.execute(Command::ShowDay, None).unwrap_err();
-        assert!(matches!(sent, ClientError::NotAnswered { .. }), "{sent}");
-        // A request that does not fit into the socket's buffer cannot have arrived completely.
+        assert!(matches!(sent, ClientError::NoResponse { .. }), "{sent}");
+        // A request larger than the socket buffer cannot have been delivered completely.
         let note = "x".repeat(4 << 20);
         let stuck = client.execute(Command::ShowDay, Some(&note)).unwrap_err();
         assert!(matches!(stuck, ClientError::NotSent { .. }), "{stuck}");

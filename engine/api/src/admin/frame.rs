@@ -1,24 +1,24 @@
 //! Frames of the admin protocol: `u32 length, little-endian · that many bytes of JSON`.
 //!
-//! It takes bytes, however they were split, and returns frames, without I/O. A length above the limit is an error at
-//! once, before memory is used for it.
+//! The reader does no I/O and accepts input split at any point. An oversized length is rejected
+//! before its payload is buffered.
 
 use thiserror::Error;
 
-/// Longest request, in bytes of JSON.
+/// Maximum request length, in bytes of JSON.
 pub const REQUEST_LENGTH_MAX: usize = 64 << 10;
-/// Longest answer, in bytes of JSON.
+/// Maximum response length, in bytes of JSON.
 pub const RESPONSE_LENGTH_MAX: usize = 4 << 20;
 const LENGTH_BYTES: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("a frame of {length} bytes; at most {max} are allowed")]
+#[error("frame of {length} bytes exceeds the limit of {max}")]
 pub struct FrameTooLong {
     pub length: usize,
     pub max: usize,
 }
 
-/// Collects bytes until they form a frame.
+/// Reassembles frames from a byte stream.
 #[derive(Debug)]
 pub struct FrameReader {
     bytes: Vec<u8>,
@@ -37,8 +37,8 @@ impl FrameReader {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Number of stored bytes. It is bounded by one frame and one read.
-    pub fn kept(&self) -> usize {
+    /// Number of buffered bytes: at most one frame plus one read.
+    pub fn buffered_len(&self) -> usize {
         self.bytes.len()
     }
 
@@ -98,7 +98,7 @@ mod tests {
                 }
             }
             prop_assert_eq!(found, contents);
-            prop_assert_eq!(reader.kept(), 0);
+            prop_assert_eq!(reader.buffered_len(), 0);
         }
 
         #[test]
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_above_the_bound_is_refused_before_its_bytes() {
+    fn rejects_oversized_length_before_payload() {
         let mut reader = FrameReader::new(10);
         reader.push(&11u32.to_le_bytes());
         let refused = FrameTooLong {

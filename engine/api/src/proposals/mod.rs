@@ -1,7 +1,7 @@
 //! Compares the configuration with the log, and proposes the missing definitions as records.
 //!
-//! Only the log decides what is defined. An entry that is missing in the file deletes nothing, and a missing field
-//! keeps its value in the log.
+//! The log is authoritative. Omitting an entry from the file deletes nothing, and an omitted field
+//! keeps its logged value.
 
 mod venue_state;
 
@@ -21,7 +21,7 @@ use lockstep_runtime::task::at_once;
 use std::collections::HashSet;
 pub use venue_state::{VenueState, set_schedule};
 
-/// Identity in the records that the node proposes because of the configuration.
+/// The operator identity in records that are proposed from the configuration.
 pub const OPERATOR: &str = "configuration";
 
 /// A record that the node proposes to the log.
@@ -32,7 +32,8 @@ pub struct Proposal {
     pub entry: String,
     /// What it changes in an existing entry, such as `static_collar 5% -> 6%`. Empty for a new entry.
     pub changes: Vec<String>,
-    /// The session that it defines, if any. The login takes effect only together with it.
+    /// The session that it defines, if any. The session's login takes effect only if this record is
+    /// applied.
     pub session: Option<u32>,
 }
 
@@ -47,30 +48,29 @@ impl Proposal {
     }
 }
 
-/// The records after which the log agrees with the configuration. A record comes after those on which it depends.
+/// The records that bring the log in line with the configuration, in dependency order.
 pub fn proposals(config: &Config, machine: &StateMachine) -> Vec<Vec<u8>> {
     let explained = at_once(explained_proposals(config, machine)).into_iter();
     explained.map(|proposal| proposal.record).collect()
 }
 
-/// Returns the records that make the definitions equal to the configuration, each with a description of what it
-/// changes.
-pub async fn explained_proposals(config: &Config, known: &impl VenueState) -> Vec<Proposal> {
+/// Like [`proposals`], with a description of what each record changes.
+pub async fn explained_proposals(config: &Config, current: &impl VenueState) -> Vec<Proposal> {
     let mut all = Vec::new();
-    let bounds = raised_bounds(config, &known.bounds().await);
-    if bounds != known.bounds().await {
-        all.push(Proposal::new(record(&bounds, &[], OPERATOR)));
+    let capacity = raised_capacity(config, &current.bounds().await);
+    if capacity != current.bounds().await {
+        all.push(Proposal::new(record(&capacity, &[], OPERATOR)));
     }
-    let bounds = raised_risk_bounds(config, &known.risk_bounds().await);
-    if bounds != known.risk_bounds().await {
-        all.push(Proposal::new(record(&bounds, &[], OPERATOR)));
+    let capacity = raised_risk_capacity(config, &current.risk_bounds().await);
+    if capacity != current.risk_bounds().await {
+        all.push(Proposal::new(record(&capacity, &[], OPERATOR)));
     }
     for firm in &config.firms {
         let body = DefineFirm {
             firm: firm.id,
             code: padded(&firm.code),
         };
-        if known.firm(firm.id).await != Some(body) {
+        if current.firm(firm.id).await != Some(body) {
             all.push(Proposal {
                 entry: firm.code.clone(),
                 ..Proposal::new(record(&body, &[], OPERATOR))
@@ -79,13 +79,13 @@ pub async fn explained_proposals(config: &Config, known: &impl VenueState) -> Ve
     }
     let mut sessions = Vec::new();
     for session in &config.sessions {
-        sessions.extend(session_proposal(config, session, known).await);
+        sessions.extend(session_proposal(config, session, current).await);
     }
     all.extend(names_freed_first(sessions));
     for instrument in &config.instruments {
-        all.extend(instrument_proposals(instrument, known).await);
+        all.extend(instrument_proposals(instrument, current).await);
     }
-    all.extend(day_times_proposal(config, known).await);
+    all.extend(day_times_proposal(config, current).await);
     all
 }
 
@@ -94,27 +94,27 @@ fn changes(before: Option<Entries>, after: &Entries) -> Vec<String> {
     before.map_or(Vec::new(), |before| definition::changes(&before, after))
 }
 
-/// The bounds in the log, raised to those of the file. Bounds may never be lowered, so lower ones in the file have no
-/// effect.
-fn raised_bounds(config: &Config, known: &SetBounds) -> SetBounds {
+/// The logged capacities, raised to the configured ones. Capacities never shrink, so lower
+/// configured values are ignored.
+fn raised_capacity(config: &Config, current: &SetBounds) -> SetBounds {
     let wanted = &config.capacity;
     SetBounds {
-        open_orders_max: wanted.open_orders_max.max(known.open_orders_max),
-        instruments_max: wanted.instruments_max.max(known.instruments_max),
-        sessions_max: wanted.sessions_max.max(known.sessions_max),
-        firms_max: wanted.firms_max.max(known.firms_max),
-        price_levels_max: wanted.price_levels_max.max(known.price_levels_max),
+        open_orders_max: wanted.open_orders_max.max(current.open_orders_max),
+        instruments_max: wanted.instruments_max.max(current.instruments_max),
+        sessions_max: wanted.sessions_max.max(current.sessions_max),
+        firms_max: wanted.firms_max.max(current.firms_max),
+        price_levels_max: wanted.price_levels_max.max(current.price_levels_max),
         _reserved: [0; 12],
     }
 }
 
-/// The bounds of positions, trades and protections, raised to those of the configuration.
-fn raised_risk_bounds(config: &Config, known: &SetRiskBounds) -> SetRiskBounds {
+/// The capacities for positions, trades and protections, raised to the configured ones.
+fn raised_risk_capacity(config: &Config, current: &SetRiskBounds) -> SetRiskBounds {
     let wanted = &config.capacity;
     SetRiskBounds {
-        positions_max: wanted.positions_max().max(known.positions_max),
-        trades_max: wanted.trades_max.max(known.trades_max),
-        protections_max: wanted.protections_max.max(known.protections_max),
+        positions_max: wanted.positions_max().max(current.positions_max),
+        trades_max: wanted.trades_max.max(current.trades_max),
+        protections_max: wanted.protections_max.max(current.protections_max),
         _reserved: [0; 4],
     }
 }
@@ -126,8 +126,9 @@ struct SessionProposal {
     after: [u8; 6],
 }
 
-/// Orders the definitions so that two sessions never have the same user, not even between two records: the session that
-/// gives up a name comes first. Two users who change places cannot be ordered; the state machine refuses them.
+/// Orders the definitions so that no two sessions share a user name, even between two records: the
+/// session that releases a name comes first. A swap of two names has no valid order, and the state
+/// machine refuses it.
 fn names_freed_first(mut waiting: Vec<SessionProposal>) -> Vec<Proposal> {
     let renamed = waiting.iter().filter(|p| p.before != Some(p.after));
     let mut held: HashSet<[u8; 6]> = renamed.filter_map(|p| p.before).collect();
@@ -154,9 +155,9 @@ fn names_freed_first(mut waiting: Vec<SessionProposal>) -> Vec<Proposal> {
 async fn session_proposal(
     config: &Config,
     session: &SessionConfig,
-    known: &impl VenueState,
+    current: &impl VenueState,
 ) -> Option<SessionProposal> {
-    let before = known.session(session.id).await;
+    let before = current.session(session.id).await;
     let wanted = session.definition(before, &config.firms);
     (before != Some(wanted)).then(|| SessionProposal {
         proposal: Proposal {
@@ -172,11 +173,11 @@ async fn session_proposal(
 
 async fn instrument_proposals(
     instrument: &InstrumentConfig,
-    known: &impl VenueState,
+    current: &impl VenueState,
 ) -> Vec<Proposal> {
     let (id, symbol) = (instrument.id, padded(&instrument.symbol));
-    let before = known.instrument(id).await;
-    if known.is_retired(id).await {
+    let before = current.instrument(id).await;
+    if current.is_retired(id).await {
         // A retired instrument cannot be changed. It is removed when the next day opens.
         return Vec::new();
     }
@@ -207,7 +208,7 @@ async fn instrument_proposals(
     if let Some(schedule) = instrument.schedule() {
         let body = set_schedule(id, &schedule);
         let without = set_schedule(id, &Schedule::NONE);
-        let before = known.schedule(id).await;
+        let before = current.schedule(id).await;
         if before.unwrap_or(without) != body {
             records.push(Proposal {
                 record: record(&body, &[], OPERATOR),
@@ -224,8 +225,8 @@ async fn instrument_proposals(
 }
 
 /// New times for the open day, if the calendar has changed. Other days get their times when they open.
-async fn day_times_proposal(config: &Config, known: &impl VenueState) -> Option<Proposal> {
-    let before = known.day_times().await?;
+async fn day_times_proposal(config: &Config, current: &impl VenueState) -> Option<Proposal> {
+    let before = current.day_times().await?;
     let wanted = day::venue_day(&config.day, before.date)?.times;
     (before != wanted).then(|| Proposal {
         record: record(&wanted, &[], OPERATOR),
@@ -235,9 +236,9 @@ async fn day_times_proposal(config: &Config, known: &impl VenueState) -> Option<
     })
 }
 
-/// Removes the times of the open day from the proposals. With them its close would be in the past, and its closing
-/// auctions would never take place.
-pub fn leave_day_times(proposals: &mut Vec<Proposal>) {
+/// Removes the open day's times from the proposals. They would move its close into the past, so its
+/// closing auctions would never run.
+pub fn remove_day_times(proposals: &mut Vec<Proposal>) {
     let kind = Kind::SET_DAY_TIMES.0.to_le_bytes();
     proposals.retain(|proposal| proposal.record.get(4..6) != Some(&kind));
 }
@@ -249,13 +250,13 @@ fn day_entries(times: &SetDayTimes) -> Entries {
         ms => notation::clock_time(ms),
     };
     [
-        ("times of day count from", instant(times.times_from)),
+        ("time-of-day origin", instant(times.times_from)),
         (
-            "those of the evening before from",
+            "evening time-of-day origin",
             instant(times.evening_times_from),
         ),
-        ("the evening before begins at", evening),
-        ("closes earlier by", milliseconds(times.early_ms)),
+        ("evening session start", evening),
+        ("early close by", milliseconds(times.early_ms)),
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .into()

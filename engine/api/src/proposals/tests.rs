@@ -71,7 +71,7 @@ fn apply_to(
 }
 
 #[test]
-fn tick_bands_and_bounds_of_protection_are_proposed_until_the_log_has_them() {
+fn proposes_tick_bands_and_risk_capacity_once() {
     let bands = "tick_bands = [{ from_price = 1.0, tick_size = 0.05 }, \
                  { from_price = 5.0, tick_size = 0.1 }]";
     let text = CONFIG.replace(
@@ -82,13 +82,17 @@ fn tick_bands_and_bounds_of_protection_are_proposed_until_the_log_has_them() {
     let config: Config = Config::parse(&text).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     let records = proposals(&config, &machine);
-    assert_eq!(records.len(), 5, "two bounds and three instruments");
+    assert_eq!(
+        records.len(),
+        5,
+        "two capacity records and three instruments"
+    );
     apply(&mut machine, &records);
     let table = machine.tick_bands(InstrumentId(1));
     assert_eq!((table.len(), table[1].tick_size), (2, 1_000));
     assert_eq!(machine.risk_bounds().trades_max, 4);
     assert!(proposals(&config, &machine).is_empty());
-    // If the file has no such table, everything stays. An empty table removes it.
+    // Omitting the table changes nothing. An empty table removes the bands.
     let config: Config = Config::parse(&text.replace(bands, "")).unwrap();
     assert!(proposals(&config, &machine).is_empty());
     let plain = text.replace(bands, "tick_bands = []");
@@ -100,7 +104,7 @@ fn tick_bands_and_bounds_of_protection_are_proposed_until_the_log_has_them() {
 }
 
 #[test]
-fn collars_and_a_schedule_are_proposed_until_the_log_has_them() {
+fn proposes_collars_and_schedule_once() {
     let rules = "static_collar = \"10%\"\ncollar_action = \"auction\"\nauction_duration = \"5s\"\n\
                  schedule = { opening_auction = \"09:00\", trading = \"09:30\", random_end = \"30s\" }";
     let text = CONFIG.replace(
@@ -113,13 +117,16 @@ fn collars_and_a_schedule_are_proposed_until_the_log_has_them() {
     assert_eq!(
         records.len(),
         6,
-        "two bounds, three instruments, a schedule"
+        "two capacity records, three instruments, a schedule"
     );
     apply(&mut machine, &records);
-    let known = machine.auction_rules(InstrumentId(1)).unwrap();
-    assert_eq!((known.static_collar, known.collar_action), (1_000, b'V'));
-    let known = machine.schedule(InstrumentId(1)).unwrap();
-    assert_eq!(known.times_ms[2], 34_200_000);
+    let current = machine.auction_rules(InstrumentId(1)).unwrap();
+    assert_eq!(
+        (current.static_collar, current.collar_action),
+        (1_000, b'V')
+    );
+    let current = machine.schedule(InstrumentId(1)).unwrap();
+    assert_eq!(current.times_ms[2], 34_200_000);
     assert!(proposals(&config, &machine).is_empty());
     // Without the keys in the file, the values stay. Values that mean "none" remove them.
     let config: Config = Config::parse(CONFIG).unwrap();
@@ -135,11 +142,15 @@ fn collars_and_a_schedule_are_proposed_until_the_log_has_them() {
 }
 
 #[test]
-fn an_allocation_is_proposed_until_the_log_has_it() {
+fn proposes_allocation_once() {
     let config: Config = Config::parse(CONFIG).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     let records = proposals(&config, &machine);
-    assert_eq!(records.len(), 5, "two bounds and three instruments");
+    assert_eq!(
+        records.len(),
+        5,
+        "two capacity records and three instruments"
+    );
     apply(&mut machine, &records);
     let has: Vec<_> = machine.instruments().map(|i| i.allocation).collect();
     let wanted = [
@@ -151,7 +162,10 @@ fn an_allocation_is_proposed_until_the_log_has_it() {
     assert!(proposals(&config, &machine).is_empty());
     let left_out = CONFIG.replace("allocation = \"pro-rata\"\nallocation_minimum = 5", "");
     let config: Config = Config::parse(&left_out).unwrap();
-    assert!(proposals(&config, &machine).is_empty(), "it stays");
+    assert!(
+        proposals(&config, &machine).is_empty(),
+        "omitted keys keep their values"
+    );
     let plain = CONFIG.replace(
         "allocation = \"pro-rata\"\nallocation_minimum = 5",
         "allocation = \"price-time\"",
@@ -182,18 +196,21 @@ self_trade_group = 7
 self_trade_mode = "oldest"
 "#;
 
-/// Story: the file could not set a session's self-trade prevention, and did not know what a record had set. Each start,
-/// and each reload with another change of the session, removed it without notice.
+/// Regression: the file had no keys for self-trade prevention, so each start, and each reload that
+/// changed the session, silently removed what a record had set.
 #[test]
-fn a_session_keeps_the_settings_that_the_file_does_not_mention() {
+fn session_keeps_omitted_settings() {
     let with = format!("{CONFIG}{SESSIONS}");
     let config: Config = Config::parse(&with).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     propose(&mut machine, &config);
-    let known = at_once(VenueState::session(&machine, 1)).unwrap();
-    assert_eq!((known.self_trade_group, known.self_trade_mode), (7, b'O'));
+    let current = at_once(VenueState::session(&machine, 1)).unwrap();
+    assert_eq!(
+        (current.self_trade_group, current.self_trade_mode),
+        (7, b'O')
+    );
     assert!(proposals(&config, &machine).is_empty());
-    // The file does not mention it (any more), and changes something else.
+    // The file now omits these settings and changes another one.
     let text = with
         .replace("self_trade_group = 7\n", "")
         .replace("self_trade_mode = \"oldest\"\n", "")
@@ -206,7 +223,7 @@ fn a_session_keeps_the_settings_that_the_file_does_not_mention() {
     let changed = at_once(VenueState::session(&machine, 1)).unwrap();
     let wanted = SessionDefinition {
         cancel_on_disconnect: true,
-        ..known
+        ..current
     };
     assert_eq!(changed, wanted);
     // The value "none" removes it.
@@ -221,8 +238,8 @@ fn a_session_keeps_the_settings_that_the_file_does_not_mention() {
     assert_eq!(new.used_firms().count(), 0);
 }
 
-/// Moves every part of every definition from the file into the state and back into a record. A forgotten part makes a
-/// difference.
+/// Round-trips every part of every definition from the file through the state into a record, to
+/// detect a dropped part.
 #[test]
 fn definitions_survive_a_round_trip_through_the_state() {
     let rules = "tick_size = 0.0005\nlot_size = 10\nallocation = \"top-share\"\ntop_share = 30\n\
@@ -239,7 +256,7 @@ fn definitions_survive_a_round_trip_through_the_state() {
     let instrument = at_once(VenueState::instrument(&machine, 1)).unwrap();
     let plain = InstrumentDefinition::new(1, instrument.symbol);
     let rules = instrument.rules;
-    let said = [
+    let values = [
         (instrument.tick_size, 5),
         (instrument.lot_size, 10),
         (rules.static_collar, 1),
@@ -250,19 +267,19 @@ fn definitions_survive_a_round_trip_through_the_state() {
         (rules.indication_interval_ms, 50),
     ];
     assert!(
-        said.iter().all(|(found, wanted)| found == wanted),
-        "{said:?}"
+        values.iter().all(|(found, wanted)| found == wanted),
+        "{values:?}"
     );
     assert_eq!(instrument.allocation, Allocation::TopShare { percent: 30 });
     assert_ne!(instrument.tick_bands, plain.tick_bands);
     let session = at_once(VenueState::session(&machine, 1)).unwrap();
     // Defined without these values, then again with the values that were read.
     let user = session.user;
-    let forgotten = [
+    let reset = [
         plain.record(OPERATOR),
         SessionDefinition::new(1, 2, user).record(OPERATOR),
     ];
-    apply(&mut machine, &forgotten);
+    apply(&mut machine, &reset);
     assert_ne!(
         at_once(VenueState::instrument(&machine, 1)),
         Some(instrument)
@@ -278,7 +295,7 @@ fn definitions_survive_a_round_trip_through_the_state() {
 }
 
 #[test]
-fn an_instrument_is_retired_by_its_entry_and_not_defined_again() {
+fn retired_instrument_is_not_redefined() {
     let config: Config = Config::parse(CONFIG).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     propose(&mut machine, &config);
@@ -291,24 +308,27 @@ fn an_instrument_is_retired_by_its_entry_and_not_defined_again() {
     assert!(proposals(&gone, &machine).is_empty());
     assert!(
         proposals(&config, &machine).is_empty(),
-        "today nothing changes it any more"
+        "a retired instrument is immutable for the rest of the day"
     );
     assert_eq!(at_once(VenueState::instrument_ids(&machine)), [2, 3]);
     let day = day::venue_day(&config.day, 20_261_121).unwrap();
     let open = record(&day::day_open(&day), &[], OPERATOR);
     apply_at(&mut machine, &[open], day.midnight_ns + 1);
     assert_eq!(at_once(VenueState::instrument(&machine, 1)), None);
-    assert!(proposals(&gone, &machine).is_empty(), "nor is it new");
+    assert!(
+        proposals(&gone, &machine).is_empty(),
+        "a retired entry is not redefined"
+    );
     assert_eq!(
         proposals(&config, &machine).len(),
         1,
-        "without the word it is"
+        "it is redefined without `retired`"
     );
 }
 
-/// Story: a proposal repeats a whole definition, and people had to find what was new in it.
+/// Regression: a proposal repeats the whole definition, so operators could not see what it changed.
 #[test]
-fn a_proposal_says_what_it_changes() {
+fn proposal_lists_its_changes() {
     let all = format!("{CONFIG}{SESSIONS}");
     let config: Config = Config::parse(&all).unwrap();
     let mut machine = StateMachine::new(Capacity::default());

@@ -6,10 +6,11 @@ use lockstep_core::{Limits, StateMachine};
 use lockstep_record::command::{DefineFirm, SetBounds, SetDayTimes, SetRiskBounds, SetSchedule};
 use lockstep_record::{FirmId, InstrumentId, SessionId};
 
-/// A state machine answers at once; the operator's helper has to wait for the engine.
+/// Read access to the definitions. It is async because the admin worker must wait for the engine; a
+/// state machine completes immediately.
 #[expect(
     async_fn_in_trait,
-    reason = "the compiler sees of each implementation whether its futures may change threads"
+    reason = "`Send` is inferred for the futures of each implementation"
 )]
 pub trait VenueState {
     async fn bounds(&self) -> SetBounds;
@@ -99,8 +100,8 @@ impl VenueState for StateMachine {
     }
 
     async fn schedule(&self, id: u32) -> Option<SetSchedule> {
-        let known = Self::schedule(self, InstrumentId(id))?;
-        Some(set_schedule(id, &known))
+        let current = Self::schedule(self, InstrumentId(id))?;
+        Some(set_schedule(id, &current))
     }
 
     async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32> {

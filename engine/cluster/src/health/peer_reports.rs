@@ -4,8 +4,8 @@
 //! states that differ once stay different. A node that differs from a majority halts.
 
 use crate::protocol::control::{ControlMessage, LogReport, StateDigest};
-use lockstep_journal::filling::Copied;
 use lockstep_journal::folder::NodeIds;
+use lockstep_journal::state_sync::TransferProgress;
 use lockstep_pipeline::digests::DigestHistory;
 use lockstep_raft::NodeId;
 
@@ -20,7 +20,7 @@ pub struct PeerReport {
     /// The voters that it has never reached, if it has no vote; `None`: it has not said so yet.
     unreached: Option<NodeIds>,
     /// How far it has copied the files of another node, before it starts; `None`: it copies nothing.
-    pub copied: Option<Copied>,
+    pub copied: Option<TransferProgress>,
     /// A digest of a batch that this node has not applied yet.
     pending: Option<StateDigest>,
     /// The newest batch that it has applied, as it says.
@@ -141,14 +141,14 @@ impl PeerReports {
         }
     }
 
-    pub fn handle_copied(&mut self, from: NodeId, copied: Copied) {
+    pub fn handle_copied(&mut self, from: NodeId, copied: TransferProgress) {
         if let Some(other) = self.find(from) {
             other.copied = Some(copied);
         }
     }
 
     /// How far a node is that copies files before it starts.
-    pub fn copied(&self, node: NodeId) -> Option<Copied> {
+    pub fn copied(&self, node: NodeId) -> Option<TransferProgress> {
         let other = self.others.iter().find(|other| other.node == node);
         other?.copied
     }

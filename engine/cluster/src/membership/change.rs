@@ -7,7 +7,7 @@
 
 use crate::health::peer_reports::PeerReports;
 use crate::replication::log::ReplicatedLog;
-use lockstep_journal::filling::Copied;
+use lockstep_journal::state_sync::TransferProgress;
 use lockstep_raft::{
     AcknowledgePolicy, ChangeRefused, LogIndex, MembershipChange, NodeId, NodeSet, PeerStatus,
 };
@@ -31,7 +31,7 @@ pub enum ChangeProgress {
     /// The new node is not connected. It must be started now.
     AwaitingNode,
     /// It copies the files of another node, before it starts.
-    Copying(Copied),
+    Copying(TransferProgress),
     /// It lacks so many batches.
     CatchingUp {
         lag_batches: u64,

@@ -5,8 +5,8 @@
 use super::capabilities::CapabilitiesBody;
 use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline::TimelineRank;
-use lockstep_journal::filling::{Copied, PieceAt};
 use lockstep_journal::folder::{Acknowledged, NodeIds};
+use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
 use lockstep_pipeline::audit::Fragment;
 use lockstep_pipeline::logins::LoginMac;
@@ -44,7 +44,7 @@ pub enum ControlMessage {
     /// whoever they elect starts a new timeline.
     LossTerm(u64),
     /// A new node, which has no log yet, asks for a part of the sender's files.
-    WantPiece(PieceAt),
+    WantPiece(ChunkPosition),
     /// The answer to it. The bytes follow the notice.
     Piece(SentPiece),
     /// Where a member of the group is.
@@ -52,7 +52,7 @@ pub enum ControlMessage {
     /// The voters that the sender, which has no vote, has never reached. With a vote it would not count before it has.
     Unreached(NodeIds),
     /// How far the sender, a new node, has copied the files of another one.
-    Copied(Copied),
+    Copied(TransferProgress),
     /// A node that a promotion has cut off.
     Fenced(FencedNode),
     /// Who gave the command that `AcceptLoss` announces. It precedes that notice.
@@ -104,7 +104,7 @@ impl From<GossipAddress> for NodeAddress {
 /// What precedes the bytes of a piece.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SentPiece {
-    pub at: PieceAt,
+    pub at: ChunkPosition,
     /// Of the whole list of files; 0: there is nothing to offer.
     pub list_length: u64,
     /// CRC-32C of the bytes.
@@ -347,7 +347,9 @@ impl ControlMessage {
             Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
             Self::Unreached(nodes) => Layout::of_numbers(Kind::Unreached, &nodes),
-            Self::Copied(Copied { done, all }) => Layout::of_numbers(Kind::Copied, &[done, all]),
+            Self::Copied(TransferProgress { done, all }) => {
+                Layout::of_numbers(Kind::Copied, &[done, all])
+            }
             Self::Address(address) => {
                 let body = AddressBody {
                     node: address.node.into(),
@@ -402,7 +404,7 @@ impl ControlMessage {
     fn from_parts(kind: Kind, flags: u8, extra: u32, body: Body) -> Option<Self> {
         let words: [U64; WORDS] = transmute!(body);
         let words = words.map(U64::get);
-        let at = PieceAt {
+        let at = ChunkPosition {
             list: words[0],
             file: words[1],
             offset: words[2],
@@ -464,7 +466,7 @@ impl ControlMessage {
                 index: words[1],
             }),
             Kind::Unreached => Self::Unreached(words),
-            Kind::Copied => Self::Copied(Copied {
+            Kind::Copied => Self::Copied(TransferProgress {
                 done: words[0],
                 all: words[1],
             }),
@@ -523,7 +525,7 @@ mod tests {
                 state,
             })
         };
-        let at = PieceAt {
+        let at = ChunkPosition {
             list: 1,
             file: 2,
             offset: 3,
@@ -564,7 +566,7 @@ mod tests {
                 leads: true,
             }),
             ControlMessage::Unreached([1, 2, 3, 4, 5, 6, 7]),
-            ControlMessage::Copied(Copied { done: 1, all: 2 }),
+            ControlMessage::Copied(TransferProgress { done: 1, all: 2 }),
             ControlMessage::Ping(1),
             ControlMessage::Pong(2),
             ControlMessage::Acknowledged(Acknowledged { term: 1, index: 2 }),

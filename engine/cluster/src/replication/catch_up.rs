@@ -2,11 +2,11 @@
 
 use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::archive::{Archive, LayeredStorage};
-use lockstep_journal::filling::{Offer, Piece, PieceAt};
 use lockstep_journal::folder::JournalMeta;
 use lockstep_journal::reader::{
     JournalReader, ReadError, ReadOptions, TermAt, oldest_index, terms_before,
 };
+use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncSender};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{Checksum, LogTail};
 use lockstep_runtime::agent::Now;
@@ -58,7 +58,7 @@ pub enum ReadRequest {
     /// The terms of all batches before this one, also of those in the archive. It is given by index and term.
     Terms(TermAt),
     /// A part of this node's files, for a peer.
-    Piece(usize, PieceAt),
+    Piece(usize, ChunkPosition),
 }
 
 #[derive(Debug)]
@@ -74,9 +74,9 @@ pub enum ReadResponse {
 pub struct ReadPiece {
     pub peer: usize,
     /// The peer's question.
-    pub asked: PieceAt,
+    pub asked: ChunkPosition,
     /// Without a list: the files are not there any more.
-    pub piece: Piece,
+    pub piece: Chunk,
     /// Of its bytes. The agent's thread has no time for it.
     pub checksum: u32,
 }
@@ -89,7 +89,7 @@ pub struct CatchUpReader<S: Storage> {
     archive: Option<S>,
     meta: JournalMeta,
     requests: Responder<ReadRequest, ReadResponse>,
-    offer: Offer<S>,
+    offer: StateSyncSender<S>,
     /// It continues after the last batch that was read.
     reader: Option<JournalReader<LayeredStorage<S>>>,
     /// Peers repeat a request for as long as it fails.
@@ -101,7 +101,7 @@ impl<S: Storage> CatchUpReader<S> {
         storage: S,
         archive: Option<S>,
         meta: JournalMeta,
-        offer: Offer<S>,
+        offer: StateSyncSender<S>,
     ) -> (Self, Requester<ReadRequest, ReadResponse>) {
         let (requester, requests) = mailbox::create();
         let helper = Self {
@@ -164,7 +164,7 @@ impl<S: Storage> CatchUpReader<S> {
                     from: LogTail::EMPTY,
                     ..ReadOptions::ALL
                 };
-                JournalReader::beside_writer(storage, &self.meta, all).seek_index(wanted.first)?
+                JournalReader::concurrent(storage, &self.meta, all).seek_index(wanted.first)?
             }
         };
         while reader.tail().index < wanted.last && found.bytes.len() < RESPONSE_BYTES {

@@ -4,7 +4,7 @@ use super::catch_up::{BatchRange, ReadRequest, ReadResponse};
 use super::window::Window;
 use crate::mailbox::Requester;
 use crate::protocol::members::{self, Unreadable};
-use lockstep_journal::filling::PieceAt;
+use lockstep_journal::state_sync::ChunkPosition;
 use lockstep_journal::{
     BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, FollowError, Follower, Lineage,
     LogBuffer, LogTail,
@@ -297,7 +297,10 @@ impl ReplicatedLog {
     pub fn poll_leadership(&mut self) -> Option<Term> {
         let term = self.raft.poll_leadership();
         if term.is_some() && self.is_following {
-            assert!(self.follower.rest(), "a leader's log has no end to drop");
+            assert!(
+                self.follower.deactivate(),
+                "a leader's log has no end to drop"
+            );
             self.is_following = false;
         }
         term
@@ -392,7 +395,7 @@ impl ReplicatedLog {
         let Some(batch) = self.waiting.as_ref().filter(|_| waits) else {
             return BufferSpace::Enough;
         };
-        if self.follower.has_room(batch) {
+        if self.follower.has_space(batch) {
             self.waiting = None;
             return BufferSpace::Enough;
         }
@@ -410,7 +413,7 @@ impl ReplicatedLog {
     }
 
     /// Asks the helper for a part of this node's files. Returns false if it is busy.
-    pub fn read_piece(&mut self, peer: usize, at: PieceAt) -> bool {
+    pub fn read_piece(&mut self, peer: usize, at: ChunkPosition) -> bool {
         let is_free = !self.catch_up.is_waiting();
         if is_free {
             self.catch_up.send(ReadRequest::Piece(peer, at));

@@ -5,7 +5,7 @@ use super::catch_up::{BatchRange, ReadBatches, ReadPiece};
 use super::log::ReplicatedLog;
 use crate::protocol::control::{ControlMessage, SentPiece};
 use crate::protocol::frame::{self, HEAD_LENGTH, HEADER_LENGTH};
-use lockstep_journal::filling::PieceAt;
+use lockstep_journal::state_sync::ChunkPosition;
 use lockstep_net::{ConnectionId, Connections};
 use lockstep_raft::message::{Append, Body};
 use lockstep_raft::{LogIndex, Message, Term};
@@ -60,9 +60,9 @@ pub struct Outbox {
     /// When to ask the disk again, if it did not have the batches.
     retry_ns: u64,
     /// Parts of this node's files that the member has asked for, in this order.
-    wanted: VecDeque<PieceAt>,
+    wanted: VecDeque<ChunkPosition>,
     /// The one that the disk was asked for.
-    asked: Option<PieceAt>,
+    asked: Option<ChunkPosition>,
     /// What the disk has answered. It is sent when there is room.
     piece: Option<ReadPiece>,
 }
@@ -120,7 +120,7 @@ impl Outbox {
     }
 
     /// The member, which is new, asks for a part of this node's files. No node asks for more than it may.
-    pub fn handle_piece_request(&mut self, wanted: PieceAt) {
+    pub fn handle_piece_request(&mut self, wanted: ChunkPosition) {
         if self.wanted.len() < PIECES_AHEAD_MAX {
             self.wanted.push_back(wanted);
         }

@@ -4,8 +4,8 @@ use crate::handshake::{HELLO_LENGTH, HandshakeError, Hello, Identity, MAC_LENGTH
 use crate::protocol::control::{ControlMessage, SentPiece};
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
 use crate::replication::catch_up::checksum;
-use lockstep_journal::filling::{Copied, PieceAt};
 use lockstep_journal::folder::NodeStart;
+use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_raft::NodeId;
 use lockstep_runtime::platform::SharedPlatform;
 use std::io::{ErrorKind, Read, Write};
@@ -38,7 +38,7 @@ impl From<String> for Refusal {
 }
 
 /// How far the copy is. All other nodes are told it, so that an operator can ask any of them.
-pub type SharedCopied = Arc<Mutex<Copied>>;
+pub type SharedCopied = Arc<Mutex<TransferProgress>>;
 
 /// This node, as all of its links need it.
 #[derive(Clone, Debug)]
@@ -202,7 +202,7 @@ impl Link {
     }
 
     /// Asks for a piece. The answers come in the order of the questions.
-    pub fn request(&self, wanted: PieceAt) -> Result<(), Refusal> {
+    pub fn request(&self, wanted: ChunkPosition) -> Result<(), Refusal> {
         let mut sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner);
         let asked = sender.send(Some(&ControlMessage::WantPiece(wanted)));
         Ok(asked.map_err(|e| e.to_string())?)

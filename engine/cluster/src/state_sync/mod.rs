@@ -1,5 +1,5 @@
 //! State sync: before its first start, a new node copies the newest snapshot and segments of a peer (see
-//! [`lockstep_journal::filling`]), so that it need not replay the whole log.
+//! [`lockstep_journal::state_sync`]), so that it need not replay the whole log.
 //!
 //! This only saves time. If no peer can help, the node starts with an empty journal and replicates the log from its beginning.
 #![expect(
@@ -16,9 +16,9 @@ use crate::protocol::members;
 use crate::replication::outbox::PIECES_AHEAD_MAX;
 use link::{Link, LocalNode, Refusal, SharedCopied};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
-use lockstep_journal::filling::{Filling, Piece, PieceAt, is_begun};
 use lockstep_journal::folder::{LOCK_NAME, NodeStart, read_meta};
 use lockstep_journal::seal::SealKey;
+use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncReceiver, is_unfinished};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_raft::NodeId;
@@ -100,7 +100,7 @@ pub fn run(
     let mut reminded = None::<Instant>;
     loop {
         // Only a journal that never had a batch is filled, or one whose filling was interrupted.
-        let mut filling = match Filling::begin(&journal, &streams, &meta) {
+        let mut filling = match StateSyncReceiver::begin(&journal, &streams, &meta) {
             Ok(Some(filling)) => filling,
             Ok(None) => return Ok(()),
             Err(why) => {
@@ -111,7 +111,7 @@ pub fn run(
         refuse_previous_node_id(config)?;
         let outcome = sync_once(&mut filling, &local, &others, report);
         let done = filling.copied().done;
-        let has_files = filling.was_begun() || done > 0;
+        let has_files = filling.is_resumed() || done > 0;
         let mut tries = 1;
         let why = match outcome {
             Ok(Outcome::Complete) => match filling.finish() {
@@ -171,7 +171,7 @@ pub fn run(
             return Err(stopped());
         }
     }
-    let begun = Filling::begin(&journal, &streams, &meta);
+    let begun = StateSyncReceiver::begin(&journal, &streams, &meta);
     let emptied = begun.and_then(|begun| Ok(begun.map_or(Ok(()), |begun| begun.clear())?));
     emptied.map_err(|why| {
         let what = format!("cluster: the journal cannot be emptied: {why}");
@@ -183,7 +183,7 @@ pub fn run(
 pub fn refuse_incomplete(data: &DirectStorage) -> Result<(), Fatal> {
     // Recovery reports what cannot be read.
     let journal = data.open_folder(JOURNAL_DIRECTORY);
-    match journal.and_then(|journal| is_begun(&journal)) {
+    match journal.and_then(|journal| is_unfinished(&journal)) {
         Ok(true) => Err(Fatal::new(
             ExitCode::Configuration,
             "this journal is a part of a copy of another node's. Put the section `[cluster]` with the other nodes back into the \
@@ -219,7 +219,7 @@ struct Source {
 
 /// An error: it may work next time.
 fn sync_once(
-    filling: &mut Filling<DirectStorage>,
+    filling: &mut StateSyncReceiver<DirectStorage>,
     local: &LocalNode,
     others: &PeerAddresses,
     report: fn(&str),
@@ -232,7 +232,7 @@ fn sync_once(
         };
         is_alone = false;
         let asked = opened.and_then(|mut link| {
-            link.request(PieceAt::default())?;
+            link.request(ChunkPosition::default())?;
             let (header, list) = link.next_piece()?;
             Ok(Source {
                 node: *node,
@@ -260,9 +260,9 @@ fn sync_once(
             // Another node may not know yet that it has one, or may be new itself.
             _ if !is_member => Err(Refusal::NotAMember),
             Some(refusal) => Err(refusal.into()),
-            None if is_alone && filling.was_begun() => Ok(Outcome::Nobody),
+            None if is_alone && filling.is_resumed() => Ok(Outcome::Nobody),
             // Such a node was offered files before. Those that answer now may be new too, or cannot read their disks.
-            None if filling.was_begun() => Err("no node offers its files now".to_owned().into()),
+            None if filling.is_resumed() => Err("no node offers its files now".to_owned().into()),
             None => {
                 if is_alone {
                     report(
@@ -303,7 +303,7 @@ fn report_progress(local: &LocalNode, (node, address): (NodeId, SocketAddr), is_
 
 /// Copies all files of `source`. Several pieces are on their way at any time, so that the distance does not slow it down.
 fn copy(
-    filling: &mut Filling<DirectStorage>,
+    filling: &mut StateSyncReceiver<DirectStorage>,
     source: Source,
     local: &LocalNode,
     report: fn(&str),
@@ -314,8 +314,8 @@ fn copy(
         header,
         list,
     } = source;
-    let take = |filling: &mut Filling<_>, header: &SentPiece, bytes| {
-        let piece = Piece {
+    let take = |filling: &mut StateSyncReceiver<_>, header: &SentPiece, bytes| {
+        let piece = Chunk {
             at: header.at,
             length: header.list_length,
             bytes,

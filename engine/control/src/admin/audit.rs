@@ -1,11 +1,12 @@
-//! Writes to the log who gave a cluster command, before consensus gets the command.
+//! Writes an audit record with the operator's identity before a cluster command is passed to
+//! consensus.
 //!
 //! **Invariant:** the audit record precedes every batch that its command causes. So whichever leader commits a change has committed
 //! the record too (decision 0061). A promotion needs none: its own membership record has the operator. A leadership transfer
 //! commits no change, and never depends on its record.
 
 use super::context::CommandContext;
-use super::submit::RESULT_PATIENCE;
+use super::submit::RESULT_TIMEOUT;
 use lockstep_api::admin::protocol::{Command, Problem, ProblemCode};
 use lockstep_api::config::definition::record;
 use lockstep_pipeline::audit::AuditEntry;
@@ -14,7 +15,7 @@ use lockstep_record::command::ClusterCommand;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Highest number of unfinished commands that are remembered. Beyond it, a poll writes its record again.
+/// Limit of tracked unfinished commands. Beyond it, a poll writes its audit record again.
 const UNFINISHED_MAX: usize = 16;
 
 impl CommandContext {
@@ -57,9 +58,12 @@ impl CommandContext {
             return Ok(());
         }
         let record = audit_record(&entry.1);
-        if !self.submitter.sequence(&record, RESULT_PATIENCE).await {
+        if !self.submitter.sequence(&record, RESULT_TIMEOUT).await {
             let (code, why) = match self.status.term_tag() == entry.0 {
-                true => (ProblemCode::Refused, "the sequencer accepts no record"),
+                true => (
+                    ProblemCode::Refused,
+                    "the sequencer is not accepting records",
+                ),
                 false => (ProblemCode::NotLeader, "this node has just lost leadership"),
             };
             let what = format!(
@@ -84,7 +88,7 @@ pub(super) fn audit_record(entry: &AuditEntry) -> Vec<u8> {
     )
 }
 
-/// The request with its names from the admin protocol: `replace_node by=4 node=2`.
+/// Formats the request with its admin protocol names: `replace_node by=4 node=2`.
 fn words(command: &Command) -> String {
     fn word(value: &Value) -> String {
         value

@@ -1,7 +1,8 @@
-//! Shows which sessions have kernel bypass, changes it, and copies their packets (docs/bypass.md).
+//! Kernel bypass commands: status, enabling and disabling per session, and packet capture
+//! (docs/bypass.md).
 //!
-//! Only the gateway's driver knows and changes this. It answers between two duty cycles, and this side waits for it
-//! without blocking its thread.
+//! The order entry agent's driver owns this state and responds between two duty cycles. The
+//! handlers wait without blocking the thread.
 
 use super::context::CommandContext;
 use super::records::malformed;
@@ -25,12 +26,12 @@ impl CommandContext {
             _ => return Err(malformed("give exactly one of `session` and `all`")),
         };
         let permitted = set.permitted;
-        let order = if permitted {
+        let command = if permitted {
             BypassCommand::Enable(session)
         } else {
             BypassCommand::FallBack(session)
         };
-        let mut view = self.bypass_status(order).await?;
+        let mut view = self.bypass_status(command).await?;
         let is_there = |id| view.sessions.iter().any(|it| it.session == id);
         if let Some(id) = session.filter(|&id| !is_there(id)) {
             return Err(views::not_found(format!("session {id} is not logged in")));
@@ -48,7 +49,7 @@ impl CommandContext {
             );
             return Err(Problem::new(ProblemCode::Refused, what));
         }
-        tracing::info!(identity, permitted, session, "kernel bypass was changed");
+        tracing::info!(identity, permitted, session, "kernel bypass changed");
         view.sessions.truncate(ENTRIES_MAX);
         Ok(view)
     }
@@ -66,29 +67,29 @@ impl CommandContext {
         Ok((view, next))
     }
 
-    /// Copies packets from now on, and returns those since the last request.
+    /// Starts or continues a capture, and returns the packets captured since the last request.
     pub(super) async fn capture_packets(&mut self, identity: &str) -> Result<PacketsView, Problem> {
-        /// The event log says who reads packets, but not for each request of the same capture.
+        /// Requests within this interval belong to one capture, which is logged once.
         const SAME_CAPTURE_NS: u64 = 5_000_000_000;
-        let (_, answer) = self.bypass.ask(BypassCommand::Capture).await?;
+        let (_, response) = self.bypass.ask(BypassCommand::Capture).await?;
         let now_ns = self.bypass.steps.now_ns();
         let last_ns = std::mem::replace(&mut self.bypass.captured_at_ns, now_ns);
         if last_ns == 0 || now_ns - last_ns > SAME_CAPTURE_NS {
-            tracing::info!(identity, "packets with kernel bypass are copied");
+            tracing::info!(identity, "capture of bypassed packets started");
         }
         Ok(PacketsView {
-            packets: hex::encode(&answer.packets),
-            missed: answer.packets_missed,
+            packets: hex::encode(&response.packets),
+            missed: response.packets_missed,
         })
     }
 
-    /// Carries out `order`, and returns the state after it.
+    /// Executes `command`, and returns the resulting status.
     pub(super) async fn bypass_status(
         &mut self,
-        order: BypassCommand,
+        command: BypassCommand,
     ) -> Result<BypassStatus, Problem> {
-        let (report, answer) = self.bypass.ask(order).await?;
-        let ids: Vec<u32> = answer
+        let (report, response) = self.bypass.ask(command).await?;
+        let ids: Vec<u32> = response
             .sessions
             .iter()
             .map(|(session, _)| *session)
@@ -99,23 +100,24 @@ impl CommandContext {
             native: report.mode == XdpMode::Native,
             native_refused: report.native_refused.clone(),
             zero_copy: report.is_zero_copy,
-            bypassed: answer.stats.bypassed,
-            takeovers: answer.stats.taken,
-            fallbacks: answer.stats.returned,
-            fallbacks_failed: answer.stats.fallbacks_failed,
-            last_fallback_error: (answer.stats.last_failure).map(|(_, error)| error.to_string()),
-            packets_received: answer.stats.frames_received,
-            packets_sent: answer.stats.frames_sent,
-            packets_passed: answer.stats.frames_returned,
-            packets_lost: answer.frames_lost,
-            sessions: by_session(&answer, &users),
+            bypassed: response.stats.bypassed,
+            takeovers: response.stats.taken,
+            fallbacks: response.stats.returned,
+            fallbacks_failed: response.stats.fallbacks_failed,
+            last_fallback_error: (response.stats.last_failure).map(|(_, error)| error.to_string()),
+            packets_received: response.stats.frames_received,
+            packets_sent: response.stats.frames_sent,
+            packets_passed: response.stats.frames_returned,
+            packets_lost: response.frames_lost,
+            sessions: by_session(&response, &users),
         })
     }
 }
 
-/// One line for each session. The driver may still know the last connection of a session that has logged in again.
-fn by_session(answer: &BypassView, users: &BTreeMap<u32, String>) -> Vec<BypassSession> {
-    let mut sessions: Vec<_> = answer
+/// One entry per session. The driver may still list the previous connection of a session that has
+/// logged in again.
+fn by_session(response: &BypassView, users: &BTreeMap<u32, String>) -> Vec<BypassSession> {
+    let mut sessions: Vec<_> = response
         .sessions
         .iter()
         .map(|&(session, path_status)| BypassSession {

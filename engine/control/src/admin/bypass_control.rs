@@ -1,4 +1,5 @@
-//! The request channel to the gateway's kernel bypass driver, which responds between two duty cycles.
+//! The request channel to the order entry agent's kernel bypass driver, which responds between two
+//! duty cycles.
 
 use super::views;
 use lockstep_api::admin::protocol::{Problem, ProblemCode};
@@ -6,40 +7,42 @@ use lockstep_runtime::task::Steps;
 use lockstep_xdp::{BypassCommand, BypassReport, BypassRequests, BypassView};
 use std::time::Duration;
 
-/// Longer than a gateway without work sleeps.
+/// Longer than the sleep of an idle order entry agent.
 const PATIENCE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Asks the gateway's driver about kernel bypass.
+/// Client of the kernel bypass driver.
 #[derive(Debug)]
 pub struct BypassControl {
     /// `None`: the bypass is off.
     pub requests: Option<BypassRequests>,
     pub steps: Steps,
-    /// When somebody last asked for packets.
+    /// Time of the last capture request.
     pub captured_at_ns: u64,
 }
 
 impl BypassControl {
-    /// Passes a request to the gateway's driver. Returns its answer, and how the bypass is attached.
+    /// Sends a command to the driver. Returns how the bypass is attached, and the response.
     pub(super) async fn ask(
         &self,
-        order: BypassCommand,
+        command: BypassCommand,
     ) -> Result<(&BypassReport, BypassView), Problem> {
         let off =
             || views::not_found("kernel bypass is off (`network.bypass` in the configuration)");
         let requests = self.requests.as_ref().ok_or_else(off)?;
         let report = requests.report().ok_or_else(|| {
-            views::not_found("this host does not allow kernel bypass; the event log says why")
+            views::not_found(
+                "kernel bypass is unavailable on this host; see the event log for the cause",
+            )
         })?;
         let until_ns = self.steps.now_ns() + PATIENCE.as_nanos() as u64;
-        requests.put(order);
-        let answer = self.steps.wait_until(until_ns, PAUSE, || requests.take());
-        let Some(answer) = answer.await else {
+        requests.put(command);
+        let response = self.steps.wait_until(until_ns, PAUSE, || requests.take());
+        let Some(response) = response.await else {
             requests.withdraw();
-            let what = "the gateway did not answer in time";
+            let what = "timed out waiting for the order entry agent";
             return Err(Problem::new(ProblemCode::TimedOut, what));
         };
-        Ok((report, answer))
+        Ok((report, response))
     }
 }

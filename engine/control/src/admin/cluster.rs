@@ -1,4 +1,5 @@
-//! Shows the group of nodes, and moves its leadership.
+//! Cluster commands: status, membership and policy changes, leadership transfer, site switch and
+//! forced promotion.
 
 use super::context::CommandContext;
 use super::views::timed_out;
@@ -12,7 +13,7 @@ use lockstep_cluster::{
     AdminRequest, AdminResponse, BuildVersion, ChangeProgress, ClusterStatus, JoinRequest,
     LogReport, PromotionPreview, PromotionRequest, SwitchProgress, SwitchRequest,
 };
-use lockstep_journal::filling::Copied;
+use lockstep_journal::state_sync::TransferProgress;
 use lockstep_pipeline::status::AppliedDigest;
 use lockstep_raft::{
     AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Restriction, Role,
@@ -20,18 +21,19 @@ use lockstep_raft::{
 };
 use std::time::Duration;
 
-/// Between two looks whether another node leads.
+/// Poll interval while waiting for a new leader.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(1);
-/// In election timeouts: a successor that needs longer does not come.
+/// How long to wait for a new leader, in election timeouts.
 const TRANSFER_TIMEOUTS: u64 = 10;
 /// Limit for probing other nodes. A dead connection, a pending attempt and two new attempts can take a second each.
 const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
 
 impl CommandContext {
     pub(super) async fn cluster_status(&mut self) -> Result<ClusterStatus, Problem> {
-        let alone = "this node runs alone: `cluster.nodes` of its configuration is empty";
+        let single_node =
+            "this node is not in a cluster: `cluster.nodes` in its configuration is empty";
         let group = self.group.as_mut();
-        let group = group.ok_or_else(|| Problem::new(ProblemCode::NotFound, alone))?;
+        let group = group.ok_or_else(|| Problem::new(ProblemCode::NotFound, single_node))?;
         match group.ask(AdminRequest::Status).await {
             Some(AdminResponse::Status(status)) => Ok(*status),
             _ => Err(timed_out()),
@@ -70,13 +72,14 @@ impl CommandContext {
         if let Some(sequence) = self.status.held()
             && let Some(member) = view.members.iter_mut().find(own)
         {
-            let what = format!("waits before record {sequence}, which aborts it");
+            let what = format!("holds at poison record {sequence}");
             member.problems.push(what);
         }
         Ok(view)
     }
 
-    /// Only where no node leads, and this one has the longest log.
+    /// Accepts possible data loss. Allowed only if there is no leader and this node has the longest
+    /// log.
     pub(super) async fn accept_loss(
         &mut self,
         accepted: AcceptedLoss,
@@ -86,7 +89,7 @@ impl CommandContext {
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         match group.ask(AdminRequest::AcceptLoss(accepted)).await {
             Some(AdminResponse::AcceptLoss(Ok(()))) => {
-                tracing::warn!(identity, "cluster: a loss was accepted");
+                tracing::warn!(identity, "cluster: possible data loss accepted");
                 Ok(())
             }
             Some(AdminResponse::AcceptLoss(Err(refused))) => {
@@ -97,7 +100,7 @@ impl CommandContext {
         }
     }
 
-    /// Takes the next step to bring the node `new` into the group, in the place of `old` if it names one.
+    /// Takes the next step of adding node `new` to the cluster, replacing `old` if given.
     pub(super) async fn join(
         &mut self,
         old: Option<u64>,
@@ -106,13 +109,13 @@ impl CommandContext {
     ) -> Result<MembershipChange, Problem> {
         self.cluster_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let question = AdminRequest::Join(JoinRequest {
+        let request = AdminRequest::Join(JoinRequest {
             old: old.map(NodeId),
             new: new.map(NodeId),
             is_standby,
         });
-        let (node, progress) = match group.ask(question).await {
-            Some(AdminResponse::Join(Ok(told))) => told,
+        let (node, progress) = match group.ask(request).await {
+            Some(AdminResponse::Join(Ok(reply))) => reply,
             Some(AdminResponse::Join(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
@@ -131,31 +134,31 @@ impl CommandContext {
         Ok(join_view(node, None, progress))
     }
 
-    /// Begins a change of the policy, or says that it is complete.
+    /// Starts a policy change, or reports its progress.
     pub(super) async fn set_policy(
         &mut self,
-        asked: SetPolicy,
+        requested: SetPolicy,
         identity: &str,
     ) -> Result<PolicyView, Problem> {
-        let SetPolicy { policy, dry_run } = asked;
+        let SetPolicy { policy, dry_run } = requested;
         self.cluster_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let wanted = match policy {
             ClusterPolicy::Durable => AcknowledgePolicy::Durable,
             ClusterPolicy::Replicated => AcknowledgePolicy::Replicated,
         };
-        let question = match dry_run {
+        let request = match dry_run {
             true => AdminRequest::CheckPolicy(wanted),
             false => AdminRequest::SetPolicy(wanted),
         };
-        let (started, done) = match group.ask(question).await {
+        let (started, done) = match group.ask(request).await {
             Some(AdminResponse::SetPolicy(Ok(()))) if dry_run => {
-                let what = "the cluster has the other policy: another command has changed it, or the change was lost in an \
-                            election. `lockstep cluster status` shows it";
+                let what = "the cluster has the other policy: another command changed it, or the change was lost in an \
+                            election. See `lockstep cluster status`";
                 return Err(Problem::new(ProblemCode::Refused, what));
             }
             Some(AdminResponse::SetPolicy(Ok(()))) => {
-                tracing::info!(?policy, identity, "cluster: the policy changes");
+                tracing::info!(?policy, identity, "cluster: policy change started");
                 (true, false)
             }
             Some(AdminResponse::SetPolicy(Err(ChangeRefused::UnderWay))) => (false, false),
@@ -170,21 +173,21 @@ impl CommandContext {
         })
     }
 
-    /// Makes this node go on alone, because its group is lost.
+    /// Force-promotes this node after quorum is lost.
     pub(super) async fn promote(
         &mut self,
-        asked: &PromoteNode,
+        requested: &PromoteNode,
         identity: &str,
     ) -> Result<PromotionView, Problem> {
         let status = self.cluster_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let request = PromotionRequest {
-            fenced_by: asked.fenced_by.clone(),
+            fenced_by: requested.fenced_by.clone(),
             identity: identity.to_owned(),
-            accept_clock: asked.accept_clock,
-            accepted_loss: asked.accept_loss,
+            accept_clock: requested.accept_clock,
+            accepted_loss: requested.accept_loss,
             since_ns: status.now_ns,
-            dry_run: asked.dry_run,
+            dry_run: requested.dry_run,
         };
         let until_ns = group.steps().now_ns() + PROBE_TIMEOUT_NS;
         loop {
@@ -201,7 +204,7 @@ impl CommandContext {
         }
     }
 
-    /// Moves the votes to the site of node `to`. Returns when a node of that site leads.
+    /// Makes the site of node `to` the voting site. Returns when a node of that site is leader.
     pub(super) async fn switch_site(
         &mut self,
         to: u64,
@@ -240,11 +243,12 @@ impl CommandContext {
                     });
                 }
                 Ok(SwitchProgress::Begun) => {
-                    tracing::info!(to, identity, "cluster: the group moves to its standbys");
+                    tracing::info!(to, identity, "cluster: site switch started");
                     (changing_ns, moved) = (Some(now_ns), true);
                 }
                 Ok(SwitchProgress::Changing) => changing_ns = changing_ns.or(Some(now_ns)),
-                // The entry may still be committed, even if this node has dropped it. So this is no refusal any more.
+                // The entry may still be committed, even if this node has dropped it, so a refusal
+                // can no longer be reported.
                 _ if changing_ns.is_some() => {}
                 Ok(SwitchProgress::Waiting(_)) if now_ns < asked_ns + PROBE_TIMEOUT_NS => {}
                 Err(ChangeRefused::NotLeader) => return Err(self.not_leader()),
@@ -265,12 +269,12 @@ impl CommandContext {
     /// Returns when the named node leads, or any other node if none is named. Naming the leader changes nothing.
     pub(super) async fn transfer_leadership(
         &mut self,
-        asked: &TransferLeadership,
+        requested: &TransferLeadership,
         identity: &str,
     ) -> Result<TransferView, Problem> {
         let status = self.cluster_status().await?;
         let node = status.consensus.node.0;
-        if asked.to == Some(node) && self.status.leading().is_some() {
+        if requested.to == Some(node) && self.status.leading().is_some() {
             return Ok(TransferView {
                 from: node,
                 to: node,
@@ -280,7 +284,7 @@ impl CommandContext {
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let begun_ns = group.steps().now_ns();
         match group
-            .ask(AdminRequest::Transfer(asked.to.map(NodeId)))
+            .ask(AdminRequest::Transfer(requested.to.map(NodeId)))
             .await
         {
             Some(AdminResponse::Transfer(Ok(()))) => {}
@@ -288,14 +292,14 @@ impl CommandContext {
             _ => return Err(timed_out()),
         }
         tracing::info!(
-            to = asked.to,
+            to = requested.to,
             identity,
-            "cluster: leadership is handed over"
+            "cluster: leadership transfer started"
         );
         self.successor(&status, begun_ns).await
     }
 
-    /// Waits until another node leads. `status`: from before.
+    /// Waits until another node is leader. `status` is from before the transfer.
     async fn successor(
         &mut self,
         status: &ClusterStatus,
@@ -307,8 +311,7 @@ impl CommandContext {
         let successor = || Some(self.status.leader()).filter(|node| *node != 0 && *node != from);
         let steps = group.steps();
         let Some(to) = steps.wait_until(until_ns, TRANSFER_PAUSE, successor).await else {
-            let what =
-                "the successor has not taken over; `lockstep cluster status` shows who leads";
+            let what = "timed out waiting for the new leader; see `lockstep cluster status`";
             return Err(Problem::new(ProblemCode::TimedOut, what));
         };
         Ok(TransferView {
@@ -321,8 +324,8 @@ impl CommandContext {
 
 fn switch_unconfirmed(to: u64) -> Problem {
     let what = format!(
-        "the switch to the site of node {to} may have begun, and no leader there is confirmed yet: `lockstep cluster status` shows who \
-         leads. It is safe to repeat `lockstep cluster switch-site {to}`"
+        "the switch to the site of node {to} may have started, but no leader there is confirmed yet; see \
+         `lockstep cluster status`. It is safe to repeat `lockstep cluster switch-site {to}`"
     );
     Problem::new(ProblemCode::TimedOut, what)
 }
@@ -354,7 +357,7 @@ fn join_view(node: u64, replaces: Option<u64>, progress: ChangeProgress) -> Memb
     let (state, lag_batches) = match progress {
         ChangeProgress::Proposed => (ChangeState::Proposed, None),
         ChangeProgress::AwaitingNode => (ChangeState::AwaitingNode, None),
-        ChangeProgress::Copying(Copied { done, all }) => {
+        ChangeProgress::Copying(TransferProgress { done, all }) => {
             copied = Some(SyncProgress { done, total: all });
             (ChangeState::Copying, None)
         }
@@ -453,7 +456,7 @@ fn member_view(
     if node == consensus.node {
         (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));
         view.problems = problems(consensus.health);
-        tell_place(&mut view, &status.position);
+        add_position(&mut view, &status.position);
         view.digest = Some(DigestView {
             index: applied.index.0,
             digest: format!("{:016x}", applied.digest),
@@ -471,10 +474,11 @@ fn member_view(
     }
     if let Some(other) = status.peer_reports.iter().find(|other| other.node == node) {
         if let Some(position) = &other.position {
-            tell_place(&mut view, position);
+            add_position(&mut view, position);
         }
         let copied = other.copied;
-        view.copied = copied.map(|Copied { done, all }| SyncProgress { done, total: all });
+        view.copied =
+            copied.map(|TransferProgress { done, all }| SyncProgress { done, total: all });
         view.digest = other.state.map(|state| DigestView {
             index: state.index,
             digest: format!("{:016x}", state.digest),
@@ -483,7 +487,7 @@ fn member_view(
         });
     }
     if let Some(peer) = consensus.peers.iter().find(|peer| peer.node == node) {
-        tell_peer(&mut view, peer, status);
+        add_peer_status(&mut view, peer, status);
     }
     if let Some((_, lag)) = status.lags.iter().find(|(other, _)| *other == node) {
         (view.lag_records, view.lag_ms) = (Some(lag.records), Some(lag.age_ms(wall_ns)));
@@ -491,22 +495,22 @@ fn member_view(
     view
 }
 
-/// What a member says of its log.
-fn tell_place(view: &mut MemberView, position: &LogReport) {
+/// Adds the log position that a node has reported.
+fn add_position(view: &mut MemberView, position: &LogReport) {
     view.last = Some(position.last);
     (view.sequence, view.timestamp) = (Some(position.sequence), Some(position.timestamp));
-    let forgot = match position.restriction {
+    let restriction_name = match position.restriction {
         None => return,
         Some(Restriction::TruncatedTail) => MemberView::TRUNCATED_TAIL,
         Some(Restriction::DataLoss) => MemberView::DATA_LOSS,
     };
-    if !view.problems.iter().any(|name| name == forgot) {
-        view.problems.push(forgot.to_owned());
+    if !view.problems.iter().any(|name| name == restriction_name) {
+        view.problems.push(restriction_name.to_owned());
     }
 }
 
-/// What the leader knows of another member.
-fn tell_peer(view: &mut MemberView, peer: &PeerStatus, status: &ClusterStatus) {
+/// Adds the leader's replication status of a peer.
+fn add_peer_status(view: &mut MemberView, peer: &PeerStatus, status: &ClusterStatus) {
     let Some(last_contact_ns) = peer.last_contact_ns else {
         return;
     };

@@ -1,4 +1,4 @@
-//! Reports to the event log what operators did: who, what, and with which result.
+//! Writes admin commands to the event log: operator, command and result.
 
 use super::context::CommandContext;
 use super::views;
@@ -10,10 +10,11 @@ use lockstep_runtime::event_log;
 
 use std::fs;
 
-/// Refused attempts in the log: this number at once, then one in each period. Any user of the host can cause them.
+/// Rate limit for logging denied requests: this burst, then one per period. Any local user can
+/// cause them.
 pub const REFUSALS_BURST: u32 = 20;
 pub const REFUSALS_PERIOD_NS: u64 = 1_000_000_000;
-/// Highest number of characters that are shown of a command. The journal has the whole command.
+/// Commands are truncated to this many characters. The journal has the full command.
 const COMMAND_LENGTH_MAX: usize = 500;
 
 /// The name of a user of this host, if `/etc/passwd` has it.
@@ -28,13 +29,13 @@ fn user_name(uid: u32) -> String {
     named.unwrap_or_else(|| uid.to_string())
 }
 
-/// The last answer to a command that is repeated until it is done. `lockstep cluster replace` asks five times a second, for as long
-/// as it takes somebody to set up a machine.
+/// The last reply to a command that is polled until it completes. `lockstep cluster replace` polls
+/// five times a second, for as long as it takes to set up a machine.
 #[derive(Debug, Default)]
-pub struct Steps(Option<Reply>);
+pub struct RepeatFilter(Option<Reply>);
 
-impl Steps {
-    /// Whether the answer is the last one again, so that the log need not have it.
+impl RepeatFilter {
+    /// Whether the reply repeats the last one, and so need not be logged.
     pub fn is_repetition(&mut self, outcome: &Outcome) -> bool {
         let step = match outcome {
             // The lag differs each time.
@@ -54,7 +55,8 @@ impl Steps {
     }
 }
 
-/// Logs a command and its result. Commands that only read are left out, because a dashboard may send them all day.
+/// Logs a command and its result. Read-only commands are omitted, because a dashboard may send them
+/// all day.
 pub fn command(peer: &Peer, identity: &str, command: &Command, outcome: &Outcome) {
     if command.is_view() {
         return;
@@ -73,7 +75,7 @@ pub fn command(peer: &Peer, identity: &str, command: &Command, outcome: &Outcome
             identity,
             command = text,
             state = state(outcome).as_deref(),
-            "operator's command done"
+            "admin command executed"
         ),
         Some(reason) => {
             tracing::warn!(
@@ -81,17 +83,17 @@ pub fn command(peer: &Peer, identity: &str, command: &Command, outcome: &Outcome
                 identity,
                 command = text,
                 reason,
-                "operator's command refused"
+                "admin command refused"
             );
         }
     }
 }
 
-/// How far a change of the group's members is, or that a change of the rules has no effect yet.
+/// The progress of a membership change or snapshot, or that a feature change awaits confirmation.
 fn state(outcome: &Outcome) -> Option<String> {
     match outcome {
         Outcome::Ok(Reply::Records(result)) if result.pending => {
-            Some("waits for another user".to_owned())
+            Some("awaiting confirmation".to_owned())
         }
         Outcome::Ok(Reply::Membership(change)) => Some(views::lower(change.state)),
         Outcome::Ok(Reply::Snapshot(snapshot)) => Some(views::lower(snapshot.state)),
@@ -113,7 +115,7 @@ fn refusal(outcome: &Outcome) -> Option<String> {
                 failed
                     .reason
                     .as_deref()
-                    .unwrap_or("its result is not known")
+                    .unwrap_or("result unknown")
                     .to_owned(),
             )
         }
@@ -121,7 +123,7 @@ fn refusal(outcome: &Outcome) -> Option<String> {
     }
 }
 
-/// Logs that a user tried something which this user may not do.
+/// Logs a request that was denied for lack of permission.
 pub fn not_permitted(context: &mut CommandContext, peer: &Peer, problem: &Problem) {
     if problem.code != ProblemCode::NotPermitted {
         return;
@@ -131,7 +133,7 @@ pub fn not_permitted(context: &mut CommandContext, peer: &Peer, problem: &Proble
         tracing::warn!(
             user,
             suppressed,
-            "admin command of a user without permission"
+            "admin command denied: user lacks permission"
         );
     }
 }
@@ -143,8 +145,8 @@ mod tests {
 
     /// Story: `cluster add` waited for a machine, and wrote five lines a second to the event log.
     #[test]
-    fn a_command_that_waits_is_logged_when_its_state_changes() {
-        let mut steps = Steps::default();
+    fn logs_polled_command_only_on_state_change() {
+        let mut repeats = RepeatFilter::default();
         let mut is_logged = |state, lag_batches| {
             let change = MembershipChange {
                 node: 4,
@@ -153,16 +155,16 @@ mod tests {
                 lag_batches,
                 copied: None,
             };
-            !steps.is_repetition(&Outcome::Ok(change.into()))
+            !repeats.is_repetition(&Outcome::Ok(change.into()))
         };
         assert!(is_logged(ChangeState::AwaitingNode, None));
         assert!(!is_logged(ChangeState::AwaitingNode, None));
         assert!(is_logged(ChangeState::CatchingUp, Some(9)));
         assert!(!is_logged(ChangeState::CatchingUp, Some(3)));
         assert!(is_logged(ChangeState::Done, None));
-        // Other commands are always logged, however often they are given.
+        // Other commands are always logged, even if repeated.
         let close = Outcome::Ok(Reply::Records(Default::default()));
-        assert!(!steps.is_repetition(&close));
-        assert!(!steps.is_repetition(&close));
+        assert!(!repeats.is_repetition(&close));
+        assert!(!repeats.is_repetition(&close));
     }
 }

@@ -3,7 +3,7 @@
 use super::bypass_control::BypassControl;
 use super::monitor::ClusterMonitor;
 use super::submit::Submitter;
-use crate::disk_space::SpaceWatch;
+use crate::disk_space::SpaceMonitor;
 use crate::schedule::Schedule;
 use lockstep_api::admin::protocol::{Command, Reply};
 use lockstep_api::config::Config;
@@ -22,28 +22,29 @@ use std::sync::Arc;
 pub struct CommandContext {
     pub config: Config,
     pub queries: EngineQueries,
-    /// Consensus of a group; `None`: this node runs alone.
+    /// Client of the consensus agent. `None` on a single node.
     pub group: Option<ReplicaClient>,
     pub submitter: Submitter,
     pub schedule: Schedule,
     pub passwords: Passwords,
-    pub space: SpaceWatch,
+    pub space: SpaceMonitor,
     pub status: Arc<Status>,
-    /// `None`: there is no agent for snapshots.
+    /// `None` if the snapshot agent is not running.
     pub snapshots: Option<Arc<SnapshotRequest>>,
     pub bypass: BypassControl,
     /// Limits how many lines users without permission can cause in the event log.
     pub refusals: Bucket,
-    /// `None`: the node runs alone.
-    pub watch: Option<ClusterMonitor>,
+    /// `None` on a single node.
+    pub monitor: Option<ClusterMonitor>,
     pub platform: SharedPlatform,
-    /// The last changes of features that this node has carried out: their records, and who gave the command.
-    pub featured: Vec<FeatureChanged>,
+    /// Recent feature changes executed by this node, with their operators.
+    pub feature_changes: Vec<FeatureChanged>,
     pub unfinished: Unfinished,
 }
 
 impl CommandContext {
-    /// Present venue time, in ns since the Unix epoch. Days and instruments change by the same clock.
+    /// Current venue time, in ns since the Unix epoch. Trading days and instrument schedules follow
+    /// this clock.
     pub fn venue_now_ns(&self) -> u64 {
         let wall_ns = self.platform.wall_ns();
         wall_ns.saturating_add(self.status.clock_ahead_ns(wall_ns))
@@ -55,11 +56,11 @@ impl CommandContext {
     }
 }
 
-/// Who gave a command that changed a feature.
+/// A feature change and the operator who made it.
 #[derive(Clone, Debug)]
 pub struct FeatureChanged {
     pub record: u64,
-    /// Number of the feature; 0: the number of operators.
+    /// Feature number, or 0 for a change of the required number of operators.
     pub feature: u32,
     pub by: String,
 }

@@ -1,4 +1,4 @@
-//! Trading days by command: opened, closed now or later, and opened again.
+//! Trading day commands: open, reopen, and close now or after a delay.
 
 use super::context::CommandContext;
 use super::records::malformed;
@@ -29,13 +29,13 @@ impl CommandContext {
         };
         let day = day.ok_or_else(|| match date {
             None => malformed("the clock is out of range"),
-            Some(date) => malformed(format!("{date} is no date YYYYMMDD")),
+            Some(date) => malformed(format!("{date} is not a valid date (YYYYMMDD)")),
         })?;
         self.put_opening(&day, false, identity).await
     }
 
-    /// Opens the last date again, as a trading session with another name: the first session's stream has ended, and its
-    /// numbers must not be used again.
+    /// Reopens the last date under a new session name: the first session's stream has ended, and
+    /// its sequence numbers must not be reused.
     pub(super) async fn reopen_day(&mut self, identity: &str) -> Result<CommandResult, Problem> {
         let last = views::last_day(&self.queries).await?;
         let now_ns = self.venue_now_ns();
@@ -57,11 +57,11 @@ impl CommandContext {
             open.session_name = SessionName::following(&last.session_name, day.date, last.timeline);
         } else if is_reopening {
             open.session_name = day::next_session_name(last.date, &last.session_name)
-                .ok_or_else(|| malformed("the day was opened again too often"))?;
+                .ok_or_else(|| malformed("the day has been reopened too many times"))?;
         }
         if !last.open && self.schedule.is_over(day.date, self.venue_now_ns()) {
             return Err(views::not_found(format!(
-                "the day of {} is over by the calendar, which would close it again at once: give a later day.close_at in \
+                "day {} has ended according to the calendar and would close again immediately: set a later day.close_at in \
                  the configuration, `reload --apply`, then open the day",
                 day.date
             )));
@@ -80,7 +80,7 @@ impl CommandContext {
                 format!("a day is open ({}); close it first", last.date)
             } else if day.date <= last.date {
                 format!(
-                    "the date is not after the last day's ({0}); use reopen-day to open {0} again",
+                    "the date is not after the last day's ({0}); use reopen-day to reopen {0}",
                     last.date
                 )
             } else {
@@ -119,7 +119,7 @@ impl CommandContext {
         let note = if after.is_left_open() {
             let orders = views::open_order_count(&self.queries).await?;
             format!(
-                "the close of today is left out: by the file the open day {date} ended {}, so it would close now, with \
+                "today's close is not applied: according to the file, the open day {date} ended {}, so it would close now, with \
                  {orders} open orders. It ends {}; use close-day to close it now",
                 at(after.calendar_end_ns()),
                 at(ends)
@@ -144,37 +144,37 @@ impl CommandContext {
             let date = views::last_day(&self.queries)
                 .await
                 .map_or(0, |day| day.date);
-            tracing::warn!("{date} will not open again by itself; use reopen-day");
+            tracing::warn!("{date} will not reopen automatically; use reopen-day");
         }
         Ok(records.into())
     }
 
-    /// Announces a close, which [`Self::keep_day`] can cancel. The log has the announcement, so that it outlives a restart
-    /// and a change of the leader.
+    /// Announces a close, which [`Self::keep_day`] can cancel. The announcement is logged, so it
+    /// survives a restart and a leader change.
     pub(super) async fn close_day_in(
         &mut self,
-        asked: &CloseDayIn,
+        request: &CloseDayIn,
         identity: &str,
     ) -> Result<CommandResult, Problem> {
-        if asked.delay_ms > CLOSE_DELAY_MS_MAX {
+        if request.delay_ms > CLOSE_DELAY_MS_MAX {
             return Err(malformed(format!(
-                "close_day_in: {} ms: at most an hour; a later close belongs into day.half_days of the configuration",
-                asked.delay_ms
+                "close_day_in: {} ms: at most an hour is allowed; for a later close, set day.half_days in the configuration",
+                request.delay_ms
             )));
         }
         if !views::last_day(&self.queries).await?.open {
             return Err(views::not_found("no day is open"));
         }
-        let at_ns = self.venue_now_ns() + asked.delay_ms * 1_000_000;
+        let at_ns = self.venue_now_ns() + request.delay_ms * 1_000_000;
         let records = self.apply(&[handover(at_ns, identity)], identity).await;
         if records.iter().any(|r| r.outcome == RecordOutcome::Refused) {
             return Ok(records.into());
         }
         self.schedule.announce_close(at_ns, identity);
         tracing::warn!(
-            delay_ms = asked.delay_ms,
+            delay_ms = request.delay_ms,
             identity,
-            "the trading day will be closed"
+            "close of the trading day announced"
         );
         Ok(self.announced(records))
     }
@@ -184,16 +184,13 @@ impl CommandContext {
             return Err(views::not_found("no close was announced"));
         }
         let records = self.apply(&[handover(0, identity)], identity).await;
-        tracing::info!(
-            identity,
-            "the announced close of the trading day was taken back"
-        );
+        tracing::info!(identity, "announced close of the trading day cancelled");
         Ok(self.announced(records))
     }
 
-    /// Reports once after a start what keeps members from trading: no open day, and halts, as after an outage. Only the
-    /// operator can end such a halt.
-    pub async fn say_what_is_closed(&mut self) {
+    /// Logs once after startup what prevents trading: no open day, or halted instruments, as after
+    /// an outage. Only an operator can end such a halt.
+    pub async fn log_trading_blockers(&mut self) {
         if let Ok(day) = views::last_day(&self.queries).await
             && !day.open
         {
@@ -201,7 +198,7 @@ impl CommandContext {
                 Some(at_ns) => day::clock_text(&self.config.day, at_ns),
                 None => "when an operator opens it".to_owned(),
             };
-            tracing::warn!(next = %opens, "no trading day is open: members cannot log in");
+            tracing::warn!(next = %opens, "no trading day is open: clients cannot log in");
         }
         let halted = views::instrument_ids(&self.queries, |it| it.state == TradingState::Halted);
         let halted = halted.await.unwrap_or_default();
@@ -211,7 +208,7 @@ impl CommandContext {
             tracing::warn!(
                 count = halted.len(),
                 first = %first.join(" "),
-                "instruments are halted: call an auction (`lockstep admin start-auction`) or resume them when members are back"
+                "instruments are halted: start an auction (`lockstep admin start-auction`) or resume them when participants have reconnected"
             );
         }
     }
@@ -225,7 +222,7 @@ impl CommandContext {
     }
 }
 
-/// The record that keeps an announced close; 0 = none is announced.
+/// The record that persists an announced close; 0 = none.
 pub(super) fn handover(closes_at: u64, identity: &str) -> Vec<u8> {
     record(&Handover { closes_at }, &[], identity)
 }

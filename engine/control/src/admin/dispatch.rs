@@ -19,12 +19,13 @@ use lockstep_storage::snapshot::SnapshotRequest;
 use lockstep_wire::soup::User;
 
 impl CommandContext {
-    /// Executes one command of the operator with this identity. Of a list, it returns the first page.
+    /// Executes one command under the operator's identity. For a list, returns the first page.
     pub async fn execute(&mut self, command: &Command, identity: &str) -> Outcome {
         self.execute_page(command, 0, identity).await.0
     }
 
-    /// The same for the page of a list that follows the id `after`. Also returns the cursor of the next page.
+    /// Like [`Self::execute`], but returns the page after id `after`, and the cursor of the next
+    /// page.
     pub(super) async fn execute_page(
         &mut self,
         command: &Command,
@@ -70,7 +71,7 @@ impl CommandContext {
     }
 
     async fn reply(&mut self, command: &Command, identity: &str) -> Result<Reply, Problem> {
-        self.check_leads(command)?;
+        self.require_leader(command)?;
         self.audit(command, identity).await?;
         let queries = &self.queries;
         Ok(match command {
@@ -78,7 +79,7 @@ impl CommandContext {
             Command::ShowDay => views::day(queries, &self.config.day, &self.schedule)
                 .await?
                 .into(),
-            Command::ShowBounds => views::bounds(queries).await?.into(),
+            Command::ShowCapacity => views::capacity(queries).await?.into(),
             Command::ShowCounters => self.counters()?.into(),
             Command::ShowBook(show) => views::book(queries, show).await?.into(),
             Command::ShowOrders(show) => views::orders(queries, show).await?.into(),
@@ -106,7 +107,7 @@ impl CommandContext {
             Command::Reload(reload) => self.reload(reload.apply, identity).await?.bounded().into(),
             Command::TakeSnapshot => {
                 let ticket = self.snapshots()?.ask();
-                tracing::info!(ticket, identity, "a snapshot was asked for");
+                tracing::info!(ticket, identity, "snapshot requested");
                 self.snapshot(ticket)?.into()
             }
             Command::ShowSnapshot(show) => self.snapshot(show.ticket)?.into(),
@@ -192,13 +193,13 @@ impl CommandContext {
         if let Command::DefineSession(define) = command
             && let Some(user) = define.user.as_deref().and_then(|user| User::new(user).ok())
         {
-            let counting = credentials::renamed(&self.passwords.all(), define.id, user);
-            self.passwords.replace(counting);
+            let effective = credentials::renamed(&self.passwords.all(), define.id, user);
+            self.passwords.replace(effective);
         }
     }
 
     async fn status(&mut self) -> Result<StatusView, Problem> {
-        struct Seen {
+        struct Summary {
             term: u64,
             index: u64,
             sequence: u64,
@@ -211,10 +212,10 @@ impl CommandContext {
             grace_ns: u64,
             day: inspect::DayView,
         }
-        let seen = self
+        let summary = self
             .queries
-            .ask(None, |machine: &StateMachine, seen| {
-                *seen = Some(Seen {
+            .ask(None, |machine: &StateMachine, summary| {
+                *summary = Some(Summary {
                     term: machine.last_term().0,
                     index: machine.last_index().0,
                     sequence: machine.last_sequence().0,
@@ -229,7 +230,7 @@ impl CommandContext {
                 });
             })
             .await;
-        let seen = seen.flatten().ok_or_else(views::timed_out)?;
+        let summary = summary.flatten().ok_or_else(views::timed_out)?;
         let counts = views::counts(&self.queries).await?;
         let space = self.space.space();
         Ok(StatusView {
@@ -237,7 +238,7 @@ impl CommandContext {
             pid: std::process::id(),
             data_directory: self.config.data.directory.display().to_string(),
             policy: match self.config.acknowledge.policy {
-                // The configuration only says what a new group begins with.
+                // The configuration only sets a new cluster's initial policy.
                 _ if self.group.is_some() => match self.status.may_defer_writes() {
                     true => "replicated".to_owned(),
                     false => "durable".to_owned(),
@@ -246,36 +247,37 @@ impl CommandContext {
                 AcknowledgementPolicy::Local => "local".to_owned(),
                 AcknowledgementPolicy::Replicated => "replicated".to_owned(),
             },
-            term: seen.term,
-            index: seen.index,
-            sequence: seen.sequence,
-            timestamp: seen.timestamp,
-            digest: format!("{:016x}", seen.digest),
-            open_orders: seen.open_orders,
+            term: summary.term,
+            index: summary.index,
+            sequence: summary.sequence,
+            timestamp: summary.timestamp,
+            digest: format!("{:016x}", summary.digest),
+            open_orders: summary.open_orders,
             firms: counts.firms,
             sessions: counts.sessions,
             sessions_connected: counts.sessions_connected,
             instruments: counts.instruments,
-            stale: seen.counters.stale,
-            refused: seen.counters.refused,
-            silent: seen.counters.silent,
-            entry: views::lower(seen.entry),
-            is_cancel_only: seen.is_cancel_only,
-            disk_free_bytes: space.map(|space| space.room.free),
+            stale: summary.counters.stale,
+            refused: summary.counters.refused,
+            silent: summary.counters.silent,
+            entry: views::lower(summary.entry),
+            is_cancel_only: summary.is_cancel_only,
+            disk_free_bytes: space.map(|space| space.disk.free),
             disk_days_left: space.and_then(|space| space.days_left),
-            grace_ns: seen.grace_ns,
+            grace_ns: summary.grace_ns,
             clock_ahead_ns: self.clock_ahead_ns(),
             log_lines_lost: event_log::lost(),
-            day: views::day_view(&seen.day, &self.config.day, &self.schedule),
+            day: views::day_view(&summary.day, &self.config.day, &self.schedule),
         })
     }
 
     fn snapshots(&self) -> Result<&SnapshotRequest, Problem> {
-        let none = || views::not_found("this node runs no agent `snapshot`".to_owned());
+        let none =
+            || views::not_found("the `snapshot` agent is not running on this node".to_owned());
         self.snapshots.as_deref().ok_or_else(none)
     }
 
-    /// The state of a requested snapshot. The node does not wait for it; the client asks again.
+    /// The state of a requested snapshot. Does not wait: the client polls.
     fn snapshot(&self, ticket: u64) -> Result<SnapshotView, Problem> {
         let request = self.snapshots()?;
         let (state, index) = match request.result(ticket) {

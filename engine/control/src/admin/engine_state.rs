@@ -23,26 +23,26 @@ impl<'a> EngineState<'a> {
         }
     }
 
-    /// Returns whether a question was not answered. Then the result of the comparison must not be used.
+    /// Whether a query has timed out. If so, results derived from this state must not be used.
     pub fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Relaxed)
     }
 
     async fn ask<R: Send + 'static>(
         &self,
-        look: impl Fn(&StateMachine) -> Option<R> + Send + 'static,
+        read: impl Fn(&StateMachine) -> Option<R> + Send + 'static,
     ) -> Option<R> {
         if self.has_failed() {
             return None;
         }
-        let answer = self
+        let result = self
             .queries
-            .ask(None, move |machine, answer| {
-                *answer = Some(look(machine));
+            .ask(None, move |machine, result| {
+                *result = Some(read(machine));
             })
             .await;
-        self.failed.store(answer.is_none(), Ordering::Relaxed);
-        answer.flatten().flatten()
+        self.failed.store(result.is_none(), Ordering::Relaxed);
+        result.flatten().flatten()
     }
 }
 

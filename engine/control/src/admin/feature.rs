@@ -1,4 +1,4 @@
-//! Features of matching: turns a change into its record, and judges a change beforehand.
+//! Matching features: translates changes into records, and validates them in advance.
 
 mod change;
 mod explain;
@@ -31,27 +31,30 @@ use explain::Explainer;
 
 fn feature_of(name: &str) -> Result<&'static Feature, Problem> {
     let unknown = || {
-        let what = format!("no feature {name:?}; `lockstep feature list` shows all of this node");
+        let what = format!(
+            "no feature {name:?}; `lockstep feature list` shows those that this node supports"
+        );
         views::not_found(what)
     };
     Feature::of_name(name).ok_or_else(unknown)
 }
 
-fn asked(asked: &FeatureValue) -> Result<(&'static Feature, u64), Problem> {
-    let feature = feature_of(&asked.name)?;
-    let value = parse_feature_value(feature, &asked.value);
+fn parse_value(requested: &FeatureValue) -> Result<(&'static Feature, u64), Problem> {
+    let feature = feature_of(&requested.name)?;
+    let value = parse_feature_value(feature, &requested.value);
     let value = value.map_err(|error| malformed(format!("{}: {error}", feature.name)))?;
     Ok((feature, value))
 }
 
 /// The record that gives a feature its value. It also describes the feature.
 pub(super) fn activate(wanted: &FeatureValue, instrument: u32) -> Result<Vec<u8>, Problem> {
-    let (feature, value) = asked(wanted)?;
+    let (feature, value) = parse_value(wanted)?;
     let parts = feature.activation_parts();
     let mut parts: Vec<_> = parts.map(|(tag, text)| (tag, text.to_vec())).into();
     parts.extend(wanted.at.map(at_part));
     if wanted.guards.len() > GUARDS_MAX || wanted.without.len() > MEMBERS_MAX {
-        let what = format!("more than {GUARDS_MAX} guards, or than {MEMBERS_MAX} nodes");
+        let what =
+            format!("at most {GUARDS_MAX} guards and {MEMBERS_MAX} exempt nodes are allowed");
         return Err(malformed(what));
     }
     let guards = wanted.guards.iter();
@@ -67,8 +70,8 @@ pub(super) fn activate(wanted: &FeatureValue, instrument: u32) -> Result<Vec<u8>
 
 pub(super) fn revert(wanted: &RevertFeature, instrument: u32) -> Result<Vec<u8>, Problem> {
     if wanted.at.is_some() && !wanted.default {
-        let what = "which change will be the last one by then is not known: plan the value that you want (`activate`), or say \
-                    that the feature ends (`--default`)";
+        let what = "cannot plan a revert of the latest change, which may differ by then: plan the value (`activate`) or \
+                    the end of the feature (`--default`)";
         return Err(malformed(what.to_owned()));
     }
     let body = body::RevertFeature {
@@ -103,7 +106,9 @@ pub(super) fn confirm(wanted: &ConfirmFeature) -> Result<Vec<u8>, Problem> {
 
 pub(super) fn set_operators(set: SetFeatureOperators) -> Result<Vec<u8>, Problem> {
     if !(1..=2).contains(&set.operators) {
-        return Err(malformed("one operator or two can be needed".to_owned()));
+        return Err(malformed(
+            "the number of required operators must be 1 or 2".to_owned(),
+        ));
     }
     let body = body::SetFeatureOperators {
         operators: set.operators,
@@ -122,7 +127,7 @@ fn at_part(at: FeatureTime) -> (PartTag, Vec<u8>) {
 fn timestamp_of(at: FeatureTime) -> Timestamp {
     match at {
         FeatureTime::DayOpen => AT_DAY_OPEN,
-        // 0 would mean the next day. The state machine refuses 1, because this time is over.
+        // 0 would mean the next day. The state machine refuses 1, because it is in the past.
         FeatureTime::Time(at) => Timestamp(at.max(1)),
     }
 }
@@ -167,26 +172,27 @@ fn guard_view(guard: &Guard) -> FeatureGuard {
     }
 }
 
-/// A judged activation: the value before and after it, and why it would be refused.
-struct Judged {
+/// The result of validating an activation: the value before and after it, and why it would be
+/// refused.
+struct Validation {
     before: String,
     after: String,
     refusal: Option<Refusal>,
     warnings: Vec<String>,
 }
 
-/// Judges an activation as the state machine would, and changes nothing.
-fn judge(machine: &StateMachine, wanted: &FeatureValue) -> Result<Judged, Problem> {
-    let (feature, value) = asked(wanted)?;
+/// Validates an activation as the state machine would, without changing anything.
+fn validate(machine: &StateMachine, wanted: &FeatureValue) -> Result<Validation, Problem> {
+    let (feature, value) = parse_value(wanted)?;
     let named = |symbol: &String| -> Result<InstrumentId, Problem> {
         let instrument = views::instrument_named(machine, views::symbol(symbol)?);
         instrument.ok_or_else(|| views::not_found(format!("no instrument {symbol:?}")))
     };
     let instrument = wanted.symbol.as_ref().map(named).transpose()?;
-    let (before, judged) = match instrument {
+    let (before, validation) = match instrument {
         None => (
             machine.features().value(feature),
-            judge_for_venue(machine, feature, value, wanted),
+            validate_for_venue(machine, feature, value, wanted),
         ),
         Some(instrument) => (
             machine.value_for(feature.number, instrument),
@@ -195,23 +201,23 @@ fn judge(machine: &StateMachine, wanted: &FeatureValue) -> Result<Judged, Proble
     };
     let unknown = unknown_node(machine.members(), &wanted.without).map(|_| Refusal::FeatureNode);
     let mut warnings = Vec::new();
-    if judged.is_ok() {
+    if validation.is_ok() {
         warnings.extend(warnings::of_value(machine, feature, value, instrument));
         let guards = wanted.guards.iter().map(guard_of);
         warnings
             .extend(guards.filter_map(|guard| warnings::of_guard(machine, feature, value, &guard)));
     }
-    let lacks = lacking_member(machine.members(), feature, &wanted.without);
+    let lacks = blocking_node(machine.members(), feature, &wanted.without);
     let lacks = lacks.map(|_| Refusal::FeatureMember);
-    Ok(Judged {
+    Ok(Validation {
         before: feature_value(feature, before),
         after: feature_value(feature, value),
-        refusal: unknown.or(judged.err()).or(lacks),
+        refusal: unknown.or(validation.err()).or(lacks),
         warnings,
     })
 }
 
-fn judge_for_venue(
+fn validate_for_venue(
     machine: &StateMachine,
     feature: &Feature,
     value: u64,
@@ -225,17 +231,17 @@ fn judge_for_venue(
     guards.map(|_| ()).ok_or(Refusal::FeatureGuard)
 }
 
-impl Judged {
+impl Validation {
     fn view(
         self,
         explainer: &Explainer<'_>,
         wanted: &FeatureValue,
-        present: &FeatureSnapshot,
+        current: &FeatureSnapshot,
     ) -> FeatureChecked {
         let command = Command::ActivateFeature(wanted.clone());
         let refusal = self
             .refusal
-            .map(|why| explainer.refusal(why, &command, present));
+            .map(|why| explainer.refusal(why, &command, current));
         FeatureChecked {
             name: wanted.name.clone(),
             before: self.before,
@@ -253,31 +259,32 @@ async fn check(
     explainer: &Explainer<'_>,
     wanted: &FeatureValue,
 ) -> Result<FeatureChecked, Problem> {
-    let asked = wanted.clone();
-    let look = move |machine: &StateMachine, answer: &mut Option<_>| {
-        *answer = Some((judge(machine, &asked), FeatureSnapshot::of(machine)));
+    let requested = wanted.clone();
+    let read = move |machine: &StateMachine, result: &mut Option<_>| {
+        *result = Some((validate(machine, &requested), FeatureSnapshot::of(machine)));
     };
-    let judged = queries.ask(None, look).await;
-    let (judged, present) = judged.flatten().ok_or_else(views::timed_out)?;
-    Ok(judged?.view(explainer, wanted, &present))
+    let validation = queries.ask(None, read).await;
+    let (validation, current) = validation.flatten().ok_or_else(views::timed_out)?;
+    Ok(validation?.view(explainer, wanted, &current))
 }
 
-/// Judges an activation by a state that a tool has made from the log.
+/// Validates an activation against a state that a tool has replayed from the log.
 pub fn check_in(machine: &StateMachine, wanted: &FeatureValue) -> Result<FeatureChecked, Problem> {
     let explainer = Explainer {
         day: &DayConfig::default(),
         by: &[],
     };
     let mut checked =
-        judge(machine, wanted)?.view(&explainer, wanted, &FeatureSnapshot::of(machine));
+        validate(machine, wanted)?.view(&explainer, wanted, &FeatureSnapshot::of(machine));
     if wanted.symbol.is_none() && feature_of(&wanted.name)?.concerns_live_orders() {
         checked.add_orders(orders_in(machine, &wanted.name)?);
     }
     Ok(checked)
 }
 
-/// The first member that holds an activation back. What earlier activations excepted does not count.
-fn lacking_member<'a>(
+/// The first node that blocks an activation because it lacks the feature. Exemptions from earlier
+/// activations do not apply.
+fn blocking_node<'a>(
     members: &'a [Member],
     feature: &Feature,
     without: &[u64],
@@ -286,7 +293,7 @@ fn lacking_member<'a>(
     members.iter().find(lacks)
 }
 
-/// The first node that an activation excepts and that is not in the cluster.
+/// The first exempted node that is not in the cluster.
 fn unknown_node(members: &[Member], without: &[u64]) -> Option<u64> {
     let is_member = |node: &u64| members.iter().any(|member| member.report.node == *node);
     without.iter().copied().find(|node| !is_member(node))

@@ -5,41 +5,42 @@ use lockstep_core::StateMachine;
 use lockstep_runtime::agent::Now;
 use std::time::Duration;
 
-/// Between two questions to the engine.
+/// Interval between engine queries.
 const PERIOD: Duration = Duration::from_secs(1);
 
 impl CommandContext {
-    /// Watches disk and leader. Call it often: it asks the engine once a second.
-    pub async fn watch_group(&mut self, now: Now) {
+    /// Checks the disks and whether a leader serves clients. May be called often: it queries the
+    /// engine once a second.
+    pub async fn check_health(&mut self, now: Now) {
         let now_ns = now.monotonic_ns;
         let serves = self.status.is_serving();
-        let Some(watch) = &mut self.watch else {
+        let Some(monitor) = &mut self.monitor else {
             return;
         };
-        let is_due = now_ns >= watch.next_ns;
+        let is_due = now_ns >= monitor.next_ns;
         if is_due {
-            watch.next_ns = now_ns + PERIOD.as_nanos() as u64;
-            let asked = self.queries.ask(None, |machine: &StateMachine, answer| {
-                *answer = Some(machine.handover().term);
+            monitor.next_ns = now_ns + PERIOD.as_nanos() as u64;
+            let query = self.queries.ask(None, |machine: &StateMachine, result| {
+                *result = Some(machine.handover().term);
             });
-            if let Some(served) = asked.await.flatten() {
-                watch.served_term = served.0;
+            if let Some(served) = query.await.flatten() {
+                monitor.served_term = served.0;
             }
         }
         let leader_term = self.status.leader_history.leader_term();
-        if serves || (leader_term != 0 && leader_term == watch.served_term) {
+        if serves || (leader_term != 0 && leader_term == monitor.served_term) {
             self.status.leader_history.set_served(now_ns);
         }
         self.status.set_disk_full(self.space.is_nearly_full());
         if is_due && serves {
-            // What could not be written now comes with the next look.
+            // Reports that cannot be written now are retried at the next check.
             self.report_members().await;
         }
     }
 
-    /// Warns of a disk that fills up while another node leads. Returns the time until the next look.
-    pub fn watch_disks(&mut self, now: Now) -> Duration {
-        self.space.watch(now, self.platform.wall_ns());
+    /// Warns of low disk space while another node is leader. Returns the time until the next check.
+    pub fn check_disks(&mut self, now: Now) -> Duration {
+        self.space.check_as_follower(now, self.platform.wall_ns());
         PERIOD
     }
 }

@@ -1,7 +1,8 @@
-//! Writes into the log which nodes belong to the group, and which features each node's program supports. Also shows this to
-//! operators.
+//! Logs the cluster's membership and the features that each node's binary supports, and shows them
+//! to operators.
 //!
-//! The state machine reads it from the log to decide whether a feature may be activated. So all nodes decide alike.
+//! The state machine decides from these records whether a feature may be activated, so all nodes
+//! reach the same decision.
 
 use super::context::CommandContext;
 use super::views;
@@ -16,12 +17,12 @@ use lockstep_raft::{Membership, NodeId};
 use lockstep_record::command::ReportMember;
 
 impl CommandContext {
-    /// Writes into the log what the connected members have said of their programs, and who the members are if the log
-    /// does not know that yet. Only the leader calls it. Returns false if the engine or consensus does not answer, or the
-    /// node stops.
+    /// Logs the capabilities that connected nodes have reported, and the membership if it is not
+    /// logged yet. Leader only. Returns false if the engine or consensus times out, or the node
+    /// stops.
     ///
-    /// It never waits for the result: while the group cannot commit, operators need this task for other things. The records
-    /// are before any later command of an operator.
+    /// Never waits for the result: operators need this task while the cluster cannot commit. The
+    /// records precede any later admin command.
     pub(super) async fn report_members(&mut self) -> bool {
         let Ok(known) = known(&self.queries).await else {
             return false;
@@ -29,17 +30,17 @@ impl CommandContext {
         let Ok(status) = self.cluster_status().await else {
             return false;
         };
-        let Some(watch) = &mut self.watch else {
+        let Some(monitor) = &mut self.monitor else {
             return true;
         };
         let membership = &status.consensus.membership;
-        let mut reports = lacking(&known, membership, status.reports());
-        let has_members = !known.is_empty() || watch.has_told_members();
+        let mut reports = missing_reports(&known, membership, status.reports());
+        let has_members = !known.is_empty() || monitor.has_submitted_membership();
         let mut records = Vec::new();
         if !has_members {
             records.push(members::to_record(membership));
         }
-        watch.take_new_reports(&mut reports);
+        monitor.take_new_reports(&mut reports);
         records.extend(reports.iter().map(|report| record(report, &[], OPERATOR)));
         self.submitter.push(&records).await
     }
@@ -47,7 +48,7 @@ impl CommandContext {
     pub(super) async fn feature_members(&mut self) -> Result<Vec<NodeCapabilities>, Problem> {
         let members = known(&self.queries).await?;
         if members.is_empty() {
-            // It runs alone, and the log need not know its program.
+            // A single node need not log its capabilities.
             let node = self.config.cluster.node;
             let report = capabilities::of_this_binary(node, &*self.platform);
             return Ok(vec![member_view(&Member::reporting(report))]);
@@ -56,29 +57,29 @@ impl CommandContext {
     }
 }
 
-/// The members as the log knows them.
+/// The nodes as recorded in the log.
 async fn known(queries: &EngineQueries) -> Result<Vec<Member>, Problem> {
     let all = Vec::with_capacity(MEMBERS_MAX);
-    let asked = queries.ask(all, |machine: &StateMachine, all: &mut Vec<Member>| {
+    let query = queries.ask(all, |machine: &StateMachine, all: &mut Vec<Member>| {
         all.extend_from_slice(machine.members());
     });
-    asked.await.ok_or_else(views::timed_out)
+    query.await.ok_or_else(views::timed_out)
 }
 
-/// The same from a state that a tool has made from the log.
+/// The nodes' capabilities, in a state that a tool has replayed from the log.
 pub fn members_in(machine: &StateMachine) -> Vec<NodeCapabilities> {
     machine.members().iter().map(member_view).collect()
 }
 
-/// The reports of members that the log lacks.
-fn lacking(
+/// The capability reports that are not in the log yet.
+fn missing_reports(
     known: &[Member],
     membership: &Membership,
     reports: impl Iterator<Item = ReportMember>,
 ) -> Vec<ReportMember> {
     let lacks = |report: &ReportMember| match known.iter().find(|m| m.report.node == report.node) {
         Some(member) => member.report != *report,
-        // In a new group the members are written just before.
+        // In a new cluster, the membership record directly precedes these reports.
         None => known.is_empty() && membership.is_member(NodeId(report.node)),
     };
     reports.filter(lacks).collect()
@@ -89,15 +90,15 @@ fn member_view(member: &Member) -> NodeCapabilities {
     let is_known = since.sequence.0 != 0;
     let since = is_known.then_some(since.sequence.0);
     let report = &member.report;
-    let has_said = report.release != [0; 3] || report.program != [0; 16];
+    let has_reported = report.release != [0; 3] || report.program != [0; 16];
     let names = |wanted: &dyn Fn(&Feature) -> bool| {
         let features = REGISTRY.iter().filter(|feature| wanted(feature));
         features.map(|feature| feature.name.to_owned()).collect()
     };
     NodeCapabilities {
         node: report.node,
-        release: has_said.then(|| BuildVersion(report.release).to_string()),
-        binary_hash: has_said.then(|| hex::encode(report.program)),
+        release: has_reported.then(|| BuildVersion(report.release).to_string()),
+        binary_hash: has_reported.then(|| hex::encode(report.program)),
         image_version: report.image_version,
         since,
         unsupported: names(&|feature| !member.has(feature)),
@@ -105,19 +106,19 @@ fn member_view(member: &Member) -> NodeCapabilities {
     }
 }
 
-/// Why a member holds the activation of a feature back, and what to do.
+/// Why a node blocks the activation of a feature, and the remedy.
 pub(super) fn explained(member: &Member, feature: &Feature) -> String {
     let (node, name, needed) = (member.report.node, feature.name, feature.release);
     let why = match member.report.release {
         [0, 0, 0] => format!(
-            "node {node} has never said whether it has {name}: start it, with release {needed} or a newer one"
+            "node {node} has never reported whether it supports {name}: start it with release {needed} or later"
         ),
         release => format!(
-            "node {node} runs release {}, which lacks {name}: update it to {needed} or a newer one",
+            "node {node} runs release {}, which lacks {name}: upgrade it to {needed} or later",
             BuildVersion(release)
         ),
     };
-    format!("{why}; or give `--without {node}`: it stops then")
+    format!("{why}; or pass `--without {node}`, which makes that node stop")
 }
 
 #[cfg(test)]
@@ -127,12 +128,12 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn the_log_gets_only_what_it_lacks() {
+    fn logs_only_missing_reports() {
         let platform = SimulatedMachine::new(1, 1, Path::new("none"));
         let group = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
         let report = |node| capabilities::of_this_binary(node, &platform);
         let nodes = |reports: Vec<ReportMember>| reports.iter().map(|r| r.node).collect::<Vec<_>>();
-        let lacks = lacking(&[], &group, [report(2), report(1), report(9)].into_iter());
+        let lacks = missing_reports(&[], &group, [report(2), report(1), report(9)].into_iter());
         assert_eq!(nodes(lacks), [2, 1]);
         let known = [1, 2, 3].map(|node| {
             Member::reporting(ReportMember {
@@ -140,19 +141,19 @@ mod tests {
                 ..report(node)
             })
         });
-        let lacks = lacking(&known, &group, [known[0].report, report(2)].into_iter());
+        let lacks = missing_reports(&known, &group, [known[0].report, report(2)].into_iter());
         assert_eq!(nodes(lacks), [2]);
     }
 
     #[test]
-    fn the_operator_learns_which_member_to_update() {
+    fn refusal_names_the_node_to_upgrade() {
         let platform = SimulatedMachine::new(1, 1, Path::new("none"));
         let mut member = Member::reporting(capabilities::of_this_binary(3, &platform));
         let feature = Feature::of_name("quantity_max").unwrap();
-        let said = explained(&member, feature);
+        let text = explained(&member, feature);
         assert!(
-            said.contains("node 3 runs release 0.1.0") && said.contains("--without 3"),
-            "{said}"
+            text.contains("node 3 runs release 0.1.0") && text.contains("--without 3"),
+            "{text}"
         );
         member.report.release = [0; 3];
         assert!(explained(&member, feature).contains("start it"));

@@ -1,8 +1,9 @@
-//! Administration over a Unix socket: checks who may ask, answers questions, and turns commands into records.
+//! Administration over a Unix socket: authorises requests, serves queries, and translates commands
+//! into records.
 //!
-//! It runs on the operator's helper thread, off the pinned cores, and changes nothing by itself. A command becomes a
-//! record in the log like any other. A question about the state is small, and the engine answers it between two batches
-//! (docs/decisions/0006). The protocol is in docs/admin-protocol.md.
+//! It runs on the operator worker thread, off the pinned cores, and never changes the state
+//! directly. A command becomes a log record like any other. Queries are small, and the engine runs
+//! them between two batches (docs/decisions/0006). The protocol is in docs/admin-protocol.md.
 
 mod audit;
 mod bypass;

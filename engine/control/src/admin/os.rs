@@ -1,5 +1,5 @@
-//! System calls for the admin socket that the standard library does not offer: who the peer is, and waiting for several
-//! sockets.
+//! System calls for the admin socket that the standard library lacks: peer credentials and hang-up
+//! detection.
 
 use lockstep_api::config::Peer;
 use lockstep_net::sockopt;
@@ -7,7 +7,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;
 use std::os::unix::net::UnixStream;
 
-/// Highest number of supplementary groups that are read. For a user in more groups, none of them counts.
+/// Limit of supplementary Unix groups that are read. If a user has more, all are ignored.
 const GROUPS_MAX: usize = 256;
 
 /// The effective user of this process.
@@ -45,8 +45,8 @@ fn peer_groups(stream: &UnixStream) -> Vec<u32> {
     groups[..count.unwrap_or(0)].to_vec()
 }
 
-/// Returns whether the peer has closed its connection completely. A peer that has only stopped sending still waits for
-/// an answer.
+/// Returns whether the peer has closed its connection completely. A peer that has only shut down
+/// writing still expects a response.
 pub fn has_hung_up(stream: &UnixStream) -> bool {
     let mut polled = [PollFd::new(stream, PollFlags::empty())];
     poll(&mut polled, Some(&Timespec::default())).is_ok()
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_peer_is_who_connected() {
+    fn reads_peer_credentials() {
         let (ours, theirs) = UnixStream::pair().unwrap();
         let peer = peer_of(&ours).unwrap();
         assert_eq!(peer.uid, own_uid());
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_only_stopped_sending_has_not_disconnected() {
+    fn half_close_is_not_a_hang_up() {
         let (ours, theirs) = UnixStream::pair().unwrap();
         theirs.shutdown(std::net::Shutdown::Write).unwrap();
         assert!(!has_hung_up(&ours));

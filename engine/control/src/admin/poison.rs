@@ -1,4 +1,4 @@
-//! Takes a record out of the log before which the engines of all nodes wait, because applying it aborts the process.
+//! Skips a poison record: one at which all nodes hold, because applying it aborts the process.
 
 use super::context::CommandContext;
 use lockstep_api::admin::protocol::{CommandResult, Problem, ProblemCode};
@@ -9,14 +9,14 @@ fn refused(what: impl std::fmt::Display) -> Problem {
 }
 
 impl CommandContext {
-    /// The record must be the one before which this node waits, and no other node may have applied it.
+    /// This node must be holding at the record, and no other node may have applied it.
     pub(super) async fn skip_poison(
         &mut self,
         sequence: u64,
         identity: &str,
     ) -> Result<CommandResult, Problem> {
         if self.status.held().map(|held| held.0) != Some(sequence) {
-            return Err(refused(self.why_not(sequence)));
+            return Err(refused(self.why_not_skippable(sequence)));
         }
         if self.group.is_some() {
             let held = self.status.held_index().map_or(u64::MAX, |index| index.0);
@@ -28,7 +28,7 @@ impl CommandContext {
                 let node = other.node;
                 return Err(refused(format!(
                     "node {node} has applied record {sequence}: install its release on the other nodes, or, if a machine was at \
-                     fault, remove `poison.record` from the journal folder of this one and start it again"
+                     fault, remove `poison.record` from this node's journal directory and restart it"
                 )));
             }
         }
@@ -36,13 +36,13 @@ impl CommandContext {
         Ok(self.apply(&[record], identity).await.into())
     }
 
-    fn why_not(&self, sequence: u64) -> String {
+    fn why_not_skippable(&self, sequence: u64) -> String {
         let applied = self.status.applied_sequence().0;
         match self.status.held() {
             _ if sequence <= applied => {
-                format!("record {sequence} was applied, and what followed depends on it")
+                format!("record {sequence} was applied, and later records depend on it")
             }
-            Some(held) => format!("this node waits before record {held}, not before {sequence}"),
+            Some(held) => format!("this node holds at record {held}, not at {sequence}"),
             None => format!("record {sequence} was never committed: the last one is {applied}"),
         }
     }

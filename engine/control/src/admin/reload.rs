@@ -21,7 +21,8 @@ use lockstep_runtime::event_log;
 use std::collections::HashSet;
 
 impl CommandContext {
-    /// Reads the file again. Shows its differences from the state and from the logins in force, or applies them.
+    /// Rereads the file. Reports how it differs from the state and the current logins, or applies
+    /// the differences.
     pub async fn reload(&mut self, apply: bool, identity: &str) -> Result<CommandResult, Problem> {
         let wanted = self.read_file()?;
         let credentials = passwords::credentials(&wanted)
@@ -31,47 +32,48 @@ impl CommandContext {
         let mut proposals = self.difference(&wanted).await?;
         let (schedule, notes) = self.with_calendar(&wanted.day).await?;
         if schedule.is_left_open() {
-            proposals::leave_day_times(&mut proposals);
+            proposals::remove_day_times(&mut proposals);
         }
-        let mut answer = CommandResult {
+        let mut reply = CommandResult {
             restart_needed: restart_needed(&self.config, &wanted),
             sections: changed(&[("day", self.config.day != wanted.day)]),
             notes,
             ..CommandResult::default()
         };
-        // Rings, tables and files got their size at the start, and no memory is allocated while the venue trades.
+        // Rings, tables and files are sized at startup, and no memory is allocated while the venue
+        // trades.
         let before = proposals.len();
         let sizes = [Kind::SET_BOUNDS, Kind::SET_RISK_BOUNDS];
         proposals.retain(|proposal| !sizes.contains(&kind_of(&proposal.record)));
         if proposals.len() != before {
-            answer.restart_needed.push("capacity".to_owned());
+            reply.restart_needed.push("capacity".to_owned());
         }
         if !apply {
-            answer.records = proposals.into_iter().map(proposed).collect();
+            reply.records = proposals.into_iter().map(proposed).collect();
             let proposed = |difference| login_changed(difference, RecordOutcome::Proposed);
-            answer.logins = differences.iter().map(proposed).collect();
-            return Ok(answer);
+            reply.logins = differences.iter().map(proposed).collect();
+            return Ok(reply);
         }
         let records: Vec<_> = proposals.iter().map(|p| p.record.clone()).collect();
         self.suspend_logins(&in_force, &differences, &proposals);
-        answer.records = self.apply(&records, identity).await;
-        for (applied, proposal) in answer.records.iter_mut().zip(&proposals) {
+        reply.records = self.apply(&records, identity).await;
+        for (applied, proposal) in reply.records.iter_mut().zip(&proposals) {
             applied.changes.clone_from(&proposal.changes);
         }
-        let results = answer.records.iter().map(|record| record.outcome);
-        answer.logins = self.take_over(
+        let results = reply.records.iter().map(|record| record.outcome);
+        reply.logins = self.take_over(
             &in_force,
             &credentials,
             &differences,
             proposals.iter().zip(results),
         );
         let disconnects = self.disconnect_removed(&in_force, identity).await;
-        answer.records.extend(disconnects);
+        reply.records.extend(disconnects);
         // Calendar, firms, sessions and instruments take effect now; the rest of the file at the next start.
         self.schedule = schedule;
         self.take_file(wanted);
-        log(&answer, &proposals);
-        Ok(answer)
+        log(&reply, &proposals);
+        Ok(reply)
     }
 
     /// Withdraws the old credential of each session whose definition and login both change. Otherwise the client that
@@ -98,7 +100,7 @@ impl CommandContext {
         self.apply(&records, identity).await
     }
 
-    /// Takes over what counts without a restart.
+    /// Adopts the sections that take effect without a restart.
     fn take_file(&mut self, wanted: Config) {
         let symbols = wanted.instruments.iter().map(|i| (i.id, i.symbol.clone()));
         event_log::name_instruments(symbols.collect());
@@ -109,14 +111,14 @@ impl CommandContext {
         self.config.file_text = wanted.file_text;
     }
 
-    /// Reads the configuration file again when this node begins to lead, if it has changed: an operator may have put it
-    /// into force on the last leader. If it cannot be read, the node goes on with what it has. Returns whether there is
-    /// a new one.
+    /// Rereads a changed configuration file when this node becomes leader: an operator may have
+    /// reloaded it on the previous leader. If it cannot be read, the current configuration stays.
+    /// Returns whether a new one was adopted.
     #[expect(
         clippy::disallowed_methods,
         reason = "the configuration file is not part of the node's data"
     )]
-    pub(super) fn read_file_again(&mut self) -> bool {
+    pub(super) fn reread_file(&mut self) -> bool {
         let Some(path) = &self.config.file else {
             return false;
         };
@@ -132,7 +134,7 @@ impl CommandContext {
         match wanted {
             Ok(wanted) => {
                 tracing::info!(
-                    "cluster: the configuration file has changed since this node read it; its calendar and passwords count now"
+                    "cluster: the configuration file has changed; reloaded its calendar and passwords"
                 );
                 self.take_file(wanted);
                 true
@@ -140,7 +142,7 @@ impl CommandContext {
             Err(problem) => {
                 tracing::error!(
                     problem = %problem.message,
-                    "cluster: calendar and passwords stay as this node has read them before"
+                    "cluster: cannot reload the configuration file; keeping the previous calendar and passwords"
                 );
                 false
             }
@@ -159,11 +161,11 @@ impl CommandContext {
         let refused: HashSet<u32> = refused
             .filter_map(|(proposal, _)| proposal.session)
             .collect();
-        let counting = credentials::after_reload(in_force, wanted, &refused);
-        let left = credentials::differences(&counting, wanted);
+        let effective = credentials::after_reload(in_force, wanted, &refused);
+        let left = credentials::differences(&effective, wanted);
         let result = |difference: &Difference| {
             let is_left = match difference.change {
-                LoginChange::Removed => counting.iter().any(|c| c.user == difference.user),
+                LoginChange::Removed => effective.iter().any(|c| c.user == difference.user),
                 _ => left.iter().any(|left| left.user == difference.user),
             };
             if is_left {
@@ -176,25 +178,25 @@ impl CommandContext {
             .iter()
             .map(|d| login_changed(d, result(d)))
             .collect();
-        self.passwords.replace(counting);
+        self.passwords.replace(effective);
         changed
     }
 
-    /// Sets the logins after the start's definitions were applied. `refused` has the ids of refused sessions; their
-    /// users log in as the log has them.
+    /// Sets the logins after the startup definitions were applied. Sessions in `refused` keep the
+    /// user that the log has.
     pub fn settle_logins(&mut self, refused: &HashSet<u32>) {
         // The node started with this configuration, so its credentials are valid.
         let wanted = passwords::credentials(&self.config).unwrap_or_default();
-        let counting = credentials::after_reload(&self.passwords.all(), &wanted, refused);
-        for difference in credentials::differences(&counting, &wanted) {
+        let effective = credentials::after_reload(&self.passwords.all(), &wanted, refused);
+        for difference in credentials::differences(&effective, &wanted) {
             let (user, session) = (difference.user, difference.session);
             tracing::warn!(
                 ?user,
                 session,
-                "the file's login does not count: its definition was refused"
+                "configured login ignored: its session definition was refused"
             );
         }
-        self.passwords.replace(counting);
+        self.passwords.replace(effective);
     }
 
     fn read_file(&self) -> Result<Config, Problem> {
@@ -243,9 +245,9 @@ fn login_changed(difference: &Difference, outcome: RecordOutcome) -> LoginChange
     }
 }
 
-/// The sections of the file that only a start reads, if they differ from those of this process.
+/// The changed sections that take effect only after a restart.
 fn restart_needed(running: &Config, wanted: &Config) -> Vec<String> {
-    // Each section is named, so that a new one does not compile until somebody decides when it takes effect.
+    // No `..`: a new section must fail to compile until it is classified here.
     let Config {
         data,
         acknowledge,
@@ -311,10 +313,10 @@ fn proposed(proposal: Proposal) -> Applied {
 mod tests {
     use super::*;
 
-    /// Story: the sections `streams`, `disk` and `memory` were forgotten. A reload said "nothing differs", and the old
-    /// values stayed in force.
+    /// Regression: the sections `streams`, `disk` and `memory` were omitted. A reload reported no
+    /// difference, and the old values stayed in force.
     #[test]
-    fn every_section_that_only_a_start_reads_is_named() {
+    fn reports_sections_that_need_a_restart() {
         let minimal = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"\n";
         let running = Config::parse(minimal).unwrap();
         assert_eq!(restart_needed(&running, &running), [""; 0]);

@@ -1,7 +1,8 @@
 //! The server of the admin socket: connections, roles and frames on one thread, which never blocks.
 //!
-//! It carries out one request at a time, so the commands of two operators never mix. A client that does not read its
-//! answers gets no further request served, and a silent one is disconnected. All memory is limited.
+//! It executes one request at a time, so the commands of two operators never interleave. A client
+//! that does not read its responses is served no further requests, and an idle one is disconnected.
+//! Memory use is bounded.
 #![expect(
     clippy::disallowed_methods,
     reason = "the simulator submits commands without a socket"
@@ -26,13 +27,14 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Highest number of connections. If all are taken, a new one replaces the one that has been silent longest.
+/// Connection limit. When it is reached, a new connection evicts the one that has been idle
+/// longest.
 pub const CONNECTIONS_MAX: usize = 64;
-/// Highest number of new connections accepted in one round, so that existing ones also get their turn.
+/// Limit of connections accepted per iteration, so that existing ones are not starved.
 const ACCEPTS_MAX: usize = 64;
 /// A connection without a request for this time is closed.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// Highest number of bytes read from a connection at once.
+/// Size of one read from a connection.
 const READ_BYTES: usize = 16 << 10;
 
 #[derive(Debug)]
@@ -46,8 +48,8 @@ struct Connection {
     /// True if nothing more is read. The connection is closed when `out` has been sent.
     ending: bool,
     last_active: Instant,
-    /// Of commands that are repeated until they are done.
-    steps: command_log::Steps,
+    /// Suppresses repeated log lines of polled commands.
+    repeats: command_log::RepeatFilter,
 }
 
 /// The listener and its connections.
@@ -86,8 +88,8 @@ impl AdminServer {
                 None => Ok(Err(what)),
             };
         }
-        // The kernel lists a socket under the path with which it was bound. A relative path would not help anybody who
-        // looks for it.
+        // The kernel lists a socket under the path with which it was bound, and a relative path
+        // would be useless for discovery.
         let whole = std::path::absolute(&path).ok();
         let fits = |path: &PathBuf| path.as_os_str().len() <= SOCKET_PATH_MAX;
         let path = whole.filter(fits).unwrap_or(path);
@@ -119,7 +121,7 @@ impl AdminServer {
         self.interests.clone()
     }
 
-    /// Serves the sockets that were ready since the last call, and says which ones to wait for.
+    /// Serves the sockets that became ready since the last call, and updates the poll interests.
     pub async fn serve(&mut self, context: &mut CommandContext) {
         for (i, connection) in self.connections.iter_mut().enumerate() {
             let is_ready = self.interests.get().is_ready(i);
@@ -140,9 +142,9 @@ impl AdminServer {
         interests.push(self.listener.as_raw_fd(), false);
     }
 
-    /// Makes room for a new connection with this role, because an operator's command must not wait for silent
-    /// connections. Returns false if all others have a higher role.
-    fn make_room(&mut self, role: Option<Role>) -> bool {
+    /// Frees a slot for a new connection with this role, because idle connections must not block an
+    /// operator. Returns false if all existing connections have a higher role.
+    fn free_slot(&mut self, role: Option<Role>) -> bool {
         if self.connections.len() < CONNECTIONS_MAX {
             return true;
         }
@@ -159,7 +161,7 @@ impl AdminServer {
 
     fn accept(&mut self) {
         for _ in 0..ACCEPTS_MAX {
-            // The error concerns only this connection, or it is temporary. The next round tries again.
+            // The error affects only this connection, or is transient. The next iteration retries.
             let Ok((stream, _)) = self.listener.accept() else {
                 return;
             };
@@ -170,7 +172,7 @@ impl AdminServer {
                 continue;
             }
             let role = self.access.role(&peer, self.owner);
-            if !self.make_room(role) {
+            if !self.free_slot(role) {
                 continue;
             }
             self.connections.push(Connection {
@@ -182,7 +184,7 @@ impl AdminServer {
                 sent: 0,
                 ending: false,
                 last_active: Instant::now(),
-                steps: command_log::Steps::default(),
+                repeats: command_log::RepeatFilter::default(),
             });
         }
     }
@@ -201,10 +203,10 @@ fn remove_stale(path: &Path) -> Result<(), Fatal> {
         return Ok(());
     };
     if !found.file_type().is_socket() {
-        return Err(setup(path, "something that is no socket is in its place"));
+        return Err(setup(path, "the path exists and is not a socket"));
     }
     if UnixStream::connect(path).is_ok() {
-        return Err(setup(path, "another process listens on it"));
+        return Err(setup(path, "another process is listening on it"));
     }
     fs::remove_file(path).map_err(|e| setup(path, e))
 }
@@ -215,20 +217,20 @@ impl Connection {
         self.ending && sent || now.duration_since(self.last_active) > IDLE_MAX
     }
 
-    /// Sends waiting answers, then reads requests. Returns false if the connection is closed. Reads at most once, so
-    /// that the schedule and other connections get their turn.
+    /// Sends pending responses, then reads requests. Returns false if the connection is closed.
+    /// Reads at most once, so that the schedule and other connections are not starved.
     async fn serve(&mut self, context: &mut CommandContext) -> bool {
         if !self.send() {
             return false;
         }
-        // Requests that were left while the peer did not read.
+        // Requests that were buffered while the peer was not reading.
         self.take_requests(context).await;
         if self.out.is_empty() && !self.ending {
             let mut bytes = [0; READ_BYTES];
             match self.stream.read(&mut bytes) {
                 Ok(0) => return false,
                 Ok(length) => self.reader.push(&bytes[..length]),
-                Err(e) if is_passing(&e) => {}
+                Err(e) if is_transient(&e) => {}
                 Err(_) => return false,
             }
             self.last_active = Instant::now();
@@ -237,7 +239,7 @@ impl Connection {
         self.send()
     }
 
-    /// Executes complete requests one after another, until an answer cannot be sent at once.
+    /// Executes complete requests in order, until a response cannot be sent immediately.
     async fn take_requests(&mut self, context: &mut CommandContext) {
         while !self.ending && self.send() && self.out.is_empty() {
             let content = match self.reader.next_frame() {
@@ -245,7 +247,7 @@ impl Connection {
                 Ok(None) => return,
                 Err(too_long) => {
                     let problem = Problem::new(ProblemCode::Malformed, too_long.to_string());
-                    self.answer(0, Outcome::Error(problem), None);
+                    self.respond(0, Outcome::Error(problem), None);
                     self.ending = true;
                     return;
                 }
@@ -261,7 +263,7 @@ impl Connection {
                     let (outcome, next) = context
                         .execute_page(&request.command, after, &identity)
                         .await;
-                    if !self.steps.is_repetition(&outcome) {
+                    if !self.repeats.is_repetition(&outcome) {
                         command_log::command(&self.peer, &identity, &request.command, &outcome);
                     }
                     (request.id, outcome, next)
@@ -271,18 +273,18 @@ impl Connection {
                     (id, Outcome::Error(problem), None)
                 }
             };
-            self.answer(id, outcome, next);
+            self.respond(id, outcome, next);
             self.last_active = Instant::now();
         }
     }
 
-    /// The request and its sender's identity, if the sender may give it.
+    /// Parses and authorises a request. Returns it with its sender's identity.
     fn admit(&self, content: &[u8]) -> Result<(Request, String), (u64, Problem)> {
         let malformed = |what: String| Problem::new(ProblemCode::Malformed, what);
         let request = Request::parse(content)?;
         if self.role < Some(request.command.attributes().role) {
             let what = format!(
-                "user {} may not do that; `[admin]` of the configuration lists who may",
+                "user {} is not permitted to run this command; see `[admin]` in the configuration",
                 self.peer.uid
             );
             return Err((request.id, Problem::new(ProblemCode::NotPermitted, what)));
@@ -292,31 +294,31 @@ impl Connection {
         Ok((request, identity))
     }
 
-    fn answer(&mut self, id: u64, outcome: Outcome, next: Option<u32>) {
-        let answer = |outcome| Response {
+    fn respond(&mut self, id: u64, outcome: Outcome, next: Option<u32>) {
+        let respond = |outcome| Response {
             version: VERSION,
             id,
             outcome,
             next,
         };
-        let mut content = serde_json::to_vec(&answer(outcome)).unwrap_or_default();
+        let mut content = serde_json::to_vec(&respond(outcome)).unwrap_or_default();
         if content.is_empty() || content.len() > RESPONSE_LENGTH_MAX {
             let what = format!(
                 "the request was executed, but its response is longer than {RESPONSE_LENGTH_MAX} bytes"
             );
             let problem = Problem::new(ProblemCode::Unreported, what);
-            content = serde_json::to_vec(&answer(Outcome::Error(problem))).unwrap_or_default();
+            content = serde_json::to_vec(&respond(Outcome::Error(problem))).unwrap_or_default();
         }
         write_frame(&mut self.out, &content);
     }
 
-    /// Sends waiting bytes. Returns false if the connection is closed.
+    /// Sends pending bytes. Returns false if the connection is closed.
     fn send(&mut self) -> bool {
         while self.sent < self.out.len() {
             match self.stream.write(&self.out[self.sent..]) {
                 Ok(0) => return false,
                 Ok(length) => self.sent += length,
-                Err(e) if is_passing(&e) => return true,
+                Err(e) if is_transient(&e) => return true,
                 Err(_) => return false,
             }
         }
@@ -327,14 +329,14 @@ impl Connection {
 }
 
 /// Returns whether the call can be repeated later.
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
     )
 }
 
-/// The identity that the log stores: what the kernel says, then the operator's note.
+/// The identity that the log stores: the peer credentials, then the operator's note.
 fn identity(peer: &Peer, note: Option<&str>) -> Result<String, String> {
     let mut identity = format!("uid {} pid {}", peer.uid, peer.pid);
     if let Some(note) = note {
@@ -362,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_socket_is_replaced_and_anything_else_is_not() {
+    fn replaces_only_a_stale_socket() {
         let folder = tempfile::tempdir().unwrap();
         let config = config(folder.path(), "");
         let path = config.admin.socket_path(folder.path());
@@ -373,16 +375,16 @@ mod tests {
         let taken = AdminServer::bind(&config).unwrap_err();
         assert!(taken.message.contains("another process"), "{taken}");
         drop(server);
-        assert!(!path.exists(), "it goes with its server");
+        assert!(!path.exists(), "dropping the server removes the socket");
         fs::write(&path, "mine").unwrap();
         let refused = AdminServer::bind(&config).unwrap_err();
-        assert!(refused.message.contains("no socket"), "{refused}");
+        assert!(refused.message.contains("not a socket"), "{refused}");
         assert_eq!(fs::read_to_string(&path).unwrap(), "mine");
     }
 
     /// Story: the list of a host's admin sockets had one at `/admin.sock`, because it was bound as `data/admin.sock`.
     #[test]
-    fn a_socket_has_its_absolute_path_whatever_the_configuration_says() {
+    fn binds_an_absolute_path() {
         let here = std::env::current_dir().unwrap();
         let folder = tempfile::tempdir_in(&here).unwrap();
         let relative = folder.path().strip_prefix(&here).unwrap();

@@ -9,14 +9,14 @@ use lockstep_runtime::task::Steps;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Highest number of records in flight. The ring for their results has room for several times as many.
+/// Limit of records in flight. The result ring holds several times as many.
 const IN_FLIGHT_MAX: usize = 256;
 /// After this time the result of a record is reported as unknown.
-pub(super) const RESULT_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two checks for a result.
 const RESULT_PAUSE: Duration = Duration::from_micros(50);
-/// Pause between two checks for room in the ring.
-const ROOM_PAUSE: Duration = Duration::from_millis(1);
+/// Pause between two checks for space in the ring.
+const RING_FULL_PAUSE: Duration = Duration::from_millis(1);
 
 /// Sends records of the operator to the log.
 #[derive(Debug)]
@@ -54,14 +54,14 @@ impl Submitter {
                 if self.stop.is_requested() {
                     return false;
                 }
-                self.steps.pause(ROOM_PAUSE).await;
+                self.steps.pause(RING_FULL_PAUSE).await;
             }
         }
         true
     }
 
-    /// Sends a record, and waits until the sequencer has given it its place in this term's log. Returns false if the term ends or
-    /// the time is up first.
+    /// Sends a record, and waits until it is sequenced in this term. Returns false if the term ends
+    /// or the timeout expires first.
     pub async fn sequence(&mut self, record: &[u8], timeout: Duration) -> bool {
         let (tag, ring) = (self.status.term_tag(), &mut self.ring);
         let until_ns = self.steps.now_ns() + timeout.as_nanos() as u64;
@@ -76,7 +76,7 @@ impl Submitter {
         self.steps.wait_until(until_ns, RESULT_PAUSE, taken).await == Some(true)
     }
 
-    /// Reports refused records for whose result nobody waited.
+    /// Logs refusals of records whose results were not awaited.
     pub fn report_late(&mut self) {
         while let Some(result) = self.results.next_result() {
             report(&result);
@@ -89,7 +89,7 @@ impl Submitter {
         records: &[Vec<u8>],
         identity: &str,
     ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
-        let patience_ns = RESULT_PATIENCE.as_nanos() as u64;
+        let patience_ns = RESULT_TIMEOUT.as_nanos() as u64;
         self.submit_until(records, identity, |waited_ns| waited_ns >= patience_ns)
             .await
     }
@@ -111,14 +111,16 @@ impl Submitter {
         results
     }
 
-    /// `gives_up` gets the time in ns since the last result, and decides whether to stop waiting.
+    /// `gives_up` receives the time in ns since the last result, and returns whether to stop
+    /// waiting.
     async fn submit_until(
         &mut self,
         records: &[Vec<u8>],
         identity: &str,
         gives_up: impl Fn(u64) -> bool,
     ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
-        // Requests of other nodes, and of an earlier start of this one, have the number of another term.
+        // Request ids start with the term, so they differ from those of other nodes and of earlier
+        // runs.
         let term = u64::from(self.status.term_tag());
         self.last_request = self.last_request.max(term << 32);
         let first = self.last_request + 1;
@@ -136,7 +138,7 @@ impl Submitter {
                 sent.push((record, None));
             }
             match self.results.next_result() {
-                // Of a record that nobody waits for (any more), or of another node's.
+                // The result of a record that is not awaited, or of another node's.
                 Some(result) if !(first..first + sent.len() as u64).contains(&result.request) => {
                     report(&result);
                 }
@@ -186,11 +188,11 @@ mod tests {
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         let mut submitter = Submitter::new(ring, results, Arc::default(), steps.clone(), status);
         let record =
-            lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "somebody");
-        let (told, results) = std::sync::mpsc::channel();
+            lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "operator");
+        let (sink, results) = std::sync::mpsc::channel();
         let mut operator = Task::new(steps, async move {
             let results = submitter.submit(&vec![record; RECORDS], "uid 5").await;
-            told.send(results).unwrap();
+            sink.send(results).unwrap();
         });
         let mut sequence = 0;
         while operator.do_work(Now { monotonic_ns: 0 }) != Wake::Over {

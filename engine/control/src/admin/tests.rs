@@ -1,4 +1,4 @@
-//! Runs admin commands on a state machine: what they change, what they keep, and what they answer.
+//! Runs admin commands on a state machine, and checks their effects and results.
 
 use super::translate;
 use lockstep_api::admin::protocol::{Command, Problem, ProblemCode, Request};
@@ -16,9 +16,9 @@ const MIDNIGHT: u64 = 1_795_219_200_000_000_000;
 
 /// The result of each record, in order.
 #[derive(Default)]
-struct Told(Vec<Option<Refusal>>);
+struct Results(Vec<Option<Refusal>>);
 
-impl EventSink for Told {
+impl EventSink for Results {
     fn deliver(&mut self, _: &Delivery, _: Event<'_>) {}
 
     fn control(&mut self, control: &Control) {
@@ -64,7 +64,7 @@ impl Venue {
             r#"{"define_instrument":{"id":1,"symbol":"AAPL"}}"#,
             r#"{"define_instrument":{"id":2,"symbol":"MSFT","tick_size":"0.05"}}"#,
         ] {
-            venue.does(command);
+            venue.accepts(command);
         }
         let day =
             lockstep_api::day::day_at(&lockstep_api::config::DayConfig::default(), MIDNIGHT + 1);
@@ -79,41 +79,41 @@ impl Venue {
             .zip(records)
             .map(|(number, record)| definition::signed(record, "uid 1 pid 2", number))
             .collect();
-        let mut told = Told::default();
-        apply_to(&mut self.machine, &signed, self.now, &mut told);
+        let mut results = Results::default();
+        apply_to(&mut self.machine, &signed, self.now, &mut results);
         self.machine.check_invariants().expect("the invariants");
-        told.0
+        results.0
     }
 
-    fn carry_out(&mut self, command: &Command) -> Result<Vec<Option<Refusal>>, Problem> {
+    fn execute(&mut self, command: &Command) -> Result<Vec<Option<Refusal>>, Problem> {
         let records = at_once(translate::records(command, &self.machine))?;
         Ok(self.put(&records.unwrap_or_default()))
     }
 
     #[track_caller]
-    fn told(&mut self, command: &str) -> Result<Vec<Option<Refusal>>, Problem> {
+    fn run(&mut self, command: &str) -> Result<Vec<Option<Refusal>>, Problem> {
         let text = format!(r#"{{"version":0,"command":{command}}}"#);
         let request = Request::parse(text.as_bytes()).expect(command);
-        self.carry_out(&request.command)
+        self.execute(&request.command)
     }
 
     #[track_caller]
-    fn does(&mut self, command: &str) {
-        let told = self.told(command).expect(command);
+    fn accepts(&mut self, command: &str) {
+        let results = self.run(command).expect(command);
         assert!(
-            !told.is_empty() && told.iter().all(Option::is_none),
-            "{command}: {told:?}"
+            !results.is_empty() && results.iter().all(Option::is_none),
+            "{command}: {results:?}"
         );
     }
 
     #[track_caller]
     fn refuses(&mut self, command: &str, why: Refusal) {
-        assert_eq!(self.told(command), Ok(vec![Some(why)]), "{command}");
+        assert_eq!(self.run(command), Ok(vec![Some(why)]), "{command}");
     }
 
     #[track_caller]
-    fn is_no_command(&mut self, command: &str, code: ProblemCode, names: &str) {
-        let problem = self.told(command).expect_err(command);
+    fn rejects(&mut self, command: &str, code: ProblemCode, names: &str) {
+        let problem = self.run(command).expect_err(command);
         assert_eq!(problem.code, code, "{command}");
         assert!(
             problem.message.contains(names),
@@ -134,8 +134,6 @@ const ALL_RULES: &str = r#"{"define_instrument":{"id":1,"tick_size":"0.0005","lo
     "collar_action":"auction","auction_duration":"5000ms","auction_random_end":"1000ms",
     "indication_interval":"500ms"}}"#;
 
-/// Story: an operator wanted to widen a collar, and the command required tick and lot size, too. An instrument with
-/// tick size 500 got the command line's 100. An instrument with rules that the command did not know lost them.
 /// Applies records as one batch.
 fn apply_to(
     machine: &mut StateMachine,
@@ -161,16 +159,19 @@ fn apply_to(
     machine.apply(&batch, records, sink).unwrap();
 }
 
+/// Regression: an operator wanted to widen a collar, and the command required tick and lot size,
+/// too. An instrument with
+/// tick size 500 got the command line's 100, and rules that the command did not support were lost.
 #[test]
-fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
+fn instrument_change_keeps_omitted_fields() {
     let mut venue = Venue::new();
-    venue.does(ALL_RULES);
+    venue.accepts(ALL_RULES);
     let all = at_once(VenueState::instrument(&venue.machine, 1)).unwrap();
     assert_eq!(all.used_bands().count(), 2);
     assert_eq!(all.symbol, *b"AAPL    ");
-    let change = |member: &str| format!(r#"{{"define_instrument":{{"id":1,{member}}}}}"#);
+    let change = |field: &str| format!(r#"{{"define_instrument":{{"id":1,{field}}}}}"#);
     // Sets one field at a time. Only this field may change, and it must get the given value.
-    let members = [
+    let fields = [
         (r#""symbol":"AAPB""#, 1),
         (r#""tick_size":"0.001""#, 1),
         (r#""lot_size":20"#, 1),
@@ -183,8 +184,8 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
         (r#""auction_random_end":"2ms""#, 1),
         (r#""indication_interval":"0ms""#, 1),
     ];
-    for (member, differences) in members {
-        venue.does(&change(member));
+    for (field, differences) in fields {
+        venue.accepts(&change(field));
         let now = at_once(VenueState::instrument(&venue.machine, 1)).unwrap();
         let (a, b) = (all.rules, now.rules);
         let found = [
@@ -201,9 +202,9 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
             a.indication_interval_ms != b.indication_interval_ms,
         ];
         let found = found.iter().filter(|differs| **differs).count();
-        assert_eq!(found, differences, "{member}");
-        venue.does(&change(r#""symbol":"AAPL""#));
-        venue.does(ALL_RULES);
+        assert_eq!(found, differences, "{field}");
+        venue.accepts(&change(r#""symbol":"AAPL""#));
+        venue.accepts(ALL_RULES);
         assert_eq!(
             at_once(VenueState::instrument(&venue.machine, 1)),
             Some(all)
@@ -211,7 +212,7 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
     }
     let other = at_once(VenueState::instrument(&venue.machine, 2)).unwrap();
     assert_eq!(other.tick_size, 500);
-    venue.does(r#"{"define_instrument":{"id":2,"static_collar":"0.5%"}}"#);
+    venue.accepts(r#"{"define_instrument":{"id":2,"static_collar":"0.5%"}}"#);
     assert_eq!(
         at_once(VenueState::instrument(&venue.machine, 2))
             .unwrap()
@@ -223,9 +224,9 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
 /// Story: only a raw record could set a session's self-trade prevention, and any change of the session by an operator
 /// removed it.
 #[test]
-fn a_change_of_a_session_keeps_what_it_does_not_name() {
+fn session_change_keeps_omitted_fields() {
     let mut venue = Venue::new();
-    venue.does(
+    venue.accepts(
         r#"{"define_session":{"id":2,"permitted_firms":["acme"],"self_trade_mode":"decrement",
         "cancel_on_disconnect":true}}"#,
     );
@@ -233,14 +234,14 @@ fn a_change_of_a_session_keeps_what_it_does_not_name() {
     assert_eq!((all.self_trade_group, all.self_trade_mode), (9, b'D'));
     assert_eq!(all.used_firms().collect::<Vec<_>>(), [1]);
     assert!(all.cancel_on_disconnect && all.order_entry);
-    venue.does(r#"{"define_session":{"id":2,"order_entry":false}}"#);
+    venue.accepts(r#"{"define_session":{"id":2,"order_entry":false}}"#);
     let now = at_once(VenueState::session(&venue.machine, 2)).unwrap();
     let wanted = definition::SessionDefinition {
         order_entry: false,
         ..all
     };
     assert_eq!(now, wanted);
-    venue.does(r#"{"define_session":{"id":2,"permitted_firms":[],"self_trade_mode":"none"}}"#);
+    venue.accepts(r#"{"define_session":{"id":2,"permitted_firms":[],"self_trade_mode":"none"}}"#);
     let now = at_once(VenueState::session(&venue.machine, 2)).unwrap();
     assert_eq!((now.used_firms().count(), now.self_trade_mode), (0, 0));
     assert_eq!(now.self_trade_group, 9);
@@ -248,10 +249,10 @@ fn a_change_of_a_session_keeps_what_it_does_not_name() {
 
 /// Story: an operator who lowered one limit of a firm removed all others.
 #[test]
-fn a_change_of_limits_keeps_those_it_does_not_name() {
+fn limit_change_keeps_omitted_limits() {
     let mut venue = Venue::new();
-    venue.does(r#"{"set_limits":{"firm":1,"open_orders_max":5,"long_max":100}}"#);
-    venue.does(r#"{"set_limits":{"firm":1,"order_quantity_max":7,"long_max":0}}"#);
+    venue.accepts(r#"{"set_limits":{"firm":1,"open_orders_max":5,"long_max":100}}"#);
+    venue.accepts(r#"{"set_limits":{"firm":1,"order_quantity_max":7,"long_max":0}}"#);
     let limits = at_once(VenueState::firm_limits(&venue.machine, 1)).unwrap();
     let found = (
         limits.open_orders_max,
@@ -259,32 +260,32 @@ fn a_change_of_limits_keeps_those_it_does_not_name() {
         limits.long_max,
     );
     assert_eq!(found, (5, 7, 0));
-    venue.does(r#"{"set_limits":{"session":1,"gross_max":0,"open_notional_max":3}}"#);
+    venue.accepts(r#"{"set_limits":{"session":1,"gross_max":0,"open_notional_max":3}}"#);
     let limits = at_once(VenueState::session_limits(&venue.machine, 1)).unwrap();
     assert_eq!(limits.open_notional_max, 3);
-    let nobody = r#"{"set_limits":{"session":7,"open_orders_max":5}}"#;
-    venue.is_no_command(nobody, ProblemCode::NotFound, "session 7");
+    let unknown = r#"{"set_limits":{"session":7,"open_orders_max":5}}"#;
+    venue.rejects(unknown, ProblemCode::NotFound, "session 7");
     let both = r#"{"set_limits":{"session":1,"firm":1,"open_orders_max":5}}"#;
-    venue.is_no_command(both, ProblemCode::Malformed, "exactly one");
+    venue.rejects(both, ProblemCode::Malformed, "exactly one");
 }
 
 #[test]
 fn resolves_session_and_firm_names() {
     let mut venue = Venue::new();
-    venue.does(r#"{"set_limits":{"session":"bob","open_orders_max":5}}"#);
-    venue.does(r#"{"set_limits":{"firm":"Beta","open_orders_max":6}}"#);
+    venue.accepts(r#"{"set_limits":{"session":"bob","open_orders_max":5}}"#);
+    venue.accepts(r#"{"set_limits":{"firm":"Beta","open_orders_max":6}}"#);
     let session = at_once(VenueState::session_limits(&venue.machine, 2)).unwrap();
     let firm = at_once(VenueState::firm_limits(&venue.machine, 2)).unwrap();
     assert_eq!((session.open_orders_max, firm.open_orders_max), (5, 6));
-    venue.is_no_command(
+    venue.rejects(
         r#"{"kill":{"session":"BO"}}"#,
         ProblemCode::NotFound,
         "user BO",
     );
-    venue.is_no_command(r#"{"kill":{"firm":""}}"#, ProblemCode::NotFound, "no firm");
+    venue.rejects(r#"{"kill":{"firm":""}}"#, ProblemCode::NotFound, "no firm");
 }
 
-/// A request with a forgotten field must never select the whole venue.
+/// A request with a missing field must never select the whole venue.
 #[test]
 fn rejects_an_empty_selection() {
     let mut venue = Venue::new();
@@ -294,19 +295,19 @@ fn rejects_an_empty_selection() {
         (r#"{"mass_cancel":{}}"#, "`all`"),
         (r#"{"set_schedule":{"symbol":"AAPL"}}"#, "`none`"),
     ] {
-        venue.is_no_command(command, ProblemCode::Malformed, remedy);
+        venue.rejects(command, ProblemCode::Malformed, remedy);
     }
 }
 
 #[test]
-fn auctions_are_called_by_command_and_refusals_are_reported() {
+fn starts_auctions_and_reports_refusals() {
     let mut venue = Venue::new();
     let start = |symbol: &str, auction: &str, more: &str| {
         format!(
             r#"{{"start_auction":{{"symbol":"{symbol}","auction":"{auction}","duration_ms":1000{more}}}}}"#
         )
     };
-    venue.does(&start("AAPL", "volatility", ""));
+    venue.accepts(&start("AAPL", "volatility", ""));
     assert_eq!(venue.state(1), b'V');
     let view = venue.machine.auction(lockstep_record::InstrumentId(1));
     assert_eq!(view.unwrap().call_ends.0, venue.now + 1_000_000_000);
@@ -314,7 +315,7 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
     venue.now += 2_000_000_000;
     venue.put(&[]);
     assert_eq!(venue.state(1), b'T');
-    venue.does(&start("AAPL", "closing", ""));
+    venue.accepts(&start("AAPL", "closing", ""));
     venue.now += 2_000_000_000;
     venue.put(&[]);
     assert_eq!(
@@ -322,7 +323,7 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
         b'C',
         "the usual state after a closing auction"
     );
-    venue.does(&start("AAPL", "opening", r#","next_state":"closed""#));
+    venue.accepts(&start("AAPL", "opening", r#","next_state":"closed""#));
     venue.now += 2_000_000_000;
     venue.put(&[]);
     assert_eq!(venue.state(1), b'C');
@@ -330,14 +331,14 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
     let long = start("MSFT", "volatility", r#","random_end_ms":3600001"#);
     venue.refuses(&long, Refusal::Value);
     let nothing = start("NONE", "opening", "");
-    venue.is_no_command(&nothing, ProblemCode::NotFound, "NONE");
+    venue.rejects(&nothing, ProblemCode::NotFound, "NONE");
     let reference =
         |price| format!(r#"{{"set_reference_price":{{"symbol":"MSFT","price":{price}}}}}"#);
-    venue.does(&reference(10_000));
+    venue.accepts(&reference(10_000));
     venue.refuses(&reference(10_100), Refusal::Value);
     let schedule =
         |times: &str| format!(r#"{{"set_schedule":{{"symbol":"MSFT","schedule":{{{times}}}}}}}"#);
-    venue.does(&schedule(
+    venue.accepts(&schedule(
         r#""trading":"00:00:00.005","closed":"23:59:59.999","random_end":"7ms""#,
     ));
     let known = at_once(VenueState::schedule(&venue.machine, 2)).unwrap();
@@ -354,7 +355,7 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
         &schedule(r#""trading":"09:00","closed":"09:00""#),
         Refusal::Value,
     );
-    venue.does(r#"{"set_schedule":{"symbol":"MSFT","none":true}}"#);
+    venue.accepts(r#"{"set_schedule":{"symbol":"MSFT","none":true}}"#);
     assert_eq!(
         at_once(VenueState::schedule(&venue.machine, 2))
             .unwrap()
@@ -367,10 +368,10 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
 }
 
 #[test]
-fn every_instrument_is_set_but_those_that_are_retired() {
+fn halt_all_skips_retired_instruments() {
     let mut venue = Venue::new();
-    venue.does(r#"{"retire_instrument":{"symbol":"AAPL"}}"#);
-    venue.does(r#"{"halt":{"all":true}}"#);
+    venue.accepts(r#"{"retire_instrument":{"symbol":"AAPL"}}"#);
+    venue.accepts(r#"{"halt":{"all":true}}"#);
     assert_eq!((venue.state(1), venue.state(2)), (b'C', b'H'));
     venue.refuses(
         r#"{"define_instrument":{"id":1,"lot_size":5}}"#,
@@ -382,39 +383,39 @@ fn every_instrument_is_set_but_those_that_are_retired() {
 fn missing_settings_of_a_new_entry_are_named() {
     let mut venue = Venue::new();
     let malformed = ProblemCode::Malformed;
-    venue.is_no_command(
+    venue.rejects(
         r#"{"define_session":{"id":3,"firm":1}}"#,
         malformed,
         "a user",
     );
-    venue.is_no_command(
+    venue.rejects(
         r#"{"define_session":{"id":3,"user":"X"}}"#,
         malformed,
         "a firm",
     );
-    venue.is_no_command(r#"{"define_instrument":{"id":3}}"#, malformed, "a symbol");
-    for member in [
+    venue.rejects(r#"{"define_instrument":{"id":3}}"#, malformed, "a symbol");
+    for field in [
         r#""top_share":5"#,
         r#""allocation":"pro-rata","top_share":5"#,
         r#""symbol":"""#,
         r#""symbol":"TOOLONGSYM""#,
         r#""tick_bands":[{"from_price":"0.00","tick_size":"0.00"}]"#,
     ] {
-        let change = format!(r#"{{"define_instrument":{{"id":1,{member}}}}}"#);
-        assert_eq!(venue.told(&change).unwrap_err().code, malformed, "{change}");
+        let change = format!(r#"{{"define_instrument":{{"id":1,{field}}}}}"#);
+        assert_eq!(venue.run(&change).unwrap_err().code, malformed, "{change}");
     }
     let firms = "1,".repeat(3) + "0";
     let zero = format!(r#"{{"define_session":{{"id":1,"permitted_firms":[{firms}]}}}}"#);
-    venue.is_no_command(&zero, malformed, "begin at 1");
+    venue.rejects(&zero, malformed, "begin at 1");
     let many: Vec<String> = (1..=17).map(|firm| firm.to_string()).collect();
     let many = format!(
         r#"{{"define_session":{{"id":1,"permitted_firms":[{}]}}}}"#,
         many.join(",")
     );
-    venue.is_no_command(&many, malformed, "at most 16");
+    venue.rejects(&many, malformed, "at most 16");
 }
 
-/// Commands as text with a number, a letter and a word put in, similar to what an operator's tool could send.
+/// JSON commands with arbitrary numbers and words, as an operator's tool could send them.
 fn commands() -> impl Strategy<Value = String> {
     let number = prop_oneof![
         0u64..4,
@@ -481,9 +482,9 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     /// Any command is refused before the log, or becomes a record that the state machine applies or refuses with a
-    /// reason. A request reads back as it was written.
+    /// reason. Requests survive a serialisation round trip.
     #[test]
-    fn commands_never_harm_the_venue(texts in prop::collection::vec(commands(), 1..40)) {
+    fn arbitrary_commands_preserve_invariants(texts in prop::collection::vec(commands(), 1..40)) {
         let mut venue = Venue::new();
         for text in texts {
             let text = format!(r#"{{"version":0,"note":"n","command":{text}}}"#);
@@ -492,8 +493,8 @@ proptest! {
             };
             let again = Request::parse(&request.content());
             prop_assert_eq!(again.as_ref(), Ok(&request));
-            match venue.carry_out(&request.command) {
-                Ok(told) => prop_assert!(told.len() <= 2, "{}", text),
+            match venue.execute(&request.command) {
+                Ok(results) => prop_assert!(results.len() <= 2, "{}", text),
                 Err(problem) => prop_assert!(!problem.message.is_empty()),
             }
         }
@@ -540,8 +541,8 @@ fn every_operators_kind_has_a_command() {
         given.extend(records.iter().map(|r| super::records::kind_of(r).0));
         venue.put(&records);
     }
-    // Bounds come from the file; days, the members of a group and records to skip have their own commands, and nodes report and
-    // start timelines by themselves.
+    // Capacities come from the file; days, membership and skips have their own handlers; capability
+    // reports and timelines are written by the nodes.
     given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 110]);
     given.sort_unstable();
     let known = (64..=u16::MAX).filter(|kind| lockstep_record::Kind(*kind).name().is_some());

@@ -6,26 +6,34 @@
 use super::parts::{Parts, setup_fatal};
 use super::venue::{Control, Sessions};
 use crate::path::LogAccess;
+use crate::replica;
 use crate::stage::{MakeAgent, prebuilt};
 use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS};
 use lockstep_cluster::AdminRequester;
 use lockstep_cluster::ReplicaClient;
 use lockstep_cluster::protocol::capabilities;
+use lockstep_cluster::startup::{LogEnds, SharedParts};
+use lockstep_cluster::{ClusterTime, LinkCounters};
 use lockstep_control::admin::BypassControl;
 use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
 use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext};
 use lockstep_control::run::{Commands, OperatorHelper, OperatorParts, Skips};
+use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{Limits, Waker};
 use lockstep_order_entry::passwords::Verifier;
 use lockstep_order_entry::{
     Network, OrderEntry, OrderEntryAgent, OrderEntryParts, OrderEntrySetup, Redirector,
 };
+use lockstep_pipeline::consensus_agent::ConsensusParts;
+use lockstep_pipeline::digests::DigestHistory;
+use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::pages::StatePages;
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::queries::{QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
+use lockstep_raft::NodeId;
 use lockstep_runtime::agent::{Agent, Stop};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::Bucket;
@@ -38,6 +46,7 @@ use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::task::Steps;
 use lockstep_storage::archiver::{ArchiverParts, ArchiverWorker};
 use lockstep_storage::backup::BackupWorker;
+use lockstep_storage::recovery::{Recovered, ReplicaLog};
 use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
 use lockstep_storage::stream_agent::StreamAgent;
 use lockstep_storage::streams::StreamHistory;
@@ -57,6 +66,39 @@ pub(super) struct Builder<'a> {
     pub snapshot_request: Arc<SnapshotRequest>,
     pub agents: Vec<(AgentName, MakeAgent)>,
     pub helpers: Vec<Box<dyn Helper>>,
+}
+
+/// How a replica is connected to its peers and to the rest of the node.
+pub(super) struct ClusterEnds<N> {
+    log: LogEnds,
+    logged_members: Vec<NodeId>,
+    time: ClusterTime,
+    logins: Arc<SharedLogins>,
+    control_waker: Waker,
+    peers: (SharedPlatform, N, SealKey),
+}
+
+impl<N: Network> ClusterEnds<N> {
+    pub fn new<S: Storage>(
+        recovered: &Recovered<S>,
+        parts: &mut Parts<N>,
+        time: ClusterTime,
+        logins: Arc<SharedLogins>,
+        control_waker: Waker,
+    ) -> Result<Self, Fatal> {
+        let members = recovered.machine.members().iter();
+        Ok(Self {
+            log: LogEnds {
+                committed: recovered.log.committed,
+                tail: recovered.log.tail,
+            },
+            logged_members: members.map(|member| NodeId(member.report.node)).collect(),
+            time,
+            logins,
+            control_waker,
+            peers: parts.for_peers()?,
+        })
+    }
 }
 
 /// How order entry is connected to the order path.
@@ -105,6 +147,37 @@ impl<'a> Builder<'a> {
 
     pub fn add_helper(&mut self, helper: impl Helper + 'static) {
         self.helpers.push(Box::new(helper));
+    }
+
+    /// Adds a cluster replica as the consensus agent, with its workers. Returns the channel for admin requests.
+    pub fn add_replica<S: Storage, N: Network + 'static>(
+        &mut self,
+        consensus: ConsensusParts,
+        (recovered, digests): (ReplicaLog<S>, Arc<DigestHistory>),
+        log: &LogAccess<S>,
+        ends: ClusterEnds<N>,
+    ) -> Result<AdminRequester, Fatal> {
+        let shared = SharedParts {
+            digests,
+            time: ends.time,
+            logins: ends.logins,
+            report: capabilities::of_this_binary(self.config.cluster.node, &*self.platform),
+            operator: ends.control_waker,
+            counters: LinkCounters::new(self.counters),
+            logged_members: ends.logged_members,
+        };
+        let built = replica::build(
+            self.config,
+            consensus,
+            recovered,
+            ends.log,
+            log,
+            shared,
+            ends.peers,
+        )?;
+        self.agents.push((AgentName::Consensus, built.agent));
+        self.helpers.extend(built.helpers);
+        Ok(built.requests)
     }
 
     /// Adds sealing, archiving and retention.
@@ -247,7 +320,7 @@ impl<'a> Builder<'a> {
         let context = CommandContext {
             config: self.config.clone(),
             queries: EngineQueries::new(ends.queries, steps.clone()).with_waker(ends.engine_waker),
-            watch: ends
+            monitor: ends
                 .cluster
                 .is_some()
                 .then(|| ClusterMonitor::new(report())),
@@ -275,7 +348,7 @@ impl<'a> Builder<'a> {
             },
             refusals: Bucket::new(REFUSALS_BURST, REFUSALS_PERIOD_NS),
             platform: Arc::clone(&self.platform),
-            featured: Vec::new(),
+            feature_changes: Vec::new(),
             unfinished: Default::default(),
         };
         self.add_helper(OperatorHelper::new(OperatorParts {

@@ -3,7 +3,7 @@
 use lockstep_api::config::Config;
 use lockstep_cluster::membership::bootstrap;
 use lockstep_control::admin::AdminServer;
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::NetError;
@@ -56,9 +56,9 @@ impl<N: Network> Parts<N> {
             report: self.report,
             reserve_address: &mut reserve,
             uses_one_thread: self.uses_one_thread,
-            decides: match config.cluster.is_enabled() {
-                true => Decides::InCluster,
-                false => Decides::Alone,
+            commit_mode: match config.cluster.is_enabled() {
+                true => CommitMode::Cluster,
+                false => CommitMode::SingleNode,
             },
         };
         let recovered = recover_in(data, config, &mut context)?;

@@ -3,7 +3,7 @@
 use super::parts::{Parts, setup_fatal};
 use lockstep_api::config::{Config, SPARE_CONNECTIONS};
 use lockstep_api::proposals::{self, Proposal};
-use lockstep_control::disk_space::SpaceWatch;
+use lockstep_control::disk_space::SpaceMonitor;
 use lockstep_control::schedule::Schedule;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
@@ -43,7 +43,7 @@ pub(super) struct Sessions {
 pub(super) struct Control {
     pub passwords: Passwords,
     pub schedule: Schedule,
-    pub space: SpaceWatch,
+    pub space: SpaceMonitor,
     /// The records to propose first.
     pub opening: Vec<Proposal>,
     pub begun: LogIndex,
@@ -99,13 +99,13 @@ impl Venue {
         // In a cluster, cancel-only mode may have been caused by another node's disks.
         let is_cancel_only = is_single_node && machine.is_cancel_only();
         let streams = recovered.streams.root();
-        let mut space = SpaceWatch::new(config, log, streams, is_cancel_only, counters);
+        let mut space = SpaceMonitor::new(config, log, streams, is_cancel_only, counters);
         // The first disk space check runs before any client is served.
         let now = Now {
             monotonic_ns: platform.monotonic_ns(),
         };
         if is_single_node {
-            let first_check = space.look(now, platform.wall_ns());
+            let first_check = space.check(now, platform.wall_ns());
             opening.extend(first_check.map(Proposal::new));
         }
         // A follower redirects clients to the leader, so it has no opening records to wait for.
@@ -175,7 +175,7 @@ fn opening_proposals(
 ) -> Vec<Proposal> {
     let mut proposals = at_once(proposals::explained_proposals(config, machine));
     if schedule.is_left_open() {
-        proposals::leave_day_times(&mut proposals);
+        proposals::remove_day_times(&mut proposals);
     }
     let due = schedule.due_at_start(venue_now_ns);
     proposals.extend(due.into_iter().map(Proposal::new));

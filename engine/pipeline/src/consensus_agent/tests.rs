@@ -5,7 +5,7 @@ use crate::sequencer::{BatchLimits, Sequencer, SequencerAgent};
 use crate::status::AppliedDigest;
 use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Journal, StartOptions};
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::{ClusterId, JournalId, Lineage, LogTail as JournalTail};
 use lockstep_runtime::clock::{BatchClock, WallClock};
@@ -80,7 +80,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
         from: JournalTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
-        decides: Decides::Alone,
+        commit_mode: CommitMode::SingleNode,
     };
     let journal = Journal::open(&storage, &start).unwrap();
     let buffer = Arc::clone(&journal.buffer);

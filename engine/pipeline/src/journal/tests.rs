@@ -2,7 +2,7 @@ use super::*;
 use crate::status::AppliedDigest;
 use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Journal, StartOptions};
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::{DirectStorage, MemoryStorage};
 use lockstep_journal::{Appender, ClusterId, JournalId, Lineage, LogTail, SealFields};
 use lockstep_record::LogIndex;
@@ -35,7 +35,7 @@ fn journal<S: Storage>(storage: &S, directory: &TempDir) -> Journal<S> {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
-        decides: Decides::Alone,
+        commit_mode: CommitMode::SingleNode,
     };
     Journal::open(storage, &start).unwrap()
 }
@@ -82,7 +82,7 @@ fn truncation_does_not_wait_for_write_timer() {
         seal(&mut appender);
         ends.push(*appender.tail());
     }
-    appender.rest();
+    appender.deactivate();
     follower.resume().unwrap();
     agent.do_work(NOW).unwrap();
     follower.truncate(&ends[0]).unwrap();

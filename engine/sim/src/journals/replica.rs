@@ -6,7 +6,7 @@ use lockstep_journal::folder::{
     AcknowledgementPolicy, FormatOptions, HardState, OpenOptions, format,
 };
 use lockstep_journal::journal::{Host, Journal, StartOptions};
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::{SegmentHeader, SegmentPreparer, segment_name};
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::writer::JournalWriter;
@@ -141,7 +141,7 @@ impl Replica {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::InCluster,
+            commit_mode: CommitMode::Cluster,
         };
         let journal = Journal::open(&self.storage, &options).map_err(refused)?;
         self.replay(&journal, committed)?;
@@ -151,7 +151,7 @@ impl Replica {
         let mut follower = buffer.follower().map_err(refused)?;
         let lineage = journal.folder.meta().lineage;
         let mut appender = buffer.appender(lineage).map_err(refused)?;
-        appender.rest();
+        appender.deactivate();
         follower.resume().map_err(refused)?;
         self.process = Some(Process {
             consensus,
@@ -334,7 +334,10 @@ impl Replica {
     pub fn lead(&mut self) -> Result<(), Violation> {
         let end = self.tail();
         let process = self.process();
-        assert!(process.follower.rest(), "no truncation is in progress");
+        assert!(
+            process.follower.deactivate(),
+            "no truncation is in progress"
+        );
         let tail = process.appender.resume_at(end.index, end.position);
         match tail.map_err(refused)? == end {
             true => Ok(()),
@@ -347,7 +350,7 @@ impl Replica {
 
     pub fn follow(&mut self) -> Result<(), Violation> {
         let process = self.process();
-        process.appender.rest();
+        process.appender.deactivate();
         process.follower.resume().map(drop).map_err(refused)
     }
 

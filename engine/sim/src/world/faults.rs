@@ -180,7 +180,7 @@ fn waits_for_disk(at: usize, world: &mut World) -> bool {
         return false;
     }
     let mut disks = world.machines.iter().map(|machine| machine.disk.inner());
-    !disks.any(MemoryStorage::is_at_work) || !world.random.happens(20)
+    !disks.any(MemoryStorage::has_pending_operations) || !world.random.happens(20)
 }
 
 fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(), Violation> {
@@ -306,7 +306,7 @@ fn next_date(date: u32) -> u32 {
 fn fill_disk(world: &mut World, at: usize, random: &mut Random) {
     use lockstep_journal::storage::Storage;
     let disk = world.machines[at].disk.inner();
-    let Ok(room) = disk.room() else { return };
+    let Ok(room) = disk.space() else { return };
     let is_full = room.size < 1 << 40;
     let used = room.size - room.free;
     let size = if is_full {

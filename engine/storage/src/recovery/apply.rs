@@ -137,7 +137,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     ) -> Result<(), Fatal> {
         loop {
             // Read this first, so that everything verified before the end is applied below.
-            let ended = verified.is_whole() || verify.is_finished();
+            let ended = verified.is_complete() || verify.is_finished();
             let until = verified.get();
             self.apply_until(reader, until)?;
             if ended {

@@ -22,7 +22,7 @@ use lockstep_journal::folder::{
 };
 use lockstep_journal::journal::{Host, Journal, OpenError, StartOptions};
 use lockstep_journal::reader::terms_before;
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_journal::writer::JournalWriter;
@@ -146,7 +146,7 @@ pub struct RecoveryContext<'a> {
     /// Do everything on the caller's thread, so that the order of storage calls is deterministic.
     /// Otherwise the log is verified, applied and written to stream files concurrently.
     pub uses_one_thread: bool,
-    pub decides: Decides,
+    pub commit_mode: CommitMode,
 }
 
 impl std::fmt::Debug for RecoveryContext<'_> {
@@ -171,7 +171,7 @@ pub fn recover(config: &Config, report: fn(&str)) -> Result<Recovered, Fatal> {
         report,
         reserve_address: &mut || Ok(()),
         uses_one_thread: false,
-        decides: Decides::Alone,
+        commit_mode: CommitMode::SingleNode,
     };
     recover_in(
         &DirectStorage::at(&config.data.directory),
@@ -250,12 +250,13 @@ pub fn recover_in<S: Storage>(
         streams.continue_files();
     }
     // A replica's streams may be ahead of its known commit index, and its peers detect a rollback.
-    let extent = (context.decides == Decides::Alone).then(|| owner.keep_extent(streams.root()));
+    let extent =
+        (context.commit_mode == CommitMode::SingleNode).then(|| owner.keep_extent(streams.root()));
     let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
     let capacity = context.platform.capacity();
     let mut begin = start_point::choose(&storage, folder.meta(), &mut streams, capacity, &report)?;
     let start = poison::Start {
-        decides: context.decides,
+        commit_mode: context.commit_mode,
         boot: host.boot_id,
         program: &|| context.platform.program(),
         report,
@@ -263,7 +264,7 @@ pub fn recover_in<S: Storage>(
     let exclusions = poison::exclusions(&storage, folder.meta(), &begin.from, &start)?;
     let unlogged = poison::unlogged(&storage, folder.meta(), &exclusions)?;
     begin.replayer = (begin.replayer)
-        .clustered(context.decides == Decides::InCluster)
+        .clustered(context.commit_mode == CommitMode::Cluster)
         .excluding(exclusions.clone());
     let snapshot_ms = begun.elapsed_ms();
     tracing::debug!(
@@ -281,7 +282,7 @@ pub fn recover_in<S: Storage>(
         ring_length_min: config.journal.log_buffer_bytes_min(),
         from: begin.from,
         witness_index: begin.witness_index,
-        decides: context.decides,
+        commit_mode: context.commit_mode,
         held_sequence: (exclusions.poison.as_ref()).map_or(u64::MAX, |poison| poison.sequence),
     };
     let replayed = if context.uses_one_thread {
@@ -325,7 +326,7 @@ pub fn recover_in<S: Storage>(
     // If this fails, the next start takes longer.
     let _ = owner.begin(journal.buffer.identity().log_buffer_id);
     let reader = streams.readers();
-    let mut log = open_log(&mut journal, context.decides, (terms, members))?;
+    let mut log = open_log(&mut journal, context.commit_mode, (terms, members))?;
     log.hold = poison::hold(&storage, &exclusions);
     tracing::debug!(
         last_index = log.tail.index,
@@ -402,7 +403,7 @@ fn whole_history<S: Storage>(
 /// Creates the parts that read and write the log. `terms` and `members`: see [`ReplicaLog`].
 fn open_log<S: Storage>(
     journal: &mut Journal<S>,
-    decides: Decides,
+    commit_mode: CommitMode,
     (terms, members): (Vec<(u64, u64)>, Option<MembersRecord>),
 ) -> Result<OpenLog<S>, Fatal> {
     let buffer = Arc::clone(&journal.buffer);
@@ -410,13 +411,13 @@ fn open_log<S: Storage>(
     let engine_reader = buffer
         .committed_reader()
         .map_err(|e| log_buffer_fatal(&e))?;
-    let (term, member) = match decides {
-        Decides::Alone => {
+    let (term, member) = match commit_mode {
+        CommitMode::SingleNode => {
             // The term is on disk before it is used, so no two runs can seal batches in the same term.
             let term = journal.begin_term().map_err(|e| storage_fatal(&e))?;
             (term, None)
         }
-        Decides::InCluster => {
+        CommitMode::Cluster => {
             let member = member_log(journal, whole_history(journal, terms)?, members)?;
             (member.hard_state.state().term, Some(member))
         }

@@ -4,7 +4,7 @@ use lockstep_journal::folder::{
     AcknowledgementPolicy, HardStateLoad, JournalFolder, JournalMeta, OpenOptions,
 };
 use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{BootId, LogTail};
 use lockstep_pipeline::journal::{directory_fatal, read_fatal, storage_fatal};
@@ -20,7 +20,7 @@ const BY_LENGTH_MAX: usize = 500;
 
 /// The properties of this start that decide how a poison record is handled.
 pub(super) struct Start<'a> {
-    pub decides: Decides,
+    pub commit_mode: CommitMode,
     pub boot: BootId,
     pub program: &'a dyn Fn() -> [u8; 16],
     pub report: fn(&str),
@@ -144,8 +144,8 @@ pub(super) fn exclusions<S: Storage>(
         return Ok(exclusions);
     }
     let what = found.what.unwrap_or_else(|| "in the log buffer".to_owned());
-    let line = described(journal, &poison, &what, start.decides);
-    if start.decides == Decides::Alone {
+    let line = described(journal, &poison, &what, start.commit_mode);
+    if start.commit_mode == CommitMode::SingleNode {
         return Err(Fatal::new(ExitCode::PoisonRecord, line));
     }
     (start.report)(&format!("recovery: {line}"));
@@ -153,11 +153,16 @@ pub(super) fn exclusions<S: Storage>(
     Ok(exclusions)
 }
 
-fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, decides: Decides) -> String {
+fn described<S: Storage>(
+    journal: &S,
+    poison: &Poison,
+    what: &str,
+    commit_mode: CommitMode,
+) -> String {
     let (sequence, folder) = (poison.sequence, journal.describe());
-    let (does, place) = match decides {
-        Decides::Alone => ("The venue cannot start with it", "here"),
-        Decides::InCluster => (
+    let (does, place) = match commit_mode {
+        CommitMode::SingleNode => ("The venue cannot start with it", "here"),
+        CommitMode::Cluster => (
             "This node holds before it, and clients are not served",
             "on the leader",
         ),

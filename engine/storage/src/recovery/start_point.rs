@@ -60,7 +60,7 @@ fn rebuild_from<S: Storage>(
     let snapshots = || {
         indices.iter().rev().filter_map(|index| {
             let file = SnapshotFile::open(storage, *index, meta.cluster_id).ok()?;
-            let position = file.header().facts.tail.position;
+            let position = file.header().info.tail.position;
             let marks = StreamMarks::decode(file.verified_section(STREAMS_TAG)?)?;
             (position.segment(meta.segment_data_length) >= first).then_some((*index, marks))
         })
@@ -107,9 +107,9 @@ fn choose_at_most<S: Storage>(
     for index in indices.into_iter().rev() {
         let opened = SnapshotFile::open(storage, index, meta.cluster_id);
         if let Ok(file) = &opened {
-            witness_index = witness_index.max(file.header().facts.tail.index);
-            day_index = day_index.max(file.header().facts.stream_index);
-            let needed = file.header().facts.tail.position;
+            witness_index = witness_index.max(file.header().info.tail.index);
+            day_index = day_index.max(file.header().info.stream_index);
+            let needed = file.header().info.tail.position;
             let needed = needed.segment(meta.segment_data_length);
             if first.is_some_and(|first| needed < first) {
                 report(&format!(
@@ -147,15 +147,15 @@ fn choose_at_most<S: Storage>(
 }
 
 fn after_snapshot(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&str)) -> StartPoint {
-    let facts = &loaded.header.facts;
+    let info = &loaded.header.info;
     report(&format!(
         "recovery: from the snapshot after batch {}, record {}, by version {}",
-        facts.tail.index,
-        facts.tail.next_sequence - 1,
-        facts.engine_version,
+        info.tail.index,
+        info.tail.next_sequence - 1,
+        info.engine_version,
     ));
     StartPoint {
-        from: facts.tail,
+        from: info.tail,
         replayer: Replayer::after_snapshot(loaded.machine),
         witness_index,
     }
@@ -223,7 +223,7 @@ fn incomplete_stream<S: Storage>(
     let marks = file
         .verified_section(STREAMS_TAG)
         .and_then(StreamMarks::decode);
-    let Some(marks) = marks.filter(|_| file.header().facts.stream_index != 0) else {
+    let Some(marks) = marks.filter(|_| file.header().info.stream_index != 0) else {
         return Ok(None);
     };
     let incomplete = streams.incomplete(&marks)?;
@@ -238,14 +238,14 @@ fn resume_streams<S: Storage>(
     streams: &mut DayStreams<S>,
     loaded: LoadedSnapshot,
 ) -> Result<Result<LoadedSnapshot, Unusable>, Fatal> {
-    if loaded.header.facts.stream_index == 0 {
+    if loaded.header.info.stream_index == 0 {
         // No day has been opened yet, so no messages were sent.
         return Ok(Ok(loaded));
     }
     Ok(match streams.resume(&loaded.streams.marks)? {
         None => Ok(loaded),
         Some(session) => Err(Unusable::StreamFile {
-            name: snapshot::snapshot_name(loaded.header.facts.tail.index),
+            name: snapshot::snapshot_name(loaded.header.info.tail.index),
             session,
         }),
     })
@@ -260,7 +260,7 @@ fn resume_streams_of_earlier_day<S: Storage>(
     report: &dyn Fn(&str),
 ) -> Result<LoadedSnapshot, Fatal> {
     let marks = &loaded.streams.marks;
-    if loaded.header.facts.stream_index == 0 {
+    if loaded.header.info.stream_index == 0 {
         return Ok(loaded);
     }
     if streams.incomplete(marks)?.is_some() || streams.resume(marks)?.is_some() {

@@ -132,7 +132,7 @@ impl Venue {
         let mut shadow =
             Shadow::start(&storage, &meta, Capacity::default(), &mut on_report).unwrap();
         while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
-        shadow.save().unwrap().facts.tail.index
+        shadow.save().unwrap().info.tail.index
     }
 
     fn stream_files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -454,7 +454,7 @@ fn r22_a_log_that_ends_before_a_snapshot_is_refused() {
     let fixture = Fixture::new();
     let storage = fixture.venue.storage();
     let file = snapshot::SnapshotFile::open(&storage, fixture.in_day, ClusterId([1; 16])).unwrap();
-    let end = file.header().facts.tail.position.0 as usize;
+    let end = file.header().info.tail.position.0 as usize;
     drop(file);
     // The state section is damaged, but the header is valid. The log ends before the snapshot's batch.
     fixture.venue.damage(&snapshot_name(fixture.in_day), 4096);
@@ -703,7 +703,7 @@ fn stream_files_end_with_the_log() {
     let fixture = Fixture::new();
     let storage = fixture.venue.storage();
     let file = snapshot::SnapshotFile::open(&storage, fixture.in_day, ClusterId([1; 16])).unwrap();
-    let end = file.header().facts.tail.position.0 as usize;
+    let end = file.header().info.tail.position.0 as usize;
     let path = journal_directory(&fixture.venue.config).join(segment_name(0));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4096 + end + 2000..].fill(0);
@@ -864,8 +864,8 @@ fn external_process_takes_snapshot_on_demand() {
     let header = take(&storage, buffer.clone(), &mut on_report)
         .unwrap()
         .unwrap();
-    assert_eq!(header.facts.tail.next_sequence, fixture.sequence + 1);
+    assert_eq!(header.info.tail.next_sequence, fixture.sequence + 1);
     assert_eq!(take(&storage, buffer, &mut on_report).unwrap(), None);
     let lines = fixture.assert_recovers();
-    fixture.assert_from(&lines, header.facts.tail.index);
+    fixture.assert_from(&lines, header.info.tail.index);
 }

@@ -223,7 +223,7 @@ impl<S: Storage> SnapshotAgent<S> {
         };
         match shadow.save() {
             Ok(header) => {
-                let index = header.facts.tail.index;
+                let index = header.info.tail.index;
                 self.index.set(index);
                 tracing::info!(index, bytes = header.file_length, "snapshot taken");
                 true

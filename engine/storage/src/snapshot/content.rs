@@ -3,7 +3,7 @@
 use lockstep_core::image::{IMAGE_VERSION, ImageHash, ImageSink, LoadError, Section};
 use lockstep_core::{Capacity, Counted, Part, StateMachine};
 use lockstep_journal::snapshot::{
-    self, SnapshotError, SnapshotFacts, SnapshotFile, SnapshotHeader, SnapshotWriter,
+    self, SnapshotError, SnapshotFile, SnapshotHeader, SnapshotInfo, SnapshotWriter,
 };
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::StreamMarks;
@@ -115,7 +115,7 @@ pub fn save<S: Storage>(
     }
     writer.section(STREAMS_TAG)?;
     writer.bytes(&streams.marks.encode())?;
-    writer.finish(&SnapshotFacts {
+    writer.finish(&SnapshotInfo {
         cluster_id,
         lineage,
         tail: *tail,
@@ -175,7 +175,7 @@ pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, U
         source,
     })?;
     let header = file.header().clone();
-    if !hash.is_ok_and(|hash| hash == header.facts.state_hash) {
+    if !hash.is_ok_and(|hash| hash == header.info.state_hash) {
         return Err(Unusable::Hash { name: name() });
     }
     if let Some(what) = contradiction(&machine, &header) {
@@ -188,8 +188,8 @@ pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, U
     };
     let streams = StreamMarkSink {
         marks,
-        stream_index: header.facts.stream_index,
-        index: header.facts.tail.index,
+        stream_index: header.info.stream_index,
+        index: header.info.tail.index,
     };
     Ok(LoadedSnapshot {
         machine,
@@ -223,7 +223,7 @@ fn image_hash(sections: &[(Section, &[u8])]) -> [u8; 32] {
 }
 
 fn contradiction(machine: &StateMachine, header: &SnapshotHeader) -> Option<&'static str> {
-    let (facts, tail) = (&header.facts, &header.facts.tail);
+    let (info, tail) = (&header.info, &header.info.tail);
     let rows = [
         (machine.last_index().0 == tail.index, "index"),
         (machine.last_term().0 == tail.term, "term"),
@@ -232,15 +232,12 @@ fn contradiction(machine: &StateMachine, header: &SnapshotHeader) -> Option<&'st
             "sequence",
         ),
         (machine.last_timestamp().0 == tail.timestamp, "timestamp"),
-        (machine.digest() == facts.digest, "digest"),
+        (machine.digest() == info.digest, "digest"),
         (
-            machine.features().set_version == facts.feature_set_version,
+            machine.features().set_version == info.feature_set_version,
             "feature set",
         ),
-        (
-            !machine.day().open || facts.stream_index != 0,
-            "trading day",
-        ),
+        (!machine.day().open || info.stream_index != 0, "trading day"),
     ];
     rows.into_iter().find(|(same, _)| !same).map(|row| row.1)
 }

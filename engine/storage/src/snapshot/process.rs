@@ -58,7 +58,7 @@ impl<S: Storage> CommitWatch<S> {
             storage: storage.clone(),
             meta: *meta,
             log_buffer,
-            lookahead: JournalReader::beside_writer(storage.clone(), meta, options),
+            lookahead: JournalReader::concurrent(storage.clone(), meta, options),
             commit_index: 0,
         }
     }

@@ -45,9 +45,9 @@ impl<S: Storage> Shadow<S> {
             .map_err(|e| storage_fatal(&e))?;
         let (replayer, streams, from, lineage) = match newest {
             Some(loaded) => {
-                let facts = &loaded.header.facts;
+                let info = &loaded.header.info;
                 let replayer = Replayer::after_snapshot(loaded.machine);
-                (replayer, loaded.streams, facts.tail, facts.lineage)
+                (replayer, loaded.streams, info.tail, info.lineage)
             }
             None => {
                 let replayer = Replayer::new(StateMachine::new(capacity));
@@ -61,7 +61,7 @@ impl<S: Storage> Shadow<S> {
             verify: true,
         };
         Ok(Self {
-            reader: JournalReader::beside_writer(storage.clone(), meta, options),
+            reader: JournalReader::concurrent(storage.clone(), meta, options),
             storage: storage.clone(),
             meta: *meta,
             replayer: replayer.excluding(Exclusions::read(storage)?),

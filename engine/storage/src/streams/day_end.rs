@@ -27,7 +27,7 @@ impl<S: Storage> DayStreams<S> {
         }
         let end = DayEnd::unsealed(self.boot_id, marks);
         let known = DayEnd::read(&folder).map_err(|e| storage_fatal(&e))?;
-        if !known.is_some_and(|known| known.is_sealed() && known.counts_as(&end)) {
+        if !known.is_some_and(|known| known.is_sealed() && known.has_same_counts(&end)) {
             end.write(&folder).map_err(|e| stream_fatal(&e.into()))?;
         }
         if let Some(keep) = &self.keep {

@@ -34,7 +34,7 @@ impl StreamExtent {
         let mut bytes = 0;
         for name in folder.list()? {
             if name.ends_with(".stream") {
-                bytes += folder.examine(&name)?.length;
+                bytes += folder.stat(&name)?.length;
             }
         }
         Ok(Self(day, bytes))

@@ -19,7 +19,7 @@ pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<Strin
             Err(StorageError::NotFound { .. }) => None,
             opened => DayEnd::read(&opened?)?,
         };
-        if end.is_some_and(|end| !end.is_sealed() && end.holds_in(boot_id)) {
+        if end.is_some_and(|end| !end.is_sealed() && end.is_valid_in(boot_id)) {
             return Ok(Some(day));
         }
     }
@@ -77,8 +77,8 @@ pub fn day_bytes<S: Storage>(root: &S, day: &str) -> u64 {
         return 0;
     };
     let names = folder.list().unwrap_or_default();
-    let lengths = names.iter().filter_map(|name| folder.examine(name).ok());
-    lengths.map(|facts| facts.length).sum()
+    let lengths = names.iter().filter_map(|name| folder.stat(name).ok());
+    lengths.map(|info| info.length).sum()
 }
 
 #[cfg(test)]

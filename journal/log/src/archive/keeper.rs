@@ -1,35 +1,40 @@
-//! Archives and removes old files while the journal is in use: one file in each step, on a helper thread.
+//! Archives and removes old files while the journal is in use: one file per step, on a worker
+//! thread.
 
 use super::retention::{Retention, TrimPlan, plan};
 use super::{Archive, ArchiveError, ArchiveKind};
 use crate::folder::JournalMeta;
 use crate::segment::segment_number;
-use crate::snapshot::{self, SnapshotFacts, SnapshotFile};
+use crate::snapshot::{self, SnapshotFile, SnapshotInfo};
 use crate::storage::{Storage, StorageError};
 use std::collections::BTreeMap;
 
 /// A file that was archived or removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Kept {
+pub struct Removed {
+    /// Segment or snapshot.
     pub kind: ArchiveKind,
+    /// Segment number or snapshot index.
     pub number: u64,
+    /// Bytes of the compressed copy; 0 without an archive.
     pub stored_length: u64,
 }
 
-/// It has no thread of its own. It blocks on both disks.
+/// Applies the retention policy to a journal. The caller provides the thread; calls block on both
+/// disks.
 #[derive(Debug)]
 pub struct Keeper<S: Storage, A: Storage> {
     storage: S,
     meta: JournalMeta,
     archive: Option<Archive<A>>,
     retention: Retention,
-    /// Facts of the snapshots that were verified; `None`: damaged.
-    known: BTreeMap<u64, Option<SnapshotFacts>>,
+    /// Metadata of verified snapshots by index; `None` if the snapshot is damaged.
+    known: BTreeMap<u64, Option<SnapshotInfo>>,
 }
 
 impl<S: Storage, A: Storage> Keeper<S, A> {
-    /// Without an archive, segments are never removed, because they are the log. Snapshots can be made again from it,
-    /// so old ones are removed.
+    /// Creates an archiver. Without an archive, segments are never removed, because they are the
+    /// only copy of the log. Old snapshots are still removed, because a replay can recreate them.
     pub fn new(
         storage: &S,
         meta: &JournalMeta,
@@ -45,15 +50,16 @@ impl<S: Storage, A: Storage> Keeper<S, A> {
         }
     }
 
-    /// Archives and removes one file that is no longer needed. Returns `None` if there is none, or if another process
-    /// is adding to the archive; then try again later. Segments from `sealed_segments` on and snapshots above
-    /// `sealed_snapshots` stay (both `u64::MAX` if nothing is sealed).
+    /// Archives and removes one file that is no longer needed. Returns `None` if there is none, or
+    /// if another process holds the archive's lock; retry later. Segments from `sealed_segments` on
+    /// and snapshots above `sealed_snapshots` are retained (pass `u64::MAX` for both if sealing is
+    /// off).
     pub fn do_work(
         &mut self,
         now_ns: u64,
         sealed_segments: u64,
         sealed_snapshots: u64,
-    ) -> Result<Option<Kept>, ArchiveError> {
+    ) -> Result<Option<Removed>, ArchiveError> {
         let plan = self.plan(now_ns)?;
         let snapshot = plan
             .snapshots
@@ -80,8 +86,8 @@ impl<S: Storage, A: Storage> Keeper<S, A> {
         self.known.retain(|index, _| indices.contains(index));
         for index in indices {
             if !self.known.contains_key(&index) {
-                let facts = self.verified(index)?;
-                self.known.insert(index, facts);
+                let info = self.verified(index)?;
+                self.known.insert(index, info);
             }
         }
         let whole: Vec<_> = self.known.values().flatten().cloned().collect();
@@ -89,16 +95,16 @@ impl<S: Storage, A: Storage> Keeper<S, A> {
         Ok(plan(&whole, self.retention, now_ns, length))
     }
 
-    fn verified(&self, index: u64) -> Result<Option<SnapshotFacts>, StorageError> {
+    fn verified(&self, index: u64) -> Result<Option<SnapshotInfo>, StorageError> {
         let file = SnapshotFile::open(&self.storage, index, self.meta.cluster_id);
-        match file.and_then(|file| file.verify().map(|()| file.header().facts.clone())) {
-            Ok(facts) => Ok(Some(facts)),
+        match file.and_then(|file| file.verify().map(|()| file.header().info.clone())) {
+            Ok(info) => Ok(Some(info)),
             Err(snapshot::SnapshotError::Storage(error)) => Err(error),
             Err(_) => Ok(None),
         }
     }
 
-    fn remove(&mut self, kind: ArchiveKind, number: u64) -> Result<Option<Kept>, ArchiveError> {
+    fn remove(&mut self, kind: ArchiveKind, number: u64) -> Result<Option<Removed>, ArchiveError> {
         let stored_length = match &mut self.archive {
             Some(archive) => match archive.add(&self.storage, kind, number) {
                 Err(ArchiveError::Storage(StorageError::Locked { .. })) => return Ok(None),
@@ -108,7 +114,7 @@ impl<S: Storage, A: Storage> Keeper<S, A> {
         };
         self.storage.delete(&kind.name(number))?;
         self.storage.sync_folder()?;
-        Ok(Some(Kept {
+        Ok(Some(Removed {
             kind,
             number,
             stored_length,

@@ -1,44 +1,53 @@
 //! A journal folder together with its archive, for readers. Files that were removed from the journal are read from
 //! their compressed copies.
 //!
-//! Only readers see the archive. Code that writes, locks or removes files sees the journal folder alone, so it never
-//! acts on a file that is not there.
+//! Only reads fall back to the archive. Writes, locks and removals go to the journal directory, so
+//! they never act on a file that exists only in the archive.
 
 use super::{Archive, ArchiveError, ArchiveKind};
 use crate::LogBuffer;
 use crate::storage::{
-    DirectStorage, DiskRoom, FileFacts, FileId, Storage, StorageBytes, StorageError, Volatility,
+    DirectStorage, DiskSpace, FileId, FileInfo, Storage, StorageBytes, StorageError, Volatility,
     WriteMode, exists, replace_file,
 };
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Name of the file in the journal folder that says where its archive is: a path and a line feed.
-pub const ARCHIVE_NOTE_NAME: &str = "archive.location";
+/// Name of the file in the journal directory that holds the archive's path and a line feed.
+pub const ARCHIVE_LOCATION_NAME: &str = "archive.location";
 
-/// Every archive has this empty file. A folder without it is a mount point whose disk is missing.
+/// An empty marker file in every archive. A directory without it is a mount point whose disk is not
+/// mounted.
 const ARCHIVE_MARK_NAME: &str = "archive.mark";
 
-/// Stores in the journal folder where its archive is, so that tools find removed files. [`ArchiveError::Away`]: the journal has an archive
-/// there, and it is not there now. Then nothing may be put into the folder, or the archive would have a hole.
-pub fn note_archive<S: Storage>(journal: &S, archive: &S) -> Result<(), ArchiveError> {
+/// Records the archive's path in the journal directory, so that tools can find removed files.
+///
+/// Fails with [`ArchiveError::NotMounted`] if the path is already recorded but the marker file is
+/// missing. Archiving must not proceed then, or the archive would have a gap.
+pub fn set_archive_location<S: Storage>(journal: &S, archive: &S) -> Result<(), ArchiveError> {
     let path = archive.location()?;
     let has_mark = exists(archive, ARCHIVE_MARK_NAME)?;
-    if noted_archive(journal)?.as_ref() == Some(&path) {
+    if archive_location(journal)?.as_ref() == Some(&path) {
         let folder = archive.describe();
-        return has_mark.then_some(()).ok_or(ArchiveError::Away { folder });
+        return has_mark
+            .then_some(())
+            .ok_or(ArchiveError::NotMounted { folder });
     }
     if !has_mark {
         replace_file(archive, ARCHIVE_MARK_NAME, b"")?;
     }
     let line = format!("{}\n", path.display());
-    Ok(replace_file(journal, ARCHIVE_NOTE_NAME, line.as_bytes())?)
+    Ok(replace_file(
+        journal,
+        ARCHIVE_LOCATION_NAME,
+        line.as_bytes(),
+    )?)
 }
 
-/// Returns where the archive is, if the journal folder says so.
-pub fn noted_archive<S: Storage>(journal: &S) -> Result<Option<PathBuf>, StorageError> {
-    let text = match journal.map(ARCHIVE_NOTE_NAME) {
+/// Returns the archive's path, if the journal directory records one.
+pub fn archive_location<S: Storage>(journal: &S) -> Result<Option<PathBuf>, StorageError> {
+    let text = match journal.map(ARCHIVE_LOCATION_NAME) {
         Err(StorageError::NotFound { .. }) => return Ok(None),
         other => other?,
     };
@@ -46,6 +55,7 @@ pub fn noted_archive<S: Storage>(journal: &S) -> Result<Option<PathBuf>, Storage
     Ok((!line.is_empty()).then(|| PathBuf::from(String::from_utf8_lossy(line).into_owned())))
 }
 
+/// A [`Storage`] whose `list` and `map` also cover archived files.
 #[derive(Clone, Debug)]
 pub struct LayeredStorage<S: Storage = DirectStorage> {
     journal: S,
@@ -60,7 +70,7 @@ struct Layer<S: Storage> {
 }
 
 impl<S: Storage> LayeredStorage<S> {
-    /// The journal folder alone.
+    /// Wraps a journal directory that has no archive.
     pub fn new(journal: S) -> Self {
         Self {
             journal,
@@ -68,6 +78,7 @@ impl<S: Storage> LayeredStorage<S> {
         }
     }
 
+    /// Wraps a journal directory and its archive. Files archived after this call are not visible.
     pub fn with_archive(journal: S, archive: Archive<S>) -> Self {
         let entries = archive.entries().iter();
         let kinds = entries.map(|entry| (entry.name(), (entry.kind, entry.number)));
@@ -81,6 +92,7 @@ impl<S: Storage> LayeredStorage<S> {
         }
     }
 
+    /// The journal directory without the archive.
     pub fn journal(&self) -> &S {
         &self.journal
     }
@@ -116,11 +128,11 @@ impl<S: Storage> Storage for LayeredStorage<S> {
         self.journal.volatility()
     }
 
-    fn room(&self) -> Result<DiskRoom, StorageError> {
-        self.journal.room()
+    fn space(&self) -> Result<DiskSpace, StorageError> {
+        self.journal.space()
     }
 
-    /// The archive has no folders.
+    /// The archive has no subdirectories.
     fn open_folder(&self, name: &str) -> Result<Self, StorageError> {
         self.journal.open_folder(name).map(Self::new)
     }
@@ -133,8 +145,8 @@ impl<S: Storage> Storage for LayeredStorage<S> {
         self.journal.remove_folder(name)
     }
 
-    fn examine(&self, name: &str) -> Result<FileFacts, StorageError> {
-        self.journal.examine(name)
+    fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
+        self.journal.stat(name)
     }
 
     fn list(&self) -> Result<Vec<String>, StorageError> {

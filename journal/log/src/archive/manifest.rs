@@ -5,12 +5,16 @@ use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
 use std::fmt;
 
+/// Name of the manifest in the archive directory.
 pub const MANIFEST_NAME: &str = "archive.manifest";
 pub(super) const MANIFEST_PREPARING_NAME: &str = "archive.manifest.preparing";
 
+/// The kind of an archived file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ArchiveKind {
+    /// A log segment.
     Segment,
+    /// A snapshot.
     Snapshot,
 }
 
@@ -34,14 +38,17 @@ impl ArchiveKind {
 /// One archived file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ArchiveEntry {
+    /// Segment or snapshot.
     pub kind: ArchiveKind,
     /// Number of the segment, or index of the snapshot.
     pub number: u64,
     /// Bytes of the file in the journal folder.
     pub length: u64,
+    /// SHA-256 of the original file.
     pub hash: Hash,
     /// Bytes of the compressed copy.
     pub stored_length: u64,
+    /// SHA-256 of the compressed copy.
     pub stored_hash: Hash,
 }
 
@@ -56,7 +63,7 @@ impl ArchiveEntry {
         stored_name(self.kind, self.number)
     }
 
-    /// Parses a line. `None` if it is not a line of a manifest.
+    /// Parses a manifest line. Returns `None` if its syntax or CRC is invalid.
     pub fn parse(line: &str) -> Option<Self> {
         let (content, crc) = line.rsplit_once(" crc ")?;
         if u32::from_str_radix(crc, 16).ok()? != crc32c::crc32c(content.as_bytes()) {

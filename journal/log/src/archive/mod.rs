@@ -4,16 +4,16 @@
 //! A file is removed from the journal only after its copy was synced, read back and compared, and is in the manifest.
 //! [`retention`] decides what may be removed; it always keeps what recovery or the day's streams need.
 
+mod backup;
 mod keeper;
 mod layered;
-mod live;
 mod manifest;
 pub mod retention;
 mod store;
 
-pub use keeper::{Keeper, Kept};
-pub use layered::{ARCHIVE_NOTE_NAME, LayeredStorage, note_archive, noted_archive};
-pub use live::{Copied, LiveCopy, restore_end};
+pub use backup::{BackupProgress, ContinuousBackup, restore_open_segment};
+pub use keeper::{Keeper, Removed};
+pub use layered::{ARCHIVE_LOCATION_NAME, LayeredStorage, archive_location, set_archive_location};
 pub use manifest::{ArchiveEntry, ArchiveKind, MANIFEST_NAME};
 pub use store::Archive;
 
@@ -21,36 +21,71 @@ use crate::reader::ReadError;
 use crate::storage::StorageError;
 use thiserror::Error;
 
+/// An error of an archive or backup operation.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ArchiveError {
+    /// A manifest line is malformed or fails its CRC.
     #[error("{MANIFEST_NAME}, line {line}: damaged; restore it from a copy")]
-    Manifest { line: usize },
+    Manifest {
+        /// Line number, from 1.
+        line: usize,
+    },
+    /// The manifest does not list the file.
     #[error("{name} is not in the archive")]
-    NotThere { name: String },
+    NotArchived {
+        /// Name of the file in the journal directory.
+        name: String,
+    },
+    /// An archived file does not match its hashes.
     #[error(
         "{name}: this archived copy is damaged; archive the file again if the journal still has it, else restore the copy from a backup"
     )]
-    Damaged { name: String },
+    Damaged {
+        /// Name of the compressed file.
+        name: String,
+    },
+    /// The archive holds a different file of this name, from a diverged log.
     #[error(
         "{folder} has another {name}: it belongs to another log, perhaps to a copy of this folder, or this log was \
-         cut since; give this folder an archive of its own"
+         truncated since; give this folder an archive of its own"
     )]
-    OtherLog { folder: String, name: String },
+    OtherLog {
+        /// Path of the archive.
+        folder: String,
+        /// Name of the conflicting file.
+        name: String,
+    },
+    /// The backup extends past the end of this journal.
     #[error(
-        "{folder} has more in {name} than this journal. If the node does not catch up with it, the journal lacks records, and this node has no \
+        "{folder} has more in {name} than this journal. If the node does not catch up with it, the journal is missing records, and this node has no \
          backup. Keep the copy. Restoring from it loses what this node has acknowledged since its start: see docs/disaster.md, \"The backup is \
          ahead of the journal\""
     )]
-    Ahead { folder: String, name: String },
+    Ahead {
+        /// Path of the archive.
+        folder: String,
+        /// Name of the file that is ahead.
+        name: String,
+    },
+    /// The archive's marker file is missing, so its disk is probably not mounted.
     #[error(
         "{folder} is empty, but this journal has an archive there: is its disk mounted? If you have emptied or replaced the archive, remove \
-         the file {ARCHIVE_NOTE_NAME} from the journal folder"
+         the file {ARCHIVE_LOCATION_NAME} from the journal folder"
     )]
-    Away { folder: String },
+    NotMounted {
+        /// Path of the archive.
+        folder: String,
+    },
+    /// A file failed verification right after it was written.
     #[error("{name}: the copy just written differs from the file")]
-    NotAsWritten { name: String },
+    ReadBackMismatch {
+        /// Name of the file in the archive.
+        name: String,
+    },
+    /// The journal could not be read.
     #[error(transparent)]
     Read(#[from] ReadError),
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

@@ -1,8 +1,9 @@
-//! Decides which files may be removed from a journal folder, from the intact snapshots in it. It does no I/O.
+//! Retention policy: decides from the intact snapshots which files may be removed from a journal
+//! directory. It does no I/O.
 
-use crate::snapshot::SnapshotFacts;
+use crate::snapshot::SnapshotInfo;
 
-/// What to keep in addition to what is needed.
+/// Snapshots to retain beyond those that recovery needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention {
     /// The number of newest snapshots to keep; 0 counts as 1.
@@ -11,19 +12,19 @@ pub struct Retention {
     pub keep_ns: u64,
 }
 
-/// Which files may be removed.
+/// The files that may be removed.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct TrimPlan {
     /// Indices of snapshots, ascending.
     pub snapshots: Vec<u64>,
-    /// Segments below this number.
+    /// All segments below this number.
     pub segments_before: u64,
 }
 
-/// `snapshots`: the intact ones, ascending by index. Damaged ones do not count as kept, and are never removed.
-/// `now_ns`: ns since the Unix epoch.
+/// Returns the files that may be removed. `snapshots` are the intact ones, ascending by index;
+/// damaged ones neither count as retained nor are removed. `now_ns` is in ns since the Unix epoch.
 pub fn plan(
-    snapshots: &[SnapshotFacts],
+    snapshots: &[SnapshotInfo],
     retention: Retention,
     now_ns: u64,
     segment_data_length: u64,
@@ -31,23 +32,23 @@ pub fn plan(
     let Some(newest) = snapshots.last() else {
         return TrimPlan::default();
     };
-    // The streams of an open day are made again by a replay, which must start before the day opened.
+    // The streams of an open day are rebuilt by a replay, which must start before the day opened.
     let opened = newest.stream_index;
-    let before_day = |facts: &&SnapshotFacts| facts.tail.index < opened;
+    let before_day = |info: &&SnapshotInfo| info.tail.index < opened;
     let before_day = snapshots.iter().rev().find(before_day);
     let keep = (retention.keep.max(1) as usize).min(snapshots.len());
     let first_by_count = snapshots.len() - keep;
-    let is_kept = |(at, facts): &(usize, &SnapshotFacts)| {
-        let age_ns = now_ns.saturating_sub(facts.tail.timestamp);
+    let is_kept = |(at, info): &(usize, &SnapshotInfo)| {
+        let age_ns = now_ns.saturating_sub(info.tail.timestamp);
         *at >= first_by_count
             || age_ns < retention.keep_ns
-            || before_day.is_some_and(|needed| needed.tail.index == facts.tail.index)
+            || before_day.is_some_and(|needed| needed.tail.index == info.tail.index)
     };
     let (kept, gone): (Vec<_>, Vec<_>) = snapshots.iter().enumerate().partition(is_kept);
     let needs_begin = opened != 0 && before_day.is_none();
-    let oldest = kept.iter().map(|(_, facts)| facts.tail.position).min();
+    let oldest = kept.iter().map(|(_, info)| info.tail.position).min();
     TrimPlan {
-        snapshots: gone.iter().map(|(_, facts)| facts.tail.index).collect(),
+        snapshots: gone.iter().map(|(_, info)| info.tail.index).collect(),
         segments_before: match oldest {
             Some(position) if !needs_begin => position.segment(segment_data_length),
             _ => 0,
@@ -62,9 +63,10 @@ mod tests {
 
     const LENGTH: u64 = 8192;
 
-    /// A snapshot after batch `index`, which ends in the middle of segment `index`. It is made at second `index`.
-    fn facts(index: u64, stream_index: u64) -> SnapshotFacts {
-        SnapshotFacts {
+    /// A snapshot after batch `index`, which ends in the middle of segment `index`, taken at second
+    /// `index`.
+    fn info(index: u64, stream_index: u64) -> SnapshotInfo {
+        SnapshotInfo {
             cluster_id: ClusterId([1; 16]),
             lineage: Lineage([3; 16]),
             tail: LogTail {
@@ -85,7 +87,7 @@ mod tests {
     }
 
     fn check(snapshots: &[(u64, u64)], keep: u32, keep_s: u64, gone: &[u64], before: u64) {
-        let snapshots: Vec<_> = snapshots.iter().map(|(i, s)| facts(*i, *s)).collect();
+        let snapshots: Vec<_> = snapshots.iter().map(|(i, s)| info(*i, *s)).collect();
         let retention = Retention {
             keep,
             keep_ns: keep_s * 1_000_000_000,
@@ -99,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_of_trimming() {
+    fn retention_rules() {
         check(&[], 2, 0, &[], 0);
         // No day is open, so only count and age matter.
         check(&[(10, 0), (20, 0), (30, 0)], 2, 0, &[10], 20);
@@ -110,7 +112,8 @@ mod tests {
         check(&[(5, 0), (10, 0), (20, 15), (30, 15)], 1, 0, &[5, 20], 10);
         // Without such a snapshot, the whole log is needed.
         check(&[(20, 15), (30, 15)], 1, 0, &[20], 0);
-        // A snapshot of the previous day also serves. One that is made after the batch which opened the day does not.
+        // A snapshot of the previous day qualifies. One taken after the batch that opened the day
+        // does not.
         check(&[(10, 2), (15, 15), (30, 15)], 1, 0, &[15], 10);
     }
 }

@@ -13,7 +13,7 @@ const CHUNK_LENGTH: usize = 1 << 20;
 
 /// Held while a file is added: a node, `journal archive` and a copy of the node's folder may all use one archive.
 const LOCK_NAME: &str = "archive.lock";
-/// How often to ask for the lock, and the pause between. Adding a file takes seconds.
+/// Attempts to take the lock, and the delay between them. Adding a file takes seconds.
 const LOCK_TRIES: usize = 600;
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 
@@ -45,6 +45,7 @@ impl<A: Storage> Archive<A> {
         Ok(entries)
     }
 
+    /// The archive directory.
     pub fn storage(&self) -> &A {
         &self.storage
     }
@@ -54,9 +55,10 @@ impl<A: Storage> Archive<A> {
         &self.entries
     }
 
+    /// Returns the manifest entry of a segment or snapshot, if it is archived.
     pub fn entry(&self, kind: ArchiveKind, number: u64) -> Option<&ArchiveEntry> {
-        let is_it = |entry: &&ArchiveEntry| entry.kind == kind && entry.number == number;
-        self.entries.iter().find(is_it)
+        let is_match = |entry: &&ArchiveEntry| entry.kind == kind && entry.number == number;
+        self.entries.iter().find(is_match)
     }
 
     /// Like [`Self::add`], but waits while another process adds a file.
@@ -77,9 +79,11 @@ impl<A: Storage> Archive<A> {
         self.add(journal, kind, number)
     }
 
-    /// Copies a file of a journal folder to the archive. After this returns, it may be removed from the journal. A
-    /// segment of another log is never replaced, because that log's folder may not have it any more.
-    /// [`StorageError::Locked`]: another process is adding a file.
+    /// Copies a file of a journal directory to the archive. After this returns, it may be removed
+    /// from the journal.
+    ///
+    /// Fails with [`ArchiveError::OtherLog`] rather than replace a segment of another log, which
+    /// may be its only copy, and with [`StorageError::Locked`] if another process is adding a file.
     pub fn add<S: Storage>(
         &mut self,
         journal: &S,
@@ -113,7 +117,7 @@ impl<A: Storage> Archive<A> {
             stored_hash,
         };
         if self.verify(&entry).is_err() {
-            return Err(ArchiveError::NotAsWritten { name: stored });
+            return Err(ArchiveError::ReadBackMismatch { name: stored });
         }
         let mut entries = self.entries.clone();
         entries.retain(|known| (known.kind, known.number) != (kind, number));
@@ -133,7 +137,7 @@ impl<A: Storage> Archive<A> {
             hash: Sha256::new(),
             failure: None,
         };
-        // Both sides fill a buffer of this size with zeros first.
+        // The encoder and the decoder each zero a buffer of this size first.
         let block_size = match original.len() {
             0..=0x1_0000 => BlockSize::Max64KB,
             _ => BlockSize::Max1MB,
@@ -144,7 +148,7 @@ impl<A: Storage> Archive<A> {
             .content_size(Some(original.len() as u64));
         let mut encoder = FrameEncoder::with_frame_info(info, sink);
         let written = encoder.write_all(original);
-        // If the file failed, this is reported below, with its name and the operation.
+        // A file error is reported below, with the file's name and the operation.
         let finished = written.and_then(|()| encoder.try_finish().map_err(io::Error::from));
         let sink = encoder.into_inner();
         if let Some(failure) = sink.failure {
@@ -170,7 +174,7 @@ impl<A: Storage> Archive<A> {
         drop(file);
         if self.storage.map(MANIFEST_PREPARING_NAME)?[..] != *text.as_bytes() {
             let name = MANIFEST_NAME.to_owned();
-            return Err(ArchiveError::NotAsWritten { name });
+            return Err(ArchiveError::ReadBackMismatch { name });
         }
         self.storage
             .rename(MANIFEST_PREPARING_NAME, MANIFEST_NAME)?;
@@ -182,7 +186,7 @@ impl<A: Storage> Archive<A> {
         self.unpack(entry, &mut |_| Ok(()))
     }
 
-    /// Puts a file back into a journal folder. If the file is already there, it must be the same.
+    /// Restores a file into a journal directory. An existing file must be identical.
     pub fn restore<S: Storage>(
         &self,
         journal: &S,
@@ -191,7 +195,7 @@ impl<A: Storage> Archive<A> {
     ) -> Result<(), ArchiveError> {
         let name = kind.name(number);
         let Some(entry) = self.entry(kind, number) else {
-            return Err(ArchiveError::NotThere { name });
+            return Err(ArchiveError::NotArchived { name });
         };
         if journal.list()?.contains(&name) {
             let here: Hash = Sha256::digest(&journal.map(&name)?[..]).into();
@@ -224,11 +228,11 @@ impl<A: Storage> Archive<A> {
         Ok(journal.sync_folder()?)
     }
 
-    /// Returns a file in memory, as it was in the journal folder.
+    /// Decompresses and verifies an archived file in memory.
     pub fn content(&self, kind: ArchiveKind, number: u64) -> Result<StorageBytes, ArchiveError> {
         let name = kind.name(number);
         let entry = self.entry(kind, number);
-        let entry = entry.ok_or(ArchiveError::NotThere { name })?;
+        let entry = entry.ok_or(ArchiveError::NotArchived { name })?;
         let mut bytes = Vec::new();
         self.unpack(entry, &mut |chunk| {
             bytes.extend_from_slice(chunk);
@@ -273,7 +277,8 @@ impl<A: Storage> Archive<A> {
     }
 }
 
-/// Appends to a file and hashes the bytes. It keeps the error of the file, which `io::Error` cannot carry.
+/// Appends to a file and hashes the bytes. It stores the [`StorageError`], which `io::Error` cannot
+/// carry.
 struct FileWriter<F> {
     file: F,
     offset: u64,

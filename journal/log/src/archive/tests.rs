@@ -2,9 +2,9 @@ use super::retention::Retention;
 use super::*;
 use crate::folder::AcknowledgementPolicy;
 use crate::segment::segment_name;
-use crate::snapshot::{SnapshotFacts, SnapshotWriter, snapshot_name};
+use crate::snapshot::{SnapshotInfo, SnapshotWriter, snapshot_name};
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage, Storage};
-use crate::testing::{Bench, DATA_LENGTH, disk_folder};
+use crate::testing::{DATA_LENGTH, Harness, disk_folder};
 use crate::{Lineage, LogTail};
 
 const ONE: Retention = Retention {
@@ -13,24 +13,24 @@ const ONE: Retention = Retention {
 };
 
 /// Four segments, and three snapshots after batches in segments 0, 1 and 2.
-fn journal() -> Bench<MemoryStorage> {
-    let mut bench = Bench::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
+fn journal() -> Harness<MemoryStorage> {
+    let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
     for segment in 0..3 {
-        while bench.buffer.published_position().0 < segment * DATA_LENGTH + 5000 {
-            bench.append(1, &[2000], 0);
-            bench.drain().unwrap();
+        while harness.buffer.published_position().0 < segment * DATA_LENGTH + 5000 {
+            harness.append(1, &[2000], 0);
+            harness.drain().unwrap();
         }
-        let tail = *bench.appender.tail();
-        snapshot(&bench.storage, &tail);
+        let tail = *harness.appender.tail();
+        snapshot(&harness.storage, &tail);
     }
-    bench
+    harness
 }
 
 fn snapshot(storage: &MemoryStorage, tail: &LogTail) {
     let mut writer = SnapshotWriter::create(storage, tail.index).unwrap();
     writer.section(1).unwrap();
     writer.bytes(&tail.index.to_le_bytes()).unwrap();
-    let facts = SnapshotFacts {
+    let info = SnapshotInfo {
         cluster_id: crate::ClusterId([1; 16]),
         lineage: Lineage([3; 16]),
         tail: *tail,
@@ -41,7 +41,7 @@ fn snapshot(storage: &MemoryStorage, tail: &LogTail) {
         engine_version: "test".to_owned(),
         stream_index: 0,
     };
-    writer.finish(&facts).unwrap();
+    writer.finish(&info).unwrap();
 }
 
 fn files(storage: &MemoryStorage) -> Vec<String> {
@@ -51,7 +51,7 @@ fn files(storage: &MemoryStorage) -> Vec<String> {
         .collect()
 }
 
-fn keep<S: Storage, A: Storage>(storage: &S, archive: A) -> Result<Vec<Kept>, ArchiveError> {
+fn keep<S: Storage, A: Storage>(storage: &S, archive: A) -> Result<Vec<Removed>, ArchiveError> {
     let meta = crate::folder::read_meta(storage).expect("a journal");
     let mut keeper = Keeper::new(storage, &meta, Some(Archive::open(archive)?), ONE);
     let mut gone = Vec::new();
@@ -62,11 +62,11 @@ fn keep<S: Storage, A: Storage>(storage: &S, archive: A) -> Result<Vec<Kept>, Ar
 }
 
 #[test]
-fn what_is_not_needed_goes_oldest_first_and_comes_back_as_it_was() {
-    let bench = journal();
-    let before = bench.storage.copy();
+fn archives_oldest_first_and_restores_identically() {
+    let harness = journal();
+    let before = harness.storage.copy();
     let archive = MemoryStorage::new();
-    let gone = keep(&bench.storage, archive.clone()).unwrap();
+    let gone = keep(&harness.storage, archive.clone()).unwrap();
     let kinds: Vec<_> = gone.iter().map(|kept| kept.kind).collect();
     use ArchiveKind::{Segment, Snapshot};
     assert_eq!(kinds, [Snapshot, Snapshot, Segment, Segment]);
@@ -74,30 +74,31 @@ fn what_is_not_needed_goes_oldest_first_and_comes_back_as_it_was() {
         gone.iter().all(|kept| kept.stored_length < DATA_LENGTH),
         "compressed"
     );
-    assert_eq!(files(&bench.storage).len(), files(&before).len() - 4);
-    assert!(!files(&bench.storage).contains(&segment_name(1)));
-    assert!(files(&bench.storage).contains(&segment_name(2)));
+    assert_eq!(files(&harness.storage).len(), files(&before).len() - 4);
+    assert!(!files(&harness.storage).contains(&segment_name(1)));
+    assert!(files(&harness.storage).contains(&segment_name(2)));
     let archive = Archive::open(archive).unwrap();
     for entry in archive.entries() {
         archive.verify(entry).unwrap();
         archive
-            .restore(&bench.storage, entry.kind, entry.number)
+            .restore(&harness.storage, entry.kind, entry.number)
             .unwrap();
         archive
-            .restore(&bench.storage, entry.kind, entry.number)
+            .restore(&harness.storage, entry.kind, entry.number)
             .unwrap();
     }
     for name in files(&before) {
-        assert_eq!(bench.storage.get(&name), before.get(&name), "{name}");
+        assert_eq!(harness.storage.get(&name), before.get(&name), "{name}");
     }
-    let missing = archive.restore(&bench.storage, Segment, 99).unwrap_err();
-    assert!(matches!(missing, ArchiveError::NotThere { .. }));
+    let missing = archive.restore(&harness.storage, Segment, 99).unwrap_err();
+    assert!(matches!(missing, ArchiveError::NotArchived { .. }));
 }
 
-/// Story: a copy of a data directory ran beside the original, with the same configuration and so with the same archive.
-/// It replaced the original's archived segments by its own, and each removed the other's entries from the manifest.
+/// Regression: a copy of a data directory ran beside the original, with the same archive. It
+/// overwrote the original's archived segments, and each process removed the other's manifest
+/// entries.
 #[test]
-fn a_copy_with_the_same_archive_takes_nothing_from_the_original() {
+fn shared_archive_keeps_original_segments() {
     let original = journal();
     let copy = journal();
     let name = segment_name(1);
@@ -124,16 +125,16 @@ fn a_copy_with_the_same_archive_takes_nothing_from_the_original() {
 
 #[test]
 fn a_damaged_snapshot_is_neither_trimmed_nor_counted() {
-    let bench = journal();
-    let newest = *crate::snapshot::list(&bench.storage)
+    let harness = journal();
+    let newest = *crate::snapshot::list(&harness.storage)
         .unwrap()
         .last()
         .unwrap();
-    let mut bytes = bench.storage.get(&snapshot_name(newest)).unwrap();
+    let mut bytes = harness.storage.get(&snapshot_name(newest)).unwrap();
     let last = bytes.len() - 4096;
     bytes[last] ^= 1;
-    bench.storage.put(&snapshot_name(newest), &bytes);
-    let gone = keep(&bench.storage, MemoryStorage::new()).unwrap();
+    harness.storage.put(&snapshot_name(newest), &bytes);
+    let gone = keep(&harness.storage, MemoryStorage::new()).unwrap();
     assert!(gone.iter().all(|kept| kept.number != newest));
     let segments = gone.iter().filter(|kept| kept.kind == ArchiveKind::Segment);
     assert_eq!(segments.count(), 1, "segment 1 is needed by the older one");
@@ -141,17 +142,17 @@ fn a_damaged_snapshot_is_neither_trimmed_nor_counted() {
 
 /// Story: without an archive nothing was ever removed, and snapshots filled the disk.
 #[test]
-fn without_an_archive_old_snapshots_go_and_the_log_stays() {
-    let bench = journal();
-    let before = crate::snapshot::list(&bench.storage).unwrap();
+fn without_archive_removes_only_snapshots() {
+    let harness = journal();
+    let before = crate::snapshot::list(&harness.storage).unwrap();
     let segments = |storage: &MemoryStorage| {
         let names = files(storage).into_iter();
         names
             .filter(|name| name.ends_with(".segment"))
             .collect::<Vec<_>>()
     };
-    let log = segments(&bench.storage);
-    let mut keeper = Keeper::<_, MemoryStorage>::new(&bench.storage, &bench.meta, None, ONE);
+    let log = segments(&harness.storage);
+    let mut keeper = Keeper::<_, MemoryStorage>::new(&harness.storage, &harness.meta, None, ONE);
     assert_eq!(
         keeper.do_work(u64::MAX, 0, 0).unwrap(),
         None,
@@ -165,33 +166,33 @@ fn without_an_archive_old_snapshots_go_and_the_log_stays() {
     {
         gone += 1;
     }
-    let left = crate::snapshot::list(&bench.storage).unwrap();
+    let left = crate::snapshot::list(&harness.storage).unwrap();
     assert_eq!(left, before[gone..]);
     assert!(gone > 0 && left.len() == 1, "{left:?}");
-    assert_eq!(segments(&bench.storage), log);
+    assert_eq!(segments(&harness.storage), log);
 }
 
-/// Story: somebody ran `journal archive` while the node archived. The node's helper slept until the other process had
-/// finished; in the simulator, which has one thread, this would never end.
+/// Regression: `journal archive` ran while the node was archiving. The node's worker slept until
+/// the other process had finished, which deadlocks the single-threaded simulator.
 #[test]
-fn an_archive_that_is_in_use_is_left_for_later() {
-    let (bench, folder) = (journal(), MemoryStorage::new());
+fn skips_locked_archive() {
+    let (harness, folder) = (journal(), MemoryStorage::new());
     let archive = Archive::open(folder.clone()).unwrap();
-    let mut keeper = Keeper::new(&bench.storage, &bench.meta, Some(archive), ONE);
-    let before = files(&bench.storage);
+    let mut keeper = Keeper::new(&harness.storage, &harness.meta, Some(archive), ONE);
+    let before = files(&harness.storage);
     let other = folder.lock("archive.lock").unwrap();
     assert_eq!(keeper.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap(), None);
-    assert_eq!(files(&bench.storage), before);
+    assert_eq!(files(&harness.storage), before);
     drop(other);
     let kept = keeper.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap();
     assert!(kept.is_some_and(|kept| kept.stored_length > 0));
 }
 
 #[test]
-fn what_is_not_sealed_stays() {
-    let bench = journal();
+fn retains_unsealed_files() {
+    let harness = journal();
     let archive = Archive::open(MemoryStorage::new()).unwrap();
-    let mut keeper = Keeper::new(&bench.storage, &bench.meta, Some(archive), ONE);
+    let mut keeper = Keeper::new(&harness.storage, &harness.meta, Some(archive), ONE);
     assert_eq!(keeper.do_work(u64::MAX, 0, 0).unwrap(), None);
     let kept = keeper.do_work(u64::MAX, 1, 0).unwrap().unwrap();
     assert_eq!((kept.kind, kept.number), (ArchiveKind::Segment, 0));
@@ -200,9 +201,9 @@ fn what_is_not_sealed_stays() {
 
 #[test]
 fn a_damaged_copy_or_manifest_is_found() {
-    let bench = journal();
+    let harness = journal();
     let folder = MemoryStorage::new();
-    keep(&bench.storage, folder.clone()).unwrap();
+    keep(&harness.storage, folder.clone()).unwrap();
     let text = folder.get(MANIFEST_NAME).unwrap();
     for at in 0..text.len() {
         let mut bad = text.clone();
@@ -222,23 +223,23 @@ fn a_damaged_copy_or_manifest_is_found() {
         let mut bad = good.clone();
         bad[at] ^= 0x20;
         folder.put(&entry.stored_name(), &bad);
-        let damaged = archive.restore(&bench.storage, entry.kind, entry.number);
+        let damaged = archive.restore(&harness.storage, entry.kind, entry.number);
         assert!(
             matches!(damaged, Err(ArchiveError::Damaged { .. })),
             "byte {at}"
         );
-        assert!(!files(&bench.storage).contains(&entry.name()));
+        assert!(!files(&harness.storage).contains(&entry.name()));
     }
 }
 
-/// At every operation on either folder, an error occurs and then power fails. Each file must be whole in one of the
-/// two.
+/// Injects a fault at every operation on either directory, then a power cut. Each file must be
+/// intact in one of the two.
 #[test]
-fn nothing_is_lost_between_the_two_folders() {
-    let bench = journal();
-    let wanted = files(&bench.storage);
+fn archiving_is_crash_safe() {
+    let harness = journal();
+    let wanted = files(&harness.storage);
     let run = |fault, in_journal: u64, in_archive: u64| {
-        let journal = FaultyStorage::new(bench.storage.copy(), fault, in_journal);
+        let journal = FaultyStorage::new(harness.storage.copy(), fault, in_journal);
         let archive = FaultyStorage::new(MemoryStorage::new(), fault, in_archive);
         let result = keep(&journal, archive.clone());
         (journal, archive, result)
@@ -267,14 +268,14 @@ fn nothing_is_lost_between_the_two_folders() {
             let archive = Archive::open(archive);
             for name in &wanted {
                 if files(&journal).contains(name) {
-                    assert_eq!(journal.get(name), bench.storage.get(name));
+                    assert_eq!(journal.get(name), harness.storage.get(name));
                     continue;
                 }
-                let archive = archive.as_ref().expect("a whole manifest");
+                let archive = archive.as_ref().expect("an intact manifest");
                 let entry = archive.entries().iter().find(|entry| entry.name() == *name);
                 archive
                     .verify(entry.expect("in the manifest"))
-                    .expect("whole");
+                    .expect("intact");
             }
         }
     }
@@ -282,31 +283,31 @@ fn nothing_is_lost_between_the_two_folders() {
 }
 
 #[test]
-fn it_works_on_disks() {
+fn round_trip_on_disk() {
     let (journal, archive) = (disk_folder(), disk_folder());
     let storage = DirectStorage::open(journal.path()).unwrap();
-    let mut bench = Bench::new(storage, AcknowledgementPolicy::Local);
-    while bench.buffer.published_position().0 < DATA_LENGTH + 5000 {
-        bench.append(1, &[2000], 0);
-        bench.drain().unwrap();
+    let mut harness = Harness::new(storage, AcknowledgementPolicy::Local);
+    while harness.buffer.published_position().0 < DATA_LENGTH + 5000 {
+        harness.append(1, &[2000], 0);
+        harness.drain().unwrap();
     }
     let mut archive = Archive::open(DirectStorage::open(archive.path()).unwrap()).unwrap();
     let entry = archive
-        .add(&bench.storage, ArchiveKind::Segment, 0)
+        .add(&harness.storage, ArchiveKind::Segment, 0)
         .unwrap();
     assert_eq!(
         archive
-            .add(&bench.storage, ArchiveKind::Segment, 0)
+            .add(&harness.storage, ArchiveKind::Segment, 0)
             .unwrap(),
         entry
     );
-    let before = bench.storage.map(&segment_name(0)).unwrap().to_vec();
-    bench.storage.delete(&segment_name(0)).unwrap();
+    let before = harness.storage.map(&segment_name(0)).unwrap().to_vec();
+    harness.storage.delete(&segment_name(0)).unwrap();
     archive
-        .restore(&bench.storage, ArchiveKind::Segment, 0)
+        .restore(&harness.storage, ArchiveKind::Segment, 0)
         .unwrap();
     assert_eq!(
-        bench.storage.map(&segment_name(0)).unwrap().to_vec(),
+        harness.storage.map(&segment_name(0)).unwrap().to_vec(),
         before
     );
 }

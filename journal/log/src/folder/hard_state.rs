@@ -1,12 +1,14 @@
-//! The hard state: what consensus must never forget. It is stored in two slots, which are written one after the other.
+//! The hard state: the Raft state that must survive a crash. It is stored in two slots, which are
+//! written one after the other.
 //!
-//! The slot that is synced is never the one that is being written, so a power cut leaves the old state or the new one. Later
-//! both have the same state, so a disk that spoils one of them cannot make a member forget its vote.
+//! The synced slot is never the one being written, so a power cut leaves either the old state or
+//! the new one. Afterwards both slots hold the same state, so damage to one of them cannot lose a
+//! vote.
 //!
 //! It also names the log buffer in use and the [`FileId`] of its own file. If a slot names another file, the folder is
 //! a copy, and the log buffer belongs to the original.
 
-use super::members::{
+use super::membership::{
     MEMBERS_MAX, PeerJournals, RawAcknowledged, RawClusterFlags, RawHistory, RawNodeSets, RawPeer,
     RawStart, StoredMembership,
 };
@@ -27,49 +29,56 @@ const MAGIC: [u8; 8] = *b"LKSHARDS";
 const SLOT_LENGTH: usize = BLOCK_LENGTH as usize;
 const PATH_LENGTH_MAX: usize = 1_022;
 
+/// The persistent state of a node: term, vote and membership, and recovery's record of the last
+/// run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
+    /// The current Raft term.
     pub term: u64,
     /// The node that got this node's vote in `term`; 0 = none.
     pub vote: u64,
-    /// The index of a batch that is committed and on this journal's disk. Recovery refuses a log that ends before it.
-    /// Later batches may be committed too.
+    /// Index of a batch that is committed and on this journal's disk. Recovery rejects a log that
+    /// ends before it. Later batches may be committed too.
     pub commit_index: u64,
     /// Id of the log buffer in use; zero after a clean stop.
     pub log_buffer_id: LogBufferId,
+    /// The boot in which that log buffer was created.
     pub boot_id: BootId,
-    /// Index of the last batch if the last run stopped cleanly, with its whole log on disk; 0 = it did not. In a group
-    /// this batch may be uncommitted, so it proves nothing about the logs of other members. Each start sets it to 0
-    /// before the log can change.
+    /// Index of the last batch if the last run stopped cleanly, with its whole log on disk;
+    /// otherwise 0. In a cluster this batch may be uncommitted, so it proves nothing about the logs
+    /// of peers. Each start resets it before the log can change.
     pub stopped_index: u64,
-    /// Index of the last batch that this member of a group may have acknowledged and then lost; 0 = none. Until its log
-    /// reaches this index again, the node is restricted: its storage does not count for commits, and its vote only in a unanimous
-    /// election.
+    /// Index of the last batch that this replica may have acknowledged and then lost; 0 = none.
+    /// Until its log reaches this index again, the node is restricted: it does not count towards
+    /// commits, and its vote counts only in a unanimous election.
     pub owed_index: u64,
-    /// Whether recovery has truncated the log since this node of a cluster last caught up. A torn write cannot be told from damage to
-    /// an acknowledged batch, so its vote is restricted.
+    /// Whether recovery has truncated the log since this replica last caught up. A torn write is
+    /// indistinguishable from damage to an acknowledged batch, so its vote is restricted.
     pub has_truncated_tail: bool,
     /// Acknowledged batches of terms before this one may have been lost; 0 = never. A leader whose log has no batch of this term or
     /// a later one must start a new timeline. The value never decreases, so no crash can drop the obligation.
     pub loss_term: u64,
-    /// What the last run acknowledged by: if not `durable`, a power cut may have taken batches on which others rely. A run with
-    /// another policy may follow, and must still know that.
-    /// `None`: there was no run.
+    /// The acknowledgement policy of the last run; `None` before the first run. Unless it is
+    /// `durable`, a power cut may have lost acknowledged batches. It is stored because the next run
+    /// may have another policy.
     pub policy: Option<AcknowledgementPolicy>,
-    /// Of a member of a group: who belongs to it, and which journals they have.
+    /// The last committed cluster membership.
     pub group: StoredMembership,
+    /// The journal ids, starts and acknowledgements of the peers.
     pub members: PeerJournals,
 }
 
-/// The `owed_index` of a member that cannot know how much it has lost. Its group decides when it has caught up.
+/// The `owed_index` of a replica that cannot determine how much it has lost. Its cluster decides
+/// when it has caught up.
 pub const OWED_UNKNOWN: u64 = u64::MAX;
 
-/// The `loss_term` that a tool stores when it cuts or restores the log. The next start replaces it by the next term, or by a restriction
-/// if the node turns out to have peers.
+/// The `loss_term` that a tool stores when it truncates or restores the log. The next start
+/// replaces it by the next term, or by a restriction if the node has peers.
 pub const LOSS_TERM_NEXT: u64 = u64::MAX;
 
 impl HardState {
-    /// Whether the stored membership names no second node. A joining or restored node has peers all the same.
+    /// Whether the stored membership names no second node. A joining or restored node has peers
+    /// even so.
     pub fn is_only_copy(&self) -> bool {
         let group = &self.group;
         let nodes = [group.voters, group.leaving_voters, group.learners];
@@ -81,13 +90,15 @@ impl HardState {
         self.term.max(log_term) + 1
     }
 
-    /// Whether the only copy of a log must continue with [`Self::next_loss_term`]: a tool has cut or restored it, or it may have lost
-    /// data. Before the first term nothing was acknowledged, so nothing can be lost.
+    /// Whether the only copy of a log must continue with [`Self::next_loss_term`]: a tool has
+    /// truncated or restored it, or it may have lost data. Before the first term nothing was
+    /// acknowledged, so nothing can be lost.
     pub fn needs_new_loss_term(&self, log_term: u64, has_lost_data: bool) -> bool {
         self.loss_term == LOSS_TERM_NEXT || has_lost_data && self.term.max(log_term) != 0
     }
 
-    /// The `loss_term` after a tool has cut or restored the log. A replica gets the lost batches back from its cluster.
+    /// The `loss_term` after a tool has truncated or restored the log. A replica recovers the lost
+    /// batches from its cluster.
     pub(crate) fn loss_term_after_repair(&self) -> u64 {
         if self.is_only_copy() {
             LOSS_TERM_NEXT
@@ -97,19 +108,24 @@ impl HardState {
     }
 }
 
+/// An error while reading or storing the hard state.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum HardStateError {
+    /// Neither slot is valid.
     #[error(
-        "both slots of {HARD_STATE_NAME} are damaged (first: {first}; second: {second}); a node alone may \
-         restore it from a copy; a member of a group must join again"
+        "both slots of {HARD_STATE_NAME} are damaged (first: {first}; second: {second}); on a single node, \
+         restore it from a copy; a node of a cluster must join again"
     )]
     Damaged {
+        /// The error of slot 0.
         first: HeaderBlockError,
+        /// The error of slot 1.
         second: HeaderBlockError,
     },
-    /// It has a newer format, or belongs to another journal.
+    /// The file has another format version, or belongs to another journal.
     #[error("{HARD_STATE_NAME}: {0}")]
     Unusable(HeaderBlockError),
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -117,13 +133,15 @@ pub enum HardStateError {
 /// The log buffer that a hard state names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamedLogBuffer {
+    /// Id of the log buffer.
     pub id: LogBufferId,
+    /// The boot in which it was created.
     pub boot_id: BootId,
     /// Path at its creation; empty if it was too long for the file.
     pub path: PathBuf,
 }
 
-/// The result of reading the file.
+/// The hard state as read from its file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HardStateLoad {
     /// In a copied folder `log_buffer_id` is zero, because the log buffer belongs to the original. `stopped_index` is 0
@@ -131,12 +149,13 @@ pub struct HardStateLoad {
     pub state: HardState,
     /// The log buffer of this folder's last run; `None` after a clean stop.
     pub log_buffer: Option<NamedLogBuffer>,
-    /// Whether the file was copied to this place after it was last written.
+    /// Whether the file was copied here after it was last written.
     pub is_copy: bool,
     /// In a copied folder: the log buffer that the original used when it was copied.
     pub original_log_buffer: Option<NamedLogBuffer>,
+    /// The generation of the slot that was used: 1 after formatting, plus 1 for each store.
     pub generation: u64,
-    /// The slot to write next. The other one has this state.
+    /// The slot to write next. The other slot holds this state.
     older_slot: u64,
     /// The error of a damaged slot; the other slot is then used.
     pub slot_damaged: Option<HeaderBlockError>,
@@ -184,11 +203,12 @@ impl<S: Storage> HardStateFile<S> {
         Self::open(storage, meta)
     }
 
+    /// The last state that was read or stored.
     pub fn state(&self) -> &HardState {
         &self.state
     }
 
-    /// Grows with each [`Self::store`], so with each start.
+    /// Increases with each [`Self::store`], and therefore with each start.
     pub fn generation(&self) -> u64 {
         self.generation
     }
@@ -223,7 +243,7 @@ impl<S: Storage> HardStateFile<S> {
     }
 }
 
-/// Writes the first state of a new journal to both slots.
+/// Writes the initial state of a new journal to both slots.
 pub(super) fn create<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<(), StorageError> {
     let file = storage.create(HARD_STATE_NAME, WriteMode::Buffered)?;
     let file_id = storage.file_id(HARD_STATE_NAME)?;
@@ -275,7 +295,8 @@ impl HardStateLoad {
             boot_id: state.boot_id,
             path: slot.log_buffer_path,
         });
-        // Device numbers are comparable only within one boot. There they tell a mounted snapshot from its original.
+        // Device numbers are comparable only within one boot. There they distinguish a mounted file
+        // system snapshot from its original.
         let has_rebooted = || BootId::current().is_ok_and(|boot_id| boot_id != state.boot_id);
         let is_original =
             slot.file_id.is_same(here) || slot.file_id.is_same_across_boots(here) && has_rebooted();
@@ -288,8 +309,8 @@ impl HardStateLoad {
             state.log_buffer_id = LogBufferId::ZERO;
         }
         if slot_damaged.is_some() {
-            // If power failed before this slot got the newest state, it describes an earlier run. A group may have
-            // dropped batches since that run stopped.
+            // If power failed before this slot was updated, it describes an earlier run. The
+            // cluster may have truncated batches since that run stopped.
             state.stopped_index = 0;
         }
         Self {

@@ -15,11 +15,15 @@ const MAGIC: [u8; 8] = *b"LKSJMETA";
 /// The values that are chosen when a journal is formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FormatOptions {
+    /// The cluster that the journal belongs to.
     pub cluster_id: ClusterId,
+    /// Id of this node's copy of the log.
     pub journal_id: JournalId,
+    /// Timeline of the log's first batch.
     pub lineage: Lineage,
+    /// Bytes of log per segment: a multiple of 4,096, from 8 KiB to 1 GiB.
     pub segment_data_length: u64,
-    /// Time of formatting, in ns since the Unix epoch, for people.
+    /// Time of formatting, in ns since the Unix epoch. Informational.
     pub created: u64,
 }
 
@@ -36,13 +40,18 @@ impl FormatOptions {
     }
 }
 
+/// The content of `journal.meta`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JournalMeta {
+    /// The cluster that the journal belongs to.
     pub cluster_id: ClusterId,
+    /// Id of this node's copy of the log.
     pub journal_id: JournalId,
     /// Lineage of the log's first batch.
     pub lineage: Lineage,
+    /// Bytes of log per segment.
     pub segment_data_length: u64,
+    /// Time of formatting, in ns since the Unix epoch. Informational.
     pub created: u64,
 }
 

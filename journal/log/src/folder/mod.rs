@@ -1,18 +1,20 @@
 //! The journal folder: created once by [`format()`], and used by one process at a time.
 //!
-//! Each reason to refuse a folder has its own error type, so that a command can say what to do. Recovery, not this
-//! module, decides about batches.
+//! Each reason to reject a directory has its own error variant, so that a command can name the
+//! remedy. Batches are validated by recovery, not here.
 
 mod hard_state;
-mod members;
+mod membership;
 mod meta;
 
 pub use hard_state::{
     HardState, HardStateError, HardStateFile, HardStateLoad, LOSS_TERM_NEXT, NamedLogBuffer,
     OWED_UNKNOWN,
 };
-pub use members::{Acknowledged, MEMBERS_MAX, NodeIds, NodeStart, PeerJournals, StoredMembership};
-pub(crate) use members::{RawClusterFlags, RawHistory, RawNodeSets};
+pub use membership::{
+    Acknowledged, MEMBERS_MAX, NodeIds, NodeStart, PeerJournals, StoredMembership,
+};
+pub(crate) use membership::{RawClusterFlags, RawHistory, RawNodeSets};
 pub use meta::{FormatOptions, JournalMeta};
 
 use crate::header_block::HeaderBlockError;
@@ -24,62 +26,94 @@ use crate::storage::{
 };
 use thiserror::Error;
 
+/// Name of the file that holds the [`JournalMeta`].
 pub const META_NAME: &str = "journal.meta";
 const META_PREPARING_NAME: &str = "journal.meta.preparing";
+/// Name of the file that the writing process locks.
 pub const LOCK_NAME: &str = "journal.lock";
+/// Name of the file that holds the [`HardState`].
 pub const HARD_STATE_NAME: &str = "hard.state";
-/// Records that a replay leaves out. Only the node reads it; a copy of the log needs it.
+/// Name of the file that lists the records that a replay skips. Only the node reads it; a copy of
+/// the log needs it.
 pub const SKIPPED_NAME: &str = "skipped.records";
 
-/// Segments that an earlier process may have been writing to: the last used one, the next one, and one to spare.
+/// Segments that an earlier process may have been writing to: the last used one, the next one, and
+/// one as a margin.
 const SETTLED_SEGMENTS: usize = 3;
 
-/// Why a folder cannot be used as a journal.
+/// The reason why a directory cannot be used as a journal.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum FolderError {
+    /// [`format()`] found a file that it did not create.
     #[error("{folder} is not empty ({entry}); a journal is formatted into an empty folder")]
-    NotEmpty { folder: String, entry: String },
+    NotEmpty {
+        /// Path of the directory.
+        folder: String,
+        /// Name of the first such file.
+        entry: String,
+    },
+    /// The directory has no `journal.meta`.
     #[error(
         "{folder} is not a journal: it has no {META_NAME}; make one with `lockstep format --config FILE`"
     )]
-    NotAJournal { folder: String },
+    NotAJournal {
+        /// Path of the directory.
+        folder: String,
+    },
+    /// `journal.meta` is damaged or has another format version.
     #[error("{folder}/{META_NAME}: {source}{}", meta_remedy(.source))]
     Meta {
+        /// Path of the directory.
         folder: String,
+        /// The decoding error.
         source: HeaderBlockError,
     },
+    /// The policy is `durable`, but the file system does not survive a power failure.
     #[error(
         "{folder} is on {file_system}, which loses its data at a power failure, but acknowledgements must be \
          durable; choose another folder, policy `local`, or allow it explicitly"
     )]
     Volatile {
+        /// Path of the directory.
         folder: String,
+        /// Name of the file system.
         file_system: &'static str,
     },
-    #[error("segment data length {length} is no multiple of 4096 from 8192 to 1073741824")]
-    SegmentDataLength { length: u64 },
+    /// The segment length is out of range or not a multiple of the block length.
+    #[error("segment data length {length} is not a multiple of 4096 from 8192 to 1073741824")]
+    SegmentDataLength {
+        /// The requested length in bytes.
+        length: u64,
+    },
+    /// A restore from the archive was interrupted.
     #[error(
-        "{folder} was not restored to its end, so it lacks records: give `lockstep journal restore` with `--rebuild` again"
+        "{folder} is only partly restored, so records are missing: run `lockstep journal restore` with `--rebuild` again"
     )]
-    Unfinished { folder: String },
+    Unfinished {
+        /// Path of the directory.
+        folder: String,
+    },
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
 
-/// Is in a journal folder while `journal restore --rebuild` fills it.
+/// Marker file that exists while `journal restore --rebuild` runs.
 const RESTORING_NAME: &str = "restoring";
 
-/// Marks a folder that is being restored from an archive. Until [`end_restore`], it lacks a part of the log.
+/// Marks a directory as being restored from an archive. Its log is incomplete until
+/// [`end_restore`].
 pub fn begin_restore<S: Storage>(storage: &S) -> Result<(), StorageError> {
     replace_file(storage, RESTORING_NAME, b"")
 }
 
+/// Durably removes the marker of [`begin_restore`].
 pub fn end_restore<S: Storage>(storage: &S) -> Result<(), StorageError> {
     remove_file(storage, RESTORING_NAME)?;
     storage.sync_folder()
 }
 
-/// Refuses a folder whose restore was cut off. What is there may look like a whole log.
+/// Rejects a directory whose restore was interrupted, because the partial log may appear complete.
 pub fn refuse_unfinished<S: Storage>(storage: &S) -> Result<(), FolderError> {
     match exists(storage, RESTORING_NAME)? {
         false => Ok(()),
@@ -89,7 +123,7 @@ pub fn refuse_unfinished<S: Storage>(storage: &S) -> Result<(), FolderError> {
     }
 }
 
-/// What to do about a meta file that is damaged. The error of another format says it itself.
+/// The remedy for a damaged meta file. The error for another format version includes its own.
 fn meta_remedy(error: &HeaderBlockError) -> &'static str {
     match error {
         HeaderBlockError::OtherFormat { .. } => "",
@@ -100,6 +134,7 @@ fn meta_remedy(error: &HeaderBlockError) -> &'static str {
 /// How a journal will be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OpenOptions {
+    /// When a batch may be acknowledged.
     pub policy: AcknowledgementPolicy,
     /// Accept `durable` on a file system that loses its data at a power failure. Only for tests and demonstrations.
     pub allow_volatile: bool,
@@ -126,7 +161,7 @@ impl AcknowledgementPolicy {
     }
 }
 
-/// A journal folder that this process holds.
+/// A journal directory that this process has locked.
 #[derive(Debug)]
 pub struct JournalFolder<S: Storage> {
     storage: S,
@@ -134,7 +169,7 @@ pub struct JournalFolder<S: Storage> {
     _lock: S::Lock,
 }
 
-/// Makes a journal in an empty folder, or in one in which an earlier `format` was interrupted.
+/// Creates a journal in an empty directory, or in one in which an earlier `format` was interrupted.
 pub fn format<S: Storage>(
     storage: &S,
     options: &FormatOptions,
@@ -171,14 +206,15 @@ fn write_meta<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<(), Storage
     storage.sync_folder()
 }
 
-/// Creates `journal.meta` and `hard.state` again if a folder has lost them (rows R13 and R17), at an operator's
-/// command. Returns the names of the created files. A damaged file is kept as `NAME.replaced`.
+/// Recreates `journal.meta` and `hard.state` if they are missing or damaged (rows R13 and R17), at
+/// an operator's command. Returns the names of the created files. A damaged file is kept as
+/// `NAME.replaced`.
 ///
-/// The new hard state knows no term, vote or commit index. The log's own are used, and a torn end counts as the end of
-/// the log. So the next start assumes data loss: the only copy of a log starts a new timeline, and a replica is
-/// restricted until it has caught up or an operator accepts the loss.
-/// No other process may use the folder.
-pub fn remake<S: Storage>(
+/// The new hard state has no term, vote or commit index. Those in the log are used, and a torn tail
+/// counts as the end of the log. So the next start assumes data loss: the only copy of a log starts
+/// a new timeline, and a replica is restricted until it has caught up or an operator accepts the
+/// loss. No other process may use the directory.
+pub fn rebuild_metadata<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
 ) -> Result<Vec<&'static str>, HardStateError> {
@@ -190,7 +226,7 @@ pub fn remake<S: Storage>(
             | HardStateError::Storage(StorageError::NotFound { .. })),
         ) => {
             if matches!(error, HardStateError::Damaged { .. }) {
-                put_aside(storage, HARD_STATE_NAME)?;
+                move_aside(storage, HARD_STATE_NAME)?;
             }
             hard_state::create(storage, meta)?;
             storage.sync_folder()?;
@@ -198,7 +234,8 @@ pub fn remake<S: Storage>(
         }
         Err(error) => return Err(error),
     }
-    // The restored log may lack acknowledged batches. A copied hard state shows that already, and a write would hide it.
+    // The restored log may be missing acknowledged batches. A copied hard state already shows that,
+    // and a write would hide it.
     if !HardStateLoad::read(storage, meta)?.is_copy {
         let mut file = HardStateFile::open(storage, meta)?;
         let state = *file.state();
@@ -212,7 +249,7 @@ pub fn remake<S: Storage>(
         Err(FolderError::Storage(error)) => return Err(error.into()),
         Err(error) => {
             if matches!(error, FolderError::Meta { .. }) {
-                put_aside(storage, META_NAME)?;
+                move_aside(storage, META_NAME)?;
             }
             // Left by an interrupted attempt.
             remove_file(storage, META_PREPARING_NAME)?;
@@ -223,7 +260,7 @@ pub fn remake<S: Storage>(
     Ok(made)
 }
 
-fn put_aside<S: Storage>(storage: &S, name: &str) -> Result<(), StorageError> {
+fn move_aside<S: Storage>(storage: &S, name: &str) -> Result<(), StorageError> {
     storage.rename(name, &format!("{name}.replaced"))
 }
 
@@ -244,7 +281,8 @@ pub fn read_meta<S: Storage>(storage: &S) -> Result<JournalMeta, FolderError> {
 }
 
 impl<S: Storage> JournalFolder<S> {
-    /// Takes the journal for this process, for writing.
+    /// Locks the journal for writing by this process. Fails with [`StorageError::Locked`] if
+    /// another process holds it.
     pub fn open(storage: S, options: OpenOptions) -> Result<Self, FolderError> {
         let meta = read_meta(&storage)?;
         let durable = options.policy == AcknowledgementPolicy::Durable;
@@ -257,7 +295,7 @@ impl<S: Storage> JournalFolder<S> {
             });
         }
         let lock = storage.lock(LOCK_NAME)?;
-        // The last writes of a killed process may still be on their way to the newest segments.
+        // The last writes of a killed process may still be in flight to the newest segments.
         let names = storage.list()?;
         let segments = names.iter().filter(|name| segment_number(name).is_some());
         for name in segments.rev().take(SETTLED_SEGMENTS) {
@@ -270,10 +308,12 @@ impl<S: Storage> JournalFolder<S> {
         })
     }
 
+    /// The underlying directory.
     pub fn storage(&self) -> &S {
         &self.storage
     }
 
+    /// The content of `journal.meta`.
     pub fn meta(&self) -> &JournalMeta {
         &self.meta
     }

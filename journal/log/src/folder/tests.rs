@@ -27,7 +27,8 @@ fn formatted() -> (MemoryStorage, JournalMeta) {
     (storage, meta)
 }
 
-/// Story: `format` was killed after its first file. The next one refused the folder, and the start advised `format`.
+/// Regression: `format` was killed after its first file. The next `format` rejected the directory,
+/// while the start advised `format`.
 #[test]
 fn an_interrupted_format_can_be_repeated() {
     let (storage, _) = formatted();
@@ -73,7 +74,7 @@ fn format_makes_a_journal_once() {
 }
 
 #[test]
-fn a_folder_that_is_no_journal_is_refused_by_name() {
+fn rejects_unformatted_directory() {
     let none = JournalFolder::open(MemoryStorage::new(), LOCAL);
     assert!(matches!(none, Err(FolderError::NotAJournal { .. })));
     assert!(matches!(
@@ -118,7 +119,7 @@ fn header_block_finish(bytes: &mut [u8]) {
 }
 
 #[test]
-fn every_failure_while_formatting_is_reported_and_leaves_no_journal_or_a_whole_one() {
+fn format_is_atomic() {
     let count = FaultyStorage::new(MemoryStorage::new(), Fault::Fail, 0);
     format(&count, &options()).unwrap();
     for operation in 1..=count.operation_count() {
@@ -164,7 +165,7 @@ fn durable_on_a_volatile_file_system_is_refused_unless_allowed() {
 
 const CHILD_FOLDER: &str = "LOCKSTEP_TEST_LOCK_FOLDER";
 
-/// Not a test by itself: the other process of the next test.
+/// The child process of the next test.
 #[test]
 #[ignore = "run as a child process by two_processes_contend_for_the_lock"]
 fn lock_holder_child() {
@@ -206,14 +207,14 @@ fn two_processes_contend_for_the_lock() {
         }
         other => panic!("{other:?}"),
     }
-    // SIGKILL releases the lock, whatever the file says.
+    // SIGKILL releases the lock, regardless of the file's content.
     child.kill().unwrap();
     child.wait().unwrap();
     JournalFolder::open(storage, LOCAL).unwrap();
 }
 
-/// Story: the older slot had the previous state. If a disk damaged the newer slot, a member of a group forgot its last
-/// vote and could vote a second time in the same term.
+/// Regression: the older slot held the previous state. If the disk damaged the newer slot, the node
+/// lost its last vote and could vote twice in one term.
 #[test]
 fn hard_state_survives_every_damaged_byte_of_one_slot() {
     let (storage, meta) = formatted();
@@ -279,7 +280,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
 }
 
 #[test]
-fn hard_state_after_a_power_cut_is_what_was_stored_or_the_next_one() {
+fn hard_state_store_is_atomic() {
     let of_term = |term| HardState {
         term,
         ..HardState::default()
@@ -315,7 +316,7 @@ fn another_journals_hard_state_is_refused() {
 }
 
 #[test]
-fn errors_name_what_to_do() {
+fn errors_name_path_and_cause() {
     for (code, part) in [
         (libc::ENOSPC, "no space"),
         (libc::EROFS, "read-only"),
@@ -329,8 +330,9 @@ fn errors_name_what_to_do() {
     }
 }
 
-/// Story: after a reboot the same disks had other device numbers. Every node took its directory for a copy, and the cluster waited
-/// for an operator to accept a loss that never happened.
+/// Regression: after a reboot the same disks had other device numbers. Every node mistook its
+/// directory for a copy, and the cluster waited for an operator to accept a loss that never
+/// happened.
 #[test]
 fn another_device_number_means_a_copy_only_within_one_boot() {
     for (boot_id, is_copy) in [(BootId::current().unwrap(), true), (BootId([9; 16]), false)] {

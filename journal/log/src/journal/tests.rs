@@ -3,13 +3,13 @@
 use super::*;
 use crate::folder::{AcknowledgementPolicy, FormatOptions, format};
 use crate::log_buffer::{DEFAULT_FOLDER, list};
-use crate::recovery::{Decides, Finding};
+use crate::recovery::{CommitMode, Finding};
 use crate::storage::DirectStorage;
 use crate::{RING_LENGTH_MIN, SealFields};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// A place for folders. On drop, it removes their log buffers from shared memory.
+/// A parent directory for journals. On drop, it removes their log buffers from shared memory.
 struct Host(TempDir);
 
 impl Drop for Host {
@@ -71,7 +71,7 @@ fn options() -> StartOptions {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
-        decides: Decides::Alone,
+        commit_mode: CommitMode::SingleNode,
     }
 }
 
@@ -103,20 +103,21 @@ fn acknowledge(journal: &Journal<DirectStorage>, count: u64) {
     }
 }
 
-/// Story: after a crash somebody copied the data to look at it, and started the copy first. The path of the log buffer
-/// followed from the journal's id, which both have. So the copy took the last trades, and the original had lost them.
+/// Regression: after a crash, an operator copied the data for inspection and started the copy
+/// first. The log buffer's path was derived from the journal id, which both share, so the copy took
+/// the last trades and the original lost them.
 #[test]
-fn a_copy_that_is_started_first_leaves_the_original_its_log_buffer() {
+fn copy_does_not_take_original_log_buffer() {
     let host = Host::new();
     let original = host.crashed("original", 5);
     let copy = host.copy(&original, "copy");
     let rehearsal = start(&copy).unwrap();
     assert_eq!(rehearsal.recovery.tail.index, 0);
-    let told = Finding::Copied {
+    let finding = Finding::Copied {
         folder: original.clone(),
         missing: 5,
     };
-    assert_eq!(rehearsal.recovery.findings, [told]);
+    assert_eq!(rehearsal.recovery.findings, [finding]);
     acknowledge(&rehearsal, 9);
     // First both at the same time, then one after the other.
     let production = start(&original).unwrap();
@@ -126,8 +127,8 @@ fn a_copy_that_is_started_first_leaves_the_original_its_log_buffer() {
     assert_eq!(start(&original).unwrap().recovery.tail.index, 5);
 }
 
-/// Story: recovery wrote batches from the log buffer to a disk that flipped a bit. The replay read them back without their
-/// checksums, because it took them for verified, and applied the damaged bytes.
+/// Regression: recovery wrote batches from the log buffer to a disk that flipped a bit. The replay
+/// treated them as verified, skipped their checksums, and applied the damaged bytes.
 #[test]
 fn the_replay_verifies_batches_that_recovery_has_written() {
     use std::os::unix::fs::FileExt;
@@ -166,14 +167,14 @@ fn a_renamed_folder_finds_its_log_buffer() {
     let after = host.folder("after");
     std::fs::rename(before, &after).unwrap();
     assert_eq!(start(&after).unwrap().recovery.tail.index, 5);
-    // The log buffer of the last run is gone, because nobody else would remove it.
+    // The start has removed the log buffer of the last run, which would otherwise leak.
     assert_eq!(host.log_buffers().len(), 1);
 }
 
-/// Story: a disk was replaced after a crash. The data was copied to the new disk and removed from the old one. The last
-/// trades were only in memory, and the start did not mention them.
+/// Regression: after a crash, the data was moved to a new disk. The last trades were only in
+/// memory, and the start silently ignored them.
 #[test]
-fn a_folder_that_was_moved_after_a_crash_asks_about_its_last_batches() {
+fn move_after_crash_requires_log_buffer_decision() {
     let host = Host::new();
     let old_disk = host.crashed("old-disk", 5);
     let new_disk = host.copy(&old_disk, "new-disk");
@@ -204,19 +205,19 @@ fn a_moved_folder_starts_without_the_log_buffer_when_the_operator_removes_it() {
 }
 
 #[test]
-fn a_log_buffer_is_not_taken_from_a_folder_that_is_there() {
+fn take_fails_while_owner_exists() {
     let host = Host::new();
     let original = host.crashed("original", 5);
     let copy = host.copy(&original, "copy");
     let storage = DirectStorage::open(&copy).unwrap();
     let folder = JournalFolder::open(storage, options().open).unwrap();
     let refused = take_log_buffer(&folder, None).unwrap_err();
-    assert!(matches!(refused, TakeError::OwnerIsThere { folder, .. } if folder == original));
+    assert!(matches!(refused, TakeError::OwnerExists { folder, .. } if folder == original));
 }
 
 /// Story: the copy's configuration still named the original's log buffer.
 #[test]
-fn a_copy_that_names_the_original_s_log_buffer_is_refused() {
+fn rejects_copy_naming_original_log_buffer() {
     let host = Host::new();
     let original = host.crashed("original", 0);
     let shared = StartOptions {
@@ -239,7 +240,7 @@ fn a_copy_that_names_the_original_s_log_buffer_is_refused() {
 /// Story: a backup was copied over the files of a crashed folder. Then the hard state is the same file, but names no
 /// log buffer.
 #[test]
-fn an_older_hard_state_put_in_place_does_not_hide_the_last_batches() {
+fn stale_hard_state_does_not_hide_last_batches() {
     let host = Host::new();
     let folder = host.crashed("folder", 0);
     let backup = host.copy(&folder, "backup");

@@ -1,8 +1,9 @@
 //! The sequencer's access to the log buffer: builds one batch at a time, in place.
 //!
-//! Each record is copied once, to its final place, and the header is written last. A batch becomes part of the log only
-//! with [`Appender::seal`]; until then [`Appender::erase`] removes it. So consensus can still refuse the batch after
-//! its records were written. Nothing here allocates, locks or makes a system call.
+//! Each record is copied once, to its final position, and the header is written last. A batch
+//! becomes part of the log only with [`Appender::seal`]; until then [`Appender::erase`] discards
+//! it. So consensus can still reject the batch after its records were written. Nothing here
+//! allocates, locks or makes a system call.
 
 use super::LogBuffer;
 use super::head::{Head, ResumeError};
@@ -12,38 +13,49 @@ use crate::{Checksum, LogPosition};
 use std::sync::Arc;
 use thiserror::Error;
 
-/// The ring has no room, because the journal's writer or a consumer is too slow. Try again later.
+/// The ring is full, because the journal's writer or a consumer is too slow. Retry later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("the log buffer is full: the disk or a consumer is behind")]
 pub struct Full;
 
-/// The open batch has no room for this record. Seal it and begin another one.
+/// The record does not fit in the open batch. Seal the batch and begin another one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("the batch is full")]
 pub struct BatchFull;
 
-/// The header fields that the sequencer and consensus supply. [`BatchHeader`] says why each exists.
+/// The header fields that the sequencer and consensus supply. [`BatchHeader`] explains each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SealFields {
+    /// The type of the batch. The journal does not interpret it.
     pub kind: u8,
+    /// The Raft term; not lower than the tail's.
     pub term: u64,
+    /// The Raft log index: the tail's plus 1.
     pub index: u64,
+    /// Sequence number of the first record: the tail's `next_sequence`.
     pub first_sequence: u64,
+    /// Time in ns since the Unix epoch; higher than the tail's.
     pub timestamp: u64,
+    /// The highest index known to be committed; lower than `index`.
     pub commit_index: u64,
+    /// Index of the batch after which `digest` was taken; 0 = no digest.
     pub digest_index: u64,
+    /// The digest of all events up to `digest_index`.
     pub digest: u64,
+    /// The version of the matching rules that apply.
     pub feature_set_version: u64,
 }
 
 /// A batch that is now part of the log buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Published {
+    /// The Raft log index of the batch.
     pub index: u64,
     /// Where the batch begins in the log.
     pub position: LogPosition,
     /// Bytes of header, records and padding.
     pub length: u64,
+    /// The header checksum, to which the next batch is chained.
     pub header_checksum: Checksum,
 }
 
@@ -66,7 +78,8 @@ struct OpenBatch {
 
 /// Adds this node's own batches to a log buffer.
 ///
-/// It is the only writer of a node that runs alone. In a group, a [`super::Follower`] writes while another node leads.
+/// It is the only writer on a single node. In a cluster, a [`super::Follower`] writes while another
+/// node leads.
 #[derive(Debug)]
 pub struct Appender {
     head: Head,
@@ -83,6 +96,7 @@ impl Appender {
         &self.head.tail
     }
 
+    /// The log buffer that this appender writes to.
     pub fn buffer(&self) -> &Arc<LogBuffer> {
         &self.head.buffer
     }
@@ -94,35 +108,37 @@ impl Appender {
 
     /// Stops writing, because this node no longer leads, and lets the follower write. An open batch is dropped. Until
     /// [`Self::resume_at`], [`Self::begin`] returns [`Full`].
-    pub fn rest(&mut self) {
+    pub fn deactivate(&mut self) {
         self.erase();
         self.head.deactivate();
     }
 
-    /// Starts writing again, because this node leads, after the batch that consensus names by its index and end. Returns
-    /// the end of the log; its term, sequence and timestamp may come from another leader.
+    /// Resumes writing as the leader, after the batch with this index and end position. Returns the
+    /// tail, whose term, sequence and timestamp may come from another leader.
     pub fn resume_at(&mut self, index: u64, end: LogPosition) -> Result<LogTail, ResumeError> {
         self.erase();
         self.head.activate(Some((index, end)))?;
         Ok(self.head.tail)
     }
 
-    /// Opens a batch with room for `max_body` bytes of records (at most [`Self::body_length_max`]).
+    /// Opens a batch for up to `max_body` bytes of records (at most [`Self::body_length_max`]).
     ///
-    /// The batch begins in the next segment if this one has too little room. [`Full`] means that nothing has changed.
+    /// The batch begins in the next segment if it does not fit in this one. On [`Full`], nothing
+    /// has changed.
     ///
-    /// In a group, some room is kept for batches without records (`max_body` = 0), which begin a leader's term.
+    /// In a cluster, some space is reserved for empty batches (`max_body` = 0), which begin a
+    /// leader's term.
     pub fn begin(&mut self, max_body: usize) -> Result<(), Full> {
         assert!(self.open.is_none(), "one batch at a time");
         assert!(
             max_body <= self.body_length_max(),
-            "no batch may be that long"
+            "max_body exceeds body_length_max"
         );
         let length = batch_length(max_body as u64);
         let segment = self.head.buffer.identity().segment_data_length;
         let start = batch_start(self.head.tail.position, length, segment);
         let (end, has_body) = (start.plus(length), max_body > 0);
-        if !self.head.has_room(end, has_body) || has_body && !self.head.have_others_room(end) {
+        if !self.head.has_space(end, has_body) || has_body && !self.head.fits_peers(end) {
             return Err(Full);
         }
         let body = start.plus(BATCH_HEADER_LENGTH as u64);
@@ -224,7 +240,7 @@ impl Appender {
         }
     }
 
-    /// Removes the open batch, if there is one, without a trace.
+    /// Discards the open batch, if there is one, and zeroes its bytes.
     pub fn erase(&mut self) {
         if let Some(open) = self.open.take() {
             self.head

@@ -1,8 +1,10 @@
-//! The follower's access to the log buffer: adds batches that the leader made, unchanged and at the same positions.
+//! The follower's access to the log buffer: appends the leader's batches, unchanged and at the same
+//! positions.
 //!
-//! A batch is copied once, from the memory of the connection to its final place, and checked there. A batch that is
-//! damaged, out of order or at the wrong position is refused and leaves no trace. Batches that are not committed can be
-//! removed again ([`Follower::truncate`]), because the group may have decided on others.
+//! A batch is copied once, from the connection's buffer to its final position, and validated there.
+//! A batch that is damaged, out of order or at the wrong position is rejected and its bytes are
+//! zeroed. Uncommitted batches can be truncated ([`Follower::truncate`]) when they conflict with a
+//! new leader's log.
 
 use super::head::{Head, ResumeError};
 use super::truncation::Step;
@@ -13,48 +15,81 @@ use crate::{Lineage, LogPosition, LogTail};
 use std::sync::Arc;
 use thiserror::Error;
 
-/// The reason why a received batch is refused. Nothing of it stays in the log buffer.
+/// The reason why a received batch is rejected. Nothing of it stays in the log buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FollowError {
-    /// Try again later.
+    /// The ring is full. Retry later.
     #[error("the log buffer is full: the disk or a consumer is behind")]
     Full,
-    /// Try again when [`Follower::poll_truncated`] says so.
+    /// A truncation is in progress. Retry when [`Follower::poll_truncated`] returns true.
     #[error("uncommitted batches are still being removed")]
     Truncating,
+    /// The follower is not active, or no batch was begun.
     #[error("this node does not follow: its follower is not active")]
     NotActive,
+    /// The batch is damaged.
     #[error("the batch is damaged: {0}")]
     Batch(#[from] BatchError),
+    /// The batch does not continue the log.
     #[error("the batch does not continue the log: {0}")]
     Order(#[from] OrderError),
+    /// The batch's position does not follow the end of the log.
     #[error("the batch belongs at log position {found}, but the log ends at {end}")]
-    Place {
+    Position {
+        /// The position in the header.
         found: LogPosition,
+        /// The end of the log.
         end: LogPosition,
     },
+    /// The batch is too long for this node's ring.
     #[error(
         "the batch has {length} bytes, more than the {max} that this node's log buffer allows; give all nodes \
          the same `journal.log_buffer_bytes`"
     )]
-    TooLong { length: u64, max: u64 },
+    TooLong {
+        /// Bytes of the batch's records.
+        length: u64,
+        /// The limit in bytes.
+        max: u64,
+    },
+    /// The number of received bytes does not match the header.
     #[error("received {found} of the {expected} bytes of a batch")]
-    Length { expected: u64, found: u64 },
+    Length {
+        /// Bytes of the batch according to its header.
+        expected: u64,
+        /// Bytes received.
+        found: u64,
+    },
+    /// The padding after the records is not zero.
     #[error("the batch's padding is not zero")]
     Padding,
 }
 
-/// The reason why batches cannot be removed from the end of the log.
+/// The reason why the log cannot be truncated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum TruncateError {
+    /// Another truncation is in progress.
     #[error("uncommitted batches are still being removed")]
     Truncating,
+    /// The follower is not active.
     #[error("this node does not follow: its follower is not active")]
     NotActive,
+    /// The truncation would remove committed batches.
     #[error("batches up to {commit_index} are committed; batches after {index} cannot be removed")]
-    Committed { index: u64, commit_index: u64 },
+    Committed {
+        /// Index of the last batch to keep.
+        index: u64,
+        /// The current commit index.
+        commit_index: u64,
+    },
+    /// The requested tail does not match the log.
     #[error("the log has no batch {index} that ends at position {position} with this checksum")]
-    NotInLog { index: u64, position: LogPosition },
+    NotInLog {
+        /// Index of the last batch to keep.
+        index: u64,
+        /// Its end position.
+        position: LogPosition,
+    },
 }
 
 /// A batch whose header has been received.
@@ -66,14 +101,15 @@ struct Incoming {
     received: u64,
 }
 
-/// Adds batches that a leader made. It writes while another node leads, and the [`super::Appender`] while this one does.
+/// Appends a leader's batches. It writes while another node leads, and the [`super::Appender`]
+/// while this one does.
 #[derive(Debug)]
 pub struct Follower {
     head: Head,
     incoming: Option<Incoming>,
-    /// The end of the log after the removal, while [`Self::poll_truncated`] is not finished.
+    /// The tail after the truncation, until [`Self::poll_truncated`] completes.
     truncating: Option<LogTail>,
-    has_gone_back: bool,
+    has_rewound: bool,
 }
 
 impl Follower {
@@ -82,7 +118,7 @@ impl Follower {
             head,
             incoming: None,
             truncating: None,
-            has_gone_back: false,
+            has_rewound: false,
         }
     }
 
@@ -91,11 +127,13 @@ impl Follower {
         &self.head.tail
     }
 
-    /// Sets the lineage of the batches that this node writes when it leads. A batch of another leader brings its own.
+    /// Sets the timeline of the batches that this node writes as the leader. Appending a replicated
+    /// batch overrides it.
     pub fn set_lineage(&mut self, lineage: Lineage) {
         self.head.lineage = lineage;
     }
 
+    /// The log buffer that this follower writes to.
     pub fn buffer(&self) -> &Arc<LogBuffer> {
         &self.head.buffer
     }
@@ -108,8 +146,8 @@ impl Follower {
         Ok(self.head.tail)
     }
 
-    /// Stops writing, so that the appender can start. Returns false while batches are being removed.
-    pub fn rest(&mut self) -> bool {
+    /// Stops writing, so that the appender can start. Returns false during a truncation.
+    pub fn deactivate(&mut self) -> bool {
         if self.truncating.is_some() {
             return false;
         }
@@ -118,14 +156,14 @@ impl Follower {
         true
     }
 
-    /// Whether [`Self::append`] has room for this batch.
-    pub fn has_room(&mut self, header: &BatchHeader) -> bool {
+    /// Whether the ring has enough free space to [`Self::append`] this batch.
+    pub fn has_space(&mut self, header: &BatchHeader) -> bool {
         let end = header.position.plus(header.length());
-        self.head.has_room(end, header.body_length > 0)
+        self.head.has_space(end, header.body_length > 0)
     }
 
-    /// Whether the ring can become free only by a commit: everything in it is on disk, and all consumers have what is
-    /// committed.
+    /// Whether only a commit can free space in the ring: everything in it is on disk, and all
+    /// consumers have read what is committed.
     pub fn awaits_commit(&mut self) -> bool {
         self.head.writer.refresh();
         let buffer = &self.head.buffer;
@@ -146,7 +184,8 @@ impl Follower {
         self.finish()
     }
 
-    /// Begins a batch that arrives in pieces. Its header is checked at once. Returns how many bytes must follow.
+    /// Begins a batch that arrives in fragments. Its header is validated at once. Returns how many
+    /// bytes must follow.
     pub fn begin(&mut self, header_bytes: &[u8]) -> Result<u64, FollowError> {
         self.abandon();
         if self.truncating.is_some() {
@@ -158,7 +197,7 @@ impl Follower {
         let header = BatchHeader::decode(header_bytes)?;
         self.check(&header)?;
         let position = header.position;
-        if !self.has_room(&header) {
+        if !self.has_space(&header) {
             return Err(FollowError::Full);
         }
         self.head
@@ -174,9 +213,9 @@ impl Follower {
     fn check(&self, header: &BatchHeader) -> Result<(), FollowError> {
         let (tail, identity) = (&self.head.tail, self.head.buffer.identity());
         header.follows(tail, identity.cluster_id)?;
-        if !header.is_placed_behind(tail, identity.segment_data_length) {
+        if !header.is_positioned_after(tail, identity.segment_data_length) {
             let (found, end) = (header.position, tail.position);
-            return Err(FollowError::Place { found, end });
+            return Err(FollowError::Position { found, end });
         }
         let (length, max) = (u64::from(header.body_length), self.head.body_length_max());
         if length > max {
@@ -252,7 +291,7 @@ impl Follower {
         })
     }
 
-    /// Removes an incomplete batch without a trace, because its connection was lost.
+    /// Discards an incomplete batch, for example when its connection is lost.
     pub fn abandon(&mut self) {
         if let Some(incoming) = self.incoming.take() {
             let body = incoming.header.position.plus(BATCH_HEADER_LENGTH as u64);
@@ -261,7 +300,7 @@ impl Follower {
         }
     }
 
-    /// Begins to remove all batches after `end`, which is the tail after a batch that stays. Then call
+    /// Starts to truncate all batches after `end`, the tail to keep. Then call
     /// [`Self::poll_truncated`] until it returns true.
     pub fn truncate(&mut self, end: &LogTail) -> Result<(), TruncateError> {
         self.abandon();
@@ -307,8 +346,7 @@ impl Follower {
         follows(end.position).or_else(|| follows(end.position.next_segment(data_length)))
     }
 
-    /// Continues the removal that [`Self::truncate`] began, without waiting. Returns true when the batches are removed from
-    /// the disk too.
+    /// Advances the truncation without blocking. Returns true once it is also durable.
     pub fn poll_truncated(&mut self) -> bool {
         let Some(end) = self.truncating else {
             return true;
@@ -317,18 +355,18 @@ impl Follower {
         match buffer.truncation().step() {
             Step::Wanted | Step::Zeroed => {}
             Step::Quiet => {
-                if !self.has_gone_back {
-                    self.head.writer.go_back(end.position, end.index);
-                    self.has_gone_back = true;
+                if !self.has_rewound {
+                    self.head.writer.rewind(end.position, end.index);
+                    self.has_rewound = true;
                 }
-                if self.head.writer.have_all_seen_it() {
+                if self.head.writer.is_rewind_acknowledged() {
                     self.zero_end(&end, buffer.truncation().first_dropped());
-                    buffer.truncation().go_on_to(Step::Zeroed);
+                    buffer.truncation().advance_to(Step::Zeroed);
                 }
             }
             Step::None => {
                 self.truncating = None;
-                self.has_gone_back = false;
+                self.has_rewound = false;
             }
         }
         self.truncating.is_none()

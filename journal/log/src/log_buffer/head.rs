@@ -1,8 +1,8 @@
 //! The end of the log, where new batches are added: the common part of appender and follower.
 //!
-//! A node has both, and at most one is *active*: the appender while this node leads, the follower while another node
-//! leads. While neither is active, the log buffer holds the right to write and the state that the next batch must
-//! continue.
+//! A node has both, and at most one is *active*: the appender while this node leads, the follower
+//! while another node leads. While neither is active, the log buffer stores the tail for the next
+//! one.
 
 use super::LogBuffer;
 use super::mapping::RingWriter;
@@ -11,14 +11,14 @@ use crate::{Lineage, LogPosition, LogTail};
 use std::sync::{Arc, PoisonError};
 use thiserror::Error;
 
-/// Room in the ring of a group's member that only batches without records may use. A new leader must write such a batch
-/// before anything is committed, and a ring that is full of uncommitted batches becomes free only by a commit. Each of
-/// these batches takes less than a block, so there is room for those of many terms.
+/// Ring space that a replica reserves for empty batches. A new leader must write such a batch
+/// before anything is committed, and only a commit frees a ring that is full of uncommitted
+/// batches. Each empty batch takes less than a block, so the reserve lasts for many terms.
 const RESERVE_LENGTH: u64 = 64 << 10;
 
 const _: () = assert!(RESERVE_LENGTH < RING_LENGTH_MIN / 4);
 
-/// What one handle leaves for the other.
+/// The state handed over between appender and follower.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End {
     pub tail: LogTail,
@@ -29,14 +29,19 @@ pub(super) struct End {
 /// The reason why a handle cannot start writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ResumeError {
+    /// The other handle, appender or follower, is still active.
     #[error("the log buffer's other writer is still active")]
     OtherIsActive,
+    /// The log does not end where the caller expects.
     #[error(
         "the log ends with batch {index} of term {term} at position {position}, not where the new writer must continue"
     )]
     OtherEnd {
+        /// Index of the log's last batch.
         index: u64,
+        /// Term of that batch.
         term: u64,
+        /// The end of the log.
         position: LogPosition,
     },
 }
@@ -115,7 +120,7 @@ impl Head {
     /// Whether the ring is free up to the end of the block that holds the last byte before `end`. A batch with records
     /// (`has_body`) must leave [`RESERVE_LENGTH`] free.
     #[inline]
-    pub fn has_room(&mut self, end: LogPosition, has_body: bool) -> bool {
+    pub fn has_space(&mut self, end: LogPosition, has_body: bool) -> bool {
         let reserve = match has_body && self.writer.keeps_uncommitted() {
             true => RESERVE_LENGTH,
             false => 0,
@@ -127,12 +132,12 @@ impl Head {
         blocks_end <= self.writer.ceiling()
     }
 
-    /// Whether the other nodes of the group have room for a batch with records up to `end`, and for the first batches of later
-    /// terms after it.
+    /// Whether the peers' rings can hold a non-empty batch up to `end`, and the first batches of
+    /// later terms after it.
     #[inline]
-    pub fn have_others_room(&self, end: LogPosition) -> bool {
+    pub fn fits_peers(&self, end: LogPosition) -> bool {
         self.writer
-            .is_within_group(end.block_ceil().plus(RESERVE_LENGTH))
+            .fits_peers(end.block_ceil().plus(RESERVE_LENGTH))
     }
 
     /// Writes zeros into the gap before a batch, because the gap is written to disk too.

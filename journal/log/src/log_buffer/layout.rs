@@ -14,7 +14,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 pub const MAGIC: [u8; 8] = *b"LKSLOGBF";
 /// The checksum covers only these bytes. The counters after them change all the time.
 pub const IDENTITY_LENGTH: usize = 256;
-/// The most consumers of a ring, such as the engine. Bytes that a consumer still reads are not overwritten.
+/// Maximum number of consumers of a ring, such as the engine. Bytes that a consumer still reads are
+/// not overwritten.
 pub const CONSUMERS_MAX: usize = 8;
 
 pub const PUBLISHED_POSITION: usize = 256;
@@ -26,15 +27,17 @@ pub const COMMIT_POSITION: usize = 512;
 pub const COMMIT_INDEX: usize = 520;
 pub const FREED_POSITION: usize = 640;
 const CONSUMERS: usize = 768;
-/// Path of the journal folder, for people and for [`super::Owner`], then zeros. The checksum does not cover it.
+/// Offset of the journal directory's path, padded with zeros; see [`super::Owner`]. The checksum
+/// does not cover it.
 pub const FOLDER: usize = 2048;
 /// Two cache lines: the processor fetches them in pairs.
 const COUNTER_STRIDE: usize = 128;
 
 pub use crate::os::HUGE_PAGE_LENGTH;
 
-/// The offset of the ring in the file, in bytes. A ring of at least a huge page begins at a huge page, so that a long
-/// write consists of few pieces of memory. The file has a hole between the header block and the ring.
+/// The offset of the ring in the file, in bytes. A ring of at least a huge page is aligned to one,
+/// so that a long write consists of few contiguous ranges. The file has a hole between the header
+/// block and the ring.
 pub const fn ring_offset(ring_length: u64) -> u64 {
     if ring_length < HUGE_PAGE_LENGTH {
         BLOCK_LENGTH
@@ -77,7 +80,7 @@ pub struct Identity {
     pub segment_data_length: u64,
     /// End of the log when the log buffer was initialised.
     pub base_position: LogPosition,
-    /// Id of the process that initialised it, for people.
+    /// Id of the process that initialised it. Informational.
     pub process: u32,
     /// The offset of the ring in the file, in bytes; see the function `ring_offset`.
     pub ring_offset: u32,
@@ -85,7 +88,8 @@ pub struct Identity {
     pub hard_state: FileId,
 }
 
-/// Encodes the path of the journal folder for the header block. A path that is too long is cut.
+/// Encodes the path of the journal directory for the header block. A path that is too long is
+/// truncated.
 pub fn encode_folder(folder: &Path) -> [u8; BLOCK_LENGTH as usize - FOLDER] {
     let mut bytes = [0; BLOCK_LENGTH as usize - FOLDER];
     let text = folder.as_os_str().as_bytes();
@@ -120,6 +124,7 @@ const _: () = assert!(size_of::<RawIdentity>() == 152);
 const _: () = assert!(offset_of!(RawIdentity, checksum) == header_block::CHECKSUM);
 
 impl Identity {
+    /// Encodes the identity with its checksum.
     pub fn encode(&self) -> [u8; IDENTITY_LENGTH] {
         header_block::encode(&RawIdentity {
             prefix: Prefix::new(MAGIC, self.cluster_id, self.journal_id),
@@ -135,7 +140,7 @@ impl Identity {
         })
     }
 
-    /// `bytes` are the first `IDENTITY_LENGTH` of the file.
+    /// Decodes and verifies the first `IDENTITY_LENGTH` bytes of the file.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderBlockError> {
         let raw: &RawIdentity = header_block::decode(bytes, MAGIC)?;
         Ok(Self {

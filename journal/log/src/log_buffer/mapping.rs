@@ -34,7 +34,8 @@ pub struct Mapping {
     memory_locked: bool,
     /// Whether uncommitted batches may be dropped. The ring then keeps all of them, and the block in which they begin.
     keeps_uncommitted: AtomicBool,
-    /// How many bytes a leader may write after the last commit; `u64::MAX` = as many as this ring takes.
+    /// Bytes that a leader may write past the commit position; `u64::MAX` = limited only by this
+    /// ring.
     uncommitted_max: AtomicU64,
 }
 
@@ -107,7 +108,7 @@ impl Mapping {
         self.store_end(committed.position.block_floor(), tail.position, bytes);
         self.store_counters(committed, tail);
         let rest = IDENTITY_LENGTH - 8;
-        // SAFETY: in bounds of the header block; `&mut self`: nobody else reads it.
+        // SAFETY: in bounds of the header block; `&mut self` excludes readers.
         unsafe {
             ptr::copy_nonoverlapping(identity[8..].as_ptr(), self.header.as_ptr().add(8), rest);
         }
@@ -116,9 +117,16 @@ impl Mapping {
     }
 
     fn store_end(&mut self, begin: LogPosition, end: LogPosition, bytes: &[u8]) {
-        assert_eq!(begin.0 + bytes.len() as u64, end.0, "the log's end");
+        assert_eq!(
+            begin.0 + bytes.len() as u64,
+            end.0,
+            "the bytes must end at the tail"
+        );
         let length = (end.block_floor().0 + BLOCK_LENGTH - begin.0) as usize;
-        assert!(length as u64 <= self.ring_length, "the ring holds it all");
+        assert!(
+            length as u64 <= self.ring_length,
+            "the bytes must fit the ring"
+        );
         let at = self.offset(begin);
         // SAFETY: `&mut self`: no reader or writer exists; at most one ring's length fits into the doubled ring.
         unsafe { ptr::write_bytes(self.ring.as_ptr().add(at), 0, length) };
@@ -170,7 +178,8 @@ impl Mapping {
 
     /// The ring as one slice, for recovery from an earlier process's log buffer.
     pub fn ring_bytes(&mut self) -> &[u8] {
-        // SAFETY: mapped and initialised memory; `&mut self` for the slice's life: nobody writes.
+        // SAFETY: mapped and initialised memory; `&mut self` excludes writers for the slice's
+        // lifetime.
         unsafe { std::slice::from_raw_parts(self.ring.as_ptr(), self.ring_length as usize) }
     }
 }
@@ -242,7 +251,7 @@ fn unmap(address: NonNull<u8>, length: usize) {
     debug_assert_eq!(result, Ok(()), "munmap of our own mapping");
 }
 
-/// Writes to a ring. Assertions refuse every byte that somebody may still read.
+/// Writes to a ring. Assertions reject any store to bytes that a reader may still hold.
 ///
 /// There may be two writers, the appender's and the follower's, but only one is *active*. The bounds of the other one
 /// are empty, so every store fails the normal check.
@@ -252,8 +261,8 @@ pub struct RingWriter {
     published: LogPosition,
     /// Bytes before this may be written; set by the last [`Self::refresh`].
     ceiling: LogPosition,
-    /// The published position went back, and a consumer may still hold dropped bytes. Until it has released them,
-    /// nothing may be stored.
+    /// The published position was rewound, and a consumer may still hold truncated bytes. Nothing
+    /// may be stored until it has released them.
     waits: bool,
 }
 
@@ -280,7 +289,7 @@ impl RingWriter {
     }
 
     pub(super) fn deactivate(&mut self) {
-        assert!(!self.waits, "an end is still being dropped");
+        assert!(!self.waits, "a truncation is in progress");
         (self.published, self.ceiling) = NOTHING;
     }
 
@@ -298,9 +307,9 @@ impl RingWriter {
         self.mapping.keeps_uncommitted.load(Ordering::Relaxed)
     }
 
-    /// Whether `end` is near enough to the last commit for all nodes of the group.
+    /// Whether `end` is close enough to the commit position to fit in every peer's ring.
     #[inline]
-    pub fn is_within_group(&self, end: LogPosition) -> bool {
+    pub fn fits_peers(&self, end: LogPosition) -> bool {
         let max = self.mapping.uncommitted_max.load(Ordering::Relaxed);
         let commit = self.mapping.counter(COMMIT_POSITION);
         max == u64::MAX || {
@@ -309,7 +318,8 @@ impl RingWriter {
         }
     }
 
-    /// Reads how far consumers and the journal's writer have come. Nothing else reads their counters.
+    /// Recomputes the ceiling from the positions of the consumers and the journal's writer. Nothing
+    /// else reads their counters.
     pub fn refresh(&mut self) {
         if !self.is_active() || self.waits {
             return;
@@ -344,14 +354,17 @@ impl RingWriter {
         })
     }
 
-    /// Moves the published position back to `end`, after batch `index`. The dropped bytes stay until all consumers have
-    /// noticed.
-    pub fn go_back(&mut self, end: LogPosition, index: u64) {
-        assert!(end <= self.published, "the log does not reach so far");
+    /// Rewinds the published position to `end`, after batch `index`. The truncated bytes stay
+    /// intact until all consumers have acknowledged the truncation.
+    pub fn rewind(&mut self, end: LogPosition, index: u64) {
+        assert!(
+            end <= self.published,
+            "cannot rewind past the published position"
+        );
         let counter = |offset| self.mapping.counter(offset);
         assert!(
             end.0 >= counter(COMMIT_POSITION).load(Ordering::Acquire),
-            "what is committed is never dropped"
+            "cannot truncate committed batches"
         );
         counter(PUBLISHED_POSITION).store(end.0, Ordering::Release);
         counter(PUBLISHED_INDEX).store(index, Ordering::Release);
@@ -360,7 +373,7 @@ impl RingWriter {
     }
 
     /// Whether no consumer holds dropped bytes any more. Only then can the writer store again.
-    pub fn have_all_seen_it(&mut self) -> bool {
+    pub fn is_rewind_acknowledged(&mut self) -> bool {
         let counter = |offset| self.mapping.counter(offset).load(Ordering::Acquire);
         let count = counter(TRUNCATION_COUNT);
         let seen = (0..CONSUMERS_MAX).all(|slot| {
@@ -388,8 +401,8 @@ impl RingWriter {
     #[inline]
     pub fn copy(&mut self, position: LogPosition, bytes: &[u8]) {
         let at = self.check(position, bytes.len() as u64);
-        // SAFETY: `check`: the range is neither published nor held by a consumer, so nobody in this
-        // process reads it as a slice; it lies in the doubled mapping, and `&mut self` is unique.
+        // SAFETY: `check`: the range is neither published nor held by a consumer, so no slice in
+        // this process refers to it; it lies in the doubled mapping, and `&mut self` is unique.
         unsafe {
             let target = self.mapping.ring.as_ptr().add(at);
             ptr::copy_nonoverlapping(bytes.as_ptr(), target, bytes.len());
@@ -453,16 +466,16 @@ pub struct RingReader {
     slot: usize,
     /// Everything before this is released.
     position: LogPosition,
-    /// The end of the readable bytes; set by the last [`Self::look`].
+    /// The end of the readable bytes; set by the last [`Self::poll_limit`].
     limit: LogPosition,
-    /// It reads only committed bytes, which are never dropped, so a removal does not wait for it.
+    /// Whether it reads only committed bytes, so that a truncation need not wait for it.
     committed_only: bool,
-    /// How many moves back of the published position it has noticed.
+    /// The number of truncations that it has acknowledged.
     truncations: u64,
 }
 
 impl RingReader {
-    /// The caller must make sure that no [`RingWriter`] is active yet and that nobody else has `slot`.
+    /// The caller must ensure that no [`RingWriter`] is active yet and that `slot` is free.
     pub(super) fn new(
         mapping: Arc<Mapping>,
         slot: usize,
@@ -494,10 +507,10 @@ impl RingReader {
         self.position
     }
 
-    /// Reads how far the log reaches. No earlier slice is in use any more (`&mut self`), so this also tells the writer
-    /// that this consumer holds no dropped bytes.
+    /// Loads the end of the readable log. No earlier slice is still borrowed (`&mut self`), so this
+    /// also acknowledges a truncation to the writer.
     #[inline]
-    pub fn look(&mut self) -> LogPosition {
+    pub fn poll_limit(&mut self) -> LogPosition {
         if self.committed_only {
             self.limit = self.load(COMMIT_POSITION);
             return self.limit;
@@ -505,14 +518,14 @@ impl RingReader {
         let truncations = self.load(TRUNCATION_COUNT).0;
         self.limit = self.load(PUBLISHED_POSITION);
         if truncations != self.truncations || self.limit < self.position {
-            self.go_back(truncations);
+            self.rewind(truncations);
         }
         self.limit
     }
 
-    /// Follows the published position back, and confirms that to the writer, which waits for it.
+    /// Rewinds to the published position, and acknowledges the truncation to the waiting writer.
     #[cold]
-    fn go_back(&mut self, truncations: u64) {
+    fn rewind(&mut self, truncations: u64) {
         self.position = self.position.min(self.limit);
         self.mapping
             .counter(layout::consumer(self.slot))
@@ -537,15 +550,15 @@ impl RingReader {
         );
         assert!(length <= self.mapping.ring_length);
         let at = self.mapping.offset(position);
-        // SAFETY: published (Acquire in `look`), so fully stored; at or behind this consumer's position, so the
-        // writer may not store there before `release`, or `look` after a truncation, which both need `&mut self`.
+        // SAFETY: published (Acquire in `poll_limit`), so fully stored; at or after this consumer's position, so the
+        // writer may not store there before `release`, or `poll_limit` after a truncation, which both need `&mut self`.
         unsafe { std::slice::from_raw_parts(self.mapping.ring.as_ptr().add(at), length as usize) }
     }
 
     /// Releases everything before `position`.
     #[inline]
     pub fn release(&mut self, position: LogPosition) {
-        assert!(position >= self.position, "a consumer never goes back");
+        assert!(position >= self.position, "release position regressed");
         if position > self.position {
             self.position = position;
             self.mapping

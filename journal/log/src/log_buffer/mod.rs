@@ -49,17 +49,24 @@ pub const DEFAULT_FOLDER: &str = "/dev/shm";
 /// The settings of a new log buffer.
 #[derive(Clone, Debug)]
 pub struct LogBufferOptions {
+    /// Path of the file, normally in `/dev/shm`.
     pub path: PathBuf,
+    /// A new random id for this initialisation.
     pub log_buffer_id: LogBufferId,
+    /// The journal directory that the log buffer belongs to.
     pub owner: Owner,
     /// A power of two from [`RING_LENGTH_MIN`] to [`RING_LENGTH_MAX`], bytes.
     pub ring_length: u64,
-    /// The shortest acceptable ring, if the file system has no room for `ring_length`. A power of two.
+    /// The smallest acceptable ring in bytes, if the file system has no space for `ring_length`. A
+    /// power of two.
     pub ring_length_min: u64,
+    /// The journal's cluster id.
     pub cluster_id: ClusterId,
+    /// The journal's id.
     pub journal_id: JournalId,
+    /// Bytes of log per segment.
     pub segment_data_length: u64,
-    /// A later start compares it: a log buffer from before a restart of the machine holds nothing.
+    /// The current boot. A later start ignores a log buffer of another boot.
     pub boot_id: BootId,
 }
 
@@ -110,15 +117,16 @@ impl LogBuffer {
         Self::create_with_end(options, tail, tail, prefix)
     }
 
-    /// Like [`Self::create`], for a member of a group, which knows only that the log up to `committed` is committed. The
-    /// batches from there up to `tail` are published again. `bytes` begin with the block that holds the end of `committed`.
+    /// Like [`Self::create`], for a replica whose log is known to be committed only up to
+    /// `committed`. The batches from there up to `tail` are republished. `bytes` begin with the
+    /// block that holds the end of `committed`.
     pub fn create_with_end(
         options: &LogBufferOptions,
         committed: &LogTail,
         tail: &LogTail,
         bytes: &[u8],
     ) -> Result<Arc<Self>, LogBufferError> {
-        let options = &with_room_for(options, bytes.len() as u64);
+        let options = &with_capacity_for(options, bytes.len() as u64);
         check_lengths(options)?;
         let previous = PreviousLogBuffer::open_or_create(&options.path)?;
         previous.refuse_foreign(options.journal_id, &options.owner, options.boot_id)?;
@@ -126,7 +134,7 @@ impl LogBuffer {
         let (file, path) = previous.into_file();
         let failed = |operation, source| LogBufferError::io(operation, &path, &source);
         let reserved = reserve(&file, options).inspect_err(|_| {
-            // It would keep memory that others may need. Its batches are in the log already.
+            // The file would waste shared memory. Its batches are already in the log.
             let _ = std::fs::remove_file(&path);
         });
         let (ring_length, memory) = reserved.map_err(|error| failed("reserve", error))?;
@@ -166,10 +174,12 @@ impl LogBuffer {
         }))
     }
 
+    /// The identity in the header block.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
+    /// Path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -196,8 +206,9 @@ impl LogBuffer {
         Ok(Appender::new(head))
     }
 
-    /// Returns the handle that adds a leader's batches, for a member of a group. Call it only once, after all readers and
-    /// before the appender were taken; [`Follower::resume`] lets it write. From now on the ring keeps all uncommitted batches.
+    /// Returns the handle that appends a leader's batches on a replica. Call it only once, after
+    /// all readers and before the appender; [`Follower::resume`] activates it. From now on the ring
+    /// retains all uncommitted batches.
     pub fn follower(self: &Arc<Self>) -> Result<Follower, LogBufferError> {
         let too_late = self.appender_taken.load(Ordering::Acquire);
         if too_late || self.follower_taken.swap(true, Ordering::AcqRel) {
@@ -207,8 +218,9 @@ impl LogBuffer {
         Ok(Follower::new(self.head(crate::Lineage::ZERO)))
     }
 
-    /// Limits how many bytes of uncommitted batches the appender adds. A leader whose ring is longer than those of the others
-    /// could otherwise write a log that they cannot take, and then nothing is ever committed.
+    /// Limits the bytes of uncommitted batches that the appender adds. A leader with a larger ring
+    /// than its peers could otherwise write a log that they cannot hold, and nothing would ever be
+    /// committed.
     pub fn set_uncommitted_max(&self, bytes: u64) {
         self.mapping.set_uncommitted_max(bytes);
     }
@@ -221,13 +233,14 @@ impl LogBuffer {
     /// Returns a consumer's handle, which starts where the log of this buffer starts. Take all readers before the appender:
     /// later, their first batches could be overwritten.
     ///
-    /// It also reads uncommitted batches. In a group, these are removed only after the consumer has released them.
+    /// It also reads uncommitted batches. In a cluster, these are truncated only after the consumer
+    /// has released them.
     pub fn reader(self: &Arc<Self>) -> Result<LogBufferReader, LogBufferError> {
         self.new_reader(false)
     }
 
-    /// Like [`Self::reader`], for a consumer that reads only committed batches. A removal of uncommitted batches never waits
-    /// for it.
+    /// Like [`Self::reader`], for a consumer that reads only committed batches. A truncation never
+    /// waits for it.
     pub fn committed_reader(self: &Arc<Self>) -> Result<LogBufferReader, LogBufferError> {
         self.new_reader(true)
     }
@@ -269,6 +282,7 @@ impl LogBuffer {
         self.position(DURABLE_POSITION)
     }
 
+    /// The end of the last batch that is known to be committed.
     pub fn commit_position(&self) -> LogPosition {
         self.position(COMMIT_POSITION)
     }
@@ -285,21 +299,21 @@ impl LogBuffer {
 
     /// Marks all batches up to `index`, which ends at `position`, as committed. Only consensus calls this.
     ///
-    /// The position never moves back; an older one is a bug of the caller.
+    /// Panics if the position is below the commit position or beyond the published one.
     pub fn publish_commit(&self, index: u64, position: LogPosition) {
         assert!(
             position >= self.commit_position(),
-            "the commit position never goes back"
+            "the commit position must not decrease"
         );
         assert!(
             position <= self.published_position(),
-            "what is committed is published"
+            "cannot commit unpublished batches"
         );
         let until = match self.truncation.step() {
             Step::None => position,
             _ => self.truncation.end(),
         };
-        assert!(position <= until, "what is being dropped is not committed");
+        assert!(position <= until, "cannot commit truncated batches");
         self.mapping
             .counter(COMMIT_INDEX)
             .store(index, Ordering::Release);
@@ -310,11 +324,11 @@ impl LogBuffer {
 
     /// Marks everything before `position` as stored in the segments. Only the journal's writer calls this.
     ///
-    /// It is public for benches and simulations without a disk, which take the place of that writer.
+    /// It is public for benchmarks and simulations without a disk, which replace that writer.
     pub fn publish_durable(&self, position: LogPosition) {
         assert!(
             position >= self.durable_position(),
-            "the durable position never goes back"
+            "the durable position must not decrease"
         );
         assert!(
             position <= self.published_position(),
@@ -325,7 +339,8 @@ impl LogBuffer {
             .store(position.0, Ordering::Release);
     }
 
-    /// The journal's writer reports that no write is in flight, and that everything from `end` on will be dropped.
+    /// Lowers the durable position to `end` for a truncation. The journal's writer calls it once no
+    /// write is in flight.
     pub(crate) fn lower_durable(&self, end: LogPosition) {
         let durable = self.durable_position().min(end);
         self.mapping
@@ -333,7 +348,7 @@ impl LogBuffer {
             .store(durable.0, Ordering::Release);
     }
 
-    /// Whether uncommitted batches are being removed. The journal's writer has a part in this.
+    /// Whether a truncation is in progress. The journal's writer must run for it to complete.
     #[inline]
     pub fn is_truncating(&self) -> bool {
         self.truncation.step() != Step::None
@@ -358,9 +373,9 @@ impl LogBuffer {
     }
 }
 
-/// Makes the ring long enough for twice the uncommitted end of the log: this end stays in the ring until the group has
-/// decided about it.
-fn with_room_for(options: &LogBufferOptions, end: u64) -> LogBufferOptions {
+/// Grows the ring to at least twice the uncommitted tail, which stays in it until it is committed
+/// or truncated.
+fn with_capacity_for(options: &LogBufferOptions, end: u64) -> LogBufferOptions {
     let least = match end {
         0..=BLOCK_LENGTH => 0,
         _ => (2 * end).next_power_of_two(),

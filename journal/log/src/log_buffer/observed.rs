@@ -39,21 +39,27 @@ pub fn list(folder: &Path) -> Vec<ObservedLogBuffer> {
 /// The content of a log buffer's file at one moment.
 #[derive(Debug)]
 pub struct ObservedLogBuffer {
+    /// Path of the file.
     pub path: PathBuf,
+    /// The identity in the header block.
     pub identity: Identity,
     /// The journal folder that the log buffer belongs to.
     pub folder: PathBuf,
+    /// The end of the last published batch.
     pub published_position: LogPosition,
+    /// Index of that batch.
     pub published_index: u64,
     /// The segments hold everything before it. It may be inside a batch.
     pub durable_position: LogPosition,
+    /// The end of the last batch that is known to be committed.
     pub commit_position: LogPosition,
+    /// Index of that batch.
     pub commit_index: u64,
     /// Everything before it may have been overwritten.
     pub freed_position: LogPosition,
     /// Positions of the existing consumers.
     pub consumers: Vec<LogPosition>,
-    /// The ring, followed by a copy of its first bytes, so that every batch is in one piece.
+    /// The ring, followed by a copy of its first bytes, so that every batch is contiguous.
     bytes: Vec<u8>,
     /// Bytes before the ring, which align it.
     skip: usize,
@@ -75,6 +81,7 @@ impl ObservedLogBuffer {
         Ok(Self::open_file(path)?.map(|(_, observed)| observed))
     }
 
+    /// The journal directory that the log buffer belongs to.
     pub fn owner(&self) -> Owner {
         Owner {
             folder: self.folder.clone(),
@@ -126,7 +133,8 @@ impl ObservedLogBuffer {
         }
     }
 
-    /// Copies the newest bytes first, because the segments may lack them, and because they are overwritten last.
+    /// Copies the newest bytes first, because they may not be in the segments yet, and are
+    /// overwritten last.
     fn copy_ring(&mut self, file: &File) -> io::Result<()> {
         let ring = self.identity.ring_length as usize;
         // The allocator gives zero pages, so pages without copied bytes use no memory.
@@ -163,9 +171,9 @@ impl ObservedLogBuffer {
             return Err(BatchError::Short { available: 0 });
         }
         let segment_end = position.next_segment(self.identity.segment_data_length);
-        let room = (end.min(segment_end).0 - position.0).min(BATCH_LENGTH_MAX);
+        let limit = (end.min(segment_end).0 - position.0).min(BATCH_LENGTH_MAX);
         let begin = self.skip + (position.0 % self.identity.ring_length) as usize;
-        BatchView::verified(&self.bytes[begin..begin + room as usize], position)
+        BatchView::verified(&self.bytes[begin..begin + limit as usize], position)
     }
 
     /// Returns the content in the form that recovery uses.
@@ -186,24 +194,24 @@ mod tests {
     use super::*;
     use crate::folder::AcknowledgementPolicy;
     use crate::storage::MemoryStorage;
-    use crate::testing::Bench;
+    use crate::testing::Harness;
 
     /// A tool reads the log buffer of a running node. It sees every batch that the ring still holds, also around the
     /// end of the ring, and needs no lock.
     #[test]
-    fn a_live_ring_is_seen_whole_and_undisturbed() {
-        let mut bench = Bench::new(MemoryStorage::new(), AcknowledgementPolicy::Local);
-        let path = bench.buffer.path().to_owned();
+    fn observes_live_ring_without_lock() {
+        let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Local);
+        let path = harness.buffer.path().to_owned();
         let mut wrapped = 0;
         for round in 0..400u64 {
-            bench.append(1, &[4000, 4000], round);
-            bench.drain().unwrap();
+            harness.append(1, &[4000, 4000], round);
+            harness.drain().unwrap();
             let observed = ObservedLogBuffer::open(&path).unwrap().unwrap();
-            let (published, _) = bench.appended.last().unwrap();
+            let (published, _) = harness.appended.last().unwrap();
             assert_eq!(observed.published_index, published.index);
             assert_eq!(observed.published_position, published.end());
             let mut seen = 0;
-            for (published, body) in bench.appended.iter().rev() {
+            for (published, body) in harness.appended.iter().rev() {
                 let Ok(view) = observed.batch_at(published.position) else {
                     break;
                 };
@@ -212,14 +220,11 @@ mod tests {
                 assert!(view.body().as_ptr().addr().is_multiple_of(8));
                 seen += 1;
             }
-            assert!(seen >= bench.appended.len().min(60), "{seen} in {round}");
+            assert!(seen >= harness.appended.len().min(60), "{seen} in {round}");
             let ring = observed.identity.ring_length;
             wrapped += u64::from(published.position.0 / ring != published.end().0 / ring);
         }
-        assert!(
-            wrapped > 0,
-            "no batch of this test lay around the ring's end"
-        );
+        assert!(wrapped > 0, "no batch wrapped around the ring");
         assert_eq!(
             ObservedLogBuffer::open(Path::new("/nowhere"))
                 .map(|o| o.is_none())
@@ -229,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_log_buffer_are_refused_by_name() {
+    fn rejects_invalid_header() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("buffer");
         for bytes in [vec![], vec![0; 4096], vec![7; 70_000]] {

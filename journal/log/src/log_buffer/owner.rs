@@ -1,4 +1,4 @@
-//! Finds out which journal folder a log buffer belongs to.
+//! Identifies the journal directory that a log buffer belongs to.
 //!
 //! A copy of a folder has the same ids and continues the same log. Each folder must still use only its own log buffer.
 
@@ -9,14 +9,16 @@ use std::path::PathBuf;
 /// The journal folder that a log buffer belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Owner {
+    /// Path of the directory.
     pub folder: PathBuf,
     /// Id of its `hard.state`.
     pub hard_state: FileId,
 }
 
 impl Owner {
-    /// Whether the folder is still where it was. If not, it was moved or removed, or this process cannot see it.
-    pub fn is_there(&self) -> bool {
+    /// Whether the directory still exists at that path. If not, it was moved or removed, or this
+    /// process cannot access it.
+    pub fn exists(&self) -> bool {
         let found = FileId::of_path(&self.folder.join(HARD_STATE_NAME));
         found.is_ok_and(|found| found.is_same(&self.hard_state))
     }

@@ -1,9 +1,9 @@
 //! Reserves the memory of a ring's file, in huge pages if the kernel has them.
 //!
-//! The disk gets a write of a megabyte as 256 pieces from pages of 4 KiB, but as one piece from a huge page. `/dev/shm`
-//! gives huge pages only on request, and the file must keep its path, so that it is found again after a kill. Therefore
-//! the pages are collapsed here (`MADV_COLLAPSE`, Linux 6.1). If that fails, the start continues, and only long writes
-//! are slower.
+//! A 1 MiB write reaches the disk as 256 scatter-gather entries from 4 KiB pages, but as one from a
+//! huge page. `/dev/shm` provides huge pages only on request, and the file must keep its path to be
+//! found after a kill. Therefore the pages are collapsed here (`MADV_COLLAPSE`, Linux 6.1). If that
+//! fails, the start continues, and only long writes are slower.
 
 use super::layout::HUGE_PAGE_LENGTH;
 use crate::os;
@@ -15,10 +15,14 @@ use std::io;
 /// The kind of pages that hold a ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RingMemory {
-    /// All of it is in huge pages.
+    /// The whole ring is in huge pages.
     HugePages,
-    /// It is in normal pages, because it is shorter than a huge page, or because the kernel gave none (error code).
-    SmallPages { code: i32 },
+    /// The ring is in base pages, because it is shorter than a huge page or the kernel provided
+    /// none.
+    SmallPages {
+        /// The errno of `MADV_COLLAPSE`; 0 if the ring is too short.
+        code: i32,
+    },
 }
 
 impl fmt::Display for RingMemory {

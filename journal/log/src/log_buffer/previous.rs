@@ -32,9 +32,13 @@ pub struct PreviousLogBuffer {
 /// The content of an earlier process's log buffer, for recovery. All bytes may be wrong.
 #[derive(Clone, Copy, Debug)]
 pub struct LogBufferImage<'a> {
+    /// The identity in the header block.
     pub identity: Identity,
+    /// The end of the last published batch.
     pub published_position: LogPosition,
+    /// The position up to which the segments had the log.
     pub durable_position: LogPosition,
+    /// Index of the last batch that was known to be committed.
     pub commit_index: u64,
     /// `identity.ring_length` bytes.
     pub ring: &'a [u8],
@@ -95,7 +99,7 @@ impl PreviousLogBuffer {
         }
         let identity =
             Identity::decode(&header[..IDENTITY_LENGTH]).and_then(|found| check(found, length));
-        if !lock_soon(&file).map_err(|error| failed("lock", error))? {
+        if !lock_with_retry(&file).map_err(|error| failed("lock", error))? {
             let process = identity.ok().map(|identity| identity.process);
             return Err(LogBufferError::Locked {
                 path: path.to_owned(),
@@ -112,6 +116,7 @@ impl PreviousLogBuffer {
         })
     }
 
+    /// Path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -125,7 +130,8 @@ impl PreviousLogBuffer {
         })
     }
 
-    /// Gives the log buffer to another folder, at an operator's command. That folder then continues with its batches.
+    /// Reassigns the log buffer to another directory, at an operator's command. That directory then
+    /// recovers its batches.
     pub fn give_to(&mut self, owner: &Owner) -> Result<(), LogBufferError> {
         let identity = self.identity.map_err(|source| LogBufferError::Header {
             path: self.path.clone(),
@@ -173,8 +179,8 @@ impl PreviousLogBuffer {
         })
     }
 
-    /// The identity, if the log buffer was made since the machine was started. Only then can it hold batches that are
-    /// nowhere else.
+    /// The identity, if the log buffer was created in this boot. Only then can it hold the only
+    /// copy of a batch.
     fn of_boot(&self, boot_id: BootId) -> Option<Identity> {
         let identity = self.identity.ok();
         identity.filter(|identity| identity.boot_id == boot_id)
@@ -220,8 +226,9 @@ impl PreviousLogBuffer {
     }
 }
 
-/// Waits a moment for the lock, because a tool that checks whether the log buffer is in use holds it for an instant.
-fn lock_soon(file: &File) -> io::Result<bool> {
+/// Retries the lock briefly, because a tool that probes whether the log buffer is in use holds it
+/// for an instant.
+fn lock_with_retry(file: &File) -> io::Result<bool> {
     for _ in 0..20 {
         if crate::os::try_lock(file)? {
             return Ok(true);

@@ -7,8 +7,9 @@ use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchHeader, BatchView};
 
 /// Reads each batch once. A returned batch stays valid until the next call, because the writer cannot overwrite it.
 ///
-/// In a group, uncommitted batches may be dropped. A reader of published batches then goes back by itself and returns
-/// the new batches in their place. The caller notices this when an index is not the last one plus 1.
+/// In a cluster, uncommitted batches may be truncated. A reader of published batches then rewinds
+/// automatically and returns their replacements. The caller detects this by an index that is not
+/// the last one plus 1.
 #[derive(Debug)]
 pub struct LogBufferReader {
     ring: RingReader,
@@ -35,7 +36,7 @@ impl LogBufferReader {
     /// Releases the last batch. Returns the next one that is published and ends at or before `until`.
     #[inline]
     pub fn next_until(&mut self, until: LogPosition) -> Option<BatchView<'_>> {
-        let until = self.look().min(until);
+        let until = self.poll_limit().min(until);
         let (start, length) = self.locate(self.position, until)?;
         self.position = start.plus(length);
         Some(BatchView::trusted(self.ring.slice(start, length), start))
@@ -53,24 +54,26 @@ impl LogBufferReader {
         self.next_until(LogPosition(u64::MAX))
     }
 
-    /// Returns the first committed batch at or after `from`, and leaves it to be read later. It is valid until the next call.
+    /// Returns the first committed batch at or after `from` without consuming it. It is valid until
+    /// the next call.
     pub fn peek_committed(&mut self, from: LogPosition) -> Option<BatchView<'_>> {
         let committed = self.ring.load(COMMIT_POSITION);
-        let until = self.look().min(committed);
+        let until = self.poll_limit().min(committed);
         let (start, length) = self.locate(from.max(self.position), until)?;
         Some(BatchView::trusted(self.ring.slice(start, length), start))
     }
 
-    /// Releases all returned batches without asking for another one.
+    /// Releases all returned batches without reading another one.
     pub fn release(&mut self) {
-        self.look();
+        self.poll_limit();
     }
 
-    /// Releases the last batch. Returns how far the log reaches.
+    /// Releases the last batch. Returns the end of the readable log.
     #[inline]
-    fn look(&mut self) -> LogPosition {
-        let limit = self.ring.look();
-        // The limit is lower only after a removal. Then the last returned batch is no longer part of the log.
+    fn poll_limit(&mut self) -> LogPosition {
+        let limit = self.ring.poll_limit();
+        // The limit is lower only after a truncation. Then the last returned batch is no longer
+        // part of the log.
         self.position = self.position.min(limit);
         self.ring.release(self.position);
         limit

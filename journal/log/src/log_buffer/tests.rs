@@ -63,7 +63,7 @@ fn a_batch_reads_back_verified_and_the_chain_holds() {
 }
 
 #[test]
-fn an_erased_batch_leaves_no_trace() {
+fn erase_zeroes_open_batch() {
     let (folder, buffer) = create();
     let mut reader = buffer.reader().unwrap();
     let mut appender = buffer.appender(Lineage::ZERO).unwrap();
@@ -80,15 +80,15 @@ fn an_erased_batch_leaves_no_trace() {
     appender.erase();
     assert_eq!(appender.tail().index, 1);
     let file = std::fs::read(folder.path().join("buffer")).unwrap();
-    let behind = 4096 + first.end().0 as usize;
-    assert!(crate::bytes::all_zero(&file[behind..]));
+    let tail_offset = 4096 + first.end().0 as usize;
+    assert!(crate::bytes::all_zero(&file[tail_offset..]));
     append(&mut appender, &[2; 8]);
     assert_eq!(reader.next_published().unwrap().body(), [1; 8]);
     assert_eq!(reader.next_published().unwrap().body(), [2; 8]);
 }
 
 #[test]
-fn a_slow_consumer_or_disk_makes_it_full_and_never_overwrites() {
+fn slow_consumer_or_disk_causes_backpressure() {
     let (_folder, buffer) = create();
     let mut reader = buffer.reader().unwrap();
     let mut appender = buffer.appender(Lineage::ZERO).unwrap();
@@ -122,7 +122,7 @@ fn a_slow_consumer_or_disk_makes_it_full_and_never_overwrites() {
 }
 
 #[test]
-fn the_disk_alone_holds_its_block_back() {
+fn durable_block_is_not_overwritten() {
     let (_folder, buffer) = create();
     let mut appender = buffer.appender(Lineage::ZERO).unwrap();
     append(&mut appender, &[1; 8]);
@@ -136,10 +136,11 @@ fn the_disk_alone_holds_its_block_back() {
     assert!(last.block_ceil().0 <= RING_LENGTH_MIN);
 }
 
-/// Story: commits hung under full load until the rings were full of uncommitted batches, and the leader changed. The new one
-/// had no room for the first batch of its term. Without this batch nothing is committed, and only a commit frees the ring.
+/// Regression: commits stalled under full load until the rings were full of uncommitted batches,
+/// and the leader changed. The new leader had no space for the first batch of its term. Nothing is
+/// committed without that batch, and only a commit frees the ring.
 #[test]
-fn a_ring_full_of_uncommitted_batches_takes_the_first_batches_of_terms() {
+fn full_ring_accepts_term_start_batches() {
     let ((_folders, buffer), (_others, other)) = (create(), create());
     let mut reader = buffer.reader().unwrap();
     let (_follower, mut follower) = (buffer.follower().unwrap(), other.follower().unwrap());
@@ -159,7 +160,7 @@ fn a_ring_full_of_uncommitted_batches_takes_the_first_batches_of_terms() {
     }
     buffer.publish_durable(buffer.published_position());
     assert_eq!(appender.begin(8), Err(Full), "nothing is committed");
-    // Another node with the same ring has room for all of it.
+    // A peer with the same ring length can hold all of it.
     while let Some(batch) = reader.next_published() {
         follower.append(batch.bytes()).unwrap();
     }
@@ -169,10 +170,11 @@ fn a_ring_full_of_uncommitted_batches_takes_the_first_batches_of_terms() {
     assert!(follower.awaits_commit());
 }
 
-/// Story: the leader's ring was longer than those of the others, and the disks hung under load. Then it had more uncommitted
-/// batches than the others could take, led again after a restart, and the group stood still.
+/// Regression: the leader's ring was larger than its peers', and the disks stalled under load. It
+/// accumulated more uncommitted batches than the peers could hold, was re-elected after a restart,
+/// and the cluster deadlocked.
 #[test]
-fn a_long_ring_takes_only_what_the_shortest_one_of_the_group_can_take() {
+fn uncommitted_bytes_fit_smallest_peer_ring() {
     let ((long_folder, _), (_folder, short)) = (create(), create());
     let mut long = options(&long_folder);
     long.ring_length *= 4;
@@ -203,7 +205,7 @@ fn a_long_ring_takes_only_what_the_shortest_one_of_the_group_can_take() {
     }
     assert_eq!(follower.tail(), appender.tail());
     long.publish_commit(last.index, last.end());
-    assert!(fill(&mut appender) > 100, "a commit makes room");
+    assert!(fill(&mut appender) > 100, "a commit frees space");
 }
 
 #[test]
@@ -233,7 +235,7 @@ fn one_owner_one_appender_readers_first() {
 }
 
 #[test]
-fn it_survives_its_owner() {
+fn survives_owner_exit() {
     let (folder, buffer) = create();
     let id = buffer.identity().log_buffer_id;
     let mut appender = buffer.appender(Lineage([3; 16])).unwrap();
@@ -257,7 +259,7 @@ fn it_survives_its_owner() {
 
 /// Story: a copy of a data directory was started with a configuration that named the original's log buffer.
 #[test]
-fn a_buffer_of_another_folder_is_not_taken_even_if_that_is_a_copy() {
+fn rejects_foreign_log_buffer() {
     let (folder, buffer) = create();
     drop(buffer);
     let other_journal = LogBufferOptions {
@@ -278,7 +280,7 @@ fn a_buffer_of_another_folder_is_not_taken_even_if_that_is_a_copy() {
 /// Story: an older hard state was put in place after a crash. Then nothing names the log buffer that holds the newest
 /// batches.
 #[test]
-fn committed_batches_that_the_log_lacks_are_not_overwritten() {
+fn keeps_unsaved_committed_batches() {
     let (folder, buffer) = create();
     let mut appender = buffer.appender(Lineage::ZERO).unwrap();
     let published = append(&mut appender, &[1; 8]);
@@ -490,11 +492,11 @@ fn huge_bytes(path: &Path) -> u64 {
     kib << 10
 }
 
-/// Story: the disk gets a megabyte from pages of 4 KiB in 256 pieces, so long writes took twice as long as from other
-/// memory. Now both halves of the doubled ring are in huge pages, a later start keeps them, and the content survives a
-/// kill.
+/// Regression: a 1 MiB write from 4 KiB pages needs 256 scatter-gather entries, so long writes took
+/// twice as long as from other memory. Now both halves of the doubled ring are in huge pages, a
+/// later start keeps them, and the content survives a kill.
 #[test]
-fn a_ring_in_shared_memory_lies_in_huge_pages() {
+fn shared_memory_ring_uses_huge_pages() {
     let shm = Path::new("/dev/shm");
     let Ok(folder) = tempfile::tempdir_in(shm) else {
         println!("SKIP: no /dev/shm to write to");
@@ -504,7 +506,7 @@ fn a_ring_in_shared_memory_lies_in_huge_pages() {
         ring_length: 4 << 20,
         ..options(&folder)
     };
-    for life in 0..3u8 {
+    for run in 0..3u8 {
         let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap();
         if let RingMemory::SmallPages { code } = buffer.memory() {
             assert_ne!(code, 0, "long enough for huge pages");
@@ -514,7 +516,7 @@ fn a_ring_in_shared_memory_lies_in_huge_pages() {
         assert_eq!(huge_bytes(&options.path), 2 * options.ring_length);
         let mut appender = buffer.appender(Lineage([3; 16])).unwrap();
         let last = (0..100)
-            .map(|_| append(&mut appender, &[life; 60_000]))
+            .map(|_| append(&mut appender, &[run; 60_000]))
             .find(|published| published.end().0 > 3 << 20)
             .unwrap();
         drop((appender, buffer));
@@ -523,12 +525,12 @@ fn a_ring_in_shared_memory_lies_in_huge_pages() {
         assert_eq!(image.published_position, last.end());
         let at = last.position.0 as usize;
         let batch = BatchView::verified(&image.ring[at..], last.position).unwrap();
-        assert_eq!(batch.body(), [life; 60_000]);
+        assert_eq!(batch.body(), [run; 60_000]);
     }
 }
 
 #[test]
-fn a_ring_on_a_disk_or_shorter_than_a_huge_page_does_without() {
+fn falls_back_to_small_pages() {
     let folder = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
     let short = LogBuffer::create(&options(&folder), &LogTail::EMPTY, &[]).unwrap();
     assert_eq!(short.memory(), RingMemory::SmallPages { code: 0 });
@@ -542,6 +544,6 @@ fn a_ring_on_a_disk_or_shorter_than_a_huge_page_does_without() {
     assert_eq!(u64::from(long.identity().ring_offset), 2 << 20);
     let mut appender = long.appender(Lineage([3; 16])).unwrap();
     append(&mut appender, &[7; 60_000]);
-    let said = long.memory().to_string();
-    assert!(said.contains("huge"), "{said}");
+    let text = long.memory().to_string();
+    assert!(text.contains("huge"), "{text}");
 }

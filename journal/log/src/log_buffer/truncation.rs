@@ -1,11 +1,12 @@
-//! Removes uncommitted batches from the end of the log. The follower and the journal's writer take turns:
+//! Truncates uncommitted batches from the end of the log. The follower and the journal's writer
+//! alternate:
 //!
-//! | step | whose turn | what it does, and when |
+//! | step | actor | action |
 //! |---|---|---|
-//! | `Wanted` | writer | once no write is in flight: takes the durable position back |
-//! | `Quiet` | follower | takes the published position back; once no reader holds what is dropped: zeros in the ring |
+//! | `Wanted` | writer | once no write is in flight, rewinds the durable position |
+//! | `Quiet` | follower | rewinds the published position; once no reader holds truncated bytes, zeroes them |
 //! | `Zeroed` | writer | writes the zeros over the first dropped header, and syncs them |
-//! | `None` | follower | takes new batches |
+//! | `None` | follower | accepts new batches |
 //!
 //! If the process dies before the zeros are on disk, the old end is still complete; afterwards it is gone. No new batch
 //! is published in between, so the end is never a mixture of old and new batches.
@@ -33,10 +34,10 @@ pub struct Truncation {
 impl Truncation {
     /// The follower calls it in step `None`.
     pub(super) fn begin(&self, end: LogPosition, first_dropped: LogPosition) {
-        assert_eq!(self.step(), Step::None, "one end after another");
+        assert_eq!(self.step(), Step::None, "a truncation is in progress");
         self.end.store(end.0, Ordering::Relaxed);
         self.first_dropped.store(first_dropped.0, Ordering::Relaxed);
-        self.go_on_to(Step::Wanted);
+        self.advance_to(Step::Wanted);
     }
 
     #[inline]
@@ -44,12 +45,12 @@ impl Truncation {
         STEPS[self.step.load(Ordering::Acquire) as usize % STEPS.len()]
     }
 
-    /// Only the side whose turn it is calls this.
-    pub fn go_on_to(&self, step: Step) {
+    /// Only the actor of the current step may call this.
+    pub fn advance_to(&self, step: Step) {
         self.step.store(step as u32, Ordering::Release);
     }
 
-    /// The end of the log after the removal.
+    /// The end of the log after the truncation.
     pub fn end(&self) -> LogPosition {
         LogPosition(self.end.load(Ordering::Relaxed))
     }

@@ -1,4 +1,4 @@
-//! Finds out in which term the batches of a journal were made, without reading all of them.
+//! Finds the term boundaries of a log without reading all batches.
 
 use super::{JournalReader, ReadError, ReadOptions, check};
 use crate::folder::JournalMeta;
@@ -9,7 +9,8 @@ use crate::{LogPosition, LogTail};
 /// Index and term of a batch.
 pub type TermAt = (u64, u64);
 
-/// The first batch of each segment, oldest first. The segments follow each other up to the newest one.
+/// The first batch of each segment, oldest first, in the contiguous run of segments that ends with
+/// the newest.
 fn first_batches<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Vec<TermAt>, ReadError> {
     let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
     let mut found = Vec::new();
@@ -33,14 +34,15 @@ fn first_batches<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Vec<Term
     Ok(found)
 }
 
-/// The oldest batch that the journal still has. `None`: it has none.
+/// Index of the oldest batch in the journal; `None` if it has no batch.
 pub fn oldest_index<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Option<u64>, ReadError> {
     let first = first_batches(storage, meta)?.first().copied();
     Ok(first.map(|(index, _)| index))
 }
 
-/// The first batch of each term before `known`, a later batch. The first entry is the oldest batch of the journal, whatever
-/// its place in that term. It reads one batch of each segment, and more only where the term changes.
+/// The first batch of each term before the batch `known`. The first entry is the journal's oldest
+/// batch, even in the middle of a term. It reads one batch per segment, and more only where the
+/// term changes.
 pub fn terms_before<S: Storage>(
     storage: &S,
     meta: &JournalMeta,

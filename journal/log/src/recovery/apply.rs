@@ -1,4 +1,5 @@
-//! Carries out the decisions of recovery and syncs the result. It can be interrupted and repeated at any point.
+//! Applies the decisions of recovery and syncs the result. It can be interrupted and repeated at
+//! any point.
 
 use super::Recovery;
 use super::ring::Ring;
@@ -11,30 +12,32 @@ use crate::segment::{prepare_now, segment_file_length, segment_name};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 
 const COPY_LENGTH: u64 = 256 << 10;
-/// The most files of cut bytes that are kept for one position. After that, cut bytes are no longer kept.
+/// Maximum number of `.cut` files per position. Beyond that, truncated bytes are not saved.
 const CUT_FILES_MAX: u32 = 16;
-/// The writer leaves a segment only after the previous one is synced. So these may be unsynced: the tail's segment, the
-/// one before, and one to spare.
+/// The writer leaves a segment only after the previous one is synced. So these may be unsynced: the
+/// tail's segment, the one before, and one as a margin.
 const UNSYNCED_SEGMENTS_MAX: u64 = 3;
 
-/// The result of carrying out a recovery.
+/// The result of [`Recovery::apply`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// The file with the bytes that were cut; `None` if nothing was cut, or if there was no space for the file.
+    /// The file with the truncated bytes; `None` if nothing was truncated, or if there was no space
+    /// for the file.
     pub cut_file: Option<String>,
     /// All segments below this number exist.
     pub prepared: u64,
 }
 
 impl Recovery {
-    /// `log_buffer` must be the same as in [`super::recover`].
+    /// Repairs, extends and truncates the segments as decided, and syncs them. `log_buffer` must be
+    /// the same as in [`super::recover`].
     pub fn apply<S: Storage>(
         &self,
         storage: &S,
         meta: &JournalMeta,
         log_buffer: Option<LogBufferImage<'_>>,
     ) -> Result<Applied, StorageError> {
-        self.mend_segments(storage, meta)?;
+        self.repair_segments(storage, meta)?;
         let prepared = self.make_segments(storage, meta)?;
         for gap in &self.gaps {
             for_each_segment(storage, meta, gap.position, gap.length, zero)?;
@@ -66,12 +69,12 @@ impl Recovery {
         Ok(())
     }
 
-    fn mend_segments<S: Storage>(
+    fn repair_segments<S: Storage>(
         &self,
         storage: &S,
         meta: &JournalMeta,
     ) -> Result<(), StorageError> {
-        for &number in &self.mend {
+        for &number in &self.segments_to_repair {
             let file = storage.open(&segment_name(number), WriteMode::Buffered)?;
             file.set_length(segment_file_length(meta.segment_data_length))?;
             file.write_at(0, &meta.segment_header(number).encode())?;
@@ -152,7 +155,7 @@ pub(super) struct Piece {
     length: u64,
 }
 
-/// Calls `work` for pieces of at most [`COPY_LENGTH`]. Opens and syncs each segment that exists.
+/// Calls `work` for ranges of at most [`COPY_LENGTH`]. Opens and syncs each segment that exists.
 pub(super) fn for_each_segment<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
@@ -194,8 +197,8 @@ pub(super) fn zero<F: StorageFile>(file: &F, piece: Piece) -> Result<(), Storage
     file.write_at(piece.offset, &vec![0; piece.length as usize])
 }
 
-/// Copies the bytes that will be zeroed to a file. A full disk must not prevent recovery: then nothing is kept, and the
-/// result says so.
+/// Saves the bytes that will be zeroed to a `.cut` file and returns its name. A full disk must not
+/// prevent recovery, so it returns `None` then.
 pub(super) fn keep<S: Storage>(
     storage: &S,
     meta: &JournalMeta,

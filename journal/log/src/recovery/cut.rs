@@ -1,4 +1,4 @@
-//! Cuts the log where an operator says so, in cases where recovery refuses to do it by itself.
+//! Truncates the log at an operator's command, in cases where recovery refuses to.
 
 use super::apply::{for_each_segment, keep, zero};
 use super::remains::Remains;
@@ -9,14 +9,15 @@ use crate::storage::{Storage, StorageError};
 use crate::{LogBufferId, LogPosition, LogTail};
 use thiserror::Error;
 
-/// Cuts the log at `position`, at an operator's command, where recovery refuses with [`super::RecoveryError::Damaged`].
-/// The bytes after it are kept in a `.cut` file and then zeroed, and the commit index in the hard state is lowered.
-/// This process must hold the journal, and no node may run on it.
+/// Truncates the log at `position`, at an operator's command, after recovery has failed with
+/// [`super::RecoveryError::Damaged`]. The bytes after it are saved in a `.cut` file, whose name is
+/// returned, and then zeroed. The commit index in the hard state is lowered. This process must hold
+/// the journal's lock, and no node may run on it.
 ///
-/// The caller must remove a log buffer of this boot that still has the cut batches. Otherwise the next recovery
-/// restores them or refuses again. A member of a group may have confirmed what is cut, so it is restricted until its group
-/// has given it back. `from`: the start of the existing log. `witness_index`: the index that a snapshot
-/// proves; batches up to it are never cut.
+/// The caller must remove a log buffer of this boot that still has the truncated batches. Otherwise
+/// the next recovery restores them or fails again. A replica may have acknowledged them, so it is
+/// restricted until it has caught up. `from` is the start of the existing log. `witness_index` is
+/// the index that a snapshot proves; batches up to it are never truncated.
 pub fn cut_at<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
@@ -45,7 +46,8 @@ pub fn cut_at<S: Storage>(
             return Err(CutError::NotKept);
         }
     }
-    // Stored before any batch is zeroed: after a crash in between, the log is shorter and looks whole.
+    // Stored before any batch is zeroed: after a crash in between, the log is shorter and appears
+    // complete.
     state.loss_term = state.loss_term_after_repair();
     if state.group.is_cluster() {
         state.owed_index = OWED_UNKNOWN;
@@ -69,27 +71,39 @@ pub fn cut_at<S: Storage>(
     Ok(name)
 }
 
-/// The reason why an explicit cut is refused. Nothing has been changed.
+/// The reason why [`cut_at`] failed. Nothing has been changed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CutError {
+    /// The position is not the end of a readable batch.
     #[error(
         "no batch that can be read ends at position {position}; the nearest before ends at {nearest}"
     )]
     NotABoundary {
+        /// The requested position.
         position: LogPosition,
+        /// Where the scan of the log stopped.
         nearest: LogPosition,
     },
+    /// The truncation would remove batches that a snapshot covers.
     #[error("a snapshot proves batch {witness_index}; only {index} would be left")]
-    Proven { index: u64, witness_index: u64 },
+    Proven {
+        /// Index of the last batch that would remain.
+        index: u64,
+        /// Index of the snapshot.
+        witness_index: u64,
+    },
+    /// The truncated bytes could not be saved.
     #[error("there is no space to keep what would be cut; free some first")]
     NotKept,
+    /// The hard state could not be read or stored.
     #[error(transparent)]
     HardState(#[from] HardStateError),
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
 
-/// Returns the end of the log if it were cut at `position`.
+/// Returns the tail of the log if it were truncated at `position`.
 fn tail_at<S: Storage>(
     storage: &S,
     meta: &JournalMeta,

@@ -12,11 +12,14 @@ use crate::{LogBufferId, LogPosition, LogTail};
 use std::path::PathBuf;
 use thiserror::Error;
 
-/// What recovery cut from the end of the log. `segment` and `offset` give the first byte in its file.
+/// The bytes that recovery truncated from the end of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cut {
+    /// Number of the segment with the first truncated byte.
     pub segment: u64,
+    /// Offset of that byte in the segment's file.
     pub offset: u64,
+    /// Log position of that byte.
     pub position: LogPosition,
     /// Bytes up to the last one that is not zero.
     pub length: u64,
@@ -24,99 +27,142 @@ pub struct Cut {
     pub last_index: u64,
     /// Sequence of the last record that is kept; 0 = none.
     pub last_sequence: u64,
-    /// Whole batches in the cut bytes. They are stale, or belong to an unacknowledged write of which an earlier part is
-    /// missing.
-    pub whole_batches: u64,
+    /// The number of valid batches in the truncated bytes. They are stale, or belong to an
+    /// unacknowledged write of which an earlier part is missing.
+    pub valid_batches: u64,
+    /// Why the log ends here.
     pub reason: EndReason,
 }
 
-/// A problem that recovery found and solved. `R…` are rows of the decision table in docs/journal-format.md.
+/// A condition that recovery found and handled. `R…` are rows of the decision table in
+/// docs/journal-format.md.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Finding {
-    /// R2
+    /// The last run stopped cleanly (R2).
     #[error("the last run stopped cleanly")]
     CleanStop,
-    /// R4
+    /// A torn tail was truncated (R4).
     #[error(
         "torn tail cut: {} bytes from segment {} offset {} ({}); last sequence kept {}, last index {}",
         .0.length, .0.segment, .0.offset, .0.reason, .0.last_sequence, .0.last_index
     )]
     TailCut(Cut),
-    /// R5
+    /// A damaged batch was rewritten from the log buffer (R5).
     #[error(
         "segment {segment} offset {offset}, sequence {sequence}: {reason}; repaired from the log buffer"
     )]
     Repaired {
+        /// Number of the segment.
         segment: u64,
+        /// Byte offset in the segment's file.
         offset: u64,
+        /// Index of the batch.
         index: u64,
+        /// Sequence number of its first record.
         sequence: u64,
+        /// What was found on disk.
         reason: EndReason,
     },
-    /// R31
+    /// A batch on disk had been truncated by consensus, and the log buffer has its replacement
+    /// (R31).
     #[error(
         "segment {segment}: batch {index} of term {old_term} was removed by its group and replaced by the \
          one of term {term}, which the log buffer has"
     )]
     Replaced {
+        /// Number of the segment.
         segment: u64,
+        /// Index of both batches.
         index: u64,
+        /// Term of the batch on disk.
         old_term: u64,
+        /// Term of the batch in the log buffer.
         term: u64,
     },
-    /// R6
+    /// Batches that the segments did not have were taken from the log buffer (R6).
     #[error("{batches} batches from index {first_index} taken from the log buffer")]
-    TakenFromLogBuffer { first_index: u64, batches: u64 },
-    /// R8
+    TakenFromLogBuffer {
+        /// Index of the first such batch.
+        first_index: u64,
+        /// The number of batches.
+        batches: u64,
+    },
+    /// A valid batch after the tail does not continue the log, and is ignored (R8).
     #[error(
-        "old bytes at position {position}: a whole batch that does not continue the log: {order}"
+        "old bytes at position {position}: a valid batch that does not continue the log: {order}"
     )]
     StaleRemains {
+        /// Where the stale batch begins.
         position: LogPosition,
+        /// Why it does not continue the log.
         order: OrderError,
     },
-    /// R11
+    /// A segment's header block is damaged and is rewritten (R11).
     #[error("segment {segment}: header block rewritten: {error}")]
     SegmentHeaderDamaged {
+        /// Number of the segment.
         segment: u64,
+        /// The decoding error.
         error: HeaderBlockError,
     },
-    /// R12
-    #[error("segment {segment}: {length} bytes long instead of {expected}; length mended")]
+    /// A segment file has the wrong length and is resized (R12).
+    #[error("segment {segment}: {length} bytes long instead of {expected}; length corrected")]
     SegmentLength {
+        /// Number of the segment.
         segment: u64,
+        /// The file's length in bytes.
         length: u64,
+        /// The correct length in bytes.
         expected: u64,
     },
-    /// R14
+    /// A log buffer exists but cannot be used (R14).
     #[error("log buffer ignored: {why}")]
-    LogBufferIgnored { why: &'static str },
-    /// R15
+    LogBufferIgnored {
+        /// The reason, for the message.
+        why: &'static str,
+    },
+    /// The hard state names a log buffer of this boot that is missing (R15).
     #[error(
         "the log buffer {log_buffer_id} of the last run is gone though the machine was not restarted: \
          under policy local, batches that were acknowledged but not yet on disk are lost"
     )]
-    LogBufferMissing { log_buffer_id: LogBufferId },
-    /// R28
+    LogBufferMissing {
+        /// Id of the missing log buffer.
+        log_buffer_id: LogBufferId,
+    },
+    /// The directory is a copy of one that was in use (R28).
     #[error(
         "this folder is a copy of {}, which was in use at that time; each has its own log buffer{}", .folder.display(),
         missing_from_copy(*.missing)
     )]
-    Copied { folder: PathBuf, missing: u64 },
-    /// R28
+    Copied {
+        /// Path of the original directory.
+        folder: PathBuf,
+        /// The number of committed batches of the original that the copy does not have.
+        missing: u64,
+    },
+    /// The directory was copied or moved while in use, and the original's log buffer is gone (R28).
     #[error(
         "this folder was copied or moved here while it was in use, and the log buffer of that run is gone: under \
          policy local, batches that were acknowledged but not yet on disk are missing here"
     )]
     CopiedWithoutLogBuffer,
-    /// R16
+    /// One slot of the hard state is damaged, and the other one is used (R16).
     #[error("one slot of the hard state is damaged ({error}); the other one is used")]
-    HardStateSlotDamaged { error: HeaderBlockError },
-    /// R18
+    HardStateSlotDamaged {
+        /// The error of the damaged slot.
+        error: HeaderBlockError,
+    },
+    /// The hard state's term is lower than the log's (R18).
     #[error(
         "the hard state's term is {stored}, but the log's is {log}: hard.state is an older copy, or was created again"
     )]
-    HardStateBehind { stored: u64, log: u64 },
+    HardStateBehind {
+        /// The term in the hard state.
+        stored: u64,
+        /// The term of the log's last batch.
+        log: u64,
+    },
 }
 
 fn missing_from_copy(batches: u64) -> String {
@@ -126,32 +172,57 @@ fn missing_from_copy(batches: u64) -> String {
     }
 }
 
-/// What proves that a batch was complete.
+/// Evidence that a batch was once completely written, so that its absence is damage and not a torn
+/// write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Witness {
-    #[error("the hard state says that index {commit_index} is committed")]
-    HardState { commit_index: u64 },
-    #[error("the log buffer says that index {commit_index} is committed")]
-    LogBufferCommit { commit_index: u64 },
-    #[error("the log buffer says that the segments hold everything before position {position}")]
-    LogBufferDurable { position: LogPosition },
-    #[error(
-        "the later batch {index}, at position {position}, says that index {commit_index} is committed"
-    )]
-    LaterBatch {
-        position: LogPosition,
-        index: u64,
+    /// The hard state's commit index covers the batch.
+    #[error("the hard state records that index {commit_index} is committed")]
+    HardState {
+        /// The commit index in the hard state.
         commit_index: u64,
     },
-    #[error("the hard state says that the last run stopped cleanly after batch {index}")]
-    Stopped { index: u64 },
+    /// The log buffer's commit index covers the batch.
+    #[error("the log buffer records that index {commit_index} is committed")]
+    LogBufferCommit {
+        /// The commit index in the log buffer.
+        commit_index: u64,
+    },
+    /// The log buffer's durable position is past the start of the batch.
+    #[error("the log buffer records that the segments hold everything before position {position}")]
+    LogBufferDurable {
+        /// The durable position.
+        position: LogPosition,
+    },
+    /// The commit index in a later batch covers the batch.
+    #[error(
+        "the later batch {index}, at position {position}, records that index {commit_index} is committed"
+    )]
+    LaterBatch {
+        /// Where the later batch begins.
+        position: LogPosition,
+        /// Index of the later batch.
+        index: u64,
+        /// The commit index in its header.
+        commit_index: u64,
+    },
+    /// The last run stopped cleanly at or after the batch.
+    #[error("the hard state records that the last run stopped cleanly after batch {index}")]
+    Stopped {
+        /// Index of the last batch at that stop.
+        index: u64,
+    },
+    /// A snapshot or a peer covers the batch.
     #[error("a snapshot or a peer proves that index {index} exists")]
-    Given { index: u64 },
+    Given {
+        /// The caller's [`RecoveryOptions::witness_index`].
+        index: u64,
+    },
 }
 
 impl Witness {
-    /// Returns proof that the batch after `tail` was complete, if there is any. `later` is the proof from later
-    /// batches.
+    /// Returns evidence that the batch after `tail` was complete, if there is any. `later` is the
+    /// evidence from later batches.
     pub(super) fn strongest(
         hard_state: &HardState,
         ring: Option<&Ring<'_>>,
@@ -186,25 +257,29 @@ impl Witness {
     }
 }
 
-/// Where the log is damaged, and why this cannot be a torn end.
+/// Where the log is damaged, and why this cannot be a torn tail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Damage {
+    /// Number of the segment.
     pub segment: u64,
     /// Offset in the segment's file.
     pub offset: u64,
+    /// Log position at which the batch should begin.
     pub position: LogPosition,
     /// Index of the batch that is missing or damaged.
     pub index: u64,
     /// Sequence of its first record.
     pub sequence: u64,
+    /// What was found instead of the batch.
     pub reason: EndReason,
+    /// The evidence that the batch was complete.
     pub witness: Witness,
-    /// Other nodes replicate this log.
+    /// Whether other nodes replicate this log.
     pub has_peers: bool,
 }
 
 impl Damage {
-    /// Names `journal repair` only where that tool accepts the cut.
+    /// Names `journal repair` only where that tool accepts the truncation.
     fn remedy(&self) -> String {
         let repair = format!("`lockstep journal repair DIR --cut-at {}`", self.sequence);
         let restore = "restore the segment or the data directory from a copy";
@@ -220,38 +295,48 @@ impl Damage {
     }
 }
 
-/// The reasons why recovery refuses. Nothing has been changed.
+/// The reason why recovery failed. Nothing has been changed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RecoveryError {
-    /// R7
+    /// A batch that was once complete is missing or damaged (R7).
     #[error(
         "journal damaged at segment {} offset {}, sequence {} (batch {}): {}; it was complete: {}; {}",
         .0.segment, .0.offset, .0.sequence, .0.index, .0.reason, .0.witness, .0.remedy()
     )]
     Damaged(Box<Damage>),
-    /// R9
+    /// A batch or header block has another format version (R9).
     #[error(
         "segment {segment} offset {offset}: format version {version} {}", remedy(*.version)
     )]
     OtherFormat {
+        /// Number of the segment.
         segment: u64,
+        /// Byte offset in the segment's file.
         offset: u64,
+        /// The version in the header.
         version: u16,
     },
-    /// R10
+    /// A segment is missing before a later one (R10).
     #[error("segment {number} is missing, but a later one exists; restore it from a copy")]
-    SegmentMissing { number: u64 },
-    /// R20
+    SegmentMissing {
+        /// Number of the missing segment.
+        number: u64,
+    },
+    /// A segment's header names another journal or another segment number (R20).
     #[error(
-        "segment {segment} belongs to another journal or another place; put the right file there"
+        "segment {segment} belongs to another journal or has another number; restore the correct file"
     )]
-    ForeignSegment { segment: u64 },
-    /// The caller does not want the journal any more.
+    ForeignSegment {
+        /// The number in the file's name.
+        segment: u64,
+    },
+    /// The caller interrupted recovery.
     #[error("recovery was interrupted; nothing was changed")]
     Interrupted,
-    /// R17
+    /// The hard state is missing or unusable (R17).
     #[error(transparent)]
     HardState(#[from] HardStateError),
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

@@ -1,9 +1,10 @@
-//! Recovery: finds the end of the log, and tells an incomplete last write from damage (docs/journal-format.md, the
-//! decision table).
+//! Recovery: finds the end of the log, and distinguishes a torn last write from damage
+//! (docs/journal-format.md, the decision table).
 //!
-//! [`recover`] only reads: its result depends on the bytes of the folder and the log buffer, and on the id of this
-//! boot. [`Recovery::apply`] carries out the decision. Recovery never gives up a batch that is proven to be complete,
-//! and never continues after bytes that do not verify or do not continue the log.
+//! [`recover`] only reads: its result depends on the bytes of the directory and the log buffer, and
+//! on the boot id. [`Recovery::apply`] applies the decision. Recovery never discards a batch that
+//! is proven to be complete, and never continues after bytes that do not verify or do not continue
+//! the log.
 
 mod apply;
 mod cut;
@@ -30,14 +31,14 @@ use remains::Remains;
 use ring::Ring;
 use walk::{Stop, Walk};
 
-/// Who decides which batches are committed.
+/// How batches become committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Decides {
-    /// The node alone: every batch that recovery finds is committed, and may be applied.
-    Alone,
-    /// The node's group. Batches after the last one that is known to be committed are kept and not applied: the group may
-    /// drop them. What a power cut took from this node's disk, it gets back from the others.
-    InCluster,
+pub enum CommitMode {
+    /// A single node: every batch that recovery finds is committed, and may be applied.
+    SingleNode,
+    /// A replica: batches after the last known commit are kept but not applied, because a new
+    /// leader may truncate them. Batches lost in a power cut are replicated again from peers.
+    Cluster,
 }
 
 /// The input of recovery, in addition to the folder.
@@ -47,15 +48,18 @@ pub struct RecoveryOptions<'a> {
     pub from: LogTail,
     /// The index of a batch that a snapshot or a peer proves to be complete; 0 = none.
     pub witness_index: u64,
-    pub decides: Decides,
-    /// In a group: batches with this record or later ones are not applied; `u64::MAX` = none.
+    /// Whether this node commits on its own or as part of a cluster.
+    pub commit_mode: CommitMode,
+    /// In a cluster: the batch with this sequence number and later ones are not applied; `u64::MAX`
+    /// = none.
     pub held_sequence: u64,
+    /// Id of the current boot.
     pub boot_id: BootId,
     /// The log buffer of this folder's last run, if the file exists. It is used only if the hard state names it.
     pub log_buffer: Option<LogBufferImage<'a>>,
 }
 
-/// Bytes that the segments lack and the log buffer has.
+/// A range of the log that recovery rewrites in the segments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Rewrite {
     pub position: LogPosition,
@@ -67,17 +71,19 @@ pub(crate) struct Rewrite {
 pub struct Recovery {
     /// Where the log continues.
     pub tail: LogTail,
-    /// The end of what may be applied. For a node alone this is the end of the log. For a member of a group it is the end of
-    /// what is known to be committed: the group decides about the rest, which may still be dropped.
+    /// The end of what may be applied: the tail on a single node, and the last known commit on a
+    /// replica, whose later batches may still be truncated.
     pub committed: LogTail,
     /// The last batch; `None` if there is none after `from`.
     pub last: Option<BatchHeader>,
-    /// The number of batches that were read, and of their records.
+    /// The number of batches that were read.
     pub batch_count: u64,
+    /// The number of records in those batches.
     pub record_count: u64,
+    /// The hard state as it was found.
     pub hard_state: HardState,
-    /// See [`HardState::owed_index`]. It is higher than in the hard state if this recovery cuts batches on which
-    /// another node may count.
+    /// See [`HardState::owed_index`]. It is higher than the stored value if this recovery truncates
+    /// batches that a peer may rely on.
     pub owed_index: u64,
     /// See [`HardState::has_truncated_tail`]. It includes what this recovery truncates.
     pub has_truncated_tail: bool,
@@ -86,14 +92,14 @@ pub struct Recovery {
     /// All findings, in the order of their discovery. After a clean stop without incidents there is only
     /// [`Finding::CleanStop`].
     pub findings: Vec<Finding>,
-    /// Batches in the log buffer that the segments still lack: [`Recovery::apply`] writes them.
+    /// The number of batches that only the log buffer has. [`Recovery::apply`] writes them.
     pub pending_batches: u64,
     rewrites: Vec<Rewrite>,
     /// Gaps at the ends of segments that are not zero.
     gaps: Vec<Rewrite>,
     cut: Option<Cut>,
     /// Segments whose header block or length must be repaired.
-    mend: Vec<u64>,
+    segments_to_repair: Vec<u64>,
 }
 
 impl Recovery {
@@ -103,24 +109,25 @@ impl Recovery {
         stopped_index != 0 && stopped_index == self.tail.index
     }
 
-    /// What is cut from the tail, if anything.
+    /// What is truncated from the tail, if anything.
     pub fn cut(&self) -> Option<&Cut> {
         self.cut.as_ref()
     }
 }
 
-/// Finds the end of the log and decides what to do; see the module. `meta` is the meta file of the folder.
+/// Finds the end of the log and decides how to repair it, without changing anything. `meta` is the
+/// directory's meta file.
 pub fn recover<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
     options: &RecoveryOptions<'_>,
 ) -> Result<Recovery, RecoveryError> {
-    recover_telling(storage, meta, options, None)
+    recover_with_progress(storage, meta, options, None)
 }
 
-/// Like [`recover`], and updates `verified` with the position up to which the batches on disk are verified and may be
-/// applied. It stops at the first batch that the disk lacks.
-pub(crate) fn recover_telling<S: Storage>(
+/// Like [`recover`], and updates `verified` with the position up to which the batches on disk are
+/// verified and may be applied. That position stops at the first batch that is not on disk.
+pub(crate) fn recover_with_progress<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
     options: &RecoveryOptions<'_>,
@@ -136,7 +143,7 @@ pub(crate) fn recover_telling<S: Storage>(
         .is_some_and(|load| named(load) != LogBufferId::ZERO);
     let hard_state = load.map(|load| load.state);
     if let Some(hard_state) = &hard_state {
-        check_log_buffer_is_there(hard_state, options, &mut findings);
+        check_log_buffer_exists(hard_state, options, &mut findings);
     }
     let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
     let numbers = source.numbers()?;
@@ -145,14 +152,14 @@ pub(crate) fn recover_telling<S: Storage>(
         .into_iter()
         .filter(|number| *number >= first)
         .collect();
-    let mend = check_headers(&mut source, meta, &numbers, &mut findings)?;
+    let segments_to_repair = check_headers(&mut source, meta, &numbers, &mut findings)?;
     let stored = hard_state.as_ref().map_or(0, |state| state.commit_index);
     let buffered = ring.as_ref().map_or(0, |ring| ring.image.commit_index);
     let mut walk = Walk::new(&mut source, meta, ring.as_ref(), options.from, verified);
     walk.hold(options.held_sequence);
-    walk.know_committed(match options.decides {
-        Decides::Alone => u64::MAX,
-        Decides::InCluster => stored.max(buffered).max(options.witness_index),
+    walk.advance_commit(match options.commit_mode {
+        CommitMode::SingleNode => u64::MAX,
+        CommitMode::Cluster => stored.max(buffered).max(options.witness_index),
     });
     while walk.step()? {
         if verified.is_some_and(VerifiedPosition::is_interrupted) {
@@ -169,19 +176,19 @@ pub(crate) fn recover_telling<S: Storage>(
     // The log buffer or a clean stop proves where the synced log ended, so bytes after that were never acknowledged as durable.
     let is_end_proven = ring.is_some() || recovery.is_clean_stop();
     recovery.has_truncated_tail = hard_state.has_truncated_tail
-        || options.decides == Decides::InCluster && recovery.cut.is_some() && !is_end_proven;
+        || options.commit_mode == CommitMode::Cluster && recovery.cut.is_some() && !is_end_proven;
     // In a group, a new leader's batch can reach the disk before its term does.
     let (stored, log) = (recovery.hard_state.term, recovery.tail.term);
-    if options.decides == Decides::Alone && stored < log {
+    if options.commit_mode == CommitMode::SingleNode && stored < log {
         let behind = Finding::HardStateBehind { stored, log };
         recovery.findings.push(behind);
     }
-    recovery.mend = mend;
+    recovery.segments_to_repair = segments_to_repair;
     Ok(recovery)
 }
 
-/// Returns proof that the batch after the end of the log was complete, if there is any. For a member of a group, it
-/// notes in `recovery` which batches the member may owe to the others.
+/// Returns evidence that the batch after the tail was complete, if there is any. On a replica, it
+/// also sets `recovery.owed_index`.
 fn witness(
     recovery: &mut Recovery,
     ring: Option<&Ring<'_>>,
@@ -190,18 +197,18 @@ fn witness(
 ) -> Option<Witness> {
     // The only node of a `durable` cluster commits a batch when it is on this disk, and no peer can send it again.
     let (stored, group) = (&recovery.hard_state, &recovery.hard_state.group);
-    let commits_alone = group.is_cluster() && !group.is_replicated && stored.is_only_copy();
-    let (later, owed_index) = match (options.decides, remains.witness) {
-        // In a group this is no proof: the group may have committed the batch before this member had stored it, and the
-        // last write was torn.
-        (Decides::InCluster, Some(_)) if !commits_alone => (None, remains.last_index),
+    let commits_locally = group.is_cluster() && !group.is_replicated && stored.is_only_copy();
+    let (later, owed_index) = match (options.commit_mode, remains.witness) {
+        // On a replica this proves nothing: a quorum may have committed the batch before this node
+        // had stored it, and the last write was torn.
+        (CommitMode::Cluster, Some(_)) if !commits_locally => (None, remains.last_index),
         (_, later) => (later, 0),
     };
     recovery.owed_index = recovery.hard_state.owed_index.max(owed_index);
     Witness::strongest(&recovery.hard_state, ring, later, options, &recovery.tail)
 }
 
-/// Decides whether the log may end at `recovery.tail`. `stop` says where and why no further batch was found.
+/// Decides whether the log may end at `recovery.tail`. `stop` is where and why the scan ended.
 fn decide(
     recovery: &mut Recovery,
     meta: &JournalMeta,
@@ -210,8 +217,8 @@ fn decide(
     stop: Stop,
     witness: Option<Witness>,
 ) -> Result<(), RecoveryError> {
-    let (segment, offset) = place(stop.position, meta);
-    if let EndReason::NotWhole(BatchError::OtherFormat { version }) = stop.reason {
+    let (segment, offset) = locate(stop.position, meta);
+    if let EndReason::Invalid(BatchError::OtherFormat { version }) = stop.reason {
         return Err(RecoveryError::OtherFormat {
             segment,
             offset,
@@ -241,7 +248,7 @@ fn decide(
         });
     }
     if let Some(range) = remains.range {
-        recovery.cut_tail(range, remains.whole_batches, stop.reason, meta);
+        recovery.cut_tail(range, remains.valid_batches, stop.reason, meta);
     }
     Ok(())
 }
@@ -250,11 +257,11 @@ impl Recovery {
     fn cut_tail(
         &mut self,
         (position, end): (LogPosition, LogPosition),
-        whole_batches: u64,
+        valid_batches: u64,
         reason: EndReason,
         meta: &JournalMeta,
     ) {
-        let (segment, offset) = place(position, meta);
+        let (segment, offset) = locate(position, meta);
         let cut = Cut {
             segment,
             offset,
@@ -262,7 +269,7 @@ impl Recovery {
             length: end.0 - position.0,
             last_index: self.tail.index,
             last_sequence: self.tail.next_sequence - 1,
-            whole_batches,
+            valid_batches,
             reason,
         };
         self.findings.push(Finding::TailCut(cut));
@@ -290,7 +297,7 @@ fn refuse_missing_segment(
 }
 
 /// Returns the segment that holds a log position, and the offset in its file.
-fn place(position: LogPosition, meta: &JournalMeta) -> (u64, u64) {
+fn locate(position: LogPosition, meta: &JournalMeta) -> (u64, u64) {
     let data_length = meta.segment_data_length;
     (
         position.segment(data_length),
@@ -298,7 +305,7 @@ fn place(position: LogPosition, meta: &JournalMeta) -> (u64, u64) {
     )
 }
 
-/// `None` if the file does not exist. This is right only for a journal without batches.
+/// Returns `None` if the file does not exist, which is valid only for a journal without batches.
 fn load_hard_state<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
@@ -331,7 +338,7 @@ fn hard_state_or_default(
 ) -> Result<HardState, RecoveryError> {
     match found {
         Some(state) => Ok(state),
-        None if recovery.tail.index == 0 && remains.whole_batches == 0 => Ok(HardState::default()),
+        None if recovery.tail.index == 0 && remains.valid_batches == 0 => Ok(HardState::default()),
         None => {
             let path = HARD_STATE_NAME.to_owned();
             Err(HardStateError::Storage(StorageError::NotFound { path }).into())
@@ -339,7 +346,7 @@ fn hard_state_or_default(
     }
 }
 
-fn check_log_buffer_is_there(
+fn check_log_buffer_exists(
     hard_state: &HardState,
     options: &RecoveryOptions<'_>,
     findings: &mut Vec<Finding>,
@@ -365,7 +372,7 @@ fn check_headers<S: Storage>(
     findings: &mut Vec<Finding>,
 ) -> Result<Vec<u64>, RecoveryError> {
     let expected_length = segment_file_length(meta.segment_data_length);
-    let mut mend = Vec::new();
+    let mut segments_to_repair = Vec::new();
     for &segment in numbers {
         let file = source.file(segment)?.unwrap_or_default();
         let length = file.len() as u64;
@@ -381,7 +388,7 @@ fn check_headers<S: Storage>(
             }
             Err(error) => {
                 findings.push(Finding::SegmentHeaderDamaged { segment, error });
-                mend.push(segment);
+                segments_to_repair.push(segment);
             }
         }
         if length != expected_length {
@@ -390,11 +397,11 @@ fn check_headers<S: Storage>(
                 length,
                 expected: expected_length,
             });
-            mend.push(segment);
+            segments_to_repair.push(segment);
         }
     }
-    mend.dedup();
-    Ok(mend)
+    segments_to_repair.dedup();
+    Ok(segments_to_repair)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Classifies the bytes after the end of the log: zeros, an incomplete write, old batches, or proof of damage.
+//! Classifies the bytes after the end of the log: zeros, a torn write, stale batches, or evidence
+//! of damage.
 
 use super::Witness;
 use crate::batch::BATCH_MAGIC;
@@ -12,12 +13,12 @@ use crate::{BatchView, LogPosition, LogTail};
 pub(super) struct Remains {
     /// From the first to the last byte that is not zero, extended to the alignment of batches.
     pub(super) range: Option<(LogPosition, LogPosition)>,
-    /// Number of whole batches of this cluster at any place, stale ones included.
-    pub(super) whole_batches: u64,
+    /// The number of valid batches of this cluster at any position, including stale ones.
+    pub(super) valid_batches: u64,
     /// The highest index of these batches.
     pub(super) last_index: u64,
-    /// The whole batch that names the highest commit index, if this is after the end of the log. It counts even if the
-    /// batch is stale, because committed batches are never removed.
+    /// The valid batch with the highest commit index, if that index is past the tail. Even a stale
+    /// batch counts, because committed batches are never truncated.
     pub(super) witness: Option<Witness>,
 }
 
@@ -61,7 +62,7 @@ impl Remains {
                 && view.header.cluster_id == meta.cluster_id
             {
                 let (index, commit_index) = (view.header.index, view.header.commit_index);
-                self.whole_batches += 1;
+                self.valid_batches += 1;
                 self.last_index = self.last_index.max(index);
                 if commit_index > *proven_index {
                     *proven_index = commit_index;

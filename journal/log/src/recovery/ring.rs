@@ -49,7 +49,7 @@ impl<'a> Ring<'a> {
     /// Returns the batch at `position`, if it is published, not overwritten and valid.
     pub(super) fn batch_at(&self, position: LogPosition) -> Result<BatchHeader, EndReason> {
         self.check_holds(position)?;
-        let bytes = self.bytes(position, self.batch_room(position));
+        let bytes = self.bytes(position, self.batch_length_max(position));
         check(&bytes, position, true)
     }
 
@@ -69,7 +69,7 @@ impl<'a> Ring<'a> {
         Ok(())
     }
 
-    /// Returns `length` bytes from `position` in one piece.
+    /// Returns `length` contiguous bytes from `position`, copying them if they wrap.
     pub(super) fn bytes(&self, position: LogPosition, length: u64) -> Cow<'a, [u8]> {
         let ring = self.image.ring;
         let begin = (position.0 % ring.len() as u64) as usize;
@@ -81,7 +81,7 @@ impl<'a> Ring<'a> {
     }
 
     /// The longest possible batch at `position`: up to the published position or the end of the segment.
-    fn batch_room(&self, position: LogPosition) -> u64 {
+    fn batch_length_max(&self, position: LogPosition) -> u64 {
         let segment_end = position.next_segment(self.image.identity.segment_data_length);
         let end = self.image.published_position.min(segment_end);
         (end.0 - position.0).min(crate::position::BATCH_LENGTH_MAX)

@@ -6,7 +6,7 @@ use crate::folder::{AcknowledgementPolicy, HardStateFile, META_NAME, read_meta};
 use crate::reader::{JournalReader, ReadOptions};
 use crate::segment::segment_name;
 use crate::storage::MemoryStorage;
-use crate::testing::Bench;
+use crate::testing::Harness;
 use crate::{LogBufferId, Published};
 
 mod endings;
@@ -29,11 +29,11 @@ pub(super) struct Crashed {
 }
 
 impl Crashed {
-    /// Writes `count` batches, the last `undrained` of them only to the log buffer. Batch *i* says that batch *i − lag*
-    /// is committed. A clean stop is noted only in the hard state.
+    /// Writes `count` batches, the last `undrained` of them only to the log buffer. Batch *i* has
+    /// commit index *i − lag*. A clean stop is recorded only in the hard state.
     pub fn new(count: u64, undrained: u64, lag: u64, clean_stop: bool) -> Self {
-        let mut bench =
-            Bench::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, DATA);
+        let mut harness =
+            Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, DATA);
         for index in 1..=count {
             let lengths: &[usize] = match index % 5 {
                 0 => &[],
@@ -42,21 +42,21 @@ impl Crashed {
                 3 => &[8; 9],
                 _ => &[2200],
             };
-            bench.append(COMMANDS, lengths, index.saturating_sub(lag));
+            harness.append(COMMANDS, lengths, index.saturating_sub(lag));
             if index + undrained <= count {
-                bench.drain().unwrap();
+                harness.drain().unwrap();
             }
         }
         let crashed = Self {
-            storage: bench.storage.copy(),
-            meta: bench.meta,
-            ring: bench.ring_file(),
-            appended: std::mem::take(&mut bench.appended),
-            boot_id: bench.buffer.identity().boot_id,
+            storage: harness.storage.copy(),
+            meta: harness.meta,
+            ring: harness.ring_file(),
+            appended: std::mem::take(&mut harness.appended),
+            boot_id: harness.buffer.identity().boot_id,
         };
         let (log_buffer_id, stopped_index) = match clean_stop {
             true => (LogBufferId::ZERO, count),
-            false => (bench.buffer.identity().log_buffer_id, 0),
+            false => (harness.buffer.identity().log_buffer_id, 0),
         };
         crashed.store_hard_state(&HardState {
             term: 1,
@@ -91,7 +91,7 @@ impl Crashed {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::Alone,
+            commit_mode: CommitMode::SingleNode,
             boot_id: self.boot_id,
             log_buffer,
         }
@@ -101,7 +101,7 @@ impl Crashed {
         recover(&self.storage, &self.meta, &self.options(ring))
     }
 
-    /// Recovers, carries out the decision, and checks what must be true after every successful recovery.
+    /// Recovers, applies the decision, and checks the postconditions of every successful recovery.
     pub fn recover_and_apply(&self, ring: Option<&[u8]>) -> Recovery {
         let recovery = self.recover(ring).unwrap();
         let image = ring.and_then(|file| LogBufferImage::of_file(file).ok());
@@ -127,7 +127,7 @@ impl Crashed {
         // A second recovery, without the log buffer, must find nothing to do.
         let again = self.recover(None).unwrap();
         assert_eq!((again.tail, again.pending_batches), (recovery.tail, 0));
-        assert_eq!((again.cut(), &again.mend), (None, &vec![]));
+        assert_eq!((again.cut(), &again.segments_to_repair), (None, &vec![]));
     }
 
     pub fn position(&self, index: u64) -> LogPosition {
@@ -165,7 +165,7 @@ impl Crashed {
             Err(RecoveryError::Damaged(damage)) => {
                 assert_eq!(damage.index, index);
                 assert_eq!(damage.position, self.position(index));
-                let (segment, offset) = place(damage.position, &self.meta);
+                let (segment, offset) = locate(damage.position, &self.meta);
                 assert_eq!((damage.segment, damage.offset), (segment, offset));
                 let before = self.header(index - 1).unwrap();
                 assert_eq!(damage.sequence, before.next_sequence());
@@ -188,7 +188,7 @@ pub(super) fn findings(recovery: &Recovery) -> Vec<String> {
 }
 
 /// Removes the log buffer's id from the hard state. Otherwise the missing file is reported (R15).
-pub(super) fn forget_log_buffer(crashed: &Crashed) {
+pub(super) fn release_log_buffer(crashed: &Crashed) {
     let state = *HardStateFile::open(&crashed.storage, &crashed.meta)
         .unwrap()
         .state();

@@ -1,7 +1,7 @@
 //! Walks over the log: takes the next batch from the log buffer if it is still there, otherwise from disk.
 //!
-//! The log buffer is newer than the disk. A group may have removed batches that are still on disk, and replaced them by
-//! others that no segment has yet.
+//! The log buffer is newer than the disk. Consensus may have truncated batches that are still on
+//! disk, and replaced them by batches that no segment has yet.
 
 use super::ring::Ring;
 use super::{Finding, Recovery, Rewrite};
@@ -14,7 +14,7 @@ use crate::storage::{Storage, StorageError};
 use crate::{BatchHeader, LogPosition, LogTail};
 use std::collections::VecDeque;
 
-/// The most repairs that are reported one by one. Further ones are only counted.
+/// Maximum number of repairs that are reported individually. Further ones are only counted.
 const REPAIRS_REPORTED_MAX: usize = 64;
 
 pub(super) struct Walk<'a, S: Storage> {
@@ -25,7 +25,7 @@ pub(super) struct Walk<'a, S: Storage> {
     tail: LogTail,
     committed: LogTail,
     commit_index: u64,
-    /// No batch with this record may be applied, nor a later one.
+    /// The batch with this sequence number and later ones must not be applied.
     held_sequence: u64,
     /// Ends of the batches after `committed`.
     uncommitted: VecDeque<LogTail>,
@@ -80,13 +80,13 @@ impl<'a, S: Storage> Walk<'a, S> {
         }
     }
 
-    /// Ends what may be applied before the batch with this record.
+    /// Excludes the batch with this sequence number, and all later ones, from what may be applied.
     pub(super) fn hold(&mut self, sequence: u64) {
         self.held_sequence = sequence;
     }
 
-    /// Notes that batches up to `index` are committed.
-    pub(super) fn know_committed(&mut self, index: u64) {
+    /// Records that batches up to `index` are committed.
+    pub(super) fn advance_commit(&mut self, index: u64) {
         self.commit_index = self.commit_index.max(index);
         while let Some(end) = self.uncommitted.front()
             && end.index <= self.commit_index
@@ -112,7 +112,7 @@ impl<'a, S: Storage> Walk<'a, S> {
             return Ok(true);
         }
         if has_next && self.step_in_ring(next)? {
-            return self.look_at_gap(here).map(|()| true);
+            return self.check_gap(here).map(|()| true);
         }
         let on_disk = self.on_disk(here)?;
         if let Ok(header) = on_disk {
@@ -123,7 +123,7 @@ impl<'a, S: Storage> Walk<'a, S> {
             let on_disk = self.on_disk(next)?;
             if let Ok(header) = on_disk {
                 self.take_from_disk(&header, next);
-                return self.look_at_gap(here).map(|()| true);
+                return self.check_gap(here).map(|()| true);
             }
             if let Err(reason) = on_disk {
                 self.stop(next, reason);
@@ -137,7 +137,7 @@ impl<'a, S: Storage> Walk<'a, S> {
 
     /// Checks the gap from `begin` to the segment's end, which must be zero on every node because seals cover it. A
     /// crash may leave removed batches or a part of a batch there; these bytes will be zeroed.
-    fn look_at_gap(&mut self, begin: LogPosition) -> Result<(), StorageError> {
+    fn check_gap(&mut self, begin: LogPosition) -> Result<(), StorageError> {
         let bytes = self.source.log(begin)?;
         if !crate::bytes::all_zero(bytes) {
             let length = bytes.len() as u64;
@@ -154,8 +154,8 @@ impl<'a, S: Storage> Walk<'a, S> {
         let Some(newest) = self.ring.and_then(|ring| ring.header_at(position)) else {
             return Ok(false);
         };
-        // This comes before any look at the disk: nearly always, the buffer has the begin of the next segment, and reading two
-        // segments in turn opens them again for each batch.
+        // Checked before reading the disk: the ring nearly always has the start of the next
+        // segment, and alternating between two segments would reopen them for each batch.
         if newest.follows(&self.tail, self.meta.cluster_id).is_err() {
             return Ok(false);
         }
@@ -176,7 +176,8 @@ impl<'a, S: Storage> Walk<'a, S> {
     fn stop(&mut self, position: LogPosition, reason: EndReason) {
         let nothing = |reason| matches!(reason, EndReason::Zeros | EndReason::NoSegment);
         let known = self.stopped.position > self.tail.position && !nothing(self.stopped.reason);
-        // This was called for the next segment first. If there is a batch there, it says more than the zeros here.
+        // The next segment was checked first. A batch there is more informative than the zeros
+        // here.
         if !(known && nothing(reason)) {
             self.stopped = Stop { position, reason };
         }
@@ -205,7 +206,7 @@ impl<'a, S: Storage> Walk<'a, S> {
             rewrites: self.rewrites,
             gaps: self.gaps,
             cut: None,
-            mend: Vec::new(),
+            segments_to_repair: Vec::new(),
         };
         (self.stopped, recovery)
     }
@@ -230,7 +231,7 @@ impl<'a, S: Storage> Walk<'a, S> {
     fn take(&mut self, header: &BatchHeader, position: LogPosition) {
         self.tail = LogTail::after(header, position);
         self.uncommitted.push_back(self.tail);
-        self.know_committed(header.commit_index);
+        self.advance_commit(header.commit_index);
         self.last = Some(*header);
         self.batch_count += 1;
         self.record_count += u64::from(header.record_count);

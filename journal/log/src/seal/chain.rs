@@ -1,4 +1,4 @@
-//! The file with the chain of seals: many can read it, one writer continues it.
+//! The file that holds a chain of seals: many readers, one writer.
 
 use super::{Hash, SEAL_LENGTH, Seal, SealError, SealKey, SealKind};
 use crate::ClusterId;
@@ -37,7 +37,7 @@ pub fn read_seals<S: Storage>(storage: &S, kind: SealKind) -> Result<Vec<Seal>, 
     Ok(seals)
 }
 
-/// A chain that this process continues.
+/// A chain of seals that is open for appending.
 #[derive(Debug)]
 pub struct SealChain<S: Storage> {
     kind: SealKind,
@@ -79,6 +79,7 @@ impl<S: Storage> SealChain<S> {
         })
     }
 
+    /// The newest seal, if there is one.
     pub fn last(&self) -> Option<&Seal> {
         self.last.as_ref()
     }

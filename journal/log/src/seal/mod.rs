@@ -1,5 +1,5 @@
-//! Seals prove that nobody changed the files of a journal; checksums detect only accidents (docs/journal-format.md,
-//! "Seals").
+//! Seals make tampering with a journal's files evident; checksums detect only accidental damage
+//! (docs/journal-format.md, "Seals").
 //!
 //! A seal is the SHA-256 of a finished segment or a snapshot, chained to the previous seal, with a secret key if one is
 //! given. [`Sealer`] calculates it from the files, in small steps outside the hot path. It never changes what it seals.
@@ -25,6 +25,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const MAGIC: [u8; 8] = *b"LKSSEAL.";
+/// Bytes of a stored seal.
 pub const SEAL_LENGTH: usize = 256;
 const KEYED: u32 = 1;
 
@@ -35,11 +36,14 @@ pub type Hash = [u8; 32];
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u16)]
 pub enum SealKind {
+    /// Finished log segments, without their header blocks.
     Segment = 1,
+    /// Snapshot files.
     Snapshot = 2,
 }
 
 impl SealKind {
+    /// Both kinds.
     pub const ALL: [Self; 2] = [Self::Segment, Self::Snapshot];
 
     /// Name of the chain's file.
@@ -59,20 +63,40 @@ impl SealKind {
     }
 }
 
+/// An error while reading or appending seals.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum SealError {
+    /// An entry before the last one is invalid.
     #[error("{file}: seal {ordinal} is damaged and others follow it; restore the file from a copy")]
-    Damaged { file: &'static str, ordinal: u64 },
+    Damaged {
+        /// Name of the chain's file.
+        file: &'static str,
+        /// Number of the entry, from 0.
+        ordinal: u64,
+    },
+    /// An entry has another format version.
     #[error("{file}: the format version {version} of seal {ordinal} {}", remedy(*.version))]
     OtherFormat {
+        /// Name of the chain's file.
         file: &'static str,
+        /// Number of the entry, from 0.
         ordinal: u64,
+        /// The version in the entry.
         version: u16,
     },
+    /// The chain belongs to another cluster.
     #[error("{file} belongs to another cluster")]
-    OtherCluster { file: &'static str },
+    OtherCluster {
+        /// Name of the chain's file.
+        file: &'static str,
+    },
+    /// The key has fewer than 16 bytes.
     #[error("a key of {length} bytes is too short: give 16 or more")]
-    ShortKey { length: usize },
+    ShortKey {
+        /// Bytes of the key.
+        length: usize,
+    },
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -80,7 +104,9 @@ pub enum SealError {
 /// One entry of a chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Seal {
+    /// The kind of the sealed file.
     pub kind: SealKind,
+    /// The cluster that the file belongs to.
     pub cluster_id: ClusterId,
     /// Number of the entry in its chain, from 0.
     pub ordinal: u64,
@@ -90,11 +116,13 @@ pub struct Seal {
     pub length: u64,
     /// Identifies the key; 0 = none.
     pub key_id: u64,
+    /// SHA-256 of the sealed bytes.
     pub content: Hash,
     /// `chain` of the previous entry; zeros in the first one.
     pub previous: Hash,
+    /// SHA-256 of all preceding fields, which links this entry to the previous one.
     pub chain: Hash,
-    /// HMAC of the entry; zeros without a key.
+    /// HMAC-SHA-256 of `chain`; zeros without a key.
     pub mac: Hash,
 }
 
@@ -128,6 +156,7 @@ impl RawSeal {
 }
 
 impl Seal {
+    /// Encodes the entry with its checksum.
     pub fn encode(&self) -> [u8; SEAL_LENGTH] {
         let mut raw = self.raw();
         raw.checksum = raw.computed_checksum();

@@ -1,4 +1,4 @@
-//! Seals finished segments and snapshots, a limited piece in each step.
+//! Seals finished segments and snapshots, one bounded chunk per step.
 
 use super::{SealChain, SealError, SealKey, SealKind};
 use crate::LogPosition;
@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 /// Bytes hashed in one duty cycle, which takes some 200 µs.
 const CHUNK_LENGTH: usize = 256 << 10;
 
-/// A file of which a part is hashed.
+/// A partially hashed file.
 #[derive(Debug)]
 struct Hashing<F> {
     kind: SealKind,
@@ -24,7 +24,7 @@ struct Hashing<F> {
     hash: Sha256,
 }
 
-/// It has no thread of its own. Its reads block.
+/// Hashes finished files and appends their seals. The caller provides the thread; reads block.
 #[derive(Debug)]
 pub struct Sealer<S: Storage> {
     storage: S,
@@ -36,6 +36,7 @@ pub struct Sealer<S: Storage> {
 }
 
 impl<S: Storage> Sealer<S> {
+    /// Opens or creates both chains. With a `key`, new seals carry a MAC.
     pub fn new(storage: &S, meta: &JournalMeta, key: Option<SealKey>) -> Result<Self, SealError> {
         Ok(Self {
             storage: storage.clone(),
@@ -57,8 +58,8 @@ impl<S: Storage> Sealer<S> {
         self.snapshots.last().map_or(0, |last| last.number)
     }
 
-    /// Does one piece of work. Returns 0 if everything is sealed. All batches before `committed` must be committed and
-    /// in the segments.
+    /// Does one unit of work. Returns 0 if everything is sealed. All batches before `committed`
+    /// must be committed and in the segments.
     pub fn do_work(&mut self, committed: LogPosition) -> Result<usize, SealError> {
         match self.hashing.take() {
             Some(hashing) => self.hash(hashing)?,

@@ -2,7 +2,7 @@ use super::*;
 use crate::folder::{AcknowledgementPolicy, JournalMeta};
 use crate::segment::segment_name;
 use crate::storage::{Fault, FaultyStorage, MemoryStorage, Storage};
-use crate::testing::{Bench, DATA_LENGTH};
+use crate::testing::{DATA_LENGTH, Harness};
 
 const KEY: &[u8] = b"sixteen bytes or more";
 
@@ -11,13 +11,13 @@ fn key() -> SealKey {
 }
 
 /// A journal of several finished segments.
-fn journal() -> Bench<MemoryStorage> {
-    let mut bench = Bench::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
-    while bench.buffer.published_position().0 < 3 * DATA_LENGTH + 100 {
-        bench.append(1, &[2000], 0);
-        bench.drain().unwrap();
+fn journal() -> Harness<MemoryStorage> {
+    let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
+    while harness.buffer.published_position().0 < 3 * DATA_LENGTH + 100 {
+        harness.append(1, &[2000], 0);
+        harness.drain().unwrap();
     }
-    bench
+    harness
 }
 
 fn seal_all<S: Storage>(
@@ -42,14 +42,10 @@ fn faults(storage: &MemoryStorage, meta: &JournalMeta, key: Option<&SealKey>) ->
 
 #[test]
 fn finished_segments_are_sealed_once_and_verify() {
-    let bench = journal();
-    let (storage, meta) = (&bench.storage, &bench.meta);
+    let harness = journal();
+    let (storage, meta) = (&harness.storage, &harness.meta);
     let sealer = seal_all(storage, meta, 2 * DATA_LENGTH - 1, Some(key())).unwrap();
-    assert_eq!(
-        sealer.sealed_segments(),
-        1,
-        "only what the log has left behind"
-    );
+    assert_eq!(sealer.sealed_segments(), 1, "only finished segments");
     drop(sealer);
     let sealer = seal_all(storage, meta, 3 * DATA_LENGTH + 100, Some(key())).unwrap();
     assert_eq!(sealer.sealed_segments(), 3);
@@ -65,14 +61,14 @@ fn finished_segments_are_sealed_once_and_verify() {
     };
     assert!(anchored((ordinal, chain)));
     assert!(!anchored((ordinal, [1; 32])));
-    assert!(!anchored((3, chain)), "a chain that was cut");
+    assert!(!anchored((3, chain)), "a truncated chain");
 }
 
 /// A forger may correct every checksum and even calculate the chain again, but the key reveals it.
 #[test]
 fn alteration_is_found_and_recomputing_the_chain_does_not_hide_it() {
-    let bench = journal();
-    let (storage, meta) = (&bench.storage, &bench.meta);
+    let harness = journal();
+    let (storage, meta) = (&harness.storage, &harness.meta);
     seal_all(storage, meta, 3 * DATA_LENGTH, Some(key())).unwrap();
     let mut altered = storage.get(&segment_name(1)).unwrap();
     altered[5000] ^= 1;
@@ -96,9 +92,9 @@ fn alteration_is_found_and_recomputing_the_chain_does_not_hide_it() {
 }
 
 #[test]
-fn what_is_removed_or_reordered_is_found() {
-    let bench = journal();
-    let (storage, meta) = (&bench.storage, &bench.meta);
+fn detects_removal_and_reordering() {
+    let harness = journal();
+    let (storage, meta) = (&harness.storage, &harness.meta);
     seal_all(storage, meta, 3 * DATA_LENGTH, Some(key())).unwrap();
     let name = SealKind::Segment.file_name();
     let good = storage.get(name).unwrap();
@@ -122,8 +118,8 @@ fn what_is_removed_or_reordered_is_found() {
 
 #[test]
 fn every_damaged_byte_of_the_chain_is_found() {
-    let bench = journal();
-    let (storage, meta) = (&bench.storage, &bench.meta);
+    let harness = journal();
+    let (storage, meta) = (&harness.storage, &harness.meta);
     seal_all(storage, meta, 2 * DATA_LENGTH, Some(key())).unwrap();
     let name = SealKind::Segment.file_name();
     let good = storage.get(name).unwrap();
@@ -140,7 +136,7 @@ fn every_damaged_byte_of_the_chain_is_found() {
             };
             assert_eq!(result, Err(error), "byte {at}");
         } else {
-            assert_eq!(result.unwrap().len(), 1, "byte {at}: taken for torn");
+            assert_eq!(result.unwrap().len(), 1, "byte {at}: treated as torn");
         }
     }
     storage.put(name, &good);
@@ -151,8 +147,8 @@ fn every_damaged_byte_of_the_chain_is_found() {
 /// wrong seal that verifies.
 #[test]
 fn faults_while_sealing_leave_a_chain_that_can_be_continued() {
-    let bench = journal();
-    let meta = &bench.meta;
+    let harness = journal();
+    let meta = &harness.meta;
     let all = [
         Fault::Fail,
         Fault::PowerCut,
@@ -160,12 +156,12 @@ fn faults_while_sealing_leave_a_chain_that_can_be_continued() {
         Fault::ShortWrite,
         Fault::Lost,
     ];
-    let counting = FaultyStorage::new(bench.storage.copy(), Fault::Fail, 0);
+    let counting = FaultyStorage::new(harness.storage.copy(), Fault::Fail, 0);
     seal_all(&counting, meta, 3 * DATA_LENGTH, Some(key())).unwrap();
     let mut errors = 0;
     for operation in 1..=counting.operation_count() {
         for fault in all {
-            let storage = FaultyStorage::new(bench.storage.copy(), fault, operation);
+            let storage = FaultyStorage::new(harness.storage.copy(), fault, operation);
             let result = seal_all(&storage, meta, 3 * DATA_LENGTH, Some(key()));
             errors += u32::from(result.is_err());
             let disk = storage.inner().power_cut(|| true);

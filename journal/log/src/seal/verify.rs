@@ -1,4 +1,4 @@
-//! Checks files against their seals, and reports what is proven and what is disproven.
+//! Verifies files against their seals, and reports every mismatch.
 
 use super::{Hash, Seal, SealError, SealKey, SealKind, read_seals};
 use crate::folder::JournalMeta;
@@ -9,55 +9,83 @@ use crate::storage::{Storage, StorageError};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
+/// The way in which a seal failed verification.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum SealFault {
+    /// The entry does not hash to its `chain` value.
     #[error("the entry does not match its chain value")]
     Entry,
+    /// `previous` is not the `chain` value of the preceding entry.
     #[error("it does not continue the previous entry")]
     Chain,
+    /// Segments before this one have no seal.
     #[error("it follows number {before}: numbers between them are missing")]
-    Gap { before: u64 },
+    Gap {
+        /// The segment number of the preceding entry.
+        before: u64,
+    },
+    /// The MAC does not verify with the given key.
     #[error("it does not match the key: it is forged")]
     Forged,
+    /// The entry was sealed with a different key.
     #[error("it was sealed with another key ({key_id:016x})")]
-    OtherKey { key_id: u64 },
+    OtherKey {
+        /// Id of that key.
+        key_id: u64,
+    },
+    /// A key was given, but the entry has no MAC.
     #[error("it was sealed without a key")]
     NotKeyed,
+    /// The entry belongs to another cluster.
     #[error("it belongs to another cluster")]
     OtherCluster,
+    /// The file does not match the sealed hash.
     #[error("the file was changed after it was sealed")]
     Altered,
+    /// The sealed file is not in the directory.
     #[error("the file does not exist (archived or removed)")]
     Absent,
+    /// The chain does not contain the exported seal.
     #[error("the chain does not contain the exported seal: it was created again, or cut")]
     Anchor,
 }
 
 impl SealFault {
-    /// `Absent` is only information, because the archive has its own proof.
+    /// Whether this fault is damage. `Absent` is only informational, because the archive has its
+    /// own hashes.
     pub fn is_damage(&self) -> bool {
         !matches!(self, Self::Absent)
     }
 }
 
+/// One fault of one seal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SealFinding {
+    /// Number of the entry in its chain, from 0.
     pub ordinal: u64,
+    /// Segment number or snapshot index.
     pub number: u64,
+    /// What is wrong.
     pub fault: SealFault,
 }
 
+/// The result of [`verify_seals`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SealReport {
+    /// The chain that was verified.
     pub kind: SealKind,
+    /// The number of entries in the chain.
     pub seal_count: u64,
     /// Files whose content matches the seal.
     pub content_count: u64,
+    /// The newest seal, if there is one.
     pub last: Option<Seal>,
+    /// All faults that were found.
     pub findings: Vec<SealFinding>,
 }
 
 impl SealReport {
+    /// Whether no finding is damage ([`SealFault::is_damage`]).
     pub fn is_sound(&self) -> bool {
         !self
             .findings

@@ -54,13 +54,13 @@ pub fn map_segment<S: Storage>(
     if is_full(number, last) {
         bytes.prefer_huge_pages();
     } else {
-        bytes.leave_no_page();
+        bytes.evict_on_drop();
     }
     Ok(bytes)
 }
 
-/// Whether the segment is complete, so that nobody writes to it any more. This is certain if enough later segments
-/// exist, because only few are prepared in advance.
+/// Whether the segment is complete and no longer written. This is certain if enough later segments
+/// exist, because only [`SEGMENTS_AHEAD`] are preallocated.
 fn is_full(number: u64, last: u64) -> bool {
     number.saturating_add(SEGMENTS_AHEAD) < last
 }
@@ -74,13 +74,15 @@ pub fn segment_file_length(data_length: u64) -> u64 {
 /// segments are prepared ahead of need.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
-    /// The group of nodes whose log it holds. An archive or a restored folder with files of another one is refused.
+    /// The cluster whose log it holds. An archive or a restored directory with files of another
+    /// cluster is rejected.
     pub cluster_id: ClusterId,
-    /// This node's copy of the log. It is the only field in which segments of two members of a group differ.
+    /// This node's copy of the log. It is the only field in which the segments of two replicas
+    /// differ.
     pub journal_id: JournalId,
-    /// The history that the log began with. `journal.meta` can be made again from it.
+    /// The timeline of the log's first batch. It allows `journal.meta` to be rebuilt.
     pub lineage: Lineage,
-    /// Its place in the log. A file that was renamed, or copied over another one, is recognised by it.
+    /// The segment number, which exposes a file that was renamed or copied over another one.
     pub number: u64,
     /// Bytes of log in each segment. Log positions can be translated without `journal.meta`.
     pub data_length: u64,
@@ -107,6 +109,7 @@ impl SegmentHeader {
         LogPosition(self.number * self.data_length)
     }
 
+    /// Encodes the header block with its checksum.
     pub fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
         header_block::encode(&RawHeader {
             prefix: Prefix::new(MAGIC, self.cluster_id, self.journal_id),
@@ -119,7 +122,8 @@ impl SegmentHeader {
         })
     }
 
-    /// `bytes` begin with the header block. Fewer bytes than a block count as no header.
+    /// Decodes and verifies the header block at the start of `bytes`. Less than a block is
+    /// [`HeaderBlockError::Empty`].
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderBlockError> {
         let block = bytes
             .get(..BLOCK_LENGTH as usize)

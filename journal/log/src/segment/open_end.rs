@@ -1,8 +1,9 @@
-//! Reads segments that may still be written, past the page cache.
+//! Reads segments that may still be written, bypassing the page cache.
 //!
-//! A mapping would leave pages in the cache. Each direct write of the journal must then drop them, and is completed by
-//! a kernel worker on the core that submitted it. So a reader of a live journal must leave no page of an open segment
-//! behind. A read may see half of a write: the reader's checksum then fails, and it reads again.
+//! A mapping would leave pages in the cache. Each direct write of the journal must then invalidate
+//! them, and is completed by a kernel worker on the core that submitted it. So a reader of a live
+//! journal must leave no page of an open segment cached. A read may see a partial write: the
+//! checksum then fails, and the reader retries.
 
 use super::segment_name;
 use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchHeader};
@@ -41,14 +42,15 @@ impl<S: Storage> OpenEnd<S> {
         self.file.as_ref().map(|(number, _)| *number)
     }
 
-    /// Forgets what was read, so that the next call reads the file again.
-    pub fn forget(&mut self) {
+    /// Discards the buffered bytes, so that the next call reads the file again.
+    pub fn invalidate(&mut self) {
         self.held = 0;
         self.read_length = READ_LENGTH_MIN;
     }
 
-    /// Returns the bytes from `offset` of segment `number`'s file. If there is a whole batch, they reach at least to
-    /// its end. They are fewer, or none, if the file is shorter or does not exist.
+    /// Returns the bytes from `offset` of segment `number`'s file. If a complete batch begins
+    /// there, they include all of it. They are fewer, or none, if the file is shorter or does not
+    /// exist.
     pub fn from(&mut self, storage: &S, number: u64, offset: u64) -> Result<&[u8], StorageError> {
         if self.number() != Some(number) {
             self.held = 0;

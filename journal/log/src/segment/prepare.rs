@@ -1,8 +1,8 @@
-//! Creates the next segments before they are needed: writes zeros, syncs them, then gives the file its name.
+//! Preallocates segments: writes zeros, syncs them, then renames the file.
 //!
-//! The journal's writer asks for them through a [`SegmentSupply`]. The [`SegmentPreparer`] does one limited piece of
-//! work in each step; its writes and syncs block, so a node runs it on a helper thread. Between pieces the caller
-//! leaves the disk alone ([`crate::pace`]), unless [`SegmentPreparer::is_urgent`].
+//! The journal's writer requests them through a [`SegmentSupply`]. The [`SegmentPreparer`] does one
+//! bounded unit of work per step; its writes and syncs block, so a node runs it on a worker thread.
+//! The caller pauses between steps ([`crate::pace`]), unless [`SegmentPreparer::is_urgent`].
 
 use super::{preparing_name, segment_file_length, segment_name};
 use crate::LogPosition;
@@ -15,7 +15,8 @@ use std::thread::Thread;
 /// Zeros written in one duty cycle.
 pub const PREPARE_CHUNK_LENGTH: u64 = 256 << 10;
 
-/// What the writer has asked for and the preparer has created. The counts mean: all segments below this number.
+/// The segments that the writer has requested and the preparer has created. Each count covers all
+/// segments below that number.
 #[derive(Debug, Default)]
 pub struct SegmentSupply {
     wanted: AtomicU64,
@@ -29,7 +30,7 @@ pub struct SegmentSupply {
 }
 
 impl SegmentSupply {
-    /// `prepared`: all segments below this number exist.
+    /// Creates a supply in which all segments below `prepared` exist.
     pub fn new(prepared: u64) -> Arc<Self> {
         let supply = Self::default();
         supply.prepared.store(prepared, Ordering::Release);
@@ -37,7 +38,7 @@ impl SegmentSupply {
         Arc::new(supply)
     }
 
-    /// Asks for all segments below `number`.
+    /// Requests all segments below `number`.
     pub fn want(&self, number: u64) {
         if self.wanted.fetch_max(number, Ordering::AcqRel) < number {
             // Either the helper sees the new value before it parks for the first time, or this thread sees the helper.
@@ -48,8 +49,8 @@ impl SegmentSupply {
         }
     }
 
-    /// The writer reports its position. While the next segment is not needed soon, the preparer works more slowly, to
-    /// leave the disk to the log.
+    /// Reports the writer's position. While the next segment is not needed soon, the preparer is
+    /// throttled in favour of log writes.
     pub fn advance(&self, position: LogPosition) {
         self.position.store(position.0, Ordering::Release);
     }
@@ -78,6 +79,7 @@ struct Preparing<F> {
     done: u64,
 }
 
+/// Creates the segments that a [`SegmentSupply`] requests.
 #[derive(Debug)]
 pub struct SegmentPreparer<S: Storage> {
     storage: S,
@@ -85,11 +87,12 @@ pub struct SegmentPreparer<S: Storage> {
     supply: Arc<SegmentSupply>,
     zeros: AlignedBuffer,
     preparing: Option<Preparing<S::File>>,
-    /// Whether the last piece of work failed.
+    /// Whether the last step failed.
     has_failed: bool,
 }
 
 impl<S: Storage> SegmentPreparer<S> {
+    /// Creates a preparer. No I/O happens before the first [`Self::do_work`].
     pub fn new(storage: S, meta: JournalMeta, supply: Arc<SegmentSupply>) -> Self {
         Self {
             storage,
@@ -103,13 +106,14 @@ impl<S: Storage> SegmentPreparer<S> {
 
     /// Makes the current thread the one that is woken when more segments are wanted.
     pub fn wake_this_thread(&self) {
-        // If a helper is set already, it stays: a second one would have nothing to do.
+        // An earlier registration stays: a second worker would have nothing to do.
         let _ = self.supply.helper.set(std::thread::current());
         fence(Ordering::SeqCst);
     }
 
-    /// Does one limited piece of work. Returns 0 if nothing is wanted. After a failure it does nothing until
-    /// [`Self::try_again`]; the writer reports the failure if it needs the missing segment.
+    /// Does one bounded unit of work. Returns 0 if no segment is requested. After a failure it does
+    /// nothing until [`Self::try_again`]; the writer reports the failure if it needs the missing
+    /// segment.
     pub fn do_work(&mut self) -> usize {
         let next = self.supply.prepared();
         let idle = next >= self.supply.wanted.load(Ordering::Acquire);
@@ -120,7 +124,7 @@ impl<S: Storage> SegmentPreparer<S> {
             self.preparing = None;
             self.has_failed = true;
             if is_full(&error) {
-                // Others may need the little space that it took.
+                // Frees the partial file's space for other writers.
                 let _ = self.storage.delete(&preparing_name(next));
             }
             self.supply.set_failure(Some(error));
@@ -209,7 +213,7 @@ fn finish<S: Storage>(
     preparing: Preparing<S::File>,
 ) -> Result<(), StorageError> {
     let number = preparing.number;
-    // The data is synced first, so a segment that has its name is complete.
+    // The data is synced first, so a segment with its final name is complete.
     preparing.file.sync()?;
     drop(preparing);
     let header = meta.segment_header(number).encode();
@@ -227,7 +231,7 @@ mod tests {
     use crate::storage::{Fault, FaultyStorage, MemoryStorage};
 
     #[test]
-    fn a_segment_has_its_name_only_when_it_is_whole() {
+    fn renames_only_complete_segment() {
         let meta = JournalMeta::for_tests(4 * PREPARE_CHUNK_LENGTH);
         let storage = MemoryStorage::new();
         let supply = SegmentSupply::new(3);
@@ -247,10 +251,10 @@ mod tests {
         assert_eq!(after.list().unwrap(), [segment_name(3), segment_name(4)]);
     }
 
-    /// Story: zeros were written at the pace of the log, so none before the load and all of them in the middle of it.
-    /// At the highest rate the writer then waited for segments, especially if the helper had no core of its own.
+    /// Regression: zeroing was paced by the log, so it happened only under load. At the highest
+    /// rate the writer then waited for segments, especially if the worker had no core of its own.
     #[test]
-    fn a_segment_is_made_before_the_log_moves_and_urgent_from_the_middle_of_the_one_before() {
+    fn prepares_eagerly_and_becomes_urgent_halfway() {
         let length = 16 * PREPARE_CHUNK_LENGTH;
         let meta = JournalMeta::for_tests(length);
         let supply = SegmentSupply::new(1);
@@ -270,11 +274,11 @@ mod tests {
         assert!(urgent_at(2 * length), "needed at once");
     }
 
-    /// Story: a disk was full for a minute, while the log was two segments behind the missing one. There was space
-    /// again long before the log needed it, but nobody tried again, and the venue stopped when it reached the missing
-    /// segment.
+    /// Regression: a disk was full for a minute, while the log was two segments before the missing
+    /// one. Space was freed long before the segment was needed, but preparation was never retried,
+    /// and the venue stopped when it reached that segment.
     #[test]
-    fn a_segment_is_made_after_all_when_there_is_room_again() {
+    fn retries_after_full_disk() {
         let meta = JournalMeta::for_tests(2 * PREPARE_CHUNK_LENGTH);
         let storage = FaultyStorage::new(MemoryStorage::new(), Fault::NoSpace, 3);
         let supply = SegmentSupply::new(0);
@@ -288,13 +292,9 @@ mod tests {
         assert_eq!(
             storage.inner().list().unwrap(),
             [""; 0],
-            "it gave back what it took"
+            "the partial file is removed"
         );
-        assert_eq!(
-            preparer.do_work(),
-            0,
-            "nothing is tried until somebody says so"
-        );
+        assert_eq!(preparer.do_work(), 0, "no retry before try_again");
         preparer.try_again();
         assert!(supply.failure().is_some(), "not yet");
         while preparer.do_work() > 0 {}
@@ -308,18 +308,17 @@ mod tests {
         assert_eq!(preparer.do_work(), 0);
     }
 
-    /// Story: the helper checked 500 times a second whether there was something to do, on the core of the load
-    /// generator.
+    /// Regression: the worker polled for work 500 times a second, on the load generator's core.
     #[test]
-    fn who_wants_a_segment_wakes_the_helper() {
+    fn request_wakes_worker() {
         let meta = JournalMeta::for_tests(2 * PREPARE_CHUNK_LENGTH);
         let supply = SegmentSupply::new(1);
         let mut preparer = SegmentPreparer::new(MemoryStorage::new(), meta, Arc::clone(&supply));
-        let (told, parks) = std::sync::mpsc::channel();
+        let (ready, parks) = std::sync::mpsc::channel();
         let helper = std::thread::spawn(move || {
             preparer.wake_this_thread();
-            told.send(()).unwrap();
-            // This parks for ever if nobody wakes the thread.
+            ready.send(()).unwrap();
+            // This parks for ever unless the thread is woken.
             while preparer.do_work() == 0 {
                 std::thread::park();
             }
@@ -346,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn every_failure_is_reported_once_and_nothing_half_made_is_named() {
+    fn failures_leave_no_partial_segment() {
         let meta = JournalMeta::for_tests(2 * PREPARE_CHUNK_LENGTH);
         let count = FaultyStorage::new(MemoryStorage::new(), Fault::Fail, 0);
         prepare_now(&count, &meta, 0).unwrap();

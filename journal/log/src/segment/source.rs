@@ -18,6 +18,7 @@ pub struct SegmentSource<S: Storage> {
 }
 
 impl<S: Storage> SegmentSource<S> {
+    /// Creates a source that maps every segment. `data_length` is the bytes of log per segment.
     pub fn new(storage: S, data_length: u64) -> Self {
         Self {
             storage,
@@ -28,17 +29,19 @@ impl<S: Storage> SegmentSource<S> {
     }
 
     /// Reads a journal while another thread or process writes to it, without delaying the writer.
-    pub fn beside_writer(storage: S, data_length: u64) -> Self {
+    pub fn concurrent(storage: S, data_length: u64) -> Self {
         Self {
             open_end: Some(OpenEnd::new()),
             ..Self::new(storage, data_length)
         }
     }
 
+    /// The journal directory.
     pub fn storage(&self) -> &S {
         &self.storage
     }
 
+    /// Bytes of log per segment.
     pub fn data_length(&self) -> u64 {
         self.data_length
     }
@@ -91,23 +94,23 @@ impl<S: Storage> SegmentSource<S> {
         Ok(&bytes[..bytes.len().min((end - begin) as usize)])
     }
 
-    /// Whether somebody may still write to segment `number`.
+    /// Whether the writer may still write to segment `number`.
     #[inline(always)]
     fn may_be_written(&self, number: u64) -> Result<bool, StorageError> {
         match &self.open_end {
             None => Ok(false),
-            // A segment that was read in this way is read so to its end.
+            // A segment that was opened for direct reads is read that way to its end.
             Some(open_end) if open_end.number() == Some(number) => Ok(true),
             Some(_) if matches!(&self.mapped, Some((mapped, _)) if *mapped == number) => Ok(false),
             Some(_) => Ok(!is_full(number, self.last()?)),
         }
     }
 
-    /// Forgets what was read, so that the next call reads the file again: a journal in use grows.
+    /// Discards cached data, so that the next call reads the file again: a journal in use grows.
     pub fn refresh(&mut self) {
         self.mapped = None;
         if let Some(open_end) = &mut self.open_end {
-            open_end.forget();
+            open_end.invalidate();
         }
     }
 }

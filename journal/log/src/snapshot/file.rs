@@ -9,27 +9,65 @@ use thiserror::Error;
 /// The reason why a snapshot cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum SnapshotError {
+    /// The header block is invalid.
     #[error("{name}: header: {source}")]
     Header {
+        /// Name of the file.
         name: String,
+        /// The decoding error.
         source: HeaderBlockError,
     },
+    /// The index in the header differs from that in the file's name.
     #[error("{name} holds the state after batch {found}, which does not match its name")]
-    OtherIndex { name: String, found: u64 },
-    #[error("{name} belongs to cluster {found}")]
-    OtherCluster { name: String, found: ClusterId },
-    #[error("{name} has {found} bytes instead of {expected}")]
-    Length {
+    OtherIndex {
+        /// Name of the file.
         name: String,
-        expected: u64,
+        /// The index in the header.
         found: u64,
     },
+    /// The snapshot belongs to another cluster.
+    #[error("{name} belongs to cluster {found}")]
+    OtherCluster {
+        /// Name of the file.
+        name: String,
+        /// The cluster id in the header.
+        found: ClusterId,
+    },
+    /// The file's length differs from that in its header.
+    #[error("{name} has {found} bytes instead of {expected}")]
+    Length {
+        /// Name of the file.
+        name: String,
+        /// The length in the header, in bytes.
+        expected: u64,
+        /// The actual length, in bytes.
+        found: u64,
+    },
+    /// A section does not match its checksum.
     #[error("{name}, offset {offset}: the checksum of section {tag} is wrong")]
-    Section { name: String, tag: u32, offset: u64 },
+    Section {
+        /// Name of the file.
+        name: String,
+        /// Tag of the section.
+        tag: u32,
+        /// Byte offset of the section in the file.
+        offset: u64,
+    },
+    /// The padding after a section is not zero.
     #[error("{name}, offset {offset}: padding is not zero")]
-    Padding { name: String, offset: u64 },
+    Padding {
+        /// Name of the file.
+        name: String,
+        /// Byte offset of the padding in the file.
+        offset: u64,
+    },
+    /// The header or length read back differs from what was just written.
     #[error("{name}: its header or its length differs from what was written")]
-    NotAsWritten { name: String },
+    ReadBackMismatch {
+        /// Name of the file.
+        name: String,
+    },
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -73,15 +111,15 @@ impl SnapshotFile {
             source,
         })?;
         let (expected, found) = (header.file_length, bytes.len() as u64);
-        if header.facts.cluster_id != cluster_id {
-            let found = header.facts.cluster_id;
+        if header.info.cluster_id != cluster_id {
+            let found = header.info.cluster_id;
             return Err(SnapshotError::OtherCluster {
                 name: name(),
                 found,
             });
         }
-        if header.facts.tail.index != index {
-            let found = header.facts.tail.index;
+        if header.info.tail.index != index {
+            let found = header.info.tail.index;
             return Err(SnapshotError::OtherIndex {
                 name: name(),
                 found,
@@ -97,10 +135,12 @@ impl SnapshotFile {
         Ok(header)
     }
 
+    /// Name of the file.
     pub fn name(&self) -> &str {
         &self.name
     }
 
+    /// The verified header.
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
     }
@@ -115,7 +155,8 @@ impl SnapshotFile {
         self.find_section(tag).map(|(bytes, _)| bytes)
     }
 
-    /// The same, if the section has its checksum. For a reader that does not verify the whole file.
+    /// Like [`Self::section`], but returns `None` if the checksum does not match. For a reader that
+    /// does not verify the whole file.
     pub fn verified_section(&self, tag: u32) -> Option<&[u8]> {
         let (bytes, checksum) = self.find_section(tag)?;
         (Checksum::of(bytes) == checksum).then_some(bytes)

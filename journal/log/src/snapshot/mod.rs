@@ -1,7 +1,8 @@
 //! Snapshot files: the state after one batch, in sections with checksums (docs/journal-format.md, "Snapshot").
 //!
-//! A file gets its name only when it is complete: the sections are written and synced, then the header, then the file
-//! is renamed. This module knows tags, lengths and checksums, but never what a section means.
+//! A file gets its final name only when it is complete: the sections are written and synced, then
+//! the header, then the file is renamed. This module handles tags, lengths and checksums, but never
+//! interprets a section.
 
 mod file;
 mod read_back;
@@ -24,6 +25,7 @@ const SUFFIX: &str = ".snapshot";
 const PREPARING_SUFFIX: &str = ".snapshot.preparing";
 /// Held while a snapshot is written.
 pub const SNAPSHOT_LOCK_NAME: &str = "snapshot.lock";
+/// Maximum number of sections in a snapshot.
 pub const SECTIONS_MAX: usize = 32;
 /// Longest engine version, bytes.
 pub const ENGINE_VERSION_LENGTH_MAX: usize = 32;
@@ -59,30 +61,38 @@ pub fn list<S: Storage>(storage: &S) -> Result<Vec<u64>, StorageError> {
 
 /// The content of a snapshot's header, except its sections.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SnapshotFacts {
+pub struct SnapshotInfo {
+    /// The cluster whose log the snapshot belongs to.
     pub cluster_id: ClusterId,
+    /// Timeline of the last applied batch.
     pub lineage: Lineage,
     /// The end of the log at the snapshot, where the log continues.
     pub tail: LogTail,
     /// Digest of all events of the state machine so far.
     pub digest: u64,
+    /// Identifies the active features and planned changes; 0 = none.
     pub feature_set_version: u64,
     /// Layout of the state image.
     pub image_version: u32,
+    /// SHA-256 over the sections of the state image.
     pub state_hash: [u8; 32],
-    /// At most [`ENGINE_VERSION_LENGTH_MAX`] bytes; longer ones are cut.
+    /// Version of the engine that wrote it, truncated to [`ENGINE_VERSION_LENGTH_MAX`] bytes.
     pub engine_version: String,
     /// Index of the batch that opened the trading day whose streams are kept. This is the open day or, until the next
     /// one opens, the last day; 0 = no day was opened yet.
     pub stream_index: u64,
 }
 
-/// The place of one section. Offsets count from the start of the file.
+/// The location and checksum of one section.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotSection {
+    /// Identifies the content. Tags ascend within a file.
     pub tag: u32,
+    /// Byte offset in the file; a multiple of the block length.
     pub offset: u64,
+    /// Bytes of the content, without padding.
     pub length: u64,
+    /// Checksum of the content.
     pub checksum: Checksum,
 }
 
@@ -94,10 +104,14 @@ impl SnapshotSection {
     }
 }
 
+/// The decoded header block of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotHeader {
-    pub facts: SnapshotFacts,
+    /// The log position and state that the snapshot represents.
+    pub info: SnapshotInfo,
+    /// Bytes of the whole file.
     pub file_length: u64,
+    /// The sections in file order; 1 to [`SECTIONS_MAX`].
     pub sections: Vec<SnapshotSection>,
 }
 
@@ -143,28 +157,29 @@ struct RawSection {
 const _: () = assert!(size_of::<RawSection>() == 48);
 
 impl SnapshotHeader {
+    /// Encodes the header block with its checksum.
     pub fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
-        let (facts, tail) = (&self.facts, &self.facts.tail);
+        let (info, tail) = (&self.info, &self.info.tail);
         let mut raw = RawHeader {
             // There is no journal id, because a snapshot belongs to the log, not to one copy of it.
-            prefix: Prefix::new(MAGIC, facts.cluster_id, JournalId::ZERO),
-            lineage: facts.lineage,
+            prefix: Prefix::new(MAGIC, info.cluster_id, JournalId::ZERO),
+            lineage: info.lineage,
             index: tail.index.into(),
             term: tail.term.into(),
             next_sequence: tail.next_sequence.into(),
             timestamp: tail.timestamp.into(),
             position: tail.position.0.into(),
             section_count: (self.sections.len() as u32).into(),
-            image_version: facts.image_version.into(),
+            image_version: info.image_version.into(),
             batch_checksum: tail.header_checksum,
-            digest: facts.digest.into(),
-            feature_set_version: facts.feature_set_version.into(),
-            state_hash: facts.state_hash,
+            digest: info.digest.into(),
+            feature_set_version: info.feature_set_version.into(),
+            state_hash: info.state_hash,
             file_length: self.file_length.into(),
-            stream_index: facts.stream_index.into(),
+            stream_index: info.stream_index.into(),
             ..RawHeader::new_zeroed()
         };
-        let version = facts.engine_version.as_bytes();
+        let version = info.engine_version.as_bytes();
         let length = version.len().min(ENGINE_VERSION_LENGTH_MAX);
         raw.engine_version[..length].copy_from_slice(&version[..length]);
         for (entry, section) in raw.sections.iter_mut().zip(&self.sections) {
@@ -176,7 +191,8 @@ impl SnapshotHeader {
         header_block::encode(&raw)
     }
 
-    /// `bytes` begin with the header block. Fewer bytes than a block count as no header.
+    /// Decodes and verifies the header block at the start of `bytes`. Less than a block is
+    /// [`HeaderBlockError::Empty`].
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderBlockError> {
         let block = bytes
             .get(..BLOCK_LENGTH as usize)
@@ -184,7 +200,7 @@ impl SnapshotHeader {
         let raw: &RawHeader = header_block::decode(block, MAGIC)?;
         let version = String::from_utf8_lossy(&raw.engine_version);
         let header = Self {
-            facts: SnapshotFacts {
+            info: SnapshotInfo {
                 cluster_id: raw.prefix.cluster_id,
                 lineage: raw.lineage,
                 tail: LogTail {
@@ -223,12 +239,12 @@ impl SnapshotHeader {
             end = section.end();
         }
         let pairs = self.sections.iter().zip(self.sections.iter().skip(1));
-        let facts = &self.facts;
+        let info = &self.info;
         end == Some(self.file_length)
             && pairs.clone().all(|(one, next)| one.tag < next.tag)
-            && facts.tail.index < u64::MAX
-            && facts.tail.next_sequence > 0
-            && facts.stream_index <= facts.tail.index
+            && info.tail.index < u64::MAX
+            && info.tail.next_sequence > 0
+            && info.stream_index <= info.tail.index
     }
 }
 

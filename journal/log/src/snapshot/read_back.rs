@@ -1,4 +1,5 @@
-//! Reads a new file back from the disk, past the page cache and slowly, to verify it.
+//! Verifies a new snapshot by reading it back from the disk, throttled and bypassing the page
+//! cache.
 
 use super::{SnapshotError, SnapshotHeader, snapshot_name};
 use crate::Checksum;
@@ -8,7 +9,7 @@ use crate::storage::{AlignedBuffer, Storage, StorageFile};
 
 /// Checks that the snapshot with this header is on disk as it was written.
 pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<(), SnapshotError> {
-    let name = || snapshot_name(written.facts.tail.index);
+    let name = || snapshot_name(written.info.tail.index);
     let file = storage.open_to_read(&name())?;
     let mut buffer = AlignedBuffer::new(CHUNK_LENGTH);
     let block = &mut buffer.get_mut()[..BLOCK_LENGTH as usize];
@@ -19,7 +20,7 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
         source,
     })?;
     if header != *written || file.length()? != written.file_length {
-        return Err(SnapshotError::NotAsWritten { name: name() });
+        return Err(SnapshotError::ReadBackMismatch { name: name() });
     }
     for section in &header.sections {
         let (mut at, end) = (section.offset, section.offset + section.length);
@@ -27,7 +28,7 @@ pub fn read_back<S: Storage>(storage: &S, written: &SnapshotHeader) -> Result<()
         while at < end {
             let wanted = (end - at).next_multiple_of(BLOCK_LENGTH) as usize;
             let chunk = &mut buffer.get_mut()[..wanted.min(CHUNK_LENGTH)];
-            // A piece shorter than a chunk takes so little time that it needs no pause.
+            // A read shorter than a chunk takes so little time that it needs no pause.
             let length = match chunk.len() {
                 CHUNK_LENGTH => S::paced(|| file.read_at(at, chunk))?,
                 _ => file.read_at(at, chunk)?,

@@ -6,8 +6,8 @@ use crate::testing::disk_folder;
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 
-fn facts(index: u64) -> SnapshotFacts {
-    SnapshotFacts {
+fn info(index: u64) -> SnapshotInfo {
+    SnapshotInfo {
         cluster_id: CLUSTER,
         lineage: Lineage([3; 16]),
         tail: LogTail {
@@ -41,13 +41,13 @@ fn write<S: Storage>(storage: &S, index: u64) -> Result<SnapshotHeader, StorageE
             writer.bytes(piece)?;
         }
     }
-    writer.finish(&facts(index))
+    writer.finish(&info(index))
 }
 
 fn assert_whole<S: Storage>(storage: &S, index: u64) {
     let file = SnapshotFile::open(storage, index, CLUSTER).unwrap();
     file.verify().unwrap();
-    assert_eq!(file.header().facts, facts(index));
+    assert_eq!(file.header().info, info(index));
     for (tag, bytes) in contents() {
         assert_eq!(file.section(tag), Some(&bytes[..]));
     }
@@ -83,7 +83,7 @@ fn sections_around_the_buffer_length_read_back() {
         writer.bytes(&content).unwrap();
         writer.section(2).unwrap();
         writer.bytes(b"behind").unwrap();
-        let header = writer.finish(&facts(1)).unwrap();
+        let header = writer.finish(&info(1)).unwrap();
         read_back(&memory, &header).unwrap();
         let file = SnapshotFile::open(&memory, 1, CLUSTER).unwrap();
         file.verify().unwrap();
@@ -134,12 +134,12 @@ fn every_damaged_byte_is_found() {
 /// data survives. A file with a snapshot's name must be complete, or its damage must be detected. An error must leave
 /// no such file.
 #[test]
-fn faults_and_power_cuts_never_make_half_a_snapshot_a_whole_one() {
+fn partial_snapshot_never_verifies() {
     let counting = FaultyStorage::new(MemoryStorage::new(), Fault::Fail, 0);
     write(&counting, 5).unwrap();
     let operations = counting.operation_count();
     assert!(operations > 8);
-    let mut found_out = 0;
+    let mut detected = 0;
     for operation in 1..=operations {
         for fault in FAULTS {
             let storage = FaultyStorage::new(MemoryStorage::new(), fault, operation);
@@ -153,7 +153,7 @@ fn faults_and_power_cuts_never_make_half_a_snapshot_a_whole_one() {
                     let file = SnapshotFile::open(&disk, index, CLUSTER);
                     match file.and_then(|file| file.verify()) {
                         Ok(()) => assert_whole(&disk, index),
-                        Err(_) => found_out += 1,
+                        Err(_) => detected += 1,
                     }
                 }
             }
@@ -163,7 +163,7 @@ fn faults_and_power_cuts_never_make_half_a_snapshot_a_whole_one() {
             assert_whole(again, 6);
         }
     }
-    assert!(found_out > 0, "faults that claim success must have shown");
+    assert!(detected > 0, "no silent fault was detected");
 }
 
 const FAULTS: [Fault; 8] = [
@@ -178,7 +178,7 @@ const FAULTS: [Fault; 8] = [
 ];
 
 #[test]
-fn one_writer_at_a_time_and_leftovers_go() {
+fn locks_out_second_writer_and_removes_leftovers() {
     let storage = MemoryStorage::new();
     let first = SnapshotWriter::create(&storage, 1).unwrap();
     let second = SnapshotWriter::create(&storage, 2).unwrap_err();
@@ -195,9 +195,9 @@ fn one_writer_at_a_time_and_leftovers_go() {
 }
 
 #[test]
-fn a_newer_format_says_so() {
+fn reports_newer_format() {
     let mut header = SnapshotHeader {
-        facts: facts(3),
+        info: info(3),
         file_length: 4096 + 4096,
         sections: vec![SnapshotSection {
             tag: 1,

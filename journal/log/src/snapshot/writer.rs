@@ -1,13 +1,14 @@
 //! Writes a snapshot in one pass: the sections in order, then the header.
 
-use super::{SECTIONS_MAX, SNAPSHOT_LOCK_NAME, SnapshotFacts, SnapshotHeader, SnapshotSection};
+use super::{SECTIONS_MAX, SNAPSHOT_LOCK_NAME, SnapshotHeader, SnapshotInfo, SnapshotSection};
 use super::{preparing_name, snapshot_name};
 use crate::Checksum;
 use crate::pace::CHUNK_LENGTH;
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode};
 
-/// Writes one snapshot. If it is dropped before [`SnapshotWriter::finish`], its file stays, but nobody reads it.
+/// Writes one snapshot. If it is dropped before [`SnapshotWriter::finish`], its temporary file
+/// remains but is never read.
 #[derive(Debug)]
 pub struct SnapshotWriter<S: Storage> {
     storage: S,
@@ -32,7 +33,8 @@ impl<S: Storage> SnapshotWriter<S> {
                 storage.delete(&name)?;
             }
         }
-        // The page cache is bypassed if possible, because a big snapshot would push out pages that others need.
+        // The page cache is bypassed if possible, because a large snapshot would evict useful
+        // pages.
         let file = storage.create(&preparing_name(index), WriteMode::Direct)?;
         Ok(Self {
             storage: storage.clone(),
@@ -51,7 +53,7 @@ impl<S: Storage> SnapshotWriter<S> {
     pub fn section(&mut self, tag: u32) -> Result<(), StorageError> {
         assert!(self.sections.len() < SECTIONS_MAX, "too many sections");
         let last = self.sections.last().map_or(0, |last| last.tag);
-        assert!(tag > last, "sections stand in the order of their tags");
+        assert!(tag > last, "section tags must ascend");
         self.end_section()?;
         self.sections.push(SnapshotSection {
             tag,
@@ -65,13 +67,13 @@ impl<S: Storage> SnapshotWriter<S> {
     /// Adds bytes to the section.
     pub fn bytes(&mut self, mut bytes: &[u8]) -> Result<(), StorageError> {
         let Some(section) = self.sections.last_mut() else {
-            panic!("bytes belong to a section");
+            panic!("no section is open");
         };
         section.length += bytes.len() as u64;
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         while !bytes.is_empty() {
-            let room = CHUNK_LENGTH - self.filled;
-            let (now, rest) = bytes.split_at(room.min(bytes.len()));
+            let limit = CHUNK_LENGTH - self.filled;
+            let (now, rest) = bytes.split_at(limit.min(bytes.len()));
             self.buffer.get_mut()[self.filled..self.filled + now.len()].copy_from_slice(now);
             self.filled += now.len();
             bytes = rest;
@@ -103,12 +105,12 @@ impl<S: Storage> SnapshotWriter<S> {
         Ok(())
     }
 
-    /// Completes the snapshot. When this returns, the file is on disk, complete and has its name.
-    pub fn finish(mut self, facts: &SnapshotFacts) -> Result<SnapshotHeader, StorageError> {
-        assert_eq!(facts.tail.index, self.index, "the batch it was begun for");
+    /// Completes the snapshot. When this returns, the file is durable under its final name.
+    pub fn finish(mut self, info: &SnapshotInfo) -> Result<SnapshotHeader, StorageError> {
+        assert_eq!(info.tail.index, self.index, "snapshot index changed");
         self.end_section()?;
         let header = SnapshotHeader {
-            facts: facts.clone(),
+            info: info.clone(),
             file_length: self.written,
             sections: self.sections,
         };

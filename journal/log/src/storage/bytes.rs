@@ -21,12 +21,12 @@ enum Source {
 #[derive(Debug)]
 struct Pages {
     file: File,
-    leave: bool,
+    keep_cached: bool,
 }
 
 impl Drop for Pages {
     fn drop(&mut self) {
-        if !self.leave {
+        if !self.keep_cached {
             crate::os::drop_pages(&self.file);
         }
     }
@@ -38,18 +38,20 @@ impl StorageBytes {
         if file.metadata()?.len() == 0 {
             return Ok(Self::copy_of(&[]));
         }
-        // SAFETY: journal files are written only beyond what a reader has verified, or identically, and
-        // are never shortened while the journal's lock is held; readers verify before they trust. Whoever
-        // shortens a file under a live reader by other means gets SIGBUS, as with any mapped file.
+        // SAFETY: journal files are written only beyond what a reader has verified, or identically,
+        // and are never shortened while the journal's lock is held; readers verify before they
+        // trust. Truncating a file externally causes SIGBUS in a live reader, as with any mapped
+        // file.
         let map = unsafe { Mmap::map(&file)? };
         // This is only advice. If the kernel refuses it, reading is slower.
         let _ = map.advise(Advice::Sequential);
-        let leave = true;
-        Ok(Self(Source::Mapped(map, Pages { file, leave })))
+        let keep_cached = true;
+        Ok(Self(Source::Mapped(map, Pages { file, keep_cached })))
     }
 
-    /// Asks for huge pages, which are read in one operation and mapped by one fault. Use it for files that are read as
-    /// a whole and that nobody writes: a writer's direct writes would have to drop the pages that were read in advance.
+    /// Requests huge pages, which are read in one operation and mapped by one fault. Use it for
+    /// immutable files that are read in full: direct writes would have to invalidate the pages that
+    /// were read ahead.
     pub(crate) fn prefer_huge_pages(&self) {
         if let Source::Mapped(map, _) = &self.0 {
             // This is only advice.
@@ -57,12 +59,12 @@ impl StorageBytes {
         }
     }
 
-    /// Removes the file's pages from the page cache when this value is dropped. Use it for files that somebody may be
-    /// writing: as long as a file has cached pages, each direct write must look for those which it overwrites, and ends
-    /// in a kernel worker on the writer's core.
-    pub(crate) fn leave_no_page(&mut self) {
+    /// Evicts the file's pages from the page cache when this value is dropped. Use it for files
+    /// that may still be written: while a file has cached pages, each direct write must invalidate
+    /// those that it overwrites, and completes in a kernel worker on the writer's core.
+    pub(crate) fn evict_on_drop(&mut self) {
         if let Source::Mapped(_, pages) = &mut self.0 {
-            pages.leave = false;
+            pages.keep_cached = false;
         }
     }
 

@@ -1,14 +1,16 @@
-//! A write lane for tests, whose operations end late and in any order, like those of a disk with a queue.
+//! A write lane for tests, whose operations complete late and in any order, like those of a disk
+//! with a queue.
 //!
-//! An operation takes effect when it ends; a power cut before that loses all of it. Two writes in progress to the same
-//! block are a bug of the caller, and panic.
+//! An operation takes effect when it completes; a power cut before that loses all of it. Two writes
+//! in flight to the same block are a bug of the caller, and panic.
 
 use super::lane::{BlockingLane, Completion, LogBytes, WriteLane};
 use super::{StorageError, StorageFile};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Once an operation is this old in the disk's time, every poll ends one. Otherwise a caller that polls seldom would see a disk that hangs.
+/// Once an operation is this old in simulated time, every poll completes one. Otherwise the disk
+/// would appear to hang for a caller that polls rarely.
 const LATENCY_NS_MAX: u64 = 20_000_000;
 
 #[derive(Debug)]
@@ -26,6 +28,7 @@ struct Pending<F> {
     operation: Operation,
 }
 
+/// A lane that completes its operations in a seeded random order.
 #[derive(Debug)]
 pub struct DeferredLane<F> {
     pending: Vec<Pending<F>>,
@@ -36,7 +39,7 @@ pub struct DeferredLane<F> {
     now_ns: Arc<AtomicU64>,
 }
 
-/// If the process is killed, operations that have not ended never take effect.
+/// If the process is killed, pending operations never take effect.
 impl<F> Drop for DeferredLane<F> {
     fn drop(&mut self) {
         self.all_pending
@@ -44,12 +47,15 @@ impl<F> Drop for DeferredLane<F> {
     }
 }
 
-/// A file that a lane for tests can keep.
+/// A cloneable file handle, which a test lane can hold until an operation completes.
 pub trait SharedFile: StorageFile + Clone {
+    /// A name that identifies the file, for detecting overlapping writes.
     fn name(&self) -> &str;
 }
 
 impl<F: SharedFile> DeferredLane<F> {
+    /// Creates a lane. `all_pending` counts the pending operations of all lanes of the disk;
+    /// `now_ns` is its simulated time.
     pub fn new(seed: u64, all_pending: &Arc<AtomicUsize>, now_ns: &Arc<AtomicU64>) -> Self {
         Self {
             pending: Vec::new(),
@@ -108,10 +114,12 @@ impl<F: SharedFile> DeferredLane<F> {
     }
 }
 
-/// The lane of storage in memory. Operations end at once, or later.
+/// The lane of in-memory storage.
 #[derive(Debug)]
 pub enum MemoryLane<F> {
+    /// Operations complete at submission.
     Blocking(BlockingLane<F>),
+    /// Operations complete later, in random order.
     Deferred(DeferredLane<F>),
 }
 

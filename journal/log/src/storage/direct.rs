@@ -3,7 +3,7 @@
 use super::lane::{BlockingLane, Completion, LogBytes, WriteLane};
 use super::uring::UringLane;
 use super::{
-    DiskRoom, FileFacts, FileId, RoomGauge, Storage, StorageBytes, StorageError, StorageFile,
+    DiskSpace, FileId, FileInfo, SpaceGauge, Storage, StorageBytes, StorageError, StorageFile,
     Volatility, WriteMode,
 };
 use crate::LogBuffer;
@@ -19,15 +19,16 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
 const CREATE: &str = "create";
 
+/// A directory on a real file system.
 #[derive(Clone, Debug)]
 pub struct DirectStorage {
     folder: PathBuf,
     /// Opened at first use and kept open, so that later calls need no descriptor.
-    gauge: Arc<OnceLock<RoomGauge>>,
+    gauge: Arc<OnceLock<SpaceGauge>>,
 }
 
 impl DirectStorage {
-    /// Uses a folder without checking it. Errors show when it is used.
+    /// Refers to a directory without checking it. Errors surface on first use.
     pub fn at(folder: &Path) -> Self {
         Self {
             folder: folder.to_owned(),
@@ -61,6 +62,7 @@ impl DirectStorage {
         Self::open(folder)
     }
 
+    /// Path of the directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -95,8 +97,8 @@ impl DirectStorage {
                 .open(&path)
         };
         let opened = match open(direct | sync) {
-            // This file system has no direct writes. Without them, writes are as durable, but slower. The kernel has
-            // created the file nevertheless.
+            // This file system does not support `O_DIRECT`. Buffered writes are as durable, but
+            // slower. The failed call has still created the file.
             Err(error) if direct != 0 && error.raw_os_error() == Some(libc::EINVAL) => {
                 if operation == CREATE {
                     let _ = fs::remove_file(&path);
@@ -144,12 +146,12 @@ impl Storage for DirectStorage {
             .map_err(|error| StorageError::from_io("examine", &self.folder, &error))
     }
 
-    fn room(&self) -> Result<DiskRoom, StorageError> {
+    fn space(&self) -> Result<DiskSpace, StorageError> {
         let failed = |error| StorageError::from_io("examine", &self.folder, &error);
         let gauge = match self.gauge.get() {
             Some(gauge) => gauge,
             None => {
-                let gauge = RoomGauge::open(&self.folder).map_err(failed)?;
+                let gauge = SpaceGauge::open(&self.folder).map_err(failed)?;
                 self.gauge.get_or_init(|| gauge)
             }
         };
@@ -186,16 +188,16 @@ impl Storage for DirectStorage {
         Ok(names)
     }
 
-    fn examine(&self, name: &str) -> Result<FileFacts, StorageError> {
+    fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
         let path = self.path(name);
-        let facts = fs::metadata(&path).and_then(|metadata| {
+        let info = fs::metadata(&path).and_then(|metadata| {
             let modified = metadata.modified()?.duration_since(UNIX_EPOCH);
-            Ok(FileFacts {
+            Ok(FileInfo {
                 length: metadata.len(),
                 modified_ns: modified.map_or(0, |since| since.as_nanos() as u64),
             })
         });
-        facts.map_err(|error| StorageError::from_io("examine", &path, &error))
+        info.map_err(|error| StorageError::from_io("examine", &path, &error))
     }
 
     fn create(&self, name: &str, mode: WriteMode) -> Result<DirectFile, StorageError> {
@@ -269,8 +271,9 @@ impl Storage for DirectStorage {
         Ok(DirectLock { file })
     }
 
-    /// A segment is locked by the open file through which it is written. An operation in flight keeps that file open
-    /// after its process has died, so the lock is free only when the last one has ended.
+    /// A segment is locked by the open file through which it is written. An operation in flight
+    /// keeps that file open after its process has died, so the lock is released only when the last
+    /// one has completed.
     fn settle(&self, name: &str) -> Result<(), StorageError> {
         let path = self.path(name);
         let failed = |error| StorageError::from_io("settle", &path, &error);
@@ -301,6 +304,7 @@ impl Storage for DirectStorage {
     }
 }
 
+/// An open file of a [`DirectStorage`].
 #[derive(Debug)]
 pub struct DirectFile {
     file: File,
@@ -379,8 +383,8 @@ impl StorageFile for DirectFile {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        // The times of the file are not synced. Otherwise the file system commits them to its own journal, and writes
-        // that change the time wait for that.
+        // `fdatasync` skips the file's timestamps. Syncing them would commit the file system's
+        // journal, and writes that update a timestamp would wait for that.
         self.check("sync", self.file.sync_data())
     }
 }
@@ -413,7 +417,9 @@ impl DirectFile {
 /// io_uring, or blocking writes where that is forbidden.
 #[derive(Debug)]
 pub enum DirectLane {
+    /// Asynchronous writes through io_uring.
     Uring(Box<UringLane>),
+    /// Blocking `pwrite` calls.
     Blocking(BlockingLane<DirectFile>),
 }
 

@@ -4,49 +4,84 @@ use std::io;
 use std::path::Path;
 use thiserror::Error;
 
+/// A failed file operation.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum StorageError {
+    /// The disk is full or the quota is exceeded (`ENOSPC`, `EDQUOT`).
     #[error("cannot {operation} {path}: no space left; free or add space and start again")]
     NoSpace {
+        /// The operation, as a verb.
         operation: &'static str,
+        /// Path of the file.
         path: String,
     },
+    /// The file system is read-only or access is denied (`EROFS`, `EACCES`, `EPERM`).
     #[error(
         "cannot {operation} {path}: read-only or not permitted; mount it writable, or run as its owner"
     )]
     ReadOnly {
+        /// The operation, as a verb.
         operation: &'static str,
+        /// Path of the file.
         path: String,
     },
+    /// The file or directory does not exist.
     #[error("{path} does not exist")]
-    NotFound { path: String },
+    NotFound {
+        /// The missing path.
+        path: String,
+    },
+    /// The file already exists.
     #[error("{path} exists already")]
-    Exists { path: String },
+    Exists {
+        /// Path of the file.
+        path: String,
+    },
+    /// The lock is already held.
     #[error(
         "{path} is locked by {}; stop it first",
         process.map_or_else(|| "another process".to_owned(), |id| format!("process {id}"))
     )]
-    Locked { path: String, process: Option<u32> },
+    Locked {
+        /// Path of the locked file.
+        path: String,
+        /// Process id of the holder, if known.
+        process: Option<u32>,
+    },
+    /// A write stored only a prefix of its bytes.
     #[error("short write to {path} at offset {offset}: {written} of {expected} bytes")]
     ShortWrite {
+        /// Path of the file.
         path: String,
+        /// Byte offset of the write in the file.
         offset: u64,
+        /// Bytes submitted.
         expected: u64,
+        /// Bytes written.
         written: u64,
     },
-    /// An error of a file that only the archive has.
+    /// A file that exists only in the archive could not be read.
     #[error("archive {path}: {what}")]
-    Archive { path: String, what: String },
+    Archive {
+        /// Path of the archive.
+        path: String,
+        /// The message of the archive's error.
+        what: String,
+    },
+    /// Any other error of the operating system.
     #[error("cannot {operation} {path}: {}", io::Error::from_raw_os_error(*code))]
     Io {
+        /// The operation, as a verb.
         operation: &'static str,
+        /// Path of the file.
         path: String,
+        /// The errno.
         code: i32,
     },
 }
 
 impl StorageError {
-    /// Makes an error from the operating system's answer to `operation` on `path`.
+    /// Classifies the operating system's error for `operation` on `path`.
     pub fn from_io(operation: &'static str, path: &Path, error: &io::Error) -> Self {
         let code = error.raw_os_error().unwrap_or(match error.kind() {
             io::ErrorKind::NotFound => libc::ENOENT,
@@ -61,7 +96,7 @@ impl StorageError {
         matches!(self, Self::Io { code, .. } if [libc::EMFILE, libc::ENFILE].contains(code))
     }
 
-    /// Makes an error from an errno.
+    /// Classifies an errno.
     pub fn from_code(operation: &'static str, path: &Path, code: i32) -> Self {
         let path = path.display().to_string();
         match code {

@@ -13,13 +13,16 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// another device, and Linux may assign other device numbers in each boot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FileId {
+    /// The device number (`st_dev`).
     pub device: u64,
+    /// The inode number (`st_ino`).
     pub inode: u64,
-    /// Nanoseconds since the Unix epoch; 0 if the file system does not store it.
+    /// Creation time in ns since the Unix epoch; 0 if the file system does not store it.
     pub created: u64,
 }
 
 impl FileId {
+    /// The id of the file at `path`, following symbolic links.
     pub fn of_path(path: &Path) -> io::Result<Self> {
         Ok(Self::of(&std::fs::metadata(path)?))
     }
@@ -39,7 +42,8 @@ impl FileId {
         self.device == other.device && self.is_same_across_boots(other)
     }
 
-    /// Whether two ids from different boots are of the same file. The time is ignored if one of them lacks it.
+    /// Whether two ids from different boots are of the same file. The time is ignored if either is
+    /// 0.
     pub fn is_same_across_boots(&self, other: &Self) -> bool {
         let created = self.created == other.created || self.created == 0 || other.created == 0;
         self.inode == other.inode && created
@@ -79,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_is_told_from_its_original_and_a_renamed_file_is_not() {
+    fn id_changes_on_copy_but_not_on_rename() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name| folder.path().join(name);
         std::fs::write(path("original"), "text").unwrap();

@@ -23,6 +23,7 @@ impl<'a> LogBytes<'a> {
         }
     }
 
+    /// The number of bytes.
     pub fn length(&self) -> u64 {
         self.length
     }
@@ -36,13 +37,14 @@ impl<'a> LogBytes<'a> {
         self.buffer.pointer(self.position, self.length)
     }
 
-    /// Makes a copy. Bytes after the published position may be half written, but nobody reads them from disk either.
+    /// Returns a copy. Bytes after the published position may be partially written, but they are
+    /// never read from disk either.
     pub(super) fn to_vec(self) -> Vec<u8> {
         let length = self.length as usize;
         let mut copy = vec![0u64; length.div_ceil(8)];
         for (at, word) in copy.iter_mut().enumerate() {
             // SAFETY: in the mapping (`pointer`), 8-aligned (positions and lengths are whole blocks);
-            // volatile, because the appender may store behind the published position meanwhile.
+            // volatile, because the appender may store after the published position meanwhile.
             *word = unsafe { self.pointer().cast::<u64>().add(at).read_volatile() };
         }
         copy.iter()
@@ -52,15 +54,18 @@ impl<'a> LogBytes<'a> {
     }
 }
 
-/// The end of one submitted operation.
+/// The completion of one submitted operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Completion {
+    /// The token given at submission.
     pub token: u64,
+    /// The outcome. A short write is an error.
     pub result: Result<(), StorageError>,
 }
 
 /// Writes and syncs files without waiting. One thread submits and polls.
 pub trait WriteLane: Send + std::fmt::Debug {
+    /// The type of file that this lane writes.
     type File: StorageFile;
 
     /// The method of writing, for reports.
@@ -79,7 +84,8 @@ pub trait WriteLane: Send + std::fmt::Debug {
     fn poll(&mut self) -> Result<Option<Completion>, StorageError>;
 }
 
-/// A lane that does each operation at once. Used for memory, for faults, and if io_uring is forbidden.
+/// A lane that performs each operation synchronously. Used for in-memory storage, and if io_uring
+/// is unavailable.
 #[derive(Debug)]
 pub struct BlockingLane<F> {
     driver: &'static str,
@@ -88,6 +94,7 @@ pub struct BlockingLane<F> {
 }
 
 impl<F> BlockingLane<F> {
+    /// Creates a lane that reports `driver` as its write method.
     pub fn new(driver: &'static str) -> Self {
         let done = VecDeque::with_capacity(super::LANE_DEPTH_MAX + 1);
         Self {

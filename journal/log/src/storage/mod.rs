@@ -3,12 +3,12 @@
 //! | storage | for | what a test can do with it |
 //! |---|---|---|
 //! | [`DirectStorage`] | `serve` and tools | |
-//! | [`MemoryStorage`] | tests, the simulator | cut the power, fill the disk, ask what was synced |
-//! | [`FaultyStorage`] | tests, the simulator | the same, and let operations fail by number or by a seed |
+//! | [`MemoryStorage`] | tests, the simulator | cut the power, fill the disk, query what was synced |
+//! | [`FaultyStorage`] | tests, the simulator | the same, and inject faults by operation number or by a seed |
 //!
-//! [`Storage`] and [`StorageFile`] block; starts, stops and tools use them. The journal's writer uses a [`WriteLane`],
-//! which writes from the memory of the log buffer without waiting. Nothing here tries again: a failed operation is
-//! reported once, with what failed and where.
+//! [`Storage`] and [`StorageFile`] block; start-up, shutdown and tools use them. The journal's
+//! writer uses a [`WriteLane`], which writes from the log buffer's memory without blocking. Nothing
+//! here retries: a failure is reported once, with the operation and the path.
 
 mod aligned;
 mod bytes;
@@ -17,12 +17,12 @@ mod direct;
 mod error;
 mod faulty;
 mod file_id;
+mod file_ops;
 mod lane;
 mod memory;
-mod room;
+mod space;
 mod uring;
 mod volatility;
-mod whole;
 
 pub(crate) use aligned::AlignedBuffer;
 pub use bytes::StorageBytes;
@@ -32,17 +32,17 @@ pub use error::StorageError;
 pub use faulty::{Fault, FaultChance, FaultHit, FaultPlan, FaultyFile, FaultyLane, FaultyStorage};
 pub use file_id::FileId;
 pub(crate) use file_id::RawFileId;
+pub use file_ops::{exists, remove_file, replace_file};
 pub use lane::{BlockingLane, Completion, LogBytes, WriteLane};
 pub use memory::{MemoryFile, MemoryStorage, SyncedFile};
-pub use room::{DiskRoom, RoomGauge};
+pub use space::{DiskSpace, SpaceGauge};
 pub use volatility::Volatility;
-pub use whole::{exists, remove_file, replace_file};
 
 use crate::LogBuffer;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The most writes that a lane may have in flight.
+/// Maximum number of writes that a lane may have in flight.
 pub const LANE_DEPTH_MAX: usize = 4;
 
 /// How writes to an open file reach the disk.
@@ -58,15 +58,18 @@ pub enum WriteMode {
 
 /// Properties of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FileFacts {
+pub struct FileInfo {
+    /// Length in bytes.
     pub length: u64,
     /// Time of the last write, in ns since the Unix epoch.
     pub modified_ns: u64,
 }
 
-/// A folder of files and other folders. Handles are cheap to clone; each helper takes its own.
+/// A directory of files and subdirectories. Handles are cheap to clone; each worker takes its own.
 pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
+    /// An open file.
     type File: StorageFile;
+    /// The lane through which the journal's writer writes.
     type Lane: WriteLane<File = Self::File>;
     /// Holds a lock until dropped.
     type Lock: Send + std::fmt::Debug;
@@ -78,16 +81,18 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     /// Whether synced files survive a power failure here.
     fn volatility(&self) -> Result<Volatility, StorageError>;
     /// The free space and the size of the folder's disk.
-    fn room(&self) -> Result<DiskRoom, StorageError>;
-    /// Opens a folder in this one.
+    fn space(&self) -> Result<DiskSpace, StorageError>;
+    /// Opens a subdirectory.
     fn open_folder(&self, name: &str) -> Result<Self, StorageError>;
     /// Like [`Self::open_folder`], but creates the folder if it does not exist. Its name is durable when this returns.
     fn create_folder(&self, name: &str) -> Result<Self, StorageError>;
-    /// Removes a folder in this one, with everything in it. Durable after [`Self::sync_folder`].
+    /// Removes a subdirectory recursively. Durable after [`Self::sync_folder`].
     fn remove_folder(&self, name: &str) -> Result<(), StorageError>;
-    /// Names of all files and folders in this one, sorted.
+    /// Names of all files and subdirectories, sorted.
     fn list(&self) -> Result<Vec<String>, StorageError>;
-    fn examine(&self, name: &str) -> Result<FileFacts, StorageError>;
+    /// Returns a file's length and modification time. [`StorageError::NotFound`] if it does not
+    /// exist.
+    fn stat(&self, name: &str) -> Result<FileInfo, StorageError>;
     /// Creates an empty file. [`StorageError::Exists`] if there is one.
     fn create(&self, name: &str, mode: WriteMode) -> Result<Self::File, StorageError>;
     /// Opens an existing file for reading and writing.
@@ -97,8 +102,10 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     fn open_to_read(&self, name: &str) -> Result<Self::File, StorageError>;
     /// Maps the whole file, read-only, without a lock.
     fn map(&self, name: &str) -> Result<StorageBytes, StorageError>;
-    /// Replaces `to` if it exists. Durable after [`Self::sync_folder`].
+    /// Renames a file, replacing `to` if it exists. Durable after [`Self::sync_folder`].
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError>;
+    /// Deletes a file. Durable after [`Self::sync_folder`]. [`StorageError::NotFound`] if it does
+    /// not exist.
     fn delete(&self, name: &str) -> Result<(), StorageError>;
     /// Returns an id that distinguishes this file from its copies.
     fn file_id(&self, name: &str) -> Result<FileId, StorageError>;
@@ -106,11 +113,12 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     fn sync_folder(&self) -> Result<(), StorageError>;
     /// Locks out other processes. [`StorageError::Locked`] names the process that holds the lock.
     fn lock(&self, name: &str) -> Result<Self::Lock, StorageError>;
-    /// Waits until writes to `name` by a dead process have ended.
+    /// Waits until a dead process's writes to `name` have completed.
     fn settle(&self, name: &str) -> Result<(), StorageError>;
     /// Creates a lane that writes from this log buffer's memory to files. Only the calling thread may use it.
     fn lane(&self, source: Arc<LogBuffer>) -> Result<Self::Lane, StorageError>;
-    /// Does one piece of bulk work. On a real disk it then pauses, so that writes of the log seldom wait for such work.
+    /// Runs one unit of bulk I/O. On a real disk it then pauses, so that log writes seldom queue
+    /// behind such work.
     fn paced<T>(work: impl FnOnce() -> T) -> T {
         work()
     }
@@ -118,15 +126,17 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
 
 /// An open file. A write is complete, or it returns an error.
 pub trait StorageFile: Send + std::fmt::Debug {
+    /// The file's length in bytes.
     fn length(&self) -> Result<u64, StorageError>;
     /// Reads from `offset` into `target`. Returns the number of bytes, which is smaller at the end of the file.
     fn read_at(&self, offset: u64, target: &mut [u8]) -> Result<usize, StorageError>;
+    /// Writes all of `bytes` at `offset`. [`StorageError::ShortWrite`] if only a part was written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), StorageError>;
     /// Writes memory of the log buffer. Bytes after the published position may change meanwhile.
     fn write_log(&self, offset: u64, bytes: LogBytes<'_>) -> Result<(), StorageError> {
         self.write_at(offset, &bytes.to_vec())
     }
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_length(&self, length: u64) -> Result<(), StorageError>;
     /// Reserves space for `length` bytes from the start.
     fn reserve(&self, length: u64) -> Result<(), StorageError>;

@@ -53,8 +53,8 @@ fn check_folders<S: Storage>(storage: &S) {
     let again = storage.create_folder("days").unwrap();
     let again = again.create_folder("1").unwrap();
     assert_eq!(&again.map("a").unwrap()[..], b"first");
-    assert_eq!(again.examine("a").unwrap().length, 5);
-    assert!(again.examine("b").is_err());
+    assert_eq!(again.stat("a").unwrap().length, 5);
+    assert!(again.stat("b").is_err());
     days.create_folder("2").unwrap();
     assert_eq!(days.list().unwrap(), ["1", "2"]);
     assert!(storage.list().unwrap().contains(&"days".to_owned()));
@@ -64,8 +64,8 @@ fn check_folders<S: Storage>(storage: &S) {
         days.remove_folder("1"),
         Err(StorageError::NotFound { .. })
     ));
-    let room = days.room().unwrap();
-    assert!(room.free <= room.size && room.size > 0, "{room:?}");
+    let space = days.space().unwrap();
+    assert!(space.free <= space.size && space.size > 0, "{space:?}");
 }
 
 fn log_buffer(folder: &tempfile::TempDir) -> Arc<LogBuffer> {
@@ -181,8 +181,8 @@ fn the_blocking_lane_writes_ring_memory_without_a_copy_too() {
 }
 
 #[test]
-fn a_folder_that_may_not_be_written_says_so() {
-    // In this folder nobody can create files, not even root.
+fn reports_read_only_directory() {
+    // Not even root can create files in this directory.
     let Ok(storage) = DirectStorage::open(std::path::Path::new("/sys/kernel")) else {
         println!("SKIP: no /sys");
         return;
@@ -234,7 +234,7 @@ fn a_file_open_for_direct_writes_is_locked() {
 }
 
 #[test]
-fn a_power_cut_keeps_what_was_synced_and_any_of_the_rest() {
+fn power_cut_keeps_synced_sectors() {
     let storage = MemoryStorage::new();
     let file = storage.create("kept", WriteMode::Buffered).unwrap();
     file.write_at(0, &[1; 2048]).unwrap();
@@ -243,10 +243,10 @@ fn a_power_cut_keeps_what_was_synced_and_any_of_the_rest() {
     file.write_at(512, &[2; 1024]).unwrap();
     let none = storage.power_cut(|| false);
     assert_eq!(none.get("kept").unwrap(), [1; 2048]);
-    let mut turn = false;
+    let mut toggle = false;
     let half = storage.power_cut(|| {
-        turn = !turn;
-        turn
+        toggle = !toggle;
+        toggle
     });
     assert_eq!(half.get("kept").unwrap()[512..1024], [2; 512]);
     assert_eq!(half.get("kept").unwrap()[1024..1536], [1; 512]);
@@ -286,9 +286,9 @@ fn a_power_cut_keeps_any_of_the_names_that_were_not_synced() {
     storage.rename("new", "newer").unwrap();
     storage.rename("old", "renamed").unwrap();
     storage.delete("gone").unwrap();
-    let names = |answers: [bool; 5]| {
-        let mut answers = answers.into_iter();
-        let after = storage.power_cut(|| answers.next().unwrap());
+    let names = |decisions: [bool; 5]| {
+        let mut decisions = decisions.into_iter();
+        let after = storage.power_cut(|| decisions.next().unwrap());
         let inner = after.open_folder("folder").unwrap().list().unwrap();
         (after.list().unwrap().join(" "), inner.len())
     };
@@ -306,7 +306,7 @@ fn a_power_cut_keeps_any_of_the_names_that_were_not_synced() {
 }
 
 #[test]
-fn a_disk_in_memory_fills_up_and_has_room_again() {
+fn memory_disk_tracks_free_space() {
     let storage = MemoryStorage::new();
     storage.set_size(10_000);
     let file = storage.create("a", WriteMode::Buffered).unwrap();
@@ -317,12 +317,12 @@ fn a_disk_in_memory_fills_up_and_has_room_again() {
     assert!(matches!(full, StorageError::NoSpace { .. }), "{full}");
     assert_eq!(second.length().unwrap(), 0);
     assert!(second.reserve(6_000).is_err());
-    assert_eq!(folder.room().unwrap().free, 4_000);
+    assert_eq!(folder.space().unwrap().free, 4_000);
     storage.delete("a").unwrap();
     second.write_at(0, &[1; 6_000]).unwrap();
     storage.remove_folder("folder").unwrap();
     drop((file, second));
-    assert_eq!(storage.room().unwrap().free, 10_000);
+    assert_eq!(storage.space().unwrap().free, 10_000);
 }
 
 #[test]
@@ -371,12 +371,13 @@ fn faults_hit_the_operation_they_are_planned_for() {
     let (misdirected, bytes, _) = run(Fault::Misdirect, 2);
     assert!(misdirected.is_ok() && bytes[..4096] == [0; 4096] && bytes.len() == 20480);
     assert!(matches!(run(Fault::Lost, 2), (Ok(()), bytes, _) if bytes.is_empty()));
-    assert!(run(Fault::Lost, 3).0.is_err(), "a sync that fails says so");
+    assert!(run(Fault::Lost, 3).0.is_err(), "a failed sync is reported");
 }
 
-/// A run can be repeated by its seed, and so can a part of its faults. This makes it possible to shorten a failing run.
+/// A run can be reproduced from its seed, and so can a subset of its faults. This allows a failing
+/// run to be shrunk.
 #[test]
-fn a_seed_brings_the_same_faults_and_a_part_of_them_can_be_repeated() {
+fn seeded_faults_are_reproducible() {
     let run = |plan: FaultPlan| {
         let storage = FaultyStorage::with_plan(MemoryStorage::new(), plan);
         let days = storage.create_folder("days");
@@ -418,7 +419,7 @@ fn a_seed_brings_the_same_faults_and_a_part_of_them_can_be_repeated() {
 }
 
 #[test]
-fn a_disk_lives_through_several_power_cuts_of_one_plan() {
+fn plan_continues_across_power_cuts() {
     let at = [(5, Fault::PowerCut), (9, Fault::PowerCut)].into();
     let plan = FaultPlan {
         at,
@@ -446,7 +447,7 @@ fn a_disk_lives_through_several_power_cuts_of_one_plan() {
 
 /// A write that a lane waits for is not complete: it is not reported, and a power cut may lose it.
 #[test]
-fn a_write_that_stalls_ends_at_its_time_and_one_that_hangs_when_faults_end() {
+fn stalled_and_hung_writes_complete_late() {
     let folder = tempfile::tempdir().unwrap();
     let buffer = log_buffer(&folder);
     let mut appender = buffer.appender(crate::Lineage::ZERO).unwrap();
@@ -482,17 +483,18 @@ fn a_write_that_stalls_ends_at_its_time_and_one_that_hangs_when_faults_end() {
         let result = Ok(());
         assert_eq!(poll(), Some(Completion { token: 1, result }));
         assert!(is_safe(), "{fault:?}");
-        assert_eq!(storage.busy_until_ns(), 0, "nobody was blocked");
+        assert_eq!(storage.busy_until_ns(), 0, "no caller was blocked");
     }
     let storage = FaultyStorage::new(MemoryStorage::new(), Fault::Stall(100), 1);
     storage.create("a", WriteMode::Buffered).unwrap();
     assert_eq!(storage.busy_until_ns(), 100);
 }
 
-/// Story: a journal was opened again just after it was closed, and it was locked by its own process. Another thread had started
-/// a program in between, and until that program runs it has all descriptors too.
+/// Regression: a journal that was reopened right after closing was still locked by its own process.
+/// Another thread had forked in between, and the child shares all descriptors until it calls
+/// `exec`.
 #[test]
-fn a_lock_ends_with_its_owner_even_if_another_process_has_the_descriptor() {
+fn drop_unlocks_despite_shared_descriptor() {
     let folder = disk_folder();
     let storage = DirectStorage::open(folder.path()).unwrap();
     let lock = storage.lock("lock").unwrap();

@@ -1,7 +1,7 @@
 //! A write lane through io_uring: direct writes from the memory of the ring, without waiting.
 //!
 //! The io_uring is created and used on one thread. Completions may become visible only when the thread enters the
-//! kernel (deferred task work); `poll` does that if the kernel asks for it.
+//! kernel (deferred task work); `poll` does that if the kernel flags pending work.
 #![allow(unsafe_code)]
 
 use super::direct::DirectFile;
@@ -32,10 +32,11 @@ struct InFlight {
     expected: u64,
 }
 
+/// A write lane backed by io_uring.
 pub struct UringLane {
     ring: IoUring,
     in_flight: [Option<InFlight>; SLOTS],
-    /// Whether the kernel has pinned the ring's pages, so that a write does not look them up.
+    /// Whether the kernel has pinned the ring's pages, which saves pinning them for each write.
     registered: bool,
     /// Keeps the memory mapped that the kernel reads. It must outlive the operations of `ring` (see `drop`).
     source: Arc<LogBuffer>,
@@ -58,7 +59,7 @@ impl UringLane {
             .setup_single_issuer()
             .setup_defer_taskrun()
             .setup_taskrun_flag();
-        // Kernels before 6.1 do not know these flags.
+        // Kernels before 6.1 do not support these flags.
         let ring = builder.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
         let registered = Self::register(&ring, &source);
         Ok(Self {
@@ -143,7 +144,7 @@ impl WriteLane for UringLane {
     ) -> Result<(), StorageError> {
         assert!(
             bytes.is_of(&self.source),
-            "a lane writes from the log buffer it was made for"
+            "the bytes belong to another log buffer"
         );
         let (descriptor, length) = (types::Fd(file.descriptor()), bytes.length() as u32);
         let entry = if self.registered {
@@ -169,7 +170,7 @@ impl WriteLane for UringLane {
     }
 
     fn submit_sync(&mut self, file: &DirectFile, token: u64) -> Result<(), StorageError> {
-        // The times of a file need not be durable.
+        // The file's timestamps need not be durable.
         let entry = opcode::Fsync::new(types::Fd(file.descriptor()))
             .flags(types::FsyncFlags::DATASYNC)
             .build();
@@ -188,12 +189,12 @@ impl WriteLane for UringLane {
 
     fn poll(&mut self) -> Result<Option<Completion>, StorageError> {
         if self.ring.completion().is_empty() && self.in_flight.iter().any(Option::is_some) {
-            // A synchronous write ends in a kernel worker on this core. A thread that only spins keeps the worker
-            // waiting for a whole time slice (4 ms, measured). So it yields here, which costs one system call per poll
-            // if no other thread wants the core.
+            // A synchronous write completes in a kernel worker on this core. A spinning thread
+            // delays that worker for a whole time slice (4 ms, measured). Yielding costs one system
+            // call per poll if no other thread is runnable.
             std::thread::yield_now();
             if self.ring.submission().taskrun() {
-                // This runs deferred work. An error shows again at the next poll.
+                // This runs deferred task work. An error recurs at the next poll.
                 let _ = self.ring.submit();
             }
         }
@@ -212,7 +213,8 @@ impl Drop for UringLane {
         while self.in_flight.iter().any(Option::is_some) {
             match self.ring.submit_and_wait(1) {
                 Err(error) if error.raw_os_error() != Some(libc::EINTR) => {
-                    // Waiting is impossible. The memory stays mapped for ever, so that nobody else can get it.
+                    // Waiting is impossible, so the mapping is leaked to keep its memory from being
+                    // reused.
                     std::mem::forget(Arc::clone(&self.source));
                     return;
                 }

@@ -1,5 +1,5 @@
-//! Finds out whether a file system loses its files in a power cut. On tmpfs a sync "succeeds" too, but protects
-//! nothing.
+//! Detects file systems that lose their files in a power cut. On tmpfs a sync succeeds, but
+//! protects nothing.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +14,7 @@ const OVERLAY: u64 = 0x794c_7630;
 pub enum Volatility {
     /// The file system is not known to be in memory.
     Durable,
-    /// The content is lost at a power failure. The name of the file system.
+    /// The content is lost at a power failure. The field is the name of the file system.
     Volatile(&'static str),
 }
 
@@ -50,8 +50,8 @@ fn upper_layer_in(mounts: &str, folder: &Path) -> Option<PathBuf> {
     mounts
         .lines()
         .filter_map(|line| {
-            let (place, kind) = line.split_once(" - ")?;
-            let point = place.split(' ').nth(4)?;
+            let (mount, kind) = line.split_once(" - ")?;
+            let point = mount.split(' ').nth(4)?;
             let options = kind.strip_prefix("overlay ")?.split(' ').nth(1)?;
             let upper = options
                 .split(',')
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tmpfs_is_volatile_and_what_a_build_writes_to_is_read() {
+    fn detects_tmpfs_as_volatile() {
         if Path::new("/dev/shm").is_dir() {
             assert_eq!(
                 Volatility::of(Path::new("/dev/shm")).unwrap(),

@@ -1,12 +1,13 @@
-//! Reads the stream files of a trading day that is over, and checks that they are complete.
+//! Reads the stream files of a finished trading day, and checks that they are complete.
 //!
-//! The file `ended` beside them says how much each session was sent. Stream files are not synced, so after a
-//! reboot they must be verified ([`DayEnd::recover`]), until [`DayEnd::seal`] has synced them and added their checksums. Bytes that do not match
-//! are never returned. The layout is in docs/journal-format.md, "Stream files".
+//! The file `ended` beside them records how much each session was sent. Stream files are not
+//! synced, so after a reboot they must be verified ([`DayEnd::recover`]), until [`DayEnd::seal`]
+//! has synced them and added their checksums. Bytes that do not match are never returned. The
+//! layout is in docs/journal-format.md, "Stream files".
 
 use super::{
     CHECKSUM_LENGTH, STREAM_PACKET_LENGTH_MAX, StreamError, StreamMark, StreamMarks, StreamRead,
-    cut_to_mark, index_name, remove_checksums, stored_length, stream_name, whole_packets,
+    index_name, remove_checksums, stored_length, stream_name, truncate_to_mark, whole_packets,
 };
 use crate::BootId;
 use crate::header_block::FORMAT_VERSION;
@@ -34,7 +35,7 @@ const _: () = assert!(size_of::<RawHead>() == HEAD_LENGTH);
 /// The longest possible file, with all sessions.
 const LENGTH_MAX: u64 = 128 << 10;
 
-/// How many messages each session was sent on a day that is over.
+/// How many messages each session was sent on a finished day.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DayEnd {
     /// The boot for which this is valid; `None` once the files are synced and the checksums are set.
@@ -49,24 +50,25 @@ impl DayEnd {
         Self { boot_id, marks }
     }
 
+    /// Whether the files are synced and the marks have checksums.
     pub fn is_sealed(&self) -> bool {
         self.boot_id.is_none()
     }
 
     /// Whether the files are known to have this content without reading them.
-    pub fn holds_in(&self, boot_id: BootId) -> bool {
+    pub fn is_valid_in(&self, boot_id: BootId) -> bool {
         self.boot_id.is_none_or(|own| own == boot_id)
     }
 
-    /// Returns whether the files of a day that is over are complete. Those that were unsynced at a reboot are verified, and their
-    /// indexes rebuilt. Call it before there is any reader.
+    /// Returns whether the files of a finished day are complete. Those that were unsynced at a
+    /// reboot are verified, and their indexes rebuilt. Call it before there is any reader.
     pub fn recover<S: Storage>(folder: &S, boot_id: BootId) -> Result<bool, StreamError> {
         let Some(end) = Self::read(folder)? else {
             return Ok(false);
         };
-        if !end.holds_in(boot_id) {
+        if !end.is_valid_in(boot_id) {
             for (session, mark) in end.marks.iter() {
-                if !cut_to_mark(folder, session, mark)? {
+                if !truncate_to_mark(folder, session, mark)? {
                     return Ok(false);
                 }
             }
@@ -81,7 +83,7 @@ impl DayEnd {
     }
 
     /// Whether both have the same counts. Checksums are not compared.
-    pub fn counts_as(&self, other: &Self) -> bool {
+    pub fn has_same_counts(&self, other: &Self) -> bool {
         let counts = |end: &Self| -> Vec<_> {
             let all = end.marks.iter();
             all.map(|(id, mark)| (id, mark.packets, mark.bytes))
@@ -144,7 +146,7 @@ impl DayEnd {
     }
 
     /// Removes the file. Call it before a day's files are written again.
-    pub fn forget<S: Storage>(folder: &S) -> Result<(), StorageError> {
+    pub fn remove<S: Storage>(folder: &S) -> Result<(), StorageError> {
         match folder.delete(NAME) {
             Err(StorageError::NotFound { .. }) => Ok(()),
             // Otherwise a power loss could bring the seal back, beside files that are half rewritten.
@@ -152,8 +154,8 @@ impl DayEnd {
         }
     }
 
-    /// Syncs the files of the next session and calculates their checksum. `after` is the last session that is finished.
-    /// Returns `None` when all are finished and the file says so.
+    /// Syncs the files of the next session after `after`, calculates their checksum, and returns
+    /// that session. When none is left, it writes the sealed file and returns `None`.
     pub fn seal<S: Storage>(
         &mut self,
         folder: &S,
@@ -178,8 +180,8 @@ impl DayEnd {
     }
 }
 
-/// Reads a whole stream file in pieces before any of it is sent. It compares the file with the day's end, and finds
-/// where a certain packet begins.
+/// Verifies a whole stream file incrementally before any of it is sent. It compares the file with
+/// the day's mark, and finds the offset of one packet.
 #[derive(Debug)]
 pub struct StreamScan {
     session: u32,
@@ -222,8 +224,8 @@ impl StreamScan {
         );
         if offset < end {
             let file = folder.open(&stream_name(session), WriteMode::Buffered)?;
-            let room = (buffer.len() as u64).min(end - offset) as usize;
-            let read = file.read_at(offset, &mut buffer[..room])?;
+            let limit = (buffer.len() as u64).min(end - offset) as usize;
+            let read = file.read_at(offset, &mut buffer[..limit])?;
             let bytes = &buffer[..read];
             let mut at = 0;
             while let Some(length) = stored_length(session, self.done.packets + 1, &bytes[at..])
@@ -250,8 +252,9 @@ impl StreamScan {
     }
 }
 
-/// Copies whole packets of a session's file from `offset`, where packet `first` begins; only the first `end` bytes of the
-/// file are valid. Returns at least one packet, unless `offset` is the end. `target` must have room for a packet.
+/// Copies whole packets of a session's file from `offset`, where packet `first` begins; only the
+/// first `end` bytes of the file are valid. Returns at least one packet, unless `offset` is the
+/// end. `target` must have at least [`STREAM_PACKET_LENGTH_MAX`] bytes.
 pub fn read_packets<S: Storage>(
     folder: &S,
     (session, first): (u32, u64),
@@ -261,8 +264,8 @@ pub fn read_packets<S: Storage>(
     if target.len() < STREAM_PACKET_LENGTH_MAX {
         return Err(StreamError::TargetTooSmall);
     }
-    let room = (target.len() as u64).min(end.saturating_sub(offset)) as usize;
-    if room == 0 {
+    let limit = (target.len() as u64).min(end.saturating_sub(offset)) as usize;
+    if limit == 0 {
         return Ok(StreamRead {
             first,
             count: 0,
@@ -270,7 +273,7 @@ pub fn read_packets<S: Storage>(
         });
     }
     let file = folder.open(&stream_name(session), WriteMode::Buffered)?;
-    let read = file.read_at(offset, &mut target[..room])?;
+    let read = file.read_at(offset, &mut target[..limit])?;
     let (count, length) = whole_packets((session, first), offset, &target[..read], u64::MAX)?;
     if count == 0 {
         return Err(StreamError::Damaged { session, offset });
@@ -340,15 +343,15 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_day_reads_back_and_damage_is_none() {
+    fn day_end_round_trips_and_detects_damage() {
         let (folder, end, _) = day();
         assert_eq!(DayEnd::read(&folder).unwrap(), None);
         end.write(&folder).unwrap();
         assert_eq!(DayEnd::read(&folder).unwrap().as_ref(), Some(&end));
-        assert!(end.holds_in(BOOT) && !end.holds_in(BootId([6; 16])));
+        assert!(end.is_valid_in(BOOT) && !end.is_valid_in(BootId([6; 16])));
         let (folder, sealed, _) = sealed();
         assert_eq!(DayEnd::read(&folder).unwrap().as_ref(), Some(&sealed));
-        assert!(sealed.holds_in(BootId([6; 16])) && sealed.counts_as(&end));
+        assert!(sealed.is_valid_in(BootId([6; 16])) && sealed.has_same_counts(&end));
         let bytes = folder.map(NAME).unwrap().to_vec();
         for at in 0..bytes.len() {
             let mut wrong = bytes.clone();
@@ -356,7 +359,7 @@ mod tests {
             assert_eq!(DayEnd::decode(&wrong), None, "byte {at}");
             assert_eq!(DayEnd::decode(&bytes[..at]), None, "{at} bytes");
         }
-        DayEnd::forget(&folder).unwrap();
+        DayEnd::remove(&folder).unwrap();
         assert_eq!(DayEnd::read(&folder).unwrap(), None);
     }
 
@@ -373,8 +376,8 @@ mod tests {
         let mut target = [0; STREAM_PACKET_LENGTH_MAX];
         let length = end.of(7).stored_length();
         while offset < length {
-            let place = (offset, length);
-            let read = read_packets(&folder, (7, next), place, &mut target).unwrap();
+            let range = (offset, length);
+            let read = read_packets(&folder, (7, next), range, &mut target).unwrap();
             sent.extend_from_slice(&target[..read.length]);
             next += read.count;
             offset += read.stored_length();
@@ -383,9 +386,9 @@ mod tests {
         assert_eq!((sent, next), (all, 201));
     }
 
-    /// A flipped bit, a cut file, and zeros after a power cut must never be sent as messages.
+    /// A flipped bit, a truncated file, and zeros after a power cut must never be sent as messages.
     #[test]
-    fn whatever_is_not_what_was_sent_is_an_error() {
+    fn scan_detects_corruption() {
         let (folder, end, all) = sealed();
         for at in (0..all.len()).step_by(7) {
             let mut wrong = all.clone();

@@ -1,4 +1,4 @@
-//! Marks how long a stream was when a snapshot was taken, and checks whether its file still has all of that.
+//! Records the length of each stream at a snapshot, and checks that its file still has that prefix.
 //!
 //! The layout is in docs/journal-format.md, "Snapshot", section 16.
 
@@ -36,7 +36,9 @@ const _: () = assert!(size_of::<RawMark>() == ENTRY_LENGTH);
 /// How much a session was sent since the day opened.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct StreamMark {
+    /// The number of packets.
     pub packets: u64,
+    /// Bytes of all packets, without their checksums in the file.
     pub bytes: u64,
     /// CRC-32C of all packets.
     pub crc: u32,
@@ -52,6 +54,7 @@ impl StreamMark {
         }
     }
 
+    /// Accounts for one more packet.
     #[inline]
     pub fn append(&mut self, packet: &[u8]) {
         self.packets += 1;
@@ -94,6 +97,7 @@ impl StreamMarks {
         self.session_name = *session_name;
     }
 
+    /// Name of the open trading session, or of the last one; zeros before the first.
     pub fn session_name(&self) -> &[u8; 10] {
         &self.session_name
     }
@@ -123,7 +127,7 @@ impl StreamMarks {
         bytes
     }
 
-    /// `None` if the bytes are not such a section.
+    /// Decodes the section. Returns `None` if it is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (head, entries) = RawHead::ref_from_prefix(bytes).ok()?;
         let entries = <[RawMark]>::ref_from_bytes(entries).ok()?;
@@ -152,7 +156,7 @@ impl StreamMarks {
 
 /// Whether the file of `session` begins with exactly what the mark describes. Without `content` only its length is
 /// checked, which is enough if the machine has not been restarted since the file was written.
-pub fn has_marked<S: Storage>(
+pub fn matches_mark<S: Storage>(
     folder: &S,
     session: u32,
     mark: &StreamMark,
@@ -182,7 +186,7 @@ pub fn has_marked<S: Storage>(
 
 /// Truncates the stream of a session to what the mark describes, and rebuilds its index from it. After a power loss, later bytes and
 /// any index entry may have any value. Returns whether all packets of the mark are there and intact. Call it before there is any reader.
-pub fn cut_to_mark<S: Storage>(
+pub fn truncate_to_mark<S: Storage>(
     folder: &S,
     session: u32,
     mark: &StreamMark,
@@ -232,13 +236,13 @@ mod tests {
             let stored = (1..).zip(packets);
             let stored = stored.map(|(n, packet)| [*packet, &checksum(7, n, packet)].concat());
             folder.put("7.stream", &stored.collect::<Vec<_>>().concat());
-            has_marked(&folder, 7, &mark, content).unwrap()
+            matches_mark(&folder, 7, &mark, content).unwrap()
         };
         assert!(has(&packets, true));
         assert!(has(&[packets[0], packets[1], b" and more"], true));
         assert!(!has(&[packets[0], b"\x00\x02Sd"], true));
         assert!(has(&[packets[0], b"\x00\x02Sd"], false));
         assert!(!has(&packets[..1], false));
-        assert!(!has_marked(&folder, 8, &mark, false).unwrap());
+        assert!(!matches_mark(&folder, 8, &mark, false).unwrap());
     }
 }

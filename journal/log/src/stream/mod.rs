@@ -1,8 +1,9 @@
-//! Stream files: all messages to each session in one trading session, so that a client can ask for any of them again.
+//! Stream files: all messages to each session on one trading day, so that a client can request any
+//! of them again.
 //!
-//! A replay of the log creates them again. So they are never synced, and recovery of the journal never needs them.
-//! There is one writer, and a reader never sees an incomplete packet. The layout is in docs/journal-format.md, "Stream
-//! files".
+//! A replay of the log rebuilds them. So they are never synced, and recovery of the journal never
+//! needs them. There is one writer, and a reader never sees an incomplete packet. The layout is in
+//! docs/journal-format.md, "Stream files".
 
 mod ended;
 mod mark;
@@ -11,7 +12,7 @@ mod reader;
 mod writer;
 
 pub use ended::{DayEnd, StreamScan, read_packets};
-pub use mark::{StreamMark, StreamMarks, cut_to_mark, has_marked};
+pub use mark::{StreamMark, StreamMarks, matches_mark, truncate_to_mark};
 pub use progress::{StreamProgress, Written};
 pub use reader::{StreamRead, StreamReader};
 pub use writer::{Appended, Begin, StreamOptions, StreamSlot, StreamWriter};
@@ -32,28 +33,55 @@ const INDEX_ENTRY_LENGTH: u64 = 8;
 const PACKET_OVERHEAD: usize = 3;
 const SEQUENCED_DATA: u8 = b'S';
 
+/// An error while writing or reading stream files.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum StreamError {
+    /// No trading day has begun, or the slot is not one of this day.
     #[error("no trading session is open for streams")]
     NoDay,
+    /// The session has no stream on this day.
     #[error("session {session} has no stream")]
-    UnknownSession { session: u32 },
-    #[error("all {max} streams are in use; raise the bound of sessions")]
-    TooManySessions { max: usize },
+    UnknownSession {
+        /// The session id.
+        session: u32,
+    },
+    /// [`StreamOptions::sessions_max`] is reached.
+    #[error("all {max} streams are in use; raise the session limit")]
+    TooManySessions {
+        /// The limit.
+        max: usize,
+    },
+    /// A packet number was skipped.
     #[error("stream of session {session}: packet {number} follows {last}: a gap")]
     Gap {
+        /// The session id.
         session: u32,
+        /// Number of the stream's last packet.
         last: u64,
+        /// Number of the rejected packet.
         number: u64,
     },
+    /// The bytes are not one SoupBinTCP Sequenced Data packet within the length limit.
     #[error("stream of session {session}: not a sequenced data packet of at most 4092 bytes")]
-    Packet { session: u32 },
+    Packet {
+        /// The session id.
+        session: u32,
+    },
+    /// The stream or its index fails verification.
     #[error("stream of session {session} is damaged at offset {offset}; rebuild it from the log")]
-    Damaged { session: u32, offset: u64 },
+    Damaged {
+        /// The session id.
+        session: u32,
+        /// Byte offset in the stream file.
+        offset: u64,
+    },
+    /// Another trading day has begun since the reader was created.
     #[error("the trading session that this reader was made for is over")]
     DayOver,
+    /// The read buffer is shorter than [`STREAM_PACKET_LENGTH_MAX`].
     #[error("the target of a stream read holds fewer than {STREAM_PACKET_LENGTH_MAX} bytes")]
     TargetTooSmall,
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -66,11 +94,12 @@ fn index_name(session: u32) -> String {
     format!("{session}.index")
 }
 
-/// Checksum of a packet and of its place. So a packet does not match in another session's file, or at another number.
+/// Checksum of a packet, seeded with its session and number, so that it does not match in another
+/// file or at another number.
 #[inline]
 fn checksum(session: u32, number: u64, packet: &[u8]) -> [u8; CHECKSUM_LENGTH] {
-    let place = session.wrapping_mul(0x9E37_79B9) ^ number as u32;
-    crc32c::crc32c_append(place, packet).to_le_bytes()
+    let seed = session.wrapping_mul(0x9E37_79B9) ^ number as u32;
+    crc32c::crc32c_append(seed, packet).to_le_bytes()
 }
 
 /// Length of the packet at the start of `bytes`, without its checksum; `None` if the packet is not complete.
@@ -126,8 +155,8 @@ impl<F: StorageFile> StreamFiles<F> {
         })
     }
 
-    /// Finds the offset of packet `number` before `end`, with the index and at most 63 further steps. `scratch` must
-    /// have room for a packet.
+    /// Finds the offset of packet `number` before `end`, with the index and at most 63 further
+    /// steps. `scratch` must be large enough for a packet.
     fn locate(
         &self,
         session: u32,
@@ -166,8 +195,8 @@ impl<F: StorageFile> StreamFiles<F> {
     ) -> Result<(u64, u64), StreamError> {
         let mut passed = 0;
         while passed < count && offset < end {
-            let room = scratch.len().min((end - offset) as usize);
-            let read = self.stream.read_at(offset, &mut scratch[..room])?;
+            let limit = scratch.len().min((end - offset) as usize);
+            let read = self.stream.read_at(offset, &mut scratch[..limit])?;
             let number = first + passed;
             let (packets, length) =
                 whole_packets((session, number), offset, &scratch[..read], count - passed)?;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Written {
     /// The number of packets, which is also the number of the last one.
     pub count: u64,
+    /// Bytes of the file, including checksums.
     pub bytes: u64,
 }
 
@@ -18,7 +19,7 @@ struct Slot {
     bytes: AtomicU64,
 }
 
-/// Has one slot for each stream, in the order in which the writer created them.
+/// The written extent of each stream: one slot per stream, in order of creation.
 #[derive(Debug)]
 pub struct StreamProgress {
     /// Counts trading sessions. It is odd while one begins.
@@ -49,8 +50,8 @@ impl StreamProgress {
         self.day.load(Ordering::SeqCst)
     }
 
-    /// Publishes how much is in the file. The bytes are in the file before this is called. Within a day they shrink
-    /// only by a cut before there is any reader.
+    /// Publishes how much is in the file. The bytes are in the file before this is called. Within a
+    /// day they shrink only by a truncation before there is any reader.
     pub(super) fn publish(&self, slot: usize, written: Written) {
         if let Some(slot) = self.slots.get(slot) {
             slot.bytes.store(written.bytes, Ordering::Release);

@@ -1,4 +1,4 @@
-//! Reads one stream from any message number on, in whole packets, to send them to a client again.
+//! Reads whole packets of one stream from any message number, for retransmission to a client.
 
 use super::{
     CHECKSUM_LENGTH, STREAM_PACKET_LENGTH_MAX, StreamError, StreamFiles, StreamProgress,
@@ -12,6 +12,7 @@ use std::sync::Arc;
 pub struct StreamRead {
     /// Number of the first packet.
     pub first: u64,
+    /// The number of packets.
     pub count: u64,
     /// Length in bytes, without checksums.
     pub length: usize,
@@ -26,18 +27,18 @@ impl StreamRead {
 
 #[derive(Debug)]
 enum Extent {
-    /// The writer in this process says how much there is.
+    /// The writer in this process publishes the extent.
     Live {
         progress: Arc<StreamProgress>,
         slot: StreamSlot,
         day: u64,
     },
-    /// Only the files are known: all whole packets in them count.
+    /// There is no writer: all complete packets in the files count.
     Files,
 }
 
-/// Keeps two descriptors open. Make one for each client that needs old messages, and drop it when the client has caught
-/// up.
+/// Reads one session's stream. It keeps two descriptors open: create one for each client that needs
+/// a replay, and drop it when the client has caught up.
 #[derive(Debug)]
 pub struct StreamReader<S: Storage> {
     session: u32,
@@ -123,15 +124,15 @@ impl<S: Storage> StreamReader<S> {
                     .locate(self.session, number, written.bytes, target),
                 &self.extent,
             ) {
-                // Without a writer, nobody knows how many packets the file has.
+                // Without a writer, the number of packets in the file is unknown.
                 (Err(StreamError::Damaged { .. }), Extent::Files) => return Ok(nothing),
                 (located, _) => located?,
             }
         };
-        let room = target
+        let limit = target
             .len()
             .min(written.bytes.saturating_sub(offset) as usize);
-        let read = self.files.stream.read_at(offset, &mut target[..room])?;
+        let read = self.files.stream.read_at(offset, &mut target[..limit])?;
         let most = written.count - number + 1;
         let first = (self.session, number);
         let (count, length) = whole_packets(first, offset, &target[..read], most)?;

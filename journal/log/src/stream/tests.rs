@@ -114,10 +114,11 @@ fn a_reader_sees_whole_packets_only_while_the_writer_writes() {
     });
 }
 
-/// Story: the disk was full for a moment during a flush. The next flush skipped the stream that had failed. So its
-/// client waited until somebody sent it another message, and at the end of the day its last messages were lost.
+/// Regression: the disk was briefly full during a flush, and the next flush skipped the stream that
+/// had failed. Its client waited until the next message for it, and at the end of the day its last
+/// messages were lost.
 #[test]
-fn a_flush_that_found_no_room_is_made_up_for_by_the_next() {
+fn flush_retries_after_full_disk() {
     let with_packets = |operation| {
         let folder = FaultyStorage::new(MemoryStorage::new(), Fault::NoSpace, operation);
         let mut writer = writer(&folder, Begin::Fresh);
@@ -143,7 +144,7 @@ fn a_flush_that_found_no_room_is_made_up_for_by_the_next() {
 }
 
 #[test]
-fn what_is_not_flushed_is_not_visible_and_memory_is_bounded() {
+fn unflushed_packets_are_invisible_and_bounded() {
     let folder = MemoryStorage::new();
     let mut writer = writer(&folder, Begin::Fresh);
     append(&mut writer, 5, 10);
@@ -214,8 +215,8 @@ fn a_new_day_begins_at_number_one_and_ends_old_readers() {
     );
 }
 
-/// A crash may cut either file at any length. The writer continues after the last whole packet, and the replay adds the
-/// rest.
+/// A crash may truncate either file at any length. The writer continues after the last complete
+/// packet, and the replay adds the rest.
 #[test]
 fn every_length_of_the_files_resumes() {
     let folder = MemoryStorage::new();
@@ -231,10 +232,10 @@ fn every_length_of_the_files_resumes() {
         300u64.div_ceil(STREAM_INDEX_INTERVAL) * 8
     );
     let mut random = Random(5);
-    for turn in 0..400 {
+    for round in 0..400 {
         let bytes = random.below(stream.len() as u64 + 1) as usize;
         let entries = random.below(index.len() as u64 + 1) as usize;
-        let (bytes, entries) = match turn % 3 {
+        let (bytes, entries) = match round % 3 {
             0 => (bytes, entries),
             1 => (bytes, index.len()),
             _ => (stream.len(), entries),
@@ -261,7 +262,7 @@ fn every_length_of_the_files_resumes() {
 }
 
 #[test]
-fn a_cut_at_every_number_can_be_continued() {
+fn appends_after_truncation_at_any_number() {
     let folder = MemoryStorage::new();
     let mut writer = writer(&folder, Begin::Fresh);
     append(&mut writer, 6, 200);
@@ -286,8 +287,8 @@ fn a_cut_at_every_number_can_be_continued() {
     assert_eq!(folder.get("6.stream").unwrap(), stream);
 }
 
-/// Story: one bit of a message was flipped on the disk while its day was open. Only the lengths of messages were checked,
-/// so the client received an order at another price when it asked for the message again.
+/// Regression: one bit of a message was flipped on disk while its day was open. Only message
+/// lengths were checked, so the retransmission showed the client an order at another price.
 #[test]
 fn a_damaged_message_is_never_sent() {
     let folder = MemoryStorage::new();

@@ -10,11 +10,12 @@ use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Limits. All memory is allocated when a session is added.
+/// Limits of a [`StreamWriter`]. All memory is allocated when a session is added.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamOptions {
+    /// Maximum number of streams per day; clamped to 1..=[`STREAM_SESSIONS_MAX`].
     pub sessions_max: usize,
-    /// How many bytes of a session are collected before they are written; at least a packet.
+    /// Bytes buffered per session before they are written; at least a packet.
     pub chunk_length: usize,
     /// The number of sessions whose files stay open (two descriptors each).
     pub open_sessions_max: usize,
@@ -35,13 +36,15 @@ impl Default for StreamOptions {
 pub enum Begin {
     /// Remove them. The replay writes everything again.
     Fresh,
-    /// Keep whole packets, and skip those which the replay appends again. Only the part after the last index entry is
-    /// checked; earlier damage shows when it is read.
+    /// Keep complete packets, and skip those that the replay appends again. Only the part after the
+    /// last index entry is checked; earlier damage is detected when it is read.
     Resume,
 }
 
+/// The result of [`StreamWriter::append`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Appended {
+    /// The packet was appended.
     New,
     /// The file has this packet already. This happens in a replay after [`Begin::Resume`].
     Known,
@@ -52,7 +55,7 @@ pub enum Appended {
 pub struct StreamSlot(usize);
 
 impl StreamSlot {
-    /// Makes the slot from an [`Self::index`] that another thread received.
+    /// Rebuilds the slot from its [`Self::index`], for example in another thread.
     pub fn from_index(index: usize) -> Self {
         Self(index)
     }
@@ -79,6 +82,7 @@ struct Stream<F> {
     is_queued: bool,
 }
 
+/// Buffers the outbound packets of all sessions and writes them to their stream files.
 #[derive(Debug)]
 pub struct StreamWriter<S: Storage> {
     options: StreamOptions,
@@ -94,6 +98,8 @@ pub struct StreamWriter<S: Storage> {
 }
 
 impl<S: Storage> StreamWriter<S> {
+    /// Creates a writer without a trading day; call [`Self::begin_day`] next. Options out of range
+    /// are clamped.
     pub fn new(options: StreamOptions) -> Self {
         let options = StreamOptions {
             sessions_max: options.sessions_max.clamp(1, STREAM_SESSIONS_MAX),
@@ -117,11 +123,13 @@ impl<S: Storage> StreamWriter<S> {
         self.options.open_sessions_max = sessions_max.max(1);
     }
 
+    /// The written extents, to share with live readers.
     pub fn progress(&self) -> &Arc<StreamProgress> {
         &self.progress
     }
 
-    /// Begins a trading session in its own folder. The streams of the previous session are flushed and forgotten.
+    /// Begins a trading day in its own directory. The streams of the previous day are flushed and
+    /// closed.
     pub fn begin_day(&mut self, folder: S, begin: Begin) -> Result<(), StreamError> {
         if self.day.is_some() {
             self.flush_all()?;
@@ -253,7 +261,7 @@ impl<S: Storage> StreamWriter<S> {
         Ok(Appended::New)
     }
 
-    /// Writes the collected packets of one stream.
+    /// Writes the buffered packets of one stream.
     pub fn flush(&mut self, slot: StreamSlot) -> Result<(), StreamError> {
         let Some(stream) = self.streams.get(slot.0) else {
             return Err(StreamError::NoDay);
@@ -284,7 +292,8 @@ impl<S: Storage> StreamWriter<S> {
         Ok(())
     }
 
-    /// One idle cycle: writes the collected packets of the next stream. Returns 0 if no stream has any.
+    /// One idle cycle: writes the buffered packets of the next stream. Returns 0 if no stream has
+    /// any.
     pub fn do_work(&mut self) -> Result<usize, StreamError> {
         while let Some(&slot) = self.unwritten.front() {
             let holds_packets = !self.streams[slot].chunk.is_empty();
@@ -301,13 +310,15 @@ impl<S: Storage> StreamWriter<S> {
         Ok(0)
     }
 
+    /// Writes the buffered packets of all streams, without syncing. After an error, the next call
+    /// retries the rest.
     pub fn flush_all(&mut self) -> Result<(), StreamError> {
         while self.do_work()? > 0 {}
         Ok(())
     }
 
-    /// Keeps only the first `count` packets. Recovery cuts a stream to its length at the snapshot, before there is any
-    /// reader.
+    /// Truncates a stream to its first `count` packets. Recovery does so to match a snapshot,
+    /// before there is any reader.
     pub fn cut(&mut self, slot: StreamSlot, count: u64) -> Result<(), StreamError> {
         self.flush(slot)?;
         self.open_files(slot.0)?;
@@ -391,8 +402,9 @@ pub(super) fn create_files<S: Storage>(
     StreamFiles::open(folder, session)
 }
 
-/// Repairs the files after a crash, and returns what they hold. It verifies the packets after the last index entry, truncates the
-/// stream where they end, and makes the index match. The stream is written first, so the index may lack any number of entries.
+/// Repairs the files after a crash, and returns what they hold. It verifies the packets after the
+/// last index entry, truncates the stream where they end, and makes the index match. The stream is
+/// written first, so the index may be missing any number of entries.
 pub(super) fn repair<F: StorageFile>(
     files: &StreamFiles<F>,
     session: u32,

@@ -1,4 +1,4 @@
-//! The part of the journal's writer in removing uncommitted batches (`log_buffer/truncation.rs`).
+//! The writer's part in truncating uncommitted batches (`log_buffer/truncation.rs`).
 //!
 //! Writes of the old end must finish before the zeros are written, and new batches must come after the zeros.
 
@@ -22,7 +22,7 @@ pub(super) enum Dropped<F> {
 }
 
 impl<F: StorageFile> Dropped<F> {
-    /// Returns the state after the operation with `token` has ended.
+    /// Returns the state after the operation with `token` has completed.
     pub(super) fn after(self, token: u64) -> Self {
         match (self, token) {
             (Self::Zeroing(file), ZEROS_TOKEN) => Self::Zeroed(file),
@@ -33,15 +33,15 @@ impl<F: StorageFile> Dropped<F> {
 }
 
 impl<S: Storage> JournalWriter<S> {
-    /// One duty cycle while batches are being removed.
+    /// One duty cycle during a truncation.
     pub(super) fn truncate(&mut self) -> Result<usize, JournalError> {
         let truncation = self.buffer.truncation();
         let (step, end) = (truncation.step(), truncation.end());
         let first_dropped = truncation.first_dropped();
         match step {
             Step::Wanted if self.in_flight.is_empty() && self.retiring.is_none() => {
-                self.go_back(end, first_dropped);
-                self.buffer.truncation().go_on_to(Step::Quiet);
+                self.rewind(end, first_dropped);
+                self.buffer.truncation().advance_to(Step::Quiet);
                 Ok(1)
             }
             Step::Zeroed => self.write_zeros(first_dropped),
@@ -49,7 +49,7 @@ impl<S: Storage> JournalWriter<S> {
         }
     }
 
-    fn go_back(&mut self, end: LogPosition, first_dropped: LogPosition) {
+    fn rewind(&mut self, end: LogPosition, first_dropped: LogPosition) {
         // A header counts as stored even if only a part of its batch was submitted.
         self.dropped = (self.submitted > first_dropped).then_some(Dropped::Stored);
         self.submitted = self.submitted.min(end);
@@ -94,7 +94,7 @@ impl<S: Storage> JournalWriter<S> {
                 Ok(1)
             }
             None | Some(Dropped::Gone | Dropped::Zeroed(_)) => {
-                self.buffer.truncation().go_on_to(Step::None);
+                self.buffer.truncation().advance_to(Step::None);
                 Ok(1)
             }
             waiting => {

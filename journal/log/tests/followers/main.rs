@@ -1,18 +1,18 @@
 //! A follower's journal: validation of replicated batches, truncation and restarts. The simulator's scenario `journals`
 //! combines these at random in a cluster of three.
 
-mod member;
+mod replica;
 
 use lockstep_journal::folder::AcknowledgementPolicy;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader, FollowError, LogTail, TruncateError};
-use member::{Member, Random};
+use replica::{Random, Replica};
 
 /// A leader with `count` batches, and a follower with none.
-fn pair(count: u64) -> (Member, Member, Random) {
+fn pair(count: u64) -> (Replica, Replica, Random) {
     let mut random = Random(7);
-    let mut leader = Member::new(1, 1, AcknowledgementPolicy::Durable);
-    let follower = Member::new(2, 2, AcknowledgementPolicy::Durable);
+    let mut leader = Replica::new(1, 1, AcknowledgementPolicy::Durable);
+    let follower = Replica::new(2, 2, AcknowledgementPolicy::Durable);
     leader.lead();
     while leader.tail().index < count {
         leader.append(1, &mut random);
@@ -21,9 +21,9 @@ fn pair(count: u64) -> (Member, Member, Random) {
 }
 
 #[test]
-fn a_batch_with_any_byte_damaged_is_refused_and_leaves_no_trace() {
-    let (leader, mut member, _) = pair(3);
-    let follower = &mut member.life().follower;
+fn rejects_and_zeroes_damaged_batch() {
+    let (leader, mut replica, _) = pair(3);
+    let follower = &mut replica.process().follower;
     for entry in &leader.log {
         let before = *follower.tail();
         for at in 0..entry.bytes.len() {
@@ -36,21 +36,21 @@ fn a_batch_with_any_byte_damaged_is_refused_and_leaves_no_trace() {
         let published = follower.append(&entry.bytes).unwrap();
         assert_eq!(published.end(), entry.end.position);
     }
-    member.read();
-    member.drain();
-    assert_eq!(member.log, leader.log);
+    replica.read();
+    replica.drain();
+    assert_eq!(replica.log, leader.log);
     let length = leader.tail().position.0 as usize;
-    let segment = member.storage.get("0000000000000000.segment").unwrap();
+    let segment = replica.storage.get("0000000000000000.segment").unwrap();
     assert!(
         segment[4096 + length..].iter().all(|byte| *byte == 0),
-        "nothing of what was refused is left"
+        "rejected bytes are zeroed"
     );
 }
 
 #[test]
-fn batches_come_in_pieces_and_one_that_breaks_off_is_forgotten() {
-    let (leader, mut member, mut random) = pair(20);
-    let follower = &mut member.life().follower;
+fn accepts_fragments_and_discards_partial_batch() {
+    let (leader, mut replica, mut random) = pair(20);
+    let follower = &mut replica.process().follower;
     for entry in &leader.log {
         let (header, rest) = entry.bytes.split_at(BATCH_HEADER_LENGTH);
         assert_eq!(follower.begin(header), Ok(rest.len() as u64));
@@ -73,14 +73,14 @@ fn batches_come_in_pieces_and_one_that_breaks_off_is_forgotten() {
         }
         follower.finish().unwrap();
     }
-    member.read();
-    assert_eq!(member.log, leader.log);
+    replica.read();
+    assert_eq!(replica.log, leader.log);
 }
 
 #[test]
-fn a_batch_out_of_order_or_place_is_refused_with_the_reason() {
-    let (leader, mut member, _) = pair(3);
-    let follower = &mut member.life().follower;
+fn rejects_misordered_or_misplaced_batch() {
+    let (leader, mut replica, _) = pair(3);
+    let follower = &mut replica.process().follower;
     let second = &leader.log[1].bytes;
     assert!(matches!(
         follower.append(second),
@@ -93,21 +93,21 @@ fn a_batch_out_of_order_or_place_is_refused_with_the_reason() {
     moved[..BATCH_HEADER_LENGTH].copy_from_slice(&header.encode());
     let refused = follower.append(&moved);
     assert!(
-        matches!(refused, Err(FollowError::Place { .. })),
+        matches!(refused, Err(FollowError::Position { .. })),
         "{refused:?}"
     );
-    assert!(follower.rest());
+    assert!(follower.deactivate());
     let refused = follower.append(&leader.log[0].bytes);
     assert_eq!(refused, Err(FollowError::NotActive));
 }
 
 #[test]
-fn what_is_committed_is_never_dropped() {
-    let (leader, mut member, _) = pair(5);
-    member.receive(&leader.log);
-    member.commit(3);
-    let (second, mut third) = (member.end_of(2), member.end_of(3));
-    let follower = &mut member.life().follower;
+fn never_truncates_committed_batches() {
+    let (leader, mut replica, _) = pair(5);
+    replica.receive(&leader.log);
+    replica.commit(3);
+    let (second, mut third) = (replica.end_of(2), replica.end_of(3));
+    let follower = &mut replica.process().follower;
     let refused = TruncateError::Committed {
         index: 2,
         commit_index: 3,
@@ -131,7 +131,7 @@ fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
     for common in 1..old.log.len() {
         for stops_cleanly in [false, true] {
             let [mut leader, mut follower] =
-                [1, 2].map(|id| Member::new(id, random.next(), AcknowledgementPolicy::Durable));
+                [1, 2].map(|id| Replica::new(id, random.next(), AcknowledgementPolicy::Durable));
             leader.receive(&old.log[..common]);
             leader.lead();
             for _ in 0..3 {
@@ -139,14 +139,14 @@ fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
             }
             leader.drain();
             let segment =
-                |index: usize| leader.end_of(index as u64).position.0 / member::DATA_LENGTH;
+                |index: usize| leader.end_of(index as u64).position.0 / replica::DATA_LENGTH;
             gaps += u32::from(segment(common) != segment(common + 1));
 
             follower.receive(&old.log);
             follower.drain();
             let end = follower.end_of(common as u64);
-            follower.life().follower.truncate(&end).unwrap();
-            while !follower.life().follower.poll_truncated() {
+            follower.process().follower.truncate(&end).unwrap();
+            while !follower.process().follower.poll_truncated() {
                 follower.write(&mut random);
                 follower.read();
             }
@@ -173,12 +173,12 @@ fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
 /// A peer that is far behind needs no space in the leader's log buffer, because it gets old batches from the segments.
 #[test]
 fn a_peer_far_behind_is_served_from_segments() {
-    let (mut leader, mut member, _) = pair(400);
+    let (mut leader, mut replica, _) = pair(400);
     leader.drain();
     leader.commit(390);
-    let meta = *leader.life().journal.folder.meta();
-    let reader = || JournalReader::beside_writer(leader.storage.clone(), &meta, ReadOptions::ALL);
-    let follower = &mut member.life().follower;
+    let meta = *leader.process().journal.folder.meta();
+    let reader = || JournalReader::concurrent(leader.storage.clone(), &meta, ReadOptions::ALL);
+    let follower = &mut replica.process().follower;
     for begin in [1, 17, 300] {
         let mut reader = reader().seek_index(begin).unwrap();
         while let Some(batch) = reader.next_committed(390).unwrap() {
@@ -188,20 +188,20 @@ fn a_peer_far_behind_is_served_from_segments() {
         }
         assert_eq!(reader.tail().index, 390, "nothing that is not committed");
     }
-    member.read();
-    assert_eq!(member.log, leader.log[..390]);
+    replica.read();
+    assert_eq!(replica.log, leader.log[..390]);
 }
 
-/// Story: the snapshot helper had read batches that were not committed yet. The group dropped them, the helper applied
-/// them all the same, and the node stopped because its digests differed.
+/// Regression: the snapshot worker had read ahead into uncommitted batches. They were truncated,
+/// the worker applied them anyway, and the node stopped on a digest mismatch.
 #[test]
-fn what_was_read_ahead_and_dropped_is_never_given_as_committed() {
-    let (old, mut member, mut random) = pair(8);
-    member.receive(&old.log);
-    member.drain();
-    let meta = *member.life().journal.folder.meta();
-    let storage = member.storage.clone();
-    let mut shadow = JournalReader::beside_writer(storage, &meta, ReadOptions::ALL);
+fn read_ahead_never_returns_truncated_batches() {
+    let (old, mut replica, mut random) = pair(8);
+    replica.receive(&old.log);
+    replica.drain();
+    let meta = *replica.process().journal.folder.meta();
+    let storage = replica.storage.clone();
+    let mut shadow = JournalReader::concurrent(storage, &meta, ReadOptions::ALL);
     while shadow.next_committed(5).unwrap().is_some() {}
     // Another leader has other batches after 5.
     let (mut new, _, _) = pair(0);
@@ -211,68 +211,75 @@ fn what_was_read_ahead_and_dropped_is_never_given_as_committed() {
     for _ in 0..3 {
         new.append(2, &mut random);
     }
-    let end = member.end_of(5);
-    member.life().follower.truncate(&end).unwrap();
-    member.drain();
-    assert!(member.life().follower.poll_truncated());
+    let end = replica.end_of(5);
+    replica.process().follower.truncate(&end).unwrap();
+    replica.drain();
+    assert!(replica.process().follower.poll_truncated());
     assert!(
         shadow.next_committed(8).unwrap().is_none(),
         "not on disk yet"
     );
     for entry in &new.log[5..] {
-        member.life().follower.append(&entry.bytes).unwrap();
+        replica.process().follower.append(&entry.bytes).unwrap();
     }
-    member.drain();
+    replica.drain();
     for entry in &new.log[5..] {
         let batch = shadow.next_committed(8).unwrap().unwrap();
         assert_eq!(batch.bytes(), entry.bytes);
     }
 }
 
-/// Story: with the policy `replicated`, a member confirms what is in its log buffer. After a power cut it voted as if
-/// it still had these batches, and a committed batch was lost.
+/// Regression: with the policy `replicated`, a replica acknowledges what is in its log buffer.
+/// After a power cut it voted as if it still had these batches, and a committed batch was lost.
 #[test]
-fn a_member_whose_memory_is_gone_says_that_it_may_have_forgotten() {
+fn lost_log_buffer_restricts_replica() {
     use AcknowledgementPolicy::{Durable, Replicated};
     let mut random = Random(3);
-    for (policy, stops, cuts_power, owes) in [
+    for (policy, stops, cuts_power, is_restricted) in [
         (Replicated, false, true, true),
         (Replicated, false, false, false),
         (Replicated, true, true, false),
         (Durable, false, true, false),
     ] {
-        let mut member = Member::new(1, 5, policy);
-        member.lead();
-        member.append(1, &mut random);
+        let mut replica = Replica::new(1, 5, policy);
+        replica.lead();
+        replica.append(1, &mut random);
         if stops {
-            member.stop();
+            replica.stop();
         }
         match cuts_power {
-            true => member.cut_power(&mut random),
-            false => member.kill(),
+            true => replica.cut_power(&mut random),
+            false => replica.kill(),
         }
         let run = format!("{policy:?}, stops: {stops}, cuts power: {cuts_power}");
-        assert_eq!(member.owed_index != 0, owes, "{run}");
-        // The member remembers this over further starts, until its group says that it has caught up.
-        member.kill();
-        assert_eq!(member.owed_index != 0, owes, "{run}");
-        let stored = member.life().journal.hard_state.state().owed_index;
-        assert_eq!(stored, member.owed_index);
+        assert_eq!(replica.owed_index != 0, is_restricted, "{run}");
+        // The restriction persists over further starts, until the replica has caught up.
+        replica.kill();
+        assert_eq!(replica.owed_index != 0, is_restricted, "{run}");
+        let stored = replica.process().journal.hard_state.state().owed_index;
+        assert_eq!(stored, replica.owed_index);
     }
 }
 
-/// Story: a member confirmed batches from memory and lost power. Its configuration said `durable` when it came back, so it
-/// took its short log for complete, and voted for a node without the confirmed batches.
+/// Regression: a replica acknowledged batches from memory and lost power. It restarted with the
+/// policy `durable`, so it treated its short log as complete, and voted for a node without the
+/// acknowledged batches.
 #[test]
-fn a_new_policy_does_not_hide_what_was_confirmed_by_the_old_one() {
+fn policy_change_does_not_hide_data_loss() {
     use AcknowledgementPolicy::{Durable, Replicated};
     let mut random = Random(4);
-    for (before, after, owes) in [(Replicated, Durable, true), (Durable, Replicated, false)] {
-        let mut member = Member::new(1, 5, before);
-        member.lead();
-        member.append(1, &mut random);
-        member.policy = after;
-        member.cut_power(&mut random);
-        assert_eq!(member.owed_index != 0, owes, "{before:?}, then {after:?}");
+    for (before, after, is_restricted) in
+        [(Replicated, Durable, true), (Durable, Replicated, false)]
+    {
+        let mut replica = Replica::new(1, 5, before);
+        replica.lead();
+        replica.append(1, &mut random);
+        replica.policy = after;
+        replica.cut_power(&mut random);
+        assert_eq!(
+            replica.owed_index != 0,
+            is_restricted,
+            "{before:?}, then {after:?}"
+        );
     }
 }

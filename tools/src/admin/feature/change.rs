@@ -1,8 +1,9 @@
-//! Commands that change features: shows first which live orders they concern, and asks before what cannot be undone.
+//! Commands that change features. They preview the affected live orders, and prompt before
+//! irreversible steps.
 
-use crate::admin::confirm::{answer, confirm_hit, for_ever, is_terminal, is_yes};
+use crate::admin::confirm::{confirm_effect, describe_finalise, is_terminal, is_yes, prompt};
 use crate::admin::connection::NodeConnection;
-use crate::admin::{Reach, print, table, with_verification_hint};
+use crate::admin::{ClientOptions, print, table, with_verification_hint};
 use crate::output::print_error;
 use lockstep_api::admin::protocol::{
     Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders,
@@ -12,29 +13,33 @@ use lockstep_api::admin::protocol::{
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 
-/// Gives a command, and says in one line what is in force now, or why it was refused.
-pub fn change(reach: &Reach, command: Command, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+/// Sends a command, and prints the resulting setting or the reason for the refusal.
+pub fn change(
+    options: &ClientOptions,
+    command: Command,
+    node: &mut NodeConnection<'_>,
+) -> Result<(), Fatal> {
     let hint = with_verification_hint(&command);
-    let commanded: CommandResult = node.view(command).map_err(&hint)?;
-    let mut records = commanded.records.iter();
+    let command_result: CommandResult = node.view(command).map_err(&hint)?;
+    let mut records = command_result.records.iter();
     let failed = [RecordOutcome::Refused, RecordOutcome::Reverted];
     let failed = records.find(|record| failed.contains(&record.outcome));
     if let Some(record) = failed
         && let Some(why) = &record.reason
-        && !reach.json
+        && !options.json
     {
         let why = format!("{}: {}", table::outcome(record.outcome), escaped(why));
         return Err(Fatal::new(ExitCode::CheckFailed, why));
     }
-    print(reach, &commanded, || {
-        let lines = commanded.notes.iter().map(|note| escaped(note) + "\n");
+    print(options, &command_result, || {
+        let lines = command_result.notes.iter().map(|note| escaped(note) + "\n");
         lines.collect()
     })?;
-    table::verdict(&commanded).map_err(hint)
+    table::verdict(&command_result).map_err(hint)
 }
 
-/// Looks before a command is given. If the node does not answer, the command was not given.
-fn look_first<T: TryFrom<Reply, Error = UnexpectedReply>>(
+/// Runs a query that precedes a command. A timeout here means that the command was not sent.
+fn query_first<T: TryFrom<Reply, Error = UnexpectedReply>>(
     node: &mut NodeConnection<'_>,
     command: Command,
 ) -> Result<T, Fatal> {
@@ -47,17 +52,17 @@ fn look_first<T: TryFrom<Reply, Error = UnexpectedReply>>(
     })
 }
 
-/// Before an activation: shows what it means for the live orders, and refuses it if one of them cannot get its new form.
-/// `--yes` leaves this out.
+/// Previews an activation's effect on live orders, and fails if one cannot be migrated. `--yes`
+/// skips this.
 pub fn show_orders(
-    reach: &Reach,
+    options: &ClientOptions,
     wanted: &FeatureValue,
     node: &mut NodeConnection<'_>,
 ) -> Result<(), Fatal> {
-    if reach.yes {
+    if options.yes {
         return Ok(());
     }
-    let checked: FeatureChecked = look_first(node, Command::CheckFeature(wanted.clone()))?;
+    let checked: FeatureChecked = query_first(node, Command::CheckFeature(wanted.clone()))?;
     if let Some(why) = &checked.not_checked {
         print_error(table::feature::not_checked(why).trim_end());
     }
@@ -74,60 +79,64 @@ pub fn show_orders(
     }
 }
 
-/// Takes a feature back. If this cancels orders, it asks first.
+/// Reverts a feature. Prompts first if that cancels orders.
 pub fn revert(
-    reach: &Reach,
+    options: &ClientOptions,
     wanted: RevertFeature,
     node: &mut NodeConnection<'_>,
 ) -> Result<(), Fatal> {
-    if !reach.yes && wanted.symbol.is_none() && !wanted.planned {
+    if !options.yes && wanted.symbol.is_none() && !wanted.planned {
         let name = wanted.name.clone();
-        let asked =
+        let request =
             node.view::<FeatureOrders>(Command::ShowFeatureOrders(ShowFeatureOrders { name }));
-        // A revert must be possible when the node is too busy to say what it hits.
-        if let Ok(orders) = asked
+        // A revert must remain possible when the node is too busy for the preview.
+        if let Ok(orders) = request
             && orders.cancelled_by_revert != 0
         {
             print_error(table::feature::orders(&orders).trim_end());
-            node.hang_up();
-            confirm_hit(&format!(
-                "it cancels {} orders, which only {} knows",
+            node.disconnect();
+            confirm_effect(&format!(
+                "it cancels {} orders that depend on {}",
                 orders.cancelled_by_revert,
                 escaped(&wanted.name)
             ))?;
         }
     }
-    change(reach, Command::RevertFeature(wanted), node)
+    change(options, Command::RevertFeature(wanted), node)
 }
 
-/// Shows what another operator has asked for, and confirms exactly this. `name`: the feature, or `operators`. `record`: the
-/// request that the operator has seen before. Without it, a person is asked.
+/// Shows another operator's pending request, and confirms exactly that one. `name` is the feature,
+/// or `operators`. `record` identifies a request that the operator has already reviewed; without
+/// it, the command prompts.
 pub fn confirm(
-    reach: &Reach,
+    options: &ClientOptions,
     ConfirmFeature { name, record }: ConfirmFeature,
     node: &mut NodeConnection<'_>,
 ) -> Result<(), Fatal> {
     let name = name.filter(|name| name != "operators");
-    let waiting: FeatureOperators = look_first(node, Command::ShowFeatureOperators)?;
-    let is_this = |asked: &&PendingChange| {
-        asked.feature.as_ref().map(|feature| &feature.name) == name.as_ref()
+    let waiting: FeatureOperators = query_first(node, Command::ShowFeatureOperators)?;
+    let is_this = |request: &&PendingChange| {
+        request.feature.as_ref().map(|feature| &feature.name) == name.as_ref()
     };
-    // If something else waits or nothing, the node's refusal says so.
-    let asked = waiting.pending.as_ref().filter(is_this);
-    if let Some(asked) = asked {
-        print_error(format_args!("asked for: {}", table::feature::asked(asked)));
-        if let (PendingAction::Finalise, Some(name), false) = (asked.action, &name, reach.yes) {
-            let hit = for_ever(name, node)?;
-            node.hang_up();
-            confirm_hit(&hit)?;
-        } else if record.is_none() && !reach.yes && is_terminal() {
-            node.hang_up();
-            if !is_yes(&answer("Confirm this? [y/N] ")) {
+    // If no matching request is pending, the node's refusal reports that.
+    let request = waiting.pending.as_ref().filter(is_this);
+    if let Some(request) = request {
+        print_error(format_args!(
+            "requested: {}",
+            table::feature::pending_change(request)
+        ));
+        if let (PendingAction::Finalise, Some(name), false) = (request.action, &name, options.yes) {
+            let preview = describe_finalise(name, node)?;
+            node.disconnect();
+            confirm_effect(&preview)?;
+        } else if record.is_none() && !options.yes && is_terminal() {
+            node.disconnect();
+            if !is_yes(&prompt("Confirm this? [y/N] ")) {
                 return Err(Fatal::new(ExitCode::Usage, "nothing was confirmed"));
             }
         }
     }
-    let record = record.or(asked.map(|asked| asked.record));
+    let record = record.or(request.map(|request| request.record));
     let command = Command::ConfirmFeature(ConfirmFeature { name, record });
-    change(reach, command, node)
+    change(options, command, node)
 }

@@ -12,7 +12,7 @@ pub fn status(view: &BypassStatus) -> String {
     let copies = if view.zero_copy {
         "zero copy"
     } else {
-        "copies each packet"
+        "copy mode"
     };
     let mut table =
         Table::new(["session", "user", "data path", "last fallback reason"]).align_numbers();

@@ -1,4 +1,4 @@
-//! The group of nodes as text.
+//! Formats the cluster status.
 
 use super::site;
 use crate::table::Table;
@@ -33,17 +33,19 @@ fn headline(view: &ClusterView) -> String {
         node, role, term, ..
     } = view;
     let leads = match view.leader {
-        Some(leader) if leader == *node => format!("node {node} leads in term {term}"),
+        Some(leader) if leader == *node => format!("node {node} is the leader in term {term}"),
         Some(leader) if !reaches(view, leader) => {
-            format!("node {leader} leads, as others say; NODE {node} DOES NOT REACH IT")
+            format!("node {leader} is the leader according to peers; NODE {node} CANNOT REACH IT")
         }
-        Some(leader) => format!("node {leader} leads in term {term}; this is node {node}, {role}"),
-        None => format!("NO NODE LEADS, as far as node {node} ({role}, term {term}) knows"),
+        Some(leader) => {
+            format!("node {leader} is the leader in term {term}; this is node {node}, {role}")
+        }
+        None => format!("NO LEADER, as seen by node {node} ({role}, term {term})"),
     };
     let voters = view.members.iter().filter(|member| member.voter).count();
-    let place = match view.policy {
-        ClusterPolicy::Durable => "on the disks",
-        ClusterPolicy::Replicated => "in the memory",
+    let medium = match view.policy {
+        ClusterPolicy::Durable => "on disk",
+        ClusterPolicy::Replicated => "in memory",
     };
     let majority = voters / 2 + 1;
     let drill = if view.drill {
@@ -52,7 +54,7 @@ fn headline(view: &ClusterView) -> String {
         ""
     };
     format!(
-        "{drill}{leads}\npolicy {}: an order is acknowledged when it is {place} of {majority} of {voters} nodes\n\
+        "{drill}{leads}\npolicy {}: an order is acknowledged when it is {medium} on {majority} of {voters} nodes\n\
          committed up to batch {}, applied up to {}\n",
         view.policy, view.committed, view.applied
     )
@@ -63,12 +65,12 @@ fn reaches(view: &ClusterView, node: u64) -> bool {
     members.any(|member| member.node == node && member.connected)
 }
 
-/// An error if no node leads, so that a script notices it too.
+/// Fails if there is no leader, so that scripts can check the exit code.
 pub fn check_leader(view: &ClusterView) -> Result<(), Fatal> {
     match view.leader {
         Some(_) => Ok(()),
         None => {
-            let what = "cluster: no node leads, so nothing is acknowledged";
+            let what = "cluster: no leader, so no orders are acknowledged";
             Err(Fatal::new(ExitCode::CheckFailed, what))
         }
     }
@@ -82,7 +84,7 @@ fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
         (false, false) if member.standby => "standby",
         (false, false) => "learner",
     };
-    let silent = member
+    let last_contact = member
         .last_contact_ms
         .map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"));
     vec![
@@ -92,7 +94,7 @@ fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
         number(member.last),
         number(member.stored),
         number(member.lag_batches),
-        silent,
+        last_contact,
         state(member),
         match member.quorum_survives {
             None => "-".to_owned(),
@@ -102,14 +104,14 @@ fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
     ]
 }
 
-/// How far a new node has copied the log.
+/// Formats the progress of a state sync.
 pub fn mebibytes(copied: SyncProgress) -> String {
     format!("{} of {} MiB", copied.done >> 20, copied.total >> 20)
 }
 
 fn state(member: &MemberView) -> String {
     if let Some(copied) = member.copied.filter(|_| member.connected) {
-        return format!("copies the log: {}", mebibytes(copied));
+        return format!("state sync: {}", mebibytes(copied));
     }
     match (member.connected, &member.error) {
         (false, Some(why)) => format!("NOT CONNECTED: {why}"),
@@ -119,7 +121,7 @@ fn state(member: &MemberView) -> String {
     }
 }
 
-/// Whether the states are the same, as far as the node that answers knows.
+/// Formats each node's digest, and its comparison with the responding node's.
 pub fn digests(view: &ClusterView) -> String {
     let mut table = Table::new(["node", "batch", "digest", "state"]).align_numbers();
     table.extend(view.members.iter().map(|member| {
@@ -128,13 +130,13 @@ pub fn digests(view: &ClusterView) -> String {
                 member.node.to_string(),
                 "-".into(),
                 "-".into(),
-                "not known".into(),
+                "unknown".into(),
             ];
         };
         let state = match (digest.diverged_index, digest.same_index) {
-            (Some(other), _) => format!("DIFFERS since batch {other}"),
+            (Some(other), _) => format!("DIVERGED at batch {other}"),
             (None, 0) => "not yet compared".to_owned(),
-            (None, same) => format!("the same up to batch {same}"),
+            (None, same) => format!("matches up to batch {same}"),
         };
         let index = digest.index.to_string();
         vec![member.node.to_string(), index, digest.digest.clone(), state]
@@ -142,7 +144,7 @@ pub fn digests(view: &ClusterView) -> String {
     table.to_string()
 }
 
-/// An error if a state differs.
+/// Fails if a node has diverged.
 pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
     let digests = view
         .members
@@ -154,7 +156,7 @@ pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
     {
         0 => Ok(()),
         _ => {
-            let what = "cluster: the states of the nodes differ; see docs/cluster.md";
+            let what = "cluster: the nodes' states have diverged; see docs/cluster.md";
             Err(Fatal::new(ExitCode::CheckFailed, what))
         }
     }
@@ -165,13 +167,13 @@ pub fn log_ends(view: &ClusterView) -> String {
     let end = |member: &MemberView| match (member.connected, member.sequence, member.timestamp) {
         (true, Some(sequence), Some(at)) => {
             format!(
-                "node {} ends with record {sequence} of {}",
+                "node {} ends at record {sequence} ({})",
                 member.node,
                 Utc(at)
             )
         }
         _ => format!(
-            "node {} is not connected, and what only it has is lost",
+            "node {} is not connected, and records that only it has are lost",
             member.node
         ),
     };
@@ -179,24 +181,24 @@ pub fn log_ends(view: &ClusterView) -> String {
     ends.join("; ")
 }
 
-/// What to do if the node that answers has no connection, and at least one node does not accept it, or is not accepted.
-fn hint_of_stranger(view: &ClusterView) -> Option<String> {
+/// The hint for a node that has no connected peer and at least one failed handshake.
+fn handshake_hint(view: &ClusterView) -> Option<String> {
     let node = view.node;
-    let others = || view.members.iter().filter(|member| member.node != node);
-    if view.leader.is_some() || others().any(|member| member.connected) {
+    let peers = || view.members.iter().filter(|member| member.node != node);
+    if view.leader.is_some() || peers().any(|member| member.connected) {
         return None;
     }
-    let strangers: Vec<_> = others().filter(|m| m.error.is_some()).collect();
-    Some(match strangers[..] {
+    let rejected: Vec<_> = peers().filter(|m| m.error.is_some()).collect();
+    Some(match rejected[..] {
         [] => return None,
-        // With one other node, nobody can say which of the two is wrong.
+        // With a single failing peer, either side may be misconfigured.
         [other] => format!(
-            "Node {node} and node {} do not accept each other: correct the one that is new or was changed, then start it again.\n",
+            "The handshake between node {node} and node {} fails: fix the node that is new or was changed, then restart it.\n",
             other.node
         ),
         _ => format!(
-            "The others and this node, {node}, do not accept each other. The reasons are above: correct node {node}, then start it \
-             again. `lockstep cluster status` on another node shows how the group is.\n"
+            "The handshakes between this node and its peers fail for the reasons above: fix node {node}, then restart it. \
+             For the state of the cluster, run `lockstep cluster status` on another node.\n"
         ),
     })
 }
@@ -219,12 +221,12 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
     if hints.is_empty() || view.leader.is_some() {
         return Vec::new();
     }
-    let way_out =
+    let recovery =
         "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log";
     hints.push(match voters().all(|member| member.connected) {
-        true => format!("All voters are connected. If they elect no leader, a quorum may have lost data: {way_out}."),
+        true => format!("All voters are connected. If they elect no leader, a quorum may have lost data: {recovery}."),
         false => format!(
-            "A missing voter may have the only copy, so the cluster waits until all voters are present. If one never returns, {way_out}; \
+            "A missing voter may have the only copy, so the cluster waits until all voters are present. If one never returns, {recovery}; \
              orders that only the missing voter has are then lost."
         ),
     });
@@ -233,14 +235,14 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
 
 /// What to do next, and where to learn more.
 fn hint(view: &ClusterView) -> String {
-    if let Some(hint) = hint_of_stranger(view) {
+    if let Some(hint) = handshake_hint(view) {
         return hint;
     }
     let away = view.members.iter().filter(|member| !member.connected);
     let mut hints: Vec<_> = away
         .map(|member| {
             let node = member.node;
-            let start = format!("Node {node}: start it (`lockstep serve`), or mend the network.");
+            let start = format!("Node {node}: start it (`lockstep serve`), or repair the network.");
             let remedy = match (member.voter, member.standby) {
                 (true, _) => format!("`lockstep cluster replace {node}`"),
                 (false, true) => format!(
@@ -251,7 +253,7 @@ fn hint(view: &ClusterView) -> String {
                 }
             };
             match member.error {
-                Some(_) => format!("Node {node}: correct what is wrong, then start it again."),
+                Some(_) => format!("Node {node}: fix the error above, then restart it."),
                 None if view.leader.is_none() => start,
                 None => format!("{start} If its disk is lost: {remedy} on the leader."),
             }
@@ -261,14 +263,14 @@ fn hint(view: &ClusterView) -> String {
     match view.leader {
         Some(leader) if leader != view.node => {
             hints.push(format!(
-                "Node {leader} knows how far the others are: ask it too."
+                "For replication lag and health, run this command on the leader, node {leader}."
             ));
         }
         Some(_) => {}
         None => hints.push(
-            "If most of the nodes that vote are lost for good, `lockstep cluster promote --force` lets the node with the most records go on alone \
-             (docs/disaster.md). The log of each node says why none leads; see \"Alarms\" in docs/cluster.md. If the others trade, this node may have \
-             been removed: `lockstep cluster status` there shows the members."
+            "If a majority of the voters is permanently lost, run `lockstep cluster promote --force` on the node with the most records \
+             (docs/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/cluster.md. If the other nodes are \
+             trading, this node may have been removed: `lockstep cluster status` there shows the members."
                 .to_owned(),
         ),
     }
@@ -305,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_sees_which_loss_the_group_would_not_survive() {
+    fn status_shows_quorum_impact_and_hints() {
         let mut dead = member(3, true);
         (dead.connected, dead.last_contact_ms) = (false, None);
         dead.error = Some("its group key is another one".to_owned());
@@ -326,18 +328,19 @@ mod tests {
         };
         let text = status(&view);
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines[0], "node 1 leads in term 7");
-        assert!(lines[1].ends_with("on the disks of 2 of 3 nodes"), "{text}");
+        assert_eq!(lines[0], "node 1 is the leader in term 7");
+        assert!(lines[1].ends_with("on disk on 2 of 3 nodes"), "{text}");
         assert!(lines[4].ends_with("QUORUM LOST"), "{text}");
         let third = "NOT CONNECTED: its group key is another one  quorum holds";
         assert!(lines[6].ends_with(third), "{text}");
         assert!(
-            lines[7].starts_with("Node 3: correct what is wrong"),
+            lines[7].starts_with("Node 3: fix the error above"),
             "{text}"
         );
         assert!(check_leader(&view).is_ok());
 
-        // Story: the standby was there, and taking over had been switched off for five years (Tokyo, 1 October 2020).
+        // Regression: a standby existed, but failover had been disabled for five years (Tokyo, 1
+        // October 2020).
         let mut with_standby = view.clone();
         let standby = &mut with_standby.members[1];
         (standby.voter, standby.standby) = (false, true);
@@ -353,66 +356,68 @@ mod tests {
         standby.problems = vec!["disk failing".to_owned()];
         with_standby.switch_refused = Some("it is Sunday".to_owned());
         let text = status(&with_standby);
-        for problem in ["disk failing", "release 0.0.9", "the last 60000 ms"] {
-            let begin = "STANDBY 2 COULD NOT TAKE OVER WELL";
+        for problem in ["disk failing", "release 0.0.9", "lag is 60000 ms"] {
+            let begin = "STANDBY 2 IS NOT READY FOR FAILOVER";
             let mut warnings = text.lines().filter(|line| line.starts_with(begin));
             assert!(warnings.any(|line| line.contains(problem)), "{text}");
         }
         assert!(text.contains("REFUSED NOW: it is Sunday"), "{text}");
 
-        // Story: the advice for a dead standby was `cluster replace`, which is refused for a node without a vote.
+        // Regression: the hint for a dead standby was `cluster replace`, which is refused for a
+        // non-voting node.
         with_standby.members[1].connected = false;
         let text = status(&with_standby);
         let advice = "`lockstep cluster remove 2`, then `lockstep cluster add --standby`";
         assert!(text.contains(advice) && !text.contains("replace"), "{text}");
 
-        // Story: a lost site got its power back and traded again. Nobody had known that its nodes had still to be told.
-        let mut alone = view.clone();
-        let cut_off = |node, address: Option<&str>, notified| FencedView {
+        // Regression: a lost site regained power and resumed trading. The status had not shown that
+        // its nodes were not yet notified.
+        let mut promoted = view.clone();
+        let fenced_node = |node, address: Option<&str>, notified| FencedView {
             node,
             address: address.map(str::to_owned),
             notified,
             error: None,
         };
         let address = Some("10.0.0.1:9100");
-        alone.fenced = vec![
-            cut_off(7, address, false),
-            cut_off(8, None, false),
-            cut_off(9, address, true),
+        promoted.fenced = vec![
+            fenced_node(7, address, false),
+            fenced_node(8, None, false),
+            fenced_node(9, address, true),
         ];
-        let text = status(&alone);
+        let text = status(&promoted);
         for line in [
-            "NODE 7 WAS CUT OFF AND HAS NOT HEARD YET that the group has gone on without it: 10.0.0.1:9100 does not answer",
-            "NODE 8 WAS CUT OFF AND HAS NOT HEARD YET that the group has gone on without it: nobody knows its address",
-            "Node 9 was cut off, and has heard",
+            "NODE 7 IS FENCED BUT NOT YET NOTIFIED: 10.0.0.1:9100 does not respond",
+            "NODE 8 IS FENCED BUT NOT YET NOTIFIED: its address is unknown",
+            "Node 9 is fenced and has been notified",
         ] {
             assert!(text.contains(line), "{text}");
         }
 
-        // Story: a node that reached a follower but not the leader said "NO NODE LEADS".
-        let mut apart = view.clone();
-        (apart.node, apart.leader) = (2, Some(3));
-        let text = status(&apart);
+        // Regression: a node that reached a follower but not the leader reported "NO LEADER".
+        let mut partitioned = view.clone();
+        (partitioned.node, partitioned.leader) = (2, Some(3));
+        let text = status(&partitioned);
         assert!(
-            text.starts_with("node 3 leads, as others say; NODE 2 DOES NOT REACH IT"),
+            text.starts_with("node 3 is the leader according to peers; NODE 2 CANNOT REACH IT"),
             "{text}"
         );
 
-        // Story: the command ended with 0 although no node led, and did not say what to do.
-        apart.leader = None;
-        apart.members[2].error = None;
-        let text = status(&apart);
-        assert!(text.starts_with("NO NODE LEADS"), "{text}");
+        // Regression: without a leader, the command exited with 0 and gave no hint.
+        partitioned.leader = None;
+        partitioned.members[2].error = None;
+        let text = status(&partitioned);
+        assert!(text.starts_with("NO LEADER"), "{text}");
         assert!(
             text.contains("cluster promote --force") && text.contains("Alarms"),
             "{text}"
         );
-        assert!(check_leader(&apart).is_err());
+        assert!(check_leader(&partitioned).is_err());
 
         // Two of three nodes are connected, and still there is no leader.
         assert!(!text.contains("is restricted"), "{text}");
-        apart.members[0].problems = vec![MemberView::TRUNCATED_TAIL.to_owned()];
-        let text = status(&apart);
+        partitioned.members[0].problems = vec![MemberView::TRUNCATED_TAIL.to_owned()];
+        let text = status(&partitioned);
         for part in [
             "Node 1 is restricted: it truncated its log tail",
             "If one never returns, run `lockstep cluster recover --accept-loss",
@@ -421,9 +426,10 @@ mod tests {
         }
     }
 
-    /// Story: a node had the wrong key, and said of each healthy one: "correct what is wrong, then start it again".
+    /// Regression: a node with the wrong key advised fixing and restarting each of its healthy
+    /// peers.
     #[test]
-    fn a_node_that_nobody_accepts_does_not_blame_the_others() {
+    fn rejected_node_does_not_blame_peers() {
         let mut members = vec![member(1, true), member(2, true), member(6, true)];
         for other in &mut members[..2] {
             other.connected = false;
@@ -445,17 +451,18 @@ mod tests {
             fenced: Vec::new(),
         };
         let text = status(&view);
-        assert!(text.contains("correct node 6"), "{text}");
+        assert!(text.contains("fix node 6"), "{text}");
         assert!(!text.contains("Node 1:"), "{text}");
 
-        // One of the others is dead: it may be the wrong node that is asked, or the other one.
+        // One peer is down, so either the responding node or the remaining peer may be
+        // misconfigured.
         view.members[0].error = None;
         let text = status(&view);
-        assert!(text.contains("Node 6 and node 2 do not"), "{text}");
+        assert!(text.contains("between node 6 and node 2 fails"), "{text}");
 
         // A node with a connection belongs to the group.
         view.members[0].connected = true;
         let text = status(&view);
-        assert!(text.contains("Node 2: correct what is wrong"), "{text}");
+        assert!(text.contains("Node 2: fix the error above"), "{text}");
     }
 }

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 pub fn period(ns: u64) -> String {
     match ns {
-        0 => "for ever".to_owned(),
+        0 => "unlimited".to_owned(),
         ns => notation::duration(ns),
     }
 }
@@ -29,10 +29,10 @@ fn limit(value: impl Into<u64>) -> String {
 fn limits(limits: &LimitsView) -> String {
     let used = limits.used.as_ref();
     let orders = used.map_or(String::new(), |used| used.open_orders.to_string());
-    // It may need more than 64 bits, so the answer has it as text.
+    // The reply has it as text, because it may exceed 64 bits.
     let amount = |text: &String| text.parse().map_or(text.clone(), notation::wide_price);
     let notional = used.map_or(String::new(), |used| amount(&used.open_notional));
-    let most = |value: u64| match value {
+    let amount_limit = |value: u64| match value {
         0 => "-".to_owned(),
         value => price(value),
     };
@@ -46,13 +46,13 @@ fn limits(limits: &LimitsView) -> String {
         ),
         row(
             "order_notional_max",
-            most(limits.order_notional_max),
+            amount_limit(limits.order_notional_max),
             String::new(),
         ),
         row("open_orders_max", limit(limits.open_orders_max), orders),
         row(
             "open_notional_max",
-            most(limits.open_notional_max),
+            amount_limit(limits.open_notional_max),
             notional,
         ),
         row("long_max", limit(limits.long_max), String::new()),
@@ -173,13 +173,13 @@ pub fn instrument(detail: &InstrumentDetail) -> String {
     }
     if let Some(outcome) = &detail.outcome {
         let text = format!(
-            "{} at {}, {} {} left over",
+            "{} at {}, imbalance {} {}",
             outcome.quantity,
             price(outcome.price),
             outcome.imbalance,
             outcome.imbalance_side
         );
-        rows.push(("would trade", text));
+        rows.push(("indicative match", text));
     }
     pairs(&rows) + &statistics(std::slice::from_ref(&detail.statistics))
 }

@@ -1,4 +1,4 @@
-//! Features of matching as text.
+//! Formats the replies to feature commands.
 
 use super::pairs;
 use crate::table::Table;
@@ -10,21 +10,21 @@ use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{duration, escaped};
 
 pub fn list(features: &[FeatureView]) -> String {
-    let mut table = Table::new(["feature", "value", "active", "changes"]).align_numbers();
+    let mut table = Table::new(["feature", "value", "active", "description"]).align_numbers();
     table.extend(features.iter().map(|f| {
         let mut active = match f.since {
-            Some(_) if f.is_final => "for ever".to_owned(),
+            Some(_) if f.is_final => "final".to_owned(),
             Some(_) => "yes".to_owned(),
             None => "no".to_owned(),
         };
         if f.planned.is_some() {
-            active += ", will change";
+            active += ", change scheduled";
         }
         if f.pending.is_some() {
-            active += ", waits for a confirmation";
+            active += ", awaiting confirmation";
         }
         if !f.instruments.is_empty() {
-            active += &format!(", another value for {} instruments", f.instruments.len());
+            active += &format!(", overridden for {} instruments", f.instruments.len());
         }
         vec![
             f.name.clone(),
@@ -62,7 +62,7 @@ pub fn one(f: &FeatureView) -> String {
         format!("since {at}, after record {}", since.sequence)
     });
     let since = if f.is_final {
-        format!("{since}, for ever")
+        format!("{since}, final")
     } else {
         since
     };
@@ -94,38 +94,33 @@ pub fn one(f: &FeatureView) -> String {
             .collect();
         format!("{} {at}{guards}", planned.value)
     });
-    let asked = f.pending.as_ref().map(asked);
-    let none = || "nothing".to_owned();
+    let pending = f.pending.as_ref().map(pending_change);
+    let none = || "none".to_owned();
     pairs(&[
         ("feature", f.name.clone()),
-        ("changes", f.description.clone()),
+        ("description", f.description.clone()),
         ("value", f.value.clone()),
         (
-            "other values for",
+            "overrides",
             if own.is_empty() {
-                "no instrument".to_owned()
+                none()
             } else {
                 own.join(", ")
             },
         ),
         ("active", since),
         (
-            "reverted by",
+            "guards",
             if guards.is_empty() {
                 none()
             } else {
                 guards.join(", ")
             },
         ),
-        (
-            "value before",
-            f.previous
-                .clone()
-                .unwrap_or_else(|| "none to go back to".to_owned()),
-        ),
-        ("planned", planned.unwrap_or_else(none)),
-        ("to be confirmed", asked.unwrap_or_else(none)),
-        ("without it", f.default.clone()),
+        ("previous value", f.previous.clone().unwrap_or_else(none)),
+        ("scheduled", planned.unwrap_or_else(none)),
+        ("awaiting confirmation", pending.unwrap_or_else(none)),
+        ("default", f.default.clone()),
         ("range", format!("{} to {}", f.min, f.max)),
         ("first release", f.release.clone()),
     ])
@@ -133,8 +128,8 @@ pub fn one(f: &FeatureView) -> String {
 
 pub fn members(members: &[NodeCapabilities]) -> String {
     if members.is_empty() {
-        // A running node always shows its own program.
-        return "none: this is the log of a node that runs alone\n".to_owned();
+        // A running node always reports at least its own binary.
+        return "none: this is the log of a standalone node\n".to_owned();
     }
     let names = |names: &[String], none: &str| match names {
         [] => none.to_owned(),
@@ -144,14 +139,14 @@ pub fn members(members: &[NodeCapabilities]) -> String {
         Table::new(["node", "release", "binary", "unsupported", "excepted"]).align_numbers();
     table.extend(members.iter().map(|m| {
         let unknown = || "not reported".to_owned();
-        let program = m
+        let binary = m
             .binary_hash
             .as_ref()
             .map(|digits| digits.chars().take(12).collect());
         vec![
             m.node.to_string(),
             m.release.clone().unwrap_or_else(unknown),
-            program.unwrap_or_default(),
+            binary.unwrap_or_default(),
             names(&m.unsupported, "-"),
             names(&m.excepted, "-"),
         ]
@@ -159,21 +154,21 @@ pub fn members(members: &[NodeCapabilities]) -> String {
     table.to_string()
 }
 
-/// What an operator has asked for, who, and until when it can be confirmed.
-pub fn asked(asked: &PendingChange) -> String {
-    let (by, until) = (escaped(&asked.by), Utc(asked.until));
-    let what = match (&asked.feature, asked.action) {
+/// Formats a pending change with its requester and expiry.
+pub fn pending_change(change: &PendingChange) -> String {
+    let (by, until) = (escaped(&change.by), Utc(change.until));
+    let what = match (&change.feature, change.action) {
         (Some(feature), PendingAction::Finalise) => {
-            format!("{} for ever", escaped(&feature.value))
+            format!("finalise {}", escaped(&feature.value))
         }
-        (Some(feature), PendingAction::Revert) => format!("back to {}", wanted(feature)),
+        (Some(feature), PendingAction::Revert) => format!("revert to {}", wanted(feature)),
         (Some(feature), _) => wanted(feature),
-        (None, _) => "one operator is enough again".to_owned(),
+        (None, _) => "return to a single operator".to_owned(),
     };
-    format!("{what} by {by}, until {until}, record {}", asked.record)
+    format!("{what} by {by}, until {until}, record {}", change.record)
 }
 
-/// What an activation asks for, without the feature's name.
+/// Formats an activation, without the feature's name.
 fn wanted(feature: &FeatureValue) -> String {
     let mut text = escaped(&feature.value).into_owned();
     if let Some(symbol) = &feature.symbol {
@@ -197,16 +192,16 @@ fn wanted(feature: &FeatureValue) -> String {
 }
 
 pub fn operators(o: &FeatureOperators) -> String {
-    let waits = o.pending.as_ref().map_or_else(
-        || "nothing".to_owned(),
-        |waits| match &waits.feature {
-            Some(feature) => format!("{}: {}", escaped(&feature.name), asked(waits)),
-            None => asked(waits),
+    let pending = o.pending.as_ref().map_or_else(
+        || "none".to_owned(),
+        |pending| match &pending.feature {
+            Some(feature) => format!("{}: {}", escaped(&feature.name), pending_change(pending)),
+            None => pending_change(pending),
         },
     );
     pairs(&[
-        ("operators for an activation", o.operators.to_string()),
-        ("waits for a confirmation", waits),
+        ("operators required", o.operators.to_string()),
+        ("awaiting confirmation", pending),
     ])
 }
 
@@ -220,8 +215,8 @@ pub fn checked(c: &FeatureChecked) -> String {
     for warning in &c.warnings {
         text += &format!("{}\n", escaped(warning));
     }
-    if let Some(tried) = &c.orders {
-        text += &orders(tried);
+    if let Some(checked_orders) = &c.orders {
+        text += &orders(checked_orders);
     }
     if let Some(why) = &c.not_checked {
         text += &not_checked(why);
@@ -230,17 +225,17 @@ pub fn checked(c: &FeatureChecked) -> String {
 }
 
 pub fn not_checked(why: &str) -> String {
-    format!("live orders were not tried: {}\n", escaped(why))
+    format!("live orders were not checked: {}\n", escaped(why))
 }
 
-/// What a feature means for the live orders.
+/// Formats the effect of a feature on the live orders.
 pub fn orders(o: &FeatureOrders) -> String {
     let mut text = format!(
-        "{} live orders tried, as after record {}",
+        "{} live orders checked, as of record {}",
         o.checked, o.sequence
     );
     if o.unmigratable != 0 {
-        text += &format!("; {} CANNOT get the new field", o.unmigratable);
+        text += &format!("; {} CANNOT be migrated", o.unmigratable);
     }
     text += &match o.cancelled_by_revert {
         0 => "; a revert would cancel none of them\n".to_owned(),

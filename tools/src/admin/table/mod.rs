@@ -9,7 +9,7 @@ pub mod site;
 use crate::journal::{fields, readable};
 use crate::table::Table;
 use lockstep_api::admin::protocol::{
-    Applied, BookView, BoundsView, CommandResult, CounterView, DayView, FirmView, InstrumentView,
+    Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FirmView, InstrumentView,
     LevelView, LoginChange, LoginChanged, OrderView, RecordOutcome, Reply, SessionView, StatusView,
     TransferView,
 };
@@ -30,10 +30,10 @@ fn price(value: u64) -> String {
 /// Formats a reply. One without a text form here is shown as indented JSON.
 pub fn render(reply: &Reply) -> String {
     match reply {
-        Reply::Records(result) => commanded(result),
+        Reply::Records(result) => command_result(result),
         Reply::Status(view) => status(view),
         Reply::Day(view) => day(view),
-        Reply::Bounds(view) => bounds(view),
+        Reply::Capacity(view) => capacity(view),
         Reply::Counters(list) => counters(list),
         Reply::Firms(list) => firms(list),
         Reply::Sessions(list) => sessions(list),
@@ -48,10 +48,12 @@ pub fn render(reply: &Reply) -> String {
         Reply::Trade(view) => super::confirm::trade_text(view) + "\n",
         Reply::Bypass(view) => bypass::status(view),
         Reply::Transfer(TransferView { from, to, .. }) if from == to => {
-            format!("node {to} already leads; nothing was changed\n")
+            format!("node {to} is already the leader; nothing was changed\n")
         }
         Reply::Transfer(TransferView { from, to, after_ms }) => {
-            format!("node {to} leads, {after_ms} ms after node {from} was asked to hand over\n")
+            format!(
+                "node {to} is the leader, {after_ms} ms after the transfer request to node {from}\n"
+            )
         }
         _ => serde_json::to_string_pretty(reply).unwrap_or_default() + "\n",
     }
@@ -119,7 +121,7 @@ fn disk_line(s: &StatusView) -> String {
         return "free space cannot be read".to_owned();
     };
     let days = s.disk_days_left.map_or(String::new(), |days| {
-        format!(", {days} days at the pace of the last 24 hours")
+        format!(", {days} days at the rate of the last 24 hours")
     });
     format!("{} MiB free{days}", free >> 20)
 }
@@ -146,7 +148,7 @@ fn day(d: &DayView) -> String {
     pairs(&rows)
 }
 
-fn bounds(b: &BoundsView) -> String {
+fn capacity(b: &CapacityView) -> String {
     pairs(&[
         ("open_orders_max", b.open_orders_max.to_string()),
         ("instruments_max", b.instruments_max.to_string()),
@@ -183,8 +185,8 @@ fn sessions(sessions: &[SessionView]) -> String {
         "may enter",
         "entry",
         "cancel on disconnect",
-        "group",
-        "self-trade",
+        "self-trade group",
+        "mode",
     ];
     let mut table = Table::new(names).align_numbers();
     table.extend(sessions.iter().map(|s| {
@@ -336,14 +338,12 @@ fn login_line(login: &LoginChanged) -> String {
     let change = match login.change {
         LoginChange::Added => "added",
         LoginChange::PasswordChanged => "password changed",
-        LoginChange::SessionChanged => "another session than before",
-        LoginChange::Removed => "removed; he may not log in any more",
+        LoginChange::SessionChanged => "session changed",
+        LoginChange::Removed => "removed; the user can no longer log in",
     };
     let (outcome, user) = (outcome(login.outcome), escaped(&login.user));
     let stays = match login.outcome {
-        RecordOutcome::Refused => {
-            "; it stays as it was, for the session's definition was not applied"
-        }
+        RecordOutcome::Refused => "; unchanged, because the session's definition was not applied",
         _ => "",
     };
     format!(
@@ -353,27 +353,27 @@ fn login_line(login: &LoginChanged) -> String {
 }
 
 /// The results of a command's records, one line each.
-pub fn commanded(commanded: &CommandResult) -> String {
+pub fn command_result(command_result: &CommandResult) -> String {
     let mut text = String::new();
-    for record in &commanded.records {
-        let place = match record.sequence {
+    for record in &command_result.records {
+        let position = match record.sequence {
             0 => String::new(),
             sequence => format!(" at sequence {sequence}"),
         };
         let why = record.reason.as_deref();
         let why = why.map_or_else(String::new, |why| format!(": {}", escaped(why)));
         let (outcome, fields) = (outcome(record.outcome), record_fields(record));
-        text += &format!("{outcome}{place}{why}  {} {fields}\n", record.kind);
+        text += &format!("{outcome}{position}{why}  {} {fields}\n", record.kind);
         for change in &record.changes {
             text += &format!("    {}\n", escaped(change));
         }
     }
-    for login in &commanded.logins {
+    for login in &command_result.logins {
         text += &format!("{}\n", login_line(login));
     }
     for (what, more) in [
-        ("records", &commanded.more_records),
-        ("logins", &commanded.more_logins),
+        ("records", &command_result.more_records),
+        ("logins", &command_result.more_logins),
     ] {
         for (result, count) in more {
             text += &format!(
@@ -382,34 +382,34 @@ pub fn commanded(commanded: &CommandResult) -> String {
             );
         }
     }
-    let is_same = commanded.records.is_empty()
-        && commanded.logins.is_empty()
-        && commanded.sections.is_empty();
-    match commanded.closes_at {
+    let is_same = command_result.records.is_empty()
+        && command_result.logins.is_empty()
+        && command_result.sections.is_empty();
+    match command_result.closes_at {
         None if is_same => {
-            text += "nothing differs\n";
+            text += "no changes\n";
         }
         None => {}
         Some(0) => text += "the day stays open until an operator closes it, or until its end\n",
         Some(at) => text += &format!("the day closes at {}\n", Utc(at)),
     }
-    for note in &commanded.notes {
+    for note in &command_result.notes {
         text += &format!("{}\n", escaped(note));
     }
-    if !commanded.sections.is_empty() {
-        let sections = commanded.sections.join(", ");
-        text += &format!("differs, and counts at once: {sections}\n");
+    if !command_result.sections.is_empty() {
+        let sections = command_result.sections.join(", ");
+        text += &format!("changed, effective immediately: {sections}\n");
     }
-    if !commanded.restart_needed.is_empty() {
-        let sections = commanded.restart_needed.join(", ");
+    if !command_result.restart_needed.is_empty() {
+        let sections = command_result.restart_needed.join(", ");
         text += &format!("needs a restart: {sections}\n");
     }
     text
 }
 
 /// Returns an error with exit code 1 unless every record was applied, or was only proposed.
-pub fn verdict(commanded: &CommandResult) -> Result<(), Fatal> {
-    let count = |result| commanded.count(result);
+pub fn verdict(command_result: &CommandResult) -> Result<(), Fatal> {
+    let count = |result| command_result.count(result);
     let refused = count(RecordOutcome::Refused) + count(RecordOutcome::Reverted);
     let unknown = count(RecordOutcome::Unknown);
     if refused + unknown == 0 {
@@ -419,13 +419,12 @@ pub fn verdict(commanded: &CommandResult) -> Result<(), Fatal> {
         0 => ExitCode::CheckFailed,
         _ => ExitCode::Unconfirmed,
     };
-    let count = commanded.records.len() as u64 + commanded.more_records.values().sum::<u64>();
+    let count =
+        command_result.records.len() as u64 + command_result.more_records.values().sum::<u64>();
     let what = match (refused, unknown) {
         (_, 0) => format!("admin: refused: {refused} of {count} records"),
-        (0, _) => format!("admin: not known what became of {unknown} of {count} records"),
-        _ => format!(
-            "admin: refused: {refused} of {count} records; not known what became of {unknown}"
-        ),
+        (0, _) => format!("admin: result unknown for {unknown} of {count} records"),
+        _ => format!("admin: refused: {refused} of {count} records; result unknown for {unknown}"),
     };
     Err(Fatal::new(code, what))
 }
@@ -434,18 +433,18 @@ pub fn verdict(commanded: &CommandResult) -> Result<(), Fatal> {
 mod tests {
     use super::*;
 
-    /// Story: a guard took an activation back before the node answered. The answer said "applied", and a script believed that
-    /// the new rule was in force. Then it said "refused", and the demo took its own guard for a failure.
+    /// Regression: a guard reverted an activation before the reply was sent. Reporting "applied"
+    /// misled a script, and reporting "refused" made the demo treat its own guard as a failure.
     #[test]
-    fn a_change_that_was_taken_back_at_once_is_neither_applied_nor_refused() {
-        let commanded = |outcome: &str| -> CommandResult {
+    fn reverted_change_has_its_own_outcome() {
+        let command_result = |outcome: &str| -> CommandResult {
             let record = format!(
                 r#"{{"kind":"activate_feature","sequence":7,"outcome":"{outcome}","record":""}}"#
             );
             serde_json::from_str(&format!(r#"{{"records":[{record}]}}"#)).unwrap()
         };
-        assert!(verdict(&commanded("applied")).is_ok());
-        let reverted = commanded("reverted");
+        assert!(verdict(&command_result("applied")).is_ok());
+        let reverted = command_result("reverted");
         assert_eq!(verdict(&reverted).unwrap_err().code, ExitCode::CheckFailed);
         assert_eq!(outcome(reverted.records[0].outcome), "reverted");
     }

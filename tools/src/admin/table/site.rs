@@ -1,27 +1,30 @@
-//! What a loss of the site would cost now, and what would keep a standby from taking over, in `cluster status`.
+//! The disaster recovery lines of `cluster status`: the current RPO, and each standby's readiness
+//! for failover.
 
 use lockstep_api::admin::protocol::{ClusterView, FencedView, MemberView, PromotionView};
 use lockstep_runtime::clock::{SKEW_NS_MAX, signed_span};
 
-/// A standby that lacks records for longer does not keep up.
+/// A standby with more replication lag than this is not keeping up.
 const LAG_MS_MAX: u64 = 1_000;
 
-/// What would keep a standby from taking over well, and what to do about it.
+/// A reason why a standby is not ready for failover, with its remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Hindrance {
+pub struct FailoverBlocker {
     pub what: String,
     pub remedy: &'static str,
 }
 
-/// A line for each standby, or for the node that answers if it could go on alone.
+/// A line for each standby, or the promotion preview of the responding node.
 pub fn lines(view: &ClusterView) -> String {
     let standbys = view.members.iter().filter(|member| member.standby);
     let is_leader = view.leader == Some(view.node);
     let mut text = String::new();
     for member in standbys {
         match (is_leader, &view.promotion) {
-            (true, _) => text += &of_standby(view, member),
-            (false, Some(promotion)) if member.node == view.node => text += &of_this(promotion),
+            (true, _) => text += &standby_lines(view, member),
+            (false, Some(promotion)) if member.node == view.node => {
+                text += &promotion_preview(promotion)
+            }
             _ => {}
         }
     }
@@ -29,78 +32,87 @@ pub fn lines(view: &ClusterView) -> String {
         text += &format!("`lockstep cluster switch-site` WOULD BE REFUSED NOW: {why}.\n");
     }
     if !is_leader && view.leader.is_none() && text.is_empty() {
-        text = view.promotion.as_ref().map(of_this).unwrap_or_default();
+        text = view
+            .promotion
+            .as_ref()
+            .map(promotion_preview)
+            .unwrap_or_default();
     }
-    view.fenced.iter().for_each(|node| text += &cut_off(node));
+    view.fenced
+        .iter()
+        .for_each(|node| text += &fenced_node(node));
     text
 }
 
-/// A node of a site that was cut off, and what is left to do about it.
-fn cut_off(view: &FencedView) -> String {
+/// The state of a fenced node, and the operator's next step.
+fn fenced_node(view: &FencedView) -> String {
     let FencedView { node, notified, .. } = view;
     if *notified {
         return format!(
-            "Node {node} was cut off, and has heard that the group has gone on without it. `lockstep cluster rejoin` there brings its machine \
-             back. If it never comes back: `lockstep cluster remove {node}`.\n"
+            "Node {node} is fenced and has been notified. To bring it back, run `lockstep cluster rejoin` on it. If it never \
+             returns: `lockstep cluster remove {node}`.\n"
         );
     }
     let when = match (&view.address, &view.error) {
         (None, _) => {
-            "nobody knows its address, so nobody can tell it: make sure that it does not start"
+            "its address is unknown, so it cannot be notified; make sure that it does not start"
                 .to_owned()
         }
         (Some(address), None) => {
-            format!("{address} does not answer; this group tells it as soon as it does")
+            format!("{address} does not respond; it will be notified as soon as it does")
         }
-        (Some(address), Some(why)) => format!("{address} answers, but {why}"),
+        (Some(address), Some(why)) => format!("{address} responds, but {why}"),
     };
     format!(
-        "NODE {node} WAS CUT OFF AND HAS NOT HEARD YET that the group has gone on without it: {when}. If it never comes back: `lockstep \
+        "NODE {node} IS FENCED BUT NOT YET NOTIFIED: {when}. If it never returns: `lockstep \
          cluster remove {node}`.\n"
     )
 }
 
-/// As the leader sees it.
-fn of_standby(view: &ClusterView, member: &MemberView) -> String {
+/// A standby's readiness, as seen by the leader.
+fn standby_lines(view: &ClusterView, member: &MemberView) -> String {
     let node = member.node;
-    let all = hindrances(view, member);
+    let all = failover_blockers(view, member);
     if all.is_empty() {
         return format!(
-            "If this site were lost now, and standby {node} went on alone: {}.\n",
+            "If this site were lost now and standby {node} were promoted: {}.\n",
             loss(member)
         );
     }
-    let lines = all.into_iter().map(|Hindrance { what, remedy }| {
-        format!("STANDBY {node} COULD NOT TAKE OVER WELL: {what}. {remedy}.\n")
+    let lines = all.into_iter().map(|FailoverBlocker { what, remedy }| {
+        format!("STANDBY {node} IS NOT READY FOR FAILOVER: {what}. {remedy}.\n")
     });
     lines.collect()
 }
 
-/// What would be lost if this site were lost now, and the standby went on alone.
+/// The data loss if this site were lost now and the standby promoted.
 pub fn loss(member: &MemberView) -> String {
     match (member.lag_records, member.lag_ms) {
         (Some(0), _) => "nothing would be lost".to_owned(),
-        (Some(lacks), Some(ms)) => format!("{lacks} records of the last {ms} ms would be lost"),
-        _ => "it is not known yet what would be lost".to_owned(),
+        (Some(lag), Some(ms)) => format!("{lag} records of the last {ms} ms would be lost"),
+        _ => "the data loss is not known yet".to_owned(),
     }
 }
 
-/// All that would keep a switch to this standby from working well. `view`: of the leader.
-pub fn hindrances(view: &ClusterView, standby: &MemberView) -> Vec<Hindrance> {
+/// All reasons why a standby is not ready for failover. `view` must be the leader's.
+pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<FailoverBlocker> {
     let mut all = Vec::new();
-    let mut add = |what: String, remedy| all.push(Hindrance { what, remedy });
+    let mut add = |what: String, remedy| all.push(FailoverBlocker { what, remedy });
     if !standby.connected {
         let why = standby.error.clone();
         let why = why.unwrap_or_else(|| "it is not connected".to_owned());
-        add(why, "Start it, or mend the network to it");
+        add(why, "Start it, or repair the network to it");
         return all;
     }
     for problem in &standby.problems {
         add(problem.clone(), remedy(problem));
     }
     if standby.clients.is_empty() {
-        let remedy = "Put it into `cluster.nodes` of this node's file, with `clients`";
-        add("clients are not told its address".to_owned(), remedy);
+        let remedy = "Add it to `cluster.nodes` in this node's configuration, with `clients`";
+        add(
+            "its address is not advertised to clients".to_owned(),
+            remedy,
+        );
     }
     let mut members = view.members.iter();
     let this = members.find(|member| member.node == view.node);
@@ -111,40 +123,42 @@ pub fn hindrances(view: &ClusterView, standby: &MemberView) -> Vec<Hindrance> {
         add(what, "Install the same release on both (docs/upgrade.md)");
     }
     if let Some(ms) = standby.lag_ms.filter(|ms| *ms > LAG_MS_MAX) {
-        let what = format!("it lacks records of the last {ms} ms");
-        add(
-            what,
-            "Look at the load of the network to it, and of its disk",
-        );
+        let what = format!("its replication lag is {ms} ms");
+        add(what, "Check the load on its network link and its disk");
     }
     all
 }
 
-/// What to do about a member's problem, which its view names.
+/// The remedy for an entry of [`MemberView::problems`].
 fn remedy(problem: &str) -> &'static str {
     match problem {
-        MemberView::ENGINE_LAGGING => "Its processor is too slow or too busy: look at its load",
-        MemberView::DISK_FAILING => "Its disk hangs or is nearly full: make room, or replace it",
+        MemberView::ENGINE_LAGGING => "Its CPU is too slow or too busy: check its load",
+        MemberView::DISK_FAILING => {
+            "Its disk hangs or is nearly full: free up space, or replace the disk"
+        }
         MemberView::CLOCK_SKEW | MemberView::NO_CLUSTER_TIME => {
             "Correct its time synchronisation (`chronyc tracking` there)"
         }
-        MemberView::CATCHING_UP => "It still gets the log and the streams: wait until it has them",
+        MemberView::CATCHING_UP => {
+            "It is still receiving the log and the streams: wait until it has caught up"
+        }
         MemberView::BOOTSTRAPPING => {
-            "Start the nodes that it has not met, or mend the network to them"
+            "Start the peers that it has not connected to yet, or repair the network to them"
         }
         MemberView::DATA_LOSS => "Leave it connected until it has caught up",
-        _ => "Put a new node in its place (docs/cluster.md)",
+        _ => "Replace it with a new node (docs/cluster.md)",
     }
 }
 
-/// What an operator must know before anything else. For a node that has only lost its links, this is the usual case.
-pub fn may_trade(promotion: &PromotionView) -> String {
+/// The split-brain warning, which is printed first. Unreachable voters are usually still trading if
+/// this node is merely partitioned.
+pub fn split_brain_warning(promotion: &PromotionView) -> String {
     let away: Vec<_> = promotion.unreachable.iter().map(u64::to_string).collect();
     match away.is_empty() {
         true => String::new(),
         false => format!(
-            "THE NODES {} MAY BE TRADING WITHOUT THIS ONE: ask `lockstep cluster status` there first. If they trade, nothing is lost, and this node must \
-             not go on alone.\n",
+            "NODES {} MAY BE TRADING WITHOUT THIS ONE: run `lockstep cluster status` there first. If they are trading, nothing is lost, and \
+             this node must not be promoted.\n",
             away.join(", ")
         ),
     }
@@ -164,24 +178,26 @@ pub fn time_step(promotion: &PromotionView) -> String {
     format!("Venue time steps by {step} from the last record to {source}")
 }
 
-/// As the node itself knows it.
-fn of_this(promotion: &PromotionView) -> String {
+/// The promotion preview of the responding node.
+fn promotion_preview(promotion: &PromotionView) -> String {
     if !promotion.synced {
-        return "This node could NOT go on alone: it does not have the group's log yet.\n"
+        return "This node CANNOT be promoted: it does not have the cluster's log yet.\n"
             .to_owned();
     }
-    let may_trade = may_trade(promotion);
+    let split_brain_warning = split_brain_warning(promotion);
     let lost = match promotion.lag_records {
-        0 => "no record that it knows of would be lost".to_owned(),
-        lacks => format!("{lacks} records of {} ms would be lost", promotion.lag_ms),
+        0 => "no known record would be lost".to_owned(),
+        lag => format!("{lag} records ({} ms) would be lost", promotion.lag_ms),
     };
-    let silent = match promotion.last_contact_ms {
-        Some(ms) => format!("voters were last heard {ms} ms ago"),
-        None => "no voter was heard since its start".to_owned(),
+    let last_contact = match promotion.last_contact_ms {
+        Some(ms) => format!("last contact with a voter {ms} ms ago"),
+        None => "no contact with a voter since it started".to_owned(),
     };
     let ready = match promotion.unapplied {
         0 => "its state is ready, so clients could log in within milliseconds".to_owned(),
         batches => format!("it would have to apply {batches} batches first"),
     };
-    format!("{may_trade}If this node went on alone now: {lost} ({silent}); {ready}.\n")
+    format!(
+        "{split_brain_warning}If this node were promoted now: {lost} ({last_contact}); {ready}.\n"
+    )
 }

@@ -77,7 +77,7 @@ pub struct SwitchSite {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 #[command(arg = Arg::new("force").long("force").action(ArgAction::SetTrue).required(true)
-    .help("Accept that records which only the other nodes have are lost"))]
+    .help("Accept the loss of records that only the other nodes have"))]
 pub struct PromoteNode {
     /// How the other nodes were fenced, so that they acknowledge no more orders. Required, and recorded in the log;
     /// the command line prompts for it.
@@ -246,7 +246,7 @@ pub struct ClusterView {
     pub node: u64,
     pub role: NodeRole,
     pub term: u64,
-    /// Absent if this node knows of no leader.
+    /// Absent if this node has no known leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u64>,
     pub policy: ClusterPolicy,

@@ -169,9 +169,9 @@ commands! {
         #[command(name = "day")]
         ShowDay -> DayView, VIEW;
 
-        /// The capacities in force: orders, instruments, sessions and so on.
-        #[command(name = "bounds")]
-        ShowBounds -> BoundsView, VIEW;
+        /// The current capacities: orders, instruments, sessions and so on.
+        #[command(name = "capacity")]
+        ShowCapacity -> CapacityView, VIEW;
 
         /// The node's counters.
         #[command(name = "counters")]
@@ -221,7 +221,7 @@ commands! {
         #[command(name = "trade")]
         ShowTrade(ShowTrade) -> TradeView, VIEW;
 
-        /// Which sessions use kernel bypass, and why the others do not.
+        /// The data path of each session, and the reason for any kernel fallback.
         #[command(name = "bypass")]
         ShowBypass -> BypassStatus, VIEW;
 

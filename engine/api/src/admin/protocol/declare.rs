@@ -78,7 +78,8 @@ impl Declaration {
     }
 }
 
-/// Declares `Command`, and one clap enum per group of rows. A row is `Variant(Arguments) -> Reply, attributes;`.
+/// Declares `Command`, and one clap enum per block of rows. A row is `Variant(Arguments) -> Reply,
+/// attributes;`.
 macro_rules! commands {
     ($(
         $(#[doc = $group_doc:tt])*

@@ -167,7 +167,7 @@ impl FromStr for FeatureGuard {
                 let code = u16::from_str_radix(code, 16).map_err(|_| invalid())?;
                 if !RejectReason::ALL.iter().any(|known| *known as u16 == code) {
                     return Err(format!(
-                        "`{event}`: no request is rejected with this code; docs/wire-protocol.md lists all"
+                        "`{event}`: unknown reject code; see docs/wire-protocol.md"
                     ));
                 }
                 (FeatureEvent::Rejects, Some(code))
@@ -352,11 +352,11 @@ pub struct FeatureChecked {
 }
 
 impl FeatureChecked {
-    /// An order that cannot get its new form forbids the activation.
+    /// Adds the result of the order check. An order that cannot be migrated blocks the activation.
     pub fn add_orders(&mut self, orders: FeatureOrders) {
         if orders.unmigratable != 0 && self.refusal.is_none() {
             self.refusal = Some(format!(
-                "{} live orders cannot get the new field: cancel them first, and report this",
+                "{} live orders cannot be migrated to the new field: cancel them first, and report a bug",
                 orders.unmigratable
             ));
         }

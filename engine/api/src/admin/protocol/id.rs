@@ -25,7 +25,8 @@ impl From<u32> for IdOrName {
 impl FromStr for IdOrName {
     type Err = Infallible;
 
-    /// Digits are always an id. It needs no lookup, so an emergency command depends on as little as possible.
+    /// A string of digits is always an id. An id needs no lookup, which minimises the dependencies
+    /// of an emergency command.
     fn from_str(text: &str) -> Result<Self, Infallible> {
         let is_number = text.bytes().all(|b| b.is_ascii_digit());
         let id = text.parse().ok().filter(|_| is_number);
@@ -44,12 +45,12 @@ impl fmt::Display for IdOrName {
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "a 64-bit number in a string")]
-enum Given {
+enum RawId {
     Text(String),
     Integer(u64),
 }
 
-impl Given {
+impl RawId {
     fn id<E: Error>(self) -> Result<u64, E> {
         match self {
             Self::Integer(id) => Ok(id),
@@ -65,5 +66,5 @@ pub fn serialize<S: Serializer>(id: &u64, to: S) -> Result<S::Ok, S::Error> {
 }
 
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    Given::deserialize(from)?.id()
+    RawId::deserialize(from)?.id()
 }

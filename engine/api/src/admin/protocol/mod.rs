@@ -55,18 +55,21 @@ pub struct Request {
 }
 
 impl Request {
-    /// Reads the content of a frame. The error has the request's id if that could be read.
+    /// Parses a frame's payload. The error carries the request id, if it could be parsed.
     pub fn parse(content: &[u8]) -> Result<Self, (u64, Problem)> {
         let malformed = |e| Problem::new(ProblemCode::Malformed, format!("request: {e}"));
         let request: Self = serde_json::from_slice(content).map_err(|e| (0, malformed(e)))?;
         if request.version != VERSION {
-            let what = format!("version {}; this node speaks {VERSION}", request.version);
+            let what = format!(
+                "unsupported protocol version {}; this node supports {VERSION}",
+                request.version
+            );
             return Err((request.id, Problem::new(ProblemCode::Version, what)));
         }
         Ok(request)
     }
 
-    /// The content of the frame.
+    /// Serializes the request as a frame's payload.
     pub fn content(&self) -> Vec<u8> {
         // The fields are numbers and text, which JSON can always express.
         serde_json::to_vec(self).unwrap_or_default()

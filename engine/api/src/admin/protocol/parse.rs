@@ -30,7 +30,8 @@ pub fn on_off() -> impl TypedValueParser<Value = bool> {
 mod tests {
     use super::*;
 
-    /// Story: the configuration writes 2026-12-18, and `--date` refused this with "invalid digit found in string".
+    /// Regression: `--date` rejected the configuration's format, 2026-12-18, with "invalid digit
+    /// found in string".
     #[test]
     fn parses_dates_with_and_without_dashes() {
         assert_eq!(date("2026-12-18"), Ok(20_261_218));

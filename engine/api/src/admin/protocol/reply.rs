@@ -3,7 +3,7 @@
 use super::*;
 use std::collections::BTreeMap;
 
-/// A reply has another type than the caller expects.
+/// A reply is not of the type that the caller expects.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the reply is not a {0}")]
 pub struct UnexpectedReply(&'static str);
@@ -44,7 +44,7 @@ replies! {
     Records(CommandResult),
     Status(StatusView),
     Day(DayView),
-    Bounds(BoundsView),
+    Capacity(CapacityView),
     Counters(Vec<CounterView>),
     Firms(Vec<FirmView>),
     Sessions(Vec<SessionView>),

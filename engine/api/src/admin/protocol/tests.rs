@@ -6,7 +6,7 @@ fn parse(text: &str) -> Result<Request, (u64, Problem)> {
 }
 
 #[test]
-fn requests_are_what_the_document_says() {
+fn parses_documented_requests() {
     let request = parse(r#"{"version":0,"command":"show_status"}"#).unwrap();
     assert_eq!(
         (request.version, request.id, request.command),
@@ -25,7 +25,7 @@ fn requests_are_what_the_document_says() {
 }
 
 #[test]
-fn what_is_not_a_request_is_an_error() {
+fn rejects_malformed_requests() {
     for text in [
         "",
         "[]",
@@ -74,7 +74,7 @@ fn decodes_a_response_by_the_type_of_its_command() {
     assert!(!round_trip(&Command::ShowSessions, &firms));
 }
 
-/// Parses a command line of one group, as JSON.
+/// Parses a command line with the subcommands `G`, and returns the command as JSON.
 fn command_line<G: clap::Subcommand + Into<Command>>(line: &str) -> Result<String, clap::Error> {
     let parser = G::augment_subcommands(clap::Command::new("lockstep").no_binary_name(true));
     parser.clone().debug_assert();
@@ -148,7 +148,7 @@ fn command_lines_become_requests() {
 }
 
 #[test]
-fn views_never_command() {
+fn classifies_queries_and_commands() {
     assert!(Command::ShowStatus.is_view());
     assert!(Command::Reload(Reload { apply: false }).is_view());
     assert!(!Command::Reload(Reload { apply: true }).is_view());
@@ -166,7 +166,7 @@ fn views_never_command() {
     assert!(Command::ShowSession(ShowSession { session: 1.into() }).is_view());
 }
 
-/// A refusal after the first thousand records must not vanish among those that are only counted.
+/// A refusal after the first thousand records must still be listed.
 #[test]
 fn a_long_response_lists_its_failures_and_counts_every_record() {
     let record = |sequence: u64| Applied {
@@ -197,13 +197,13 @@ fn a_long_response_lists_its_failures_and_counts_every_record() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_the_parser_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn parser_survives_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         let _ = Request::parse(&bytes);
     }
 
     /// A valid request with one wrong byte.
     #[test]
-    fn nor_does_a_request_with_a_wrong_byte(at in 0usize..90, byte in any::<u8>()) {
+    fn parser_survives_corrupted_request(at in 0usize..90, byte in any::<u8>()) {
         let mut bytes =
             br#"{"version":0,"id":3,"command":{"define_instrument":{"id":1,"symbol":"A","tick_size":"0.01","lot_size":1}}}"#.to_vec();
         bytes[at] = byte;

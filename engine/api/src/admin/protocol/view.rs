@@ -32,7 +32,7 @@ pub struct StatusView {
     pub silent: u64,
     /// The order entry state of the venue: `enabled`, `disabled` or `killed`.
     pub entry: String,
-    /// True if the node itself refuses new orders because the disk is nearly full, whatever `entry` says.
+    /// True if the node rejects new orders because the disk is nearly full, regardless of `entry`.
     pub is_cancel_only: bool,
     /// Free bytes on the disk of journal or streams, whichever has less. Absent if it cannot be read.
     pub disk_free_bytes: Option<u64>,
@@ -77,7 +77,7 @@ pub struct DayView {
     /// ns since the Unix epoch.
     pub midnight: u64,
     pub session_name: String,
-    /// Which days the node opens by itself.
+    /// Which days the node opens automatically.
     pub opening: String,
     /// When the open day will be closed, in ns since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,7 +89,7 @@ pub struct DayView {
 
 /// The capacities recorded in the log.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
-pub struct BoundsView {
+pub struct CapacityView {
     pub open_orders_max: u32,
     pub instruments_max: u32,
     pub sessions_max: u32,
@@ -423,6 +423,6 @@ pub struct OrderView {
     pub trigger: Option<u64>,
     pub firm: u32,
     pub client_order_id: String,
-    /// In ns since the Unix epoch; 0 = it never expires by itself.
+    /// In ns since the Unix epoch; 0 = no expiry.
     pub deadline: u64,
 }

@@ -1,6 +1,6 @@
-//! Carries out the commands that change features, one at a time, and says what became of each.
+//! Executes feature changes, one at a time, and reports the result of each.
 
-use super::explain::{Explainer, explain, place, reverted_at_once};
+use super::explain::{Explainer, explain, reverted_at_once, target};
 use super::state::{FeatureSnapshot, symbol_of};
 use super::{check, feature_of};
 use crate::admin::context::{CommandContext, FeatureChanged};
@@ -13,14 +13,15 @@ use lockstep_core::{Feature, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::event::Refusal;
 
-/// How many changes the node remembers, to tell an operator who was quicker. `lockstep feature history` has all.
-const REMEMBERED_MAX: usize = 32;
+/// Number of recent changes kept to attribute concurrent changes. `lockstep feature history` lists
+/// all.
+const RECENT_CHANGES_MAX: usize = 32;
 
 impl CommandContext {
     pub(super) fn explainer(&self) -> Explainer<'_> {
         Explainer {
             day: &self.config.day,
-            by: &self.featured,
+            by: &self.feature_changes,
         }
     }
 
@@ -32,7 +33,7 @@ impl CommandContext {
         if let Command::ActivateFeature(_) = command
             && self.group.is_some()
         {
-            // A member may have come back just now, with another program.
+            // A node may just have restarted with a different binary.
             self.report_members().await;
         }
         let command = &with_known_symbol(&self.queries, command).await?;
@@ -46,12 +47,12 @@ impl CommandContext {
         self.check_request(command, &before, checked.as_ref())?;
         let mut applied = self.log(command, identity).await?;
         let (mut notes, mut waits) = (Vec::new(), false);
-        // If the engine does not answer any more, the result of the records is still known.
+        // Even if this query times out, the results of the records are known.
         if let Ok(after) = FeatureSnapshot::now(&self.queries).await {
             let explainer = self.explainer();
             explain(&explainer, command, &after, &mut applied);
             if let Some(why) = reverted_at_once(command, &after) {
-                // A script must not believe that the new rule is in force.
+                // A script must not conclude that the new value is in force.
                 let done = applied
                     .iter_mut()
                     .filter(|record| record.outcome == RecordOutcome::Applied);
@@ -63,21 +64,24 @@ impl CommandContext {
             if all.all(|record| record.outcome == RecordOutcome::Applied) {
                 notes = explainer.outcome(command, &before, &after, &applied);
                 notes.extend(checked.into_iter().flat_map(|checked| checked.warnings));
-                waits = after.waiting_of(&applied).is_some();
+                waits = after.pending_of(&applied).is_some();
             }
         }
         let done = applied
             .iter()
             .filter(|record| record.outcome == RecordOutcome::Applied);
-        let feature = place(command).map_or(0, |(feature, _)| feature.number);
+        let feature = target(command).map_or(0, |(feature, _)| feature.number);
         let done = done.map(|record| FeatureChanged {
             record: record.sequence,
             feature,
             by: identity.to_owned(),
         });
-        self.featured.extend(done);
-        let forgotten = self.featured.len().saturating_sub(REMEMBERED_MAX);
-        self.featured.drain(..forgotten);
+        self.feature_changes.extend(done);
+        let excess = self
+            .feature_changes
+            .len()
+            .saturating_sub(RECENT_CHANGES_MAX);
+        self.feature_changes.drain(..excess);
         Ok(CommandResult {
             records: applied,
             notes,
@@ -86,23 +90,24 @@ impl CommandContext {
         })
     }
 
-    /// Refuses to take back a value without which an instrument cannot trade. With two operators: refuses what could not be carried out
-    /// anyway, before a second person is called for it, and a confirmation of something else than its operator has seen.
+    /// Refuses to revert an override without which an instrument cannot trade. If two operators are
+    /// required, also refuses a change that would fail anyway, before the second operator is
+    /// called, and a confirmation of a change other than the one displayed.
     fn check_request(
         &self,
         command: &Command,
-        present: &FeatureSnapshot,
+        current: &FeatureSnapshot,
         checked: Option<&FeatureChecked>,
     ) -> Result<(), Problem> {
         let refused = |what: String| Err(Problem::new(ProblemCode::Refused, what));
         match command {
-            Command::ActivateFeature(_) if present.needs_confirmation => {
+            Command::ActivateFeature(_) if current.needs_confirmation => {
                 let why = checked.and_then(|checked| checked.refusal.clone());
                 why.map_or(Ok(()), refused)
             }
-            Command::FinaliseFeature(wanted) if present.needs_confirmation => {
-                let why = why_not_final(present, feature_of(&wanted.name)?);
-                let why = why.map(|why| self.explainer().refusal(why, command, present));
+            Command::FinaliseFeature(wanted) if current.needs_confirmation => {
+                let why = why_not_final(current, feature_of(&wanted.name)?);
+                let why = why.map(|why| self.explainer().refusal(why, command, current));
                 why.map_or(Ok(()), refused)
             }
             Command::RevertFeature(RevertFeature {
@@ -111,28 +116,28 @@ impl CommandContext {
                 planned: false,
                 default,
                 ..
-            }) => match present.needs_own_value(feature_of(name)?, symbol, *default) {
+            }) => match current.needs_override(feature_of(name)?, symbol, *default) {
                 None => Ok(()),
                 Some(why) => refused(format!(
-                    "{}: {symbol} could not trade with the venue's {}. Give it another value (`feature activate {name}=VALUE --symbol \
+                    "{}: {symbol} could not trade with the venue's {}. Set another value (`feature activate {name}=VALUE --symbol \
                      {symbol}`), or raise the venue's first",
                     why.text(),
-                    present.value(feature_of(name)?, None)
+                    current.value(feature_of(name)?, None)
                 )),
             },
-            Command::ConfirmFeature(confirmed) => match &present.pending {
-                Some(asked)
+            Command::ConfirmFeature(confirmed) => match &current.pending {
+                Some(pending)
                     if confirmed
                         .record
-                        .is_some_and(|record| record != asked.record) =>
+                        .is_some_and(|record| record != pending.record) =>
                 {
                     refused(format!(
-                        "another change waits now: {}; nothing was confirmed",
-                        self.explainer().asked(asked)
+                        "a different change is now pending: {}; nothing was confirmed",
+                        self.explainer().describe_pending(pending)
                     ))
                 }
-                Some(asked) if asked.action == PendingAction::Finalise => {
-                    changed_since(present, asked).map_or(Ok(()), refused)
+                Some(pending) if pending.action == PendingAction::Finalise => {
+                    changed_since(current, pending).map_or(Ok(()), refused)
                 }
                 _ => Ok(()),
             },
@@ -141,7 +146,7 @@ impl CommandContext {
     }
 }
 
-/// The command with the instrument's symbol as the venue writes it, so that the answer tells of the right one.
+/// Normalises the symbol's case to the venue's, so that the reply describes the right instrument.
 async fn with_known_symbol(queries: &EngineQueries, command: &Command) -> Result<Command, Problem> {
     let mut command = command.clone();
     let symbol = match &mut command {
@@ -151,11 +156,11 @@ async fn with_known_symbol(queries: &EngineQueries, command: &Command) -> Result
     };
     if let Some(symbol) = symbol {
         let wanted = views::symbol(symbol)?;
-        let look = move |machine: &StateMachine, answer: &mut Option<_>| {
+        let read = move |machine: &StateMachine, result: &mut Option<_>| {
             let found = views::instrument_named(machine, wanted);
-            *answer = Some(found.and_then(|id| symbol_of(machine, id)));
+            *result = Some(found.and_then(|id| symbol_of(machine, id)));
         };
-        let known = queries.ask(None, look).await;
+        let known = queries.ask(None, read).await;
         // If there is none, the command is refused later.
         if let Some(known) = known.flatten().ok_or_else(views::timed_out)? {
             *symbol = known;
@@ -164,29 +169,29 @@ async fn with_known_symbol(queries: &EngineQueries, command: &Command) -> Result
     Ok(command)
 }
 
-/// A request to make a feature final has no value of its own. So it does not count any more after the value has changed.
-fn changed_since(present: &FeatureSnapshot, asked: &PendingChange) -> Option<String> {
-    let name = &asked.feature.as_ref()?.name;
+/// A request to finalise carries no value, so it becomes invalid when the value changes.
+fn changed_since(current: &FeatureSnapshot, pending: &PendingChange) -> Option<String> {
+    let name = &pending.feature.as_ref()?.name;
     let feature = Feature::of_name(name)?;
-    let since = present.state(feature).active?.since;
-    (since.sequence.0 > asked.record).then(|| {
+    let since = current.state(feature).active?.since;
+    (since.sequence.0 > pending.record).then(|| {
         format!(
-            "{name} has changed since {} asked to make it final, and is {} now; nothing was confirmed. Ask again with `lockstep feature \
+            "{name} has changed since {} requested to finalise it, and is {} now; nothing was confirmed. Repeat `lockstep feature \
              finalise {name}`",
-            asked.by,
-            present.value(feature, None)
+            pending.by,
+            current.value(feature, None)
         )
     })
 }
 
-/// Why a feature cannot become final now.
-fn why_not_final(present: &FeatureSnapshot, feature: &Feature) -> Option<Refusal> {
+/// Why a feature cannot be finalised now.
+fn why_not_final(current: &FeatureSnapshot, feature: &Feature) -> Option<Refusal> {
     let needed = Feature::of_number(feature.needs);
-    if present.state(feature).active.is_none() {
+    if current.state(feature).active.is_none() {
         Some(Refusal::FeatureInactive)
-    } else if present.is_final(feature) {
+    } else if current.is_final(feature) {
         Some(Refusal::FeatureFinal)
-    } else if needed.is_some_and(|needed| !present.is_final(needed)) {
+    } else if needed.is_some_and(|needed| !current.is_final(needed)) {
         Some(Refusal::FeatureNeeds)
     } else {
         None

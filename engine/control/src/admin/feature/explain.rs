@@ -1,5 +1,5 @@
-//! Tells operators in words what became of a command: what is in force now, whose change it replaced, or why it was refused
-//! and what to do.
+//! Describes the result of a feature command: the value now in force and whose change it replaced,
+//! or the reason for a refusal and the remedy.
 
 use super::feature_of;
 use super::state::{FeatureSnapshot, earlier_value};
@@ -17,16 +17,16 @@ use lockstep_core::{
 use lockstep_record::event::Refusal;
 use lockstep_runtime::notation::feature_value;
 
-/// What is needed to say who did what and when.
+/// Context for attributing changes to an operator and a time.
 #[derive(Clone, Copy)]
 pub(in crate::admin) struct Explainer<'a> {
     pub day: &'a DayConfig,
-    /// The last changes that this node has carried out.
+    /// Recent changes executed by this node.
     pub by: &'a [FeatureChanged],
 }
 
-/// The feature and the instrument of a command. `None`: it is about the number of operators, or about no feature.
-pub(super) fn place(command: &Command) -> Option<(&'static Feature, Option<&str>)> {
+/// The feature and instrument that a command targets. `None` if it names no known feature.
+pub(super) fn target(command: &Command) -> Option<(&'static Feature, Option<&str>)> {
     let (name, symbol) = match command {
         Command::ActivateFeature(wanted) => (&wanted.name, &wanted.symbol),
         Command::RevertFeature(wanted) => (&wanted.name, &wanted.symbol),
@@ -37,9 +37,9 @@ pub(super) fn place(command: &Command) -> Option<(&'static Feature, Option<&str>
     Some((feature_of(name).ok()?, symbol.as_deref()))
 }
 
-/// The command with which an operator has asked for something.
-fn command_of(asked: &PendingChange) -> String {
-    match (&asked.feature, asked.action) {
+/// The command line that requested a pending change.
+fn command_of(pending: &PendingChange) -> String {
+    match (&pending.feature, pending.action) {
         (Some(feature), PendingAction::Finalise) => format!("feature finalise {}", feature.name),
         (Some(feature), PendingAction::Revert) => format!("feature revert {}", feature.name),
         (Some(feature), _) => format!("feature activate {}={}", feature.name, feature.value),
@@ -48,7 +48,7 @@ fn command_of(asked: &PendingChange) -> String {
 }
 
 impl Explainer<'_> {
-    /// Since when something is in force, and who gave the command, if this node knows.
+    /// Formats when a value took effect, and its operator if known.
     fn since(&self, feature: &Feature, since: Since) -> String {
         let (record, at) = (since.sequence, clock_text(self.day, since.timestamp.0));
         // A planned change takes effect after any record, also after one that changed another feature.
@@ -56,7 +56,7 @@ impl Explainer<'_> {
             |known: &&FeatureChanged| (known.record, known.feature) == (record.0, feature.number);
         let who = self.by.iter().find(is_this);
         let who = who.map_or_else(
-            || "; `lockstep feature history` says who set it".to_owned(),
+            || "; `lockstep feature history` shows who set it".to_owned(),
             |changed| format!(", by {}", changed.by),
         );
         format!("since record {record} at {at}{who}")
@@ -69,52 +69,50 @@ impl Explainer<'_> {
         }
     }
 
-    /// The value that a planned change brings, and when.
+    /// Formats the value and time of a planned change.
     fn plan(&self, feature: &Feature, planned: &Planned) -> String {
         let value = feature_value(feature, planned.value.unwrap_or(feature.default));
         format!("{value} {}", self.at(super::time_of(planned.at)))
     }
 
-    /// What another operator has asked for, and when.
-    pub fn asked(&self, asked: &PendingChange) -> String {
-        let what = match (&asked.feature, asked.action) {
+    /// Formats a pending change with its operator and time.
+    pub fn describe_pending(&self, pending: &PendingChange) -> String {
+        let what = match (&pending.feature, pending.action) {
             (Some(feature), PendingAction::Finalise) => {
-                format!(
-                    "that {} keeps the value {} for ever",
-                    feature.name, feature.value
-                )
+                format!("finalising {} at {}", feature.name, feature.value)
             }
             (Some(feature), _) => {
                 let symbol = feature.symbol.as_ref();
                 let symbol = symbol.map_or_else(String::new, |symbol| format!(" for {symbol}"));
                 format!("{}={}{symbol}", feature.name, feature.value)
             }
-            (None, _) => "that one operator is enough again".to_owned(),
+            (None, _) => "a return to one operator".to_owned(),
         };
-        let at = clock_text(self.day, asked.until.saturating_sub(CONFIRMATION_TIME));
-        format!("{} asked for {what} at {at}", asked.by)
+        let at = clock_text(self.day, pending.until.saturating_sub(CONFIRMATION_TIME));
+        format!("{} requested {what} at {at}", pending.by)
     }
 
-    /// Why the state machine refused a command, and what to do. `present`: the state that refused it.
-    pub fn refusal(&self, why: Refusal, command: &Command, present: &FeatureSnapshot) -> String {
+    /// Why the state machine refused a command, and the remedy. `current` is the state that refused
+    /// it.
+    pub fn refusal(&self, why: Refusal, command: &Command, current: &FeatureSnapshot) -> String {
         let general = why.text();
-        match (why, &present.pending) {
-            (Refusal::FeaturePending, Some(asked)) => {
-                return format!("{general}: {}", self.asked(asked));
+        match (why, &current.pending) {
+            (Refusal::FeaturePending, Some(pending)) => {
+                return format!("{general}: {}", self.describe_pending(pending));
             }
             (Refusal::FeatureNotPending, _) => {
-                return format!("{general}; `lockstep feature operators` shows what does");
+                return format!("{general}; `lockstep feature operators` shows the pending change");
             }
-            (Refusal::FeatureSameOperator, Some(asked)) => {
-                return format!("{general}: {}", self.asked(asked));
+            (Refusal::FeatureSameOperator, Some(pending)) => {
+                return format!("{general}: {}", self.describe_pending(pending));
             }
             _ => {}
         }
-        let Some((feature, symbol)) = place(command) else {
+        let Some((feature, symbol)) = target(command) else {
             return general.to_owned();
         };
         let (name, text) = (feature.name, |value| feature_value(feature, value));
-        let active = present.state(feature).active;
+        let active = current.state(feature).active;
         let needed = Feature::of_number(feature.needs).map_or("", |needed| needed.name);
         match (why, command) {
             (Refusal::Value, _) => {
@@ -127,13 +125,13 @@ impl Explainer<'_> {
             (Refusal::FeatureUnchanged, _) => match (symbol, active) {
                 (Some(symbol), _) => format!(
                     "{name} is {} for {symbol} already",
-                    present.value(feature, Some(symbol))
+                    current.value(feature, Some(symbol))
                 ),
                 (None, Some(active)) => {
-                    let plan = present.state(feature).planned.map_or_else(String::new, |planned| {
+                    let plan = current.state(feature).planned.map_or_else(String::new, |planned| {
                         let plan = self.plan(feature, &planned);
                         format!(
-                            "; it will be {plan}, unless you give `lockstep feature revert {name} --planned`"
+                            "; it will be {plan}, unless you run `lockstep feature revert {name} --planned`"
                         )
                     });
                     format!("{general} {}{plan}", self.since(feature, active.since))
@@ -148,7 +146,7 @@ impl Explainer<'_> {
                 format!("{general}, so a guard of {name} would have nothing to revert")
             }
             (Refusal::FeatureRestored, _) if symbol.is_some() => {
-                let (value, venue) = (present.value(feature, symbol), present.value(feature, None));
+                let (value, venue) = (current.value(feature, symbol), current.value(feature, None));
                 let symbol = symbol.unwrap_or_default();
                 format!(
                     "{general}: {name} is {value} for {symbol}; `lockstep feature revert {name} --symbol {symbol} --default` gives it the \
@@ -159,7 +157,7 @@ impl Explainer<'_> {
                 "{general}: window and lifetime must be above 0, and firms 1 to {GUARD_FIRMS_MAX}"
             ),
             (Refusal::FeatureNode, Command::ActivateFeature(wanted)) => {
-                let node = super::unknown_node(&present.members, &wanted.without).unwrap_or(0);
+                let node = super::unknown_node(&current.members, &wanted.without).unwrap_or(0);
                 format!(
                     "node {node} is not in the cluster: `lockstep feature nodes` lists the nodes that `--without` can name"
                 )
@@ -168,13 +166,13 @@ impl Explainer<'_> {
                 let since =
                     active.map_or_else(String::new, |active| self.since(feature, active.since));
                 format!(
-                    "{general}: {name} is {} {since}; `lockstep feature revert {name} --default` ends this too, and then it is {}",
-                    present.value(feature, None),
+                    "{general}: {name} is {} {since}; `lockstep feature revert {name} --default` deactivates it, which makes it {}",
+                    current.value(feature, None),
                     text(feature.default)
                 )
             }
             (Refusal::FeatureInactive, Command::RevertFeature(wanted)) if wanted.planned => {
-                format!("no change of {name} is planned or waits for a confirmation")
+                format!("no change of {name} is planned or awaiting confirmation")
             }
             (Refusal::FeatureInactive, Command::FinaliseFeature(_)) => {
                 format!("{name} is not active: activate it first")
@@ -187,22 +185,20 @@ impl Explainer<'_> {
                 format!("{general}: choose a higher value")
             }
             (Refusal::FeatureTime, _) => {
-                format!("{general}: choose a later one, or leave `--at` out")
+                format!("{general}: choose a later one, or omit `--at`")
             }
-            (Refusal::FeatureFinal, _) => format!("{name} is final: it keeps its value for ever"),
+            (Refusal::FeatureFinal, _) => format!("{name} is final: its value cannot change"),
             (Refusal::FeatureNeeds, Command::FinaliseFeature(_)) => {
-                format!("{name} needs {needed}: make that one final first")
+                format!("{name} needs {needed}: finalise that first")
             }
             (Refusal::FeatureNeeds, _) => {
-                format!(
-                    "{name} needs {needed}: activate that one first, or plan it for the same time"
-                )
+                format!("{name} needs {needed}: activate that first, or plan it for the same time")
             }
             (Refusal::FeatureScope, _) if symbol.is_some() && !feature.per_instrument => {
-                format!("{name} applies to the whole venue: leave `--symbol` out")
+                format!("{name} applies to the whole venue: omit `--symbol`")
             }
             (Refusal::FeatureMember, Command::ActivateFeature(wanted)) => {
-                let lacks = super::lacking_member(&present.members, feature, &wanted.without);
+                let lacks = super::blocking_node(&current.members, feature, &wanted.without);
                 lacks.map_or_else(
                     || general.to_owned(),
                     |member| members::explained(member, feature),
@@ -212,7 +208,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// What is in force after a command that was applied. `applied`: its records.
+    /// Describes what is in force after a command was applied. `applied` holds its records.
     pub fn outcome(
         &self,
         command: &Command,
@@ -220,25 +216,25 @@ impl Explainer<'_> {
         after: &FeatureSnapshot,
         applied: &[Applied],
     ) -> Vec<String> {
-        if let Some(asked) = after.waiting_of(applied) {
-            let name = asked.feature.as_ref().map_or("operators", |f| &*f.name);
-            let mut told = vec![format!(
+        if let Some(pending) = after.pending_of(applied) {
+            let name = pending.feature.as_ref().map_or("operators", |f| &*f.name);
+            let mut lines = vec![format!(
                 "it has no effect until another user confirms it within ten minutes: `lockstep feature confirm {name}`"
             )];
-            if asked.action == PendingAction::Revert {
-                told.push(
+            if pending.action == PendingAction::Revert {
+                lines.push(
                     "one operator can only undo a feature's latest change, within 24 hours; every other revert needs two".to_owned(),
                 );
             }
             if let Some(replaced) = &before.pending {
-                told.push(format!(
-                    "it takes the place of `{}`, for which you had asked: nobody can confirm that any more",
+                lines.push(format!(
+                    "it replaces your pending `{}`, which can no longer be confirmed",
                     command_of(replaced)
                 ));
             }
-            return told;
+            return lines;
         }
-        let Some((feature, symbol)) = place(command) else {
+        let Some((feature, symbol)) = target(command) else {
             let count = if after.needs_confirmation {
                 "two operators"
             } else {
@@ -250,32 +246,32 @@ impl Explainer<'_> {
         let confirmed = before
             .pending
             .as_ref()
-            .and_then(|asked| asked.feature.as_ref());
+            .and_then(|pending| pending.feature.as_ref());
         let symbol = match command {
             Command::ConfirmFeature(_) => confirmed.and_then(|change| change.symbol.as_deref()),
             _ => symbol,
         };
         let scope = symbol.map_or_else(String::new, |symbol| format!(" for {symbol}"));
         let name = format!("{}{scope}", feature.name);
-        let [old, new] = [before, after].map(|present| present.value(feature, symbol));
+        let [old, new] = [before, after].map(|current| current.value(feature, symbol));
         let (was, is) = (before.state(feature), after.state(feature));
         let is_revert = matches!(command, Command::RevertFeature(_));
-        let mut told = Vec::new();
+        let mut lines = Vec::new();
         match is.planned {
             Some(planned) if symbol.is_none() && was.planned != is.planned => {
                 let plan = self.plan(feature, &planned);
-                told.push(format!("{name} will be {plan}; until then it is {new}"));
+                lines.push(format!("{name} will be {plan}; until then it is {new}"));
             }
             _ if after.is_final(feature) && !before.is_final(feature) => {
-                told.push(format!("{name} is {new} for ever"));
+                lines.push(format!("{name} is {new} permanently"));
             }
-            _ if old == new => told.push(format!("{name} is {new}, as before")),
+            _ if old == new => lines.push(format!("{name} is {new}, as before")),
             _ if is_revert && symbol.is_none() && is.active.is_none() => {
-                told.push(format!(
+                lines.push(format!(
                     "{name} is {new}, as without the feature; it was {old}"
                 ));
             }
-            _ => told.push(format!("{name} is {new}; it was {old}")),
+            _ => lines.push(format!("{name} is {new}; it was {old}")),
         }
         let own = after.overrides(feature);
         if symbol.is_none() && !own.is_empty() {
@@ -287,62 +283,62 @@ impl Explainer<'_> {
                 true => "until they are retired",
                 false => "`--symbol` changes it",
             };
-            told.push(format!(
+            lines.push(format!(
                 "instruments with another value keep it: {own}; {until}"
             ));
         }
         if is_revert && before.pending.is_some() && after.pending.is_none() {
-            told.push("what waited for a confirmation is withdrawn".to_owned());
+            lines.push("the pending change is withdrawn".to_owned());
         }
         let is_activation = matches!(command, Command::ActivateFeature(_));
         if symbol.is_none() && is_activation {
-            // Another operator may have been quicker, and must not be overruled unseen.
+            // A concurrent change by another operator must not be overwritten unnoticed.
             if let Some(active) = was.active {
-                told.push(format!(
+                lines.push(format!(
                     "it was {old} {}",
                     self.since(feature, active.since)
                 ));
                 let had_guards = active.guards.iter().next().is_some();
                 let has_none = is.active.is_some_and(|active| active.guards.is_empty());
                 if had_guards && has_none && old == new {
-                    told.push("its guards are removed".to_owned());
+                    lines.push("its guards are removed".to_owned());
                 } else if had_guards && has_none {
-                    told.push(format!(
-                        "the guards of the value before are gone: `lockstep feature activate {}={new} --guard …` sets new ones",
+                    lines.push(format!(
+                        "the previous value's guards are removed: `lockstep feature activate {}={new} --guard …` sets new ones",
                         feature.name
                     ));
                 }
             }
         }
-        // Other guards for the value in force leave a planned change as it is.
+        // Changing only the guards of the current value keeps a planned change.
         let planned = was.planned.filter(|_| was.planned != is.planned);
         if let Some(planned) = planned.filter(|_| symbol.is_none()) {
             let (plan, since) = (
                 self.plan(feature, &planned),
                 self.since(feature, planned.since),
             );
-            told.push(match is.planned {
+            lines.push(match is.planned {
                 Some(_) => format!("it replaces a change to {plan}, planned {since}"),
                 None => {
-                    format!("a change to {plan} will not come any more; it was planned {since}")
+                    format!("the change to {plan} is cancelled; it was planned {since}")
                 }
             });
         }
         if !is_revert && symbol.is_none() {
-            told.extend(way_back(feature, is));
+            lines.extend(revert_note(feature, is));
         }
-        told
+        lines
     }
 }
 
-/// To which value a guard or a revert goes back, where this is not clear from the rest of the answer.
-fn way_back(feature: &Feature, is: &FeatureState) -> Option<String> {
+/// The value that a guard would restore, unless the rest of the reply makes it clear.
+fn revert_note(feature: &Feature, is: &FeatureState) -> Option<String> {
     let has_guards = |guards: &Guards| guards.iter().any(|guard| !guard.warn_only);
     if is
         .planned
         .is_some_and(|planned| has_guards(&planned.guards))
     {
-        return Some("its guards will bring back the value that is in force before it".to_owned());
+        return Some("its guards will restore the value in force before it".to_owned());
     }
     let active = is
         .active
@@ -354,32 +350,34 @@ fn way_back(feature: &Feature, is: &FeatureState) -> Option<String> {
         PreviousValue::Inactive | PreviousValue::Restored => ", as without the feature",
     };
     Some(format!(
-        "if a guard is exceeded, it is {value} again{without}"
+        "if a guard is exceeded, it reverts to {value}{without}"
     ))
 }
 
-/// Why an activation that was applied is not in force, if it should be. Then a guard has taken it back already.
+/// Explains an activation that was applied but is not in force, because it has already been
+/// reverted.
 pub(super) fn reverted_at_once(command: &Command, after: &FeatureSnapshot) -> Option<String> {
     let Command::ActivateFeature(wanted) = command else {
         return None;
     };
-    let (feature, value) = super::asked(wanted).ok()?;
+    let (feature, value) = super::parse_value(wanted).ok()?;
     let state = after.state(feature);
-    let is_elsewhere = wanted.symbol.is_some() || after.pending.is_some() || wanted.at.is_some();
-    let is_gone = after.features.value(feature) != value && state.planned.is_none();
-    (is_gone && !is_elsewhere).then(|| {
+    let is_deferred_or_scoped =
+        wanted.symbol.is_some() || after.pending.is_some() || wanted.at.is_some();
+    let is_reverted = after.features.value(feature) != value && state.planned.is_none();
+    (is_reverted && !is_deferred_or_scoped).then(|| {
         format!(
-            "{} took effect, and was reverted at once: by a guard, or by another operator; `lockstep feature history` says why",
+            "{} took effect but was immediately reverted by a guard or another operator; see `lockstep feature history`",
             feature.name
         )
     })
 }
 
-/// Replaces the reason of a refused record by one that also says what to do.
+/// Replaces the reason of each refused record with one that includes the remedy.
 pub(in crate::admin) fn explain(
     explainer: &Explainer<'_>,
     command: &Command,
-    present: &FeatureSnapshot,
+    current: &FeatureSnapshot,
     applied: &mut [Applied],
 ) {
     let refused = applied
@@ -388,7 +386,7 @@ pub(in crate::admin) fn explain(
     for reason in refused.filter_map(|record| record.reason.as_mut()) {
         let why = Refusal::ALL.iter().find(|why| why.text() == reason);
         if let Some(why) = why {
-            *reason = explainer.refusal(*why, command, present);
+            *reason = explainer.refusal(*why, command, current);
         }
     }
 }

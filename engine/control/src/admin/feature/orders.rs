@@ -1,4 +1,5 @@
-//! What a feature means for the live orders. The snapshot agent finds out on its own state, so no order waits for it.
+//! The effect of a feature on live orders. The snapshot agent does the dry run on its own copy of
+//! the state, so no order is delayed.
 
 use super::state::FeatureSnapshot;
 use super::{check, feature_of};
@@ -12,28 +13,28 @@ use lockstep_record::event::Refusal;
 use lockstep_storage::snapshot::{TriedOrders, try_feature};
 use std::time::Duration;
 
-/// The agent reads new batches every 50 ms, and tries a million orders in less time.
+/// The agent reads new batches every 50 ms, and checks a million orders in less than that.
 const PATIENCE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl CommandContext {
-    /// Judges an activation, and tries it on all live orders if it concerns them.
+    /// Validates an activation, with a dry run on all live orders if it affects them.
     pub(in crate::admin) async fn check_feature(
         &mut self,
         wanted: &FeatureValue,
         identity: &str,
     ) -> Result<FeatureChecked, Problem> {
         let mut checked = check(&self.queries, &self.explainer(), wanted).await?;
-        let present = FeatureSnapshot::now(&self.queries).await?;
+        let current = FeatureSnapshot::now(&self.queries).await?;
         let user = |identity: &str| identity.split([' ', ':']).nth(1).map(str::to_owned);
         let by_other = |asked: &PendingChange| user(&asked.by) != user(identity);
         if checked.refusal.is_none()
-            && present.needs_confirmation
-            && present.pending.as_ref().is_some_and(by_other)
+            && current.needs_confirmation
+            && current.pending.as_ref().is_some_and(by_other)
         {
             let command = Command::ActivateFeature(wanted.clone());
             let why = Refusal::FeaturePending;
-            checked.refusal = Some(self.explainer().refusal(why, &command, &present));
+            checked.refusal = Some(self.explainer().refusal(why, &command, &current));
         }
         let feature = feature_of(&wanted.name)?;
         if wanted.symbol.is_none() && feature.concerns_live_orders() {
@@ -45,7 +46,7 @@ impl CommandContext {
         Ok(checked)
     }
 
-    /// Which live orders a feature concerns.
+    /// The live orders that a feature affects.
     pub(in crate::admin) async fn feature_orders(
         &mut self,
         name: &str,
@@ -63,7 +64,7 @@ impl CommandContext {
     ) -> Result<FeatureOrders, &'static str> {
         let Some(request) = &self.snapshots else {
             return Err(
-                "this node runs no agent `snapshot`, which would try them; `--dir DIR` with its data directory does it",
+                "the `snapshot` agent, which checks them, is not running on this node; use `--dir DIR` with its data directory",
             );
         };
         let steps = self.queries.steps();
@@ -72,14 +73,12 @@ impl CommandContext {
         let tried = steps.wait_until(until_ns, PAUSE, || request.trials.take());
         match tried.await.flatten() {
             Some(tried) => Ok(view(tried)),
-            None => {
-                Err("the agent `snapshot` is busy or has not read the whole log yet; try again")
-            }
+            None => Err("the `snapshot` agent is busy or still catching up; try again"),
         }
     }
 }
 
-/// The same for a state that a tool has made from the log.
+/// The live orders that a feature affects, in a state that a tool has replayed from the log.
 pub fn orders_in(machine: &StateMachine, name: &str) -> Result<FeatureOrders, Problem> {
     let feature = feature_of(name)?;
     Ok(match feature.concerns_live_orders() {

@@ -1,4 +1,4 @@
-//! What the state has of the features at one moment, and how operators see it.
+//! A point-in-time copy of the feature state, and its admin views.
 
 use super::{guard_view, time_of};
 use crate::admin::views;
@@ -16,8 +16,8 @@ use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
 use lockstep_runtime::notation::feature_value;
 
-/// The value that an instrument has of its own.
-struct Own {
+/// A per-instrument override of a feature's value.
+struct Override {
     feature: u32,
     symbol: String,
     value: u64,
@@ -26,11 +26,11 @@ struct Own {
     needed: Option<Refusal>,
 }
 
-/// A copy of everything that the state has of the features.
+/// A copy of all feature state.
 pub(in crate::admin) struct FeatureSnapshot {
     pub features: Features,
     states: [FeatureState; REGISTRY.len()],
-    own: Vec<Own>,
+    own: Vec<Override>,
     pub members: Vec<Member>,
     pub needs_confirmation: bool,
     pub pending: Option<PendingChange>,
@@ -39,7 +39,7 @@ pub(in crate::admin) struct FeatureSnapshot {
 impl FeatureSnapshot {
     pub fn of(machine: &StateMachine) -> Self {
         let own = machine.overrides().iter();
-        let own = own.map(|own| Own {
+        let own = own.map(|own| Override {
             feature: own.feature.number,
             symbol: symbol_of(machine, own.instrument).unwrap_or_default(),
             value: own.value,
@@ -60,21 +60,21 @@ impl FeatureSnapshot {
             needs_confirmation: machine.needs_confirmation(),
             pending: machine
                 .pending_change()
-                .and_then(|asked| view_of(machine, asked)),
+                .and_then(|pending| view_of(machine, pending)),
         }
     }
 
-    /// Asks the engine.
+    /// Queries the engine.
     pub async fn now(queries: &EngineQueries) -> Result<Self, Problem> {
-        let look = |machine: &StateMachine, answer: &mut Option<Self>| {
-            *answer = Some(Self::of(machine));
+        let read = |machine: &StateMachine, result: &mut Option<Self>| {
+            *result = Some(Self::of(machine));
         };
-        let seen = queries.ask(None, look).await;
-        seen.flatten().ok_or_else(views::timed_out)
+        let result = queries.ask(None, read).await;
+        result.flatten().ok_or_else(views::timed_out)
     }
 
     pub fn state(&self, feature: &Feature) -> &FeatureState {
-        // The registry is by number, from 1.
+        // The registry is ordered by number, starting at 1.
         &self.states[feature.number as usize - 1]
     }
 
@@ -83,22 +83,22 @@ impl FeatureSnapshot {
         active.is_some_and(|active| active.is_final)
     }
 
-    /// What one of these records has asked for, if it waits for a second operator.
-    pub fn waiting_of(&self, applied: &[Applied]) -> Option<&PendingChange> {
-        let asked = self.pending.as_ref()?;
+    /// The pending change, if one of these records requested it.
+    pub fn pending_of(&self, applied: &[Applied]) -> Option<&PendingChange> {
+        let pending = self.pending.as_ref()?;
         let mut records = applied.iter();
-        let is_of = records.any(|record| record.sequence == asked.record);
-        is_of.then_some(asked)
+        let is_of = records.any(|record| record.sequence == pending.record);
+        is_of.then_some(pending)
     }
 
-    fn own(&self, feature: &Feature, symbol: &str) -> Option<&Own> {
+    fn own(&self, feature: &Feature, symbol: &str) -> Option<&Override> {
         let mut own = self.own.iter();
         own.find(|own| own.feature == feature.number && own.symbol == symbol)
     }
 
-    /// Why an instrument could not trade after a revert, if that ends the value that it has of its own. `ends`: the revert is
-    /// of all changes.
-    pub fn needs_own_value(&self, feature: &Feature, symbol: &str, ends: bool) -> Option<Refusal> {
+    /// Why an instrument could not trade after a revert that removes its override. `ends`: the
+    /// revert undoes all changes.
+    pub fn needs_override(&self, feature: &Feature, symbol: &str, ends: bool) -> Option<Refusal> {
         let own = self.own(feature, symbol)?;
         own.needed
             .filter(|_| ends || own.earlier == PreviousValue::Inactive)
@@ -111,7 +111,7 @@ impl FeatureSnapshot {
         feature_value(feature, value)
     }
 
-    /// Instruments that have a value of their own.
+    /// The instruments that override the venue's value.
     pub fn overrides(&self, feature: &Feature) -> Vec<OverrideView> {
         let own = self.own.iter();
         let own = own.filter(|own| own.feature == feature.number);
@@ -127,12 +127,12 @@ impl FeatureSnapshot {
         .collect()
     }
 
-    /// All features of this program, by number.
+    /// All features of this binary, by number.
     fn views(&self) -> Vec<FeatureView> {
         let all = REGISTRY.iter().zip(&self.states);
         let all = all.map(|(feature, state)| {
-            let of_this = |asked: &&PendingChange| {
-                let change = asked.feature.as_ref();
+            let of_this = |pending: &&PendingChange| {
+                let change = pending.feature.as_ref();
                 change.is_some_and(|change| change.name == feature.name)
             };
             FeatureView {
@@ -156,7 +156,7 @@ pub(in crate::admin) async fn all(queries: &EngineQueries) -> Result<Vec<Feature
     Ok(FeatureSnapshot::now(queries).await?.views())
 }
 
-/// The same from a state that a tool has made from the log.
+/// All features, in a state that a tool has replayed from the log.
 pub fn features_in(machine: &StateMachine) -> Vec<FeatureView> {
     FeatureSnapshot::of(machine).views()
 }
@@ -167,7 +167,8 @@ pub(in crate::admin) async fn operators(
     Ok(FeatureSnapshot::now(queries).await?.operators())
 }
 
-/// The same from a state that a tool has made from the log.
+/// The required number of operators and the pending change, in a state that a tool has replayed
+/// from the log.
 pub fn operators_in(machine: &StateMachine) -> FeatureOperators {
     FeatureSnapshot::of(machine).operators()
 }
@@ -177,9 +178,9 @@ pub fn symbol_of(machine: &StateMachine, instrument: InstrumentId) -> Option<Str
     Some(views::text(&view.symbol))
 }
 
-/// What waits for a second operator. `None`: it is about a feature that this program does not have.
-fn view_of(machine: &StateMachine, asked: &UnconfirmedChange) -> Option<PendingChange> {
-    let record = asked.record();
+/// The change that awaits a second operator. `None` if this binary does not support its feature.
+fn view_of(machine: &StateMachine, pending: &UnconfirmedChange) -> Option<PendingChange> {
+    let record = pending.record();
     let (action, feature) = if let Some(body) = record.body::<body::ActivateFeature>() {
         (
             PendingAction::Activate,
@@ -218,12 +219,12 @@ fn view_of(machine: &StateMachine, asked: &UnconfirmedChange) -> Option<PendingC
         action,
         feature,
         by: by.into_owned(),
-        record: asked.since.sequence.0,
-        until: asked.since.timestamp.0 + CONFIRMATION_TIME,
+        record: pending.since.sequence.0,
+        until: pending.since.timestamp.0 + CONFIRMATION_TIME,
     })
 }
 
-/// What an activation asks for, as an operator would write it.
+/// Decodes an activation record into the operator's notation.
 fn wanted(
     machine: &StateMachine,
     record: &Record<'_>,
@@ -247,7 +248,8 @@ fn wanted(
     })
 }
 
-/// The value that is in force again if the last change is taken back. `None`: the last change cannot be taken back, or was taken back already.
+/// The value that reverting the last change would restore. `None` if that change cannot be
+/// reverted, or already was.
 pub(super) fn earlier_value(feature: &Feature, active: &Active) -> Option<u64> {
     active.earlier.value(feature).filter(|_| !active.is_final)
 }

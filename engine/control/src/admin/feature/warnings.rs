@@ -6,7 +6,7 @@ use lockstep_core::{Feature, Guard, StateMachine};
 use lockstep_record::InstrumentId;
 use lockstep_runtime::notation::feature_value;
 
-/// A price limit that leaves fewer ticks than this is taken for a misplaced decimal point.
+/// A price limit that leaves fewer ticks than this suggests a misplaced decimal point.
 const TICKS_MIN: u64 = 100;
 
 /// Why a value would stop ordinary orders. `scope`: the instrument, or `None` for the venue.

@@ -9,12 +9,12 @@ use lockstep_core::inspect::{DepthView, TradingState};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::{InstrumentId, Price, Side};
 
-/// Number of levels on each side in one answer of the engine.
+/// Levels per side in one engine query.
 const PAGE_LEVELS: usize = 32;
-/// Number of orders on each side that one question may visit to count them.
+/// Orders per side that one query may visit to count them.
 const PAGE_ORDERS: u32 = 512;
 
-/// What still has to be read of a side.
+/// The part of a side that remains to be read.
 #[derive(Clone, Copy)]
 struct Want {
     behind: Option<Price>,
@@ -55,7 +55,7 @@ async fn page_of(
         asks: Vec::with_capacity(asks.page()),
         ..Page::default()
     };
-    let answer = queries
+    let result = queries
         .ask(page, move |machine: &StateMachine, page| {
             let side = |side, want: &Want| {
                 let levels = machine.depth_after(id, side, want.behind, PAGE_ORDERS);
@@ -67,20 +67,20 @@ async fn page_of(
             page.state = machine.instrument(id).map(|i| i.state);
         })
         .await;
-    answer.ok_or_else(timed_out)
+    result.ok_or_else(timed_out)
 }
 
-pub async fn book(queries: &EngineQueries, asked: &ShowBook) -> Result<BookView, Problem> {
-    if !(1..=LEVELS_MAX).contains(&asked.levels) {
+pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookView, Problem> {
+    if !(1..=LEVELS_MAX).contains(&request.levels) {
         let what = format!("levels: must be 1..={LEVELS_MAX}");
         return Err(Problem::new(ProblemCode::Malformed, what));
     }
-    let id = find_instrument(queries, &asked.symbol).await?;
+    let id = find_instrument(queries, &request.symbol).await?;
     let want = |behind: Option<u64>| Want {
         behind: behind.map(Price),
-        levels: asked.levels as usize,
+        levels: request.levels as usize,
     };
-    let (mut bids, mut asks) = (want(asked.bids_below), want(asked.asks_above));
+    let (mut bids, mut asks) = (want(request.bids_below), want(request.asks_above));
     let mut whole = Page::default();
     loop {
         let page = page_of(queries, id, bids, asks).await?;
@@ -96,14 +96,14 @@ pub async fn book(queries: &EngineQueries, asked: &ShowBook) -> Result<BookView,
     }
     let state = whole
         .state
-        .ok_or_else(|| not_found(format!("no instrument {:?}", asked.symbol)))?;
+        .ok_or_else(|| not_found(format!("no instrument {:?}", request.symbol)))?;
     let level = |level: &DepthView| LevelView {
         price: level.price.0,
         quantity: level.quantity,
         orders: level.order_count,
     };
     Ok(BookView {
-        symbol: asked.symbol.clone(),
+        symbol: request.symbol.clone(),
         state: lower(state),
         sequence: whole.sequence,
         bids: whole.bids.iter().map(level).collect(),

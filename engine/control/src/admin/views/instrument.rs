@@ -1,7 +1,7 @@
 //! Shows instruments: a list by id, one with its rules and trading state, and statistics.
 
 use super::{
-    Page, bounds, by_id, find_instrument, letter, lower, names, not_found, text, timed_out,
+    Page, by_id, capacity, find_instrument, letter, lower, names, not_found, text, timed_out,
 };
 use lockstep_api::admin::protocol::{
     DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics,
@@ -18,9 +18,9 @@ pub async fn instruments(
     queries: &EngineQueries,
     after: u32,
 ) -> Result<Page<InstrumentView>, Problem> {
-    let last = bounds(queries).await?.instruments_max;
-    let look = |machine: &StateMachine, id| machine.instrument(InstrumentId(id));
-    let instruments = by_id(queries, (after, last), look).await?;
+    let last = capacity(queries).await?.instruments_max;
+    let read = |machine: &StateMachine, id| machine.instrument(InstrumentId(id));
+    let instruments = by_id(queries, (after, last), read).await?;
     let view = |instrument: &inspect::InstrumentView| InstrumentView {
         id: instrument.instrument.0,
         symbol: text(&instrument.symbol),
@@ -42,7 +42,7 @@ pub async fn symbols(
 }
 
 #[derive(Clone, Copy)]
-struct Seen {
+struct Details {
     definition: InstrumentDefinition,
     schedule: Schedule,
     retired: bool,
@@ -50,8 +50,8 @@ struct Seen {
     statistics: Statistics,
 }
 
-fn seen(machine: &StateMachine, id: InstrumentId) -> Option<Seen> {
-    Some(Seen {
+fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
+    Some(Details {
         definition: InstrumentDefinition::of(machine, id.0)?,
         schedule: machine.schedule(id)?,
         retired: machine.instrument(id)?.retired,
@@ -65,29 +65,29 @@ pub async fn instrument(
     symbol: &str,
 ) -> Result<InstrumentDetail, Problem> {
     let id = find_instrument(queries, symbol).await?;
-    let answer = queries
-        .ask(None, move |machine, answer| *answer = seen(machine, id))
+    let result = queries
+        .ask(None, move |machine, result| *result = details(machine, id))
         .await;
-    let answer = answer.ok_or_else(timed_out)?;
-    let seen = answer.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
+    let result = result.ok_or_else(timed_out)?;
+    let details = result.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
     Ok(InstrumentDetail {
         definition: DefineInstrument {
             id: id.0,
-            symbol: Some(text(&seen.definition.symbol)),
-            fields: seen.definition.fields(),
+            symbol: Some(text(&details.definition.symbol)),
+            fields: details.definition.fields(),
         },
-        schedule: seen.schedule.into(),
-        retired: seen.retired,
-        state: lower(seen.auction.state),
-        reference_price: seen.auction.reference_price.0,
-        call_ends: seen.auction.call_ends.0,
-        outcome: seen.auction.outcome.map(|outcome| OutcomeView {
+        schedule: details.schedule.into(),
+        retired: details.retired,
+        state: lower(details.auction.state),
+        reference_price: details.auction.reference_price.0,
+        call_ends: details.auction.call_ends.0,
+        outcome: details.auction.outcome.map(|outcome| OutcomeView {
             price: outcome.price.0,
             quantity: outcome.quantity,
             imbalance: outcome.imbalance,
             imbalance_side: letter(outcome.imbalance_side),
         }),
-        statistics: statistics_view(&(seen.definition.symbol, seen.statistics)),
+        statistics: statistics_view(&(details.definition.symbol, details.statistics)),
     })
 }
 
@@ -100,15 +100,15 @@ fn day_of(machine: &StateMachine, id: u32) -> Option<Day> {
 
 pub async fn statistics(
     queries: &EngineQueries,
-    asked: &ShowStatistics,
+    request: &ShowStatistics,
     after: u32,
 ) -> Result<Page<StatisticsView>, Problem> {
-    let ids = match &asked.symbol {
+    let ids = match &request.symbol {
         Some(symbol) => {
             let id = find_instrument(queries, symbol).await?.0;
             (id - 1, id)
         }
-        None => (after, bounds(queries).await?.instruments_max),
+        None => (after, capacity(queries).await?.instruments_max),
     };
     Ok(by_id(queries, ids, day_of).await?.map(statistics_view))
 }

@@ -10,7 +10,7 @@ use crate::schedule::Schedule;
 pub use book::book;
 pub use instrument::{instrument, instruments, statistics, symbols};
 use lockstep_api::admin::protocol::{
-    BoundsView, DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode,
+    CapacityView, DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode,
 };
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::padded;
@@ -25,7 +25,7 @@ pub use session::{find_session, session, session_id, sessions, users};
 use std::collections::BTreeMap;
 
 pub fn timed_out() -> Problem {
-    let what = "the engine did not answer in time; is the node overloaded or stopping?";
+    let what = "timed out waiting for the engine; the node may be overloaded or stopping";
     Problem::new(ProblemCode::TimedOut, what)
 }
 
@@ -75,7 +75,7 @@ const PAGE_IDS_MAX: u32 = 1 << 16;
 pub async fn by_id<R: Send + Copy + 'static>(
     queries: &EngineQueries,
     (after, last): (u32, u32),
-    look: impl Fn(&StateMachine, u32) -> Option<R> + Send + Copy + 'static,
+    read: impl Fn(&StateMachine, u32) -> Option<R> + Send + Copy + 'static,
 ) -> Result<Page<R>, Problem> {
     let page_end = after.saturating_add(PAGE_IDS_MAX).min(last);
     let (mut found, mut done) = (Vec::new(), after);
@@ -88,7 +88,7 @@ pub async fn by_id<R: Send + Copy + 'static>(
                 move |machine, (entries, id)| {
                     while *id < end && entries.len() < most {
                         *id += 1;
-                        entries.extend(look(machine, *id));
+                        entries.extend(read(machine, *id));
                     }
                 },
             )
@@ -108,18 +108,18 @@ pub async fn by_id<R: Send + Copy + 'static>(
 pub async fn scan<S: Send + 'static>(
     queries: &EngineQueries,
     mut ids: impl Iterator<Item = u32>,
-    mut seen: S,
+    mut state: S,
     visit: impl Fn(&StateMachine, u32, &mut S) + Send + Copy + 'static,
 ) -> Result<S, Problem> {
     loop {
         let some: Vec<u32> = ids.by_ref().take(PAGE_SCAN as usize).collect();
         if some.is_empty() {
-            return Ok(seen);
+            return Ok(state);
         }
-        let answer = queries.ask(seen, move |machine, seen| {
-            some.iter().for_each(|id| visit(machine, *id, seen));
+        let result = queries.ask(state, move |machine, state| {
+            some.iter().for_each(|id| visit(machine, *id, state));
         });
-        seen = answer.await.ok_or_else(timed_out)?;
+        state = result.await.ok_or_else(timed_out)?;
     }
 }
 
@@ -147,7 +147,7 @@ pub struct Counts {
 }
 
 pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
-    let bounds = bounds(queries).await?;
+    let bounds = capacity(queries).await?;
     let last = bounds
         .firms_max
         .max(bounds.sessions_max)
@@ -167,7 +167,7 @@ pub async fn instrument_ids(
     queries: &EngineQueries,
     selects: fn(&inspect::InstrumentView) -> bool,
 ) -> Result<Vec<u32>, Problem> {
-    let last = bounds(queries).await?.instruments_max;
+    let last = capacity(queries).await?.instruments_max;
     let add = move |machine: &StateMachine, id, ids: &mut Vec<u32>| {
         if machine
             .instrument(InstrumentId(id))
@@ -203,14 +203,14 @@ async fn id_named<const N: usize>(
     Ok(None)
 }
 
-pub async fn bounds(queries: &EngineQueries) -> Result<BoundsView, Problem> {
+pub async fn capacity(queries: &EngineQueries) -> Result<CapacityView, Problem> {
     let bounds = queries
-        .ask(None, |machine: &StateMachine, answer| {
-            *answer = Some((machine.bounds(), machine.risk_bounds()));
+        .ask(None, |machine: &StateMachine, result| {
+            *result = Some((machine.bounds(), machine.risk_bounds()));
         })
         .await;
     let (bounds, risk) = bounds.flatten().ok_or_else(timed_out)?;
-    Ok(BoundsView {
+    Ok(CapacityView {
         open_orders_max: bounds.open_orders_max,
         instruments_max: bounds.instruments_max,
         sessions_max: bounds.sessions_max,
@@ -237,23 +237,24 @@ pub fn day_view(day: &inspect::DayView, config: &DayConfig, schedule: &Schedule)
 
 pub async fn open_order_count(queries: &EngineQueries) -> Result<u32, Problem> {
     let count = queries
-        .ask(None, |machine, answer| {
-            *answer = Some(machine.open_order_count());
+        .ask(None, |machine, result| {
+            *result = Some(machine.open_order_count());
         })
         .await;
     count.flatten().ok_or_else(timed_out)
 }
 
-/// A refusal in words. The text of one that a capacity causes ends with the key; this adds its value and the remedy.
+/// Formats a refusal. The text of a capacity refusal ends with the configuration key; this adds its
+/// value and the remedy.
 pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
     let text = why.text();
-    let value: fn(BoundsView) -> u32 = match why {
-        Refusal::FirmCapacity => |bounds| bounds.firms_max,
-        Refusal::SessionCapacity => |bounds| bounds.sessions_max,
-        Refusal::InstrumentCapacity => |bounds| bounds.instruments_max,
-        Refusal::PositionCapacity => |bounds| bounds.positions_max,
-        Refusal::ProtectionCapacity => |bounds| bounds.protections_max,
-        Refusal::TradeCapacity => |bounds| bounds.trades_max,
+    let value: fn(CapacityView) -> u32 = match why {
+        Refusal::FirmCapacity => |capacity| capacity.firms_max,
+        Refusal::SessionCapacity => |capacity| capacity.sessions_max,
+        Refusal::InstrumentCapacity => |capacity| capacity.instruments_max,
+        Refusal::PositionCapacity => |capacity| capacity.positions_max,
+        Refusal::ProtectionCapacity => |capacity| capacity.protections_max,
+        Refusal::TradeCapacity => |capacity| capacity.trades_max,
         _ => return text.to_owned(),
     };
     let remedy = match why {
@@ -262,9 +263,9 @@ pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
         }
         _ => "Raise the key",
     };
-    let value = bounds(queries).await.map(value);
+    let value = capacity(queries).await.map(value);
     let value = value.map_or_else(
-        |_| "see `show bounds`".to_owned(),
+        |_| "see `show capacity`".to_owned(),
         |value| value.to_string(),
     );
     format!("{text} ({value}). {remedy} in the configuration file of every node and restart")
@@ -273,7 +274,7 @@ pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
 /// The open day, or the last one.
 pub async fn last_day(queries: &EngineQueries) -> Result<inspect::DayView, Problem> {
     let day = queries
-        .ask(None, |machine, answer| *answer = Some(machine.day()))
+        .ask(None, |machine, result| *result = Some(machine.day()))
         .await;
     day.flatten().ok_or_else(timed_out)
 }
@@ -287,7 +288,7 @@ pub async fn day(
 }
 
 pub async fn firms(queries: &EngineQueries, after: u32) -> Result<Page<FirmView>, Problem> {
-    let last = bounds(queries).await?.firms_max;
+    let last = capacity(queries).await?.firms_max;
     let firms = by_id(queries, (after, last), StateMachine::firm_of).await?;
     Ok(firms.map(firm_view))
 }
@@ -324,8 +325,8 @@ pub fn symbol(name: &str) -> Result<[u8; 8], Problem> {
 /// The instrument with this symbol. If there is none, the only one whose symbol differs just in upper and lower case.
 pub fn instrument_named(machine: &StateMachine, symbol: [u8; 8]) -> Option<InstrumentId> {
     machine.find_instrument(symbol).or_else(|| {
-        let all = machine.instruments().filter(|seen| !seen.retired);
-        let mut alike = all.filter(|seen| seen.symbol.eq_ignore_ascii_case(&symbol));
+        let all = machine.instruments().filter(|item| !item.retired);
+        let mut alike = all.filter(|item| item.symbol.eq_ignore_ascii_case(&symbol));
         let only = alike.next()?;
         alike.next().is_none().then_some(only.instrument)
     })
@@ -335,8 +336,8 @@ pub fn instrument_named(machine: &StateMachine, symbol: [u8; 8]) -> Option<Instr
 pub async fn find_instrument(queries: &EngineQueries, name: &str) -> Result<InstrumentId, Problem> {
     let symbol = symbol(name)?;
     let found = queries
-        .ask(None, move |machine: &StateMachine, answer| {
-            *answer = instrument_named(machine, symbol);
+        .ask(None, move |machine: &StateMachine, result| {
+            *result = instrument_named(machine, symbol);
         })
         .await;
     let found = found.ok_or_else(timed_out)?;

@@ -9,17 +9,18 @@ use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::event::UserRef;
 use lockstep_record::{OrderReference, SessionId};
 
-/// Highest number of questions to the engine for one `show_orders`. This limits the cost of a session that trades fast.
+/// Limit of engine queries for one `show_orders`. It bounds the cost for a session that trades
+/// fast.
 const ORDER_PAGES_MAX: u32 = 512;
 
 /// An order and its instrument's symbol.
-type Seen = (inspect::OrderView, [u8; 8]);
+type OrderEntry = (inspect::OrderView, [u8; 8]);
 
 /// One page of a session's orders with references above a given one. It begins after an order, or at the oldest.
 #[derive(Debug)]
 struct OrdersPage {
     defined: bool,
-    orders: Vec<Seen>,
+    orders: Vec<OrderEntry>,
     /// The last order that was read, shown or not.
     at: Option<(UserRef, OrderReference)>,
     /// True if there are no more orders.
@@ -38,10 +39,10 @@ async fn orders_page(
         at: None,
         end: false,
     };
-    let answer = queries
+    let result = queries
         .ask(page, move |machine, page| {
             page.defined = machine.session(session).is_some();
-            let mut seen = 0;
+            let mut visited = 0;
             // The order where the last page ended may be gone. Then this starts at the oldest, and skips what was
             // shown.
             for order in machine.open_orders_after(session, at) {
@@ -51,27 +52,27 @@ async fn orders_page(
                     let symbol = instrument.map_or([b' '; 8], |instrument| instrument.symbol);
                     page.orders.push((order, symbol));
                 }
-                seen += 1;
-                if seen == PAGE_ENTRIES {
+                visited += 1;
+                if visited == PAGE_ENTRIES {
                     return;
                 }
             }
             page.end = true;
         })
         .await;
-    answer.ok_or_else(timed_out)
+    result.ok_or_else(timed_out)
 }
 
-pub async fn orders(queries: &EngineQueries, asked: &ShowOrders) -> Result<OrdersView, Problem> {
-    let count = asked.limit.unwrap_or(ORDERS_MAX).clamp(1, ORDERS_MAX) as usize;
-    let session = SessionId(session_id(queries, &asked.session).await?);
-    let start = asked.after.unwrap_or_default();
+pub async fn orders(queries: &EngineQueries, request: &ShowOrders) -> Result<OrdersView, Problem> {
+    let count = request.limit.unwrap_or(ORDERS_MAX).clamp(1, ORDERS_MAX) as usize;
+    let session = SessionId(session_id(queries, &request.session).await?);
+    let start = request.after.unwrap_or_default();
     let mut above = OrderReference(start.reference);
-    let mut at = asked.after.map(|after| UserRef {
+    let mut at = request.after.map(|after| UserRef {
         number: after.user_ref,
         index: after.user_ref_index,
     });
-    let mut orders: Vec<Seen> = Vec::new();
+    let mut orders: Vec<OrderEntry> = Vec::new();
     let mut end = false;
     for _ in 0..ORDER_PAGES_MAX {
         let page = orders_page(queries, session, at, above).await?;
@@ -103,7 +104,7 @@ pub async fn orders(queries: &EngineQueries, asked: &ShowOrders) -> Result<Order
     })
 }
 
-fn order_view((order, symbol): &Seen) -> OrderView {
+fn order_view((order, symbol): &OrderEntry) -> OrderView {
     OrderView {
         user_ref: order.user_ref.number,
         user_ref_index: order.user_ref.index,

@@ -1,8 +1,8 @@
 //! Shows the limits of firms, how much of them is used, and positions.
 
 use super::{
-    Page, bounds, by_id, find_instrument, firm_view, id_named, not_found, refusal_text, scan, text,
-    timed_out, unknown_firm,
+    Page, by_id, capacity, find_instrument, firm_view, id_named, not_found, refusal_text, scan,
+    text, timed_out, unknown_firm,
 };
 use lockstep_api::admin::protocol::{
     ExposureView, FirmDetail, IdOrName, LimitsView, PositionView, Problem, ProblemCode, ShowFirm,
@@ -39,7 +39,7 @@ pub fn limits_view(account: &Account) -> LimitsView {
 
 pub async fn find_firm(queries: &EngineQueries, code: &str) -> Result<Option<u32>, Problem> {
     let code_of = |machine: &StateMachine, id| Some(machine.firm_of(id)?.code);
-    id_named(queries, bounds(queries).await?.firms_max, code, code_of).await
+    id_named(queries, capacity(queries).await?.firms_max, code, code_of).await
 }
 
 async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<u32, Problem> {
@@ -51,28 +51,28 @@ async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<u32, Proble
     }
 }
 
-pub async fn firm(queries: &EngineQueries, asked: &ShowFirm) -> Result<FirmDetail, Problem> {
-    let bounds = bounds(queries).await?;
-    let id = firm_id(queries, &asked.firm).await?;
-    let seen = (None, Account::default());
-    let seen = queries
-        .ask(seen, move |machine: &StateMachine, (firm, account)| {
+pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDetail, Problem> {
+    let bounds = capacity(queries).await?;
+    let id = firm_id(queries, &request.firm).await?;
+    let details = (None, Account::default());
+    let details = queries
+        .ask(details, move |machine: &StateMachine, (firm, account)| {
             *firm = machine.firm_of(id);
             account.limits = machine.firm_limits(FirmId(id));
             account.used = machine.tracked_firm_exposure(FirmId(id));
         })
         .await;
-    let (firm, account) = seen.ok_or_else(timed_out)?;
+    let (firm, account) = details.ok_or_else(timed_out)?;
     let firm = firm.ok_or_else(|| not_found(format!("no firm {id}")))?;
     let count = move |machine: &StateMachine, session, (sessions, orders): &mut (u32, u64)| {
         let session = SessionId(session);
-        if let Some(seen) = machine.session(session)
-            && (seen.firm.0 == id
+        if let Some(details) = machine.session(session)
+            && (details.firm.0 == id
                 || machine
                     .session_permitted_firms(session)
                     .contains(&FirmId(id)))
         {
-            (*sessions, *orders) = (*sessions + 1, *orders + u64::from(seen.open_orders));
+            (*sessions, *orders) = (*sessions + 1, *orders + u64::from(details.open_orders));
         }
     };
     let (sessions, open_orders) = scan(queries, 1..=bounds.sessions_max, (0, 0), count).await?;
@@ -86,23 +86,23 @@ pub async fn firm(queries: &EngineQueries, asked: &ShowFirm) -> Result<FirmDetai
 
 /// A trade that can be broken, with names instead of ids.
 pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeView, Problem> {
-    struct Seen {
+    struct Details {
         trade: inspect::TradeView,
         symbol: [u8; 8],
         names: [([u8; 6], [u8; 4]); 2],
     }
-    let seen = queries
+    let details = queries
         .ask(
             Err(Refusal::UnknownTrade),
-            move |machine: &StateMachine, seen| {
+            move |machine: &StateMachine, details| {
                 let names = |side: inspect::TradeSideView| {
                     let user = machine.session(side.session).map(|session| session.user);
                     let code = machine.firm_of(side.firm.0).map(|firm| firm.code);
                     (user.unwrap_or_default(), code.unwrap_or_default())
                 };
-                *seen = machine
+                *details = machine
                     .breakable_trade(MatchNumber(match_number))
-                    .map(|trade| Seen {
+                    .map(|trade| Details {
                         trade,
                         symbol: machine
                             .instrument(trade.instrument)
@@ -113,8 +113,8 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
             },
         )
         .await;
-    let seen = match seen.ok_or_else(timed_out)? {
-        Ok(seen) => seen,
+    let details = match details.ok_or_else(timed_out)? {
+        Ok(details) => details,
         Err(why) => {
             let why = refusal_text(queries, why).await;
             return Err(not_found(format!("match number {match_number}: {why}")));
@@ -127,13 +127,13 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
         firm_code: text(code),
         user_ref: side.user_ref.number,
     };
-    let [buyer, seller] = &seen.names;
+    let [buyer, seller] = &details.names;
     Ok(TradeView {
         match_number,
-        symbol: text(&seen.symbol),
-        quantity: seen.trade.quantity,
-        buyer: side(seen.trade.buyer, buyer),
-        seller: side(seen.trade.seller, seller),
+        symbol: text(&details.symbol),
+        quantity: details.trade.quantity,
+        buyer: side(details.trade.buyer, buyer),
+        seller: side(details.trade.seller, seller),
     })
 }
 
@@ -156,9 +156,9 @@ impl Pairs {
 }
 
 /// A position, its instrument's symbol and its firm's code.
-type Seen = (inspect::PositionView, [u8; 8], [u8; 4]);
+type Details = (inspect::PositionView, [u8; 8], [u8; 4]);
 
-fn position_at(machine: &StateMachine, pairs: Pairs, id: u32) -> Option<Seen> {
+fn position_at(machine: &StateMachine, pairs: Pairs, id: u32) -> Option<Details> {
     let (firm, instrument) = pairs.at(id);
     let position = machine.position(firm, instrument)?;
     let code = machine.firm_of(firm.0)?.code;
@@ -167,11 +167,11 @@ fn position_at(machine: &StateMachine, pairs: Pairs, id: u32) -> Option<Seen> {
 
 pub async fn positions(
     queries: &EngineQueries,
-    asked: &ShowPositions,
+    request: &ShowPositions,
     after: u32,
 ) -> Result<Page<PositionView>, Problem> {
-    let bounds = bounds(queries).await?;
-    let firm = match &asked.firm {
+    let bounds = capacity(queries).await?;
+    let firm = match &request.firm {
         Some(firm) => Some(firm_id(queries, firm).await?),
         None => None,
     };
@@ -183,7 +183,7 @@ pub async fn positions(
             return Err(not_found(format!("no firm {id}")));
         }
     }
-    let symbol = asked.symbol.as_deref();
+    let symbol = request.symbol.as_deref();
     let instrument = match symbol {
         Some(symbol) => Some(find_instrument(queries, symbol).await?),
         None => None,
@@ -193,17 +193,17 @@ pub async fn positions(
         (Some(firm), None) => (Pairs::OfFirm(firm), bounds.instruments_max),
         (None, Some(instrument)) => (Pairs::OfInstrument(instrument), bounds.firms_max),
         (None, None) => {
-            let what = "show_positions: say a firm, a symbol, or both";
+            let what = "show_positions: specify a firm, a symbol, or both";
             return Err(Problem::new(ProblemCode::Malformed, what));
         }
     };
-    let look = move |machine: &StateMachine, id| position_at(machine, pairs, id);
-    Ok(by_id(queries, (after, last), look)
+    let read = move |machine: &StateMachine, id| position_at(machine, pairs, id);
+    Ok(by_id(queries, (after, last), read)
         .await?
         .map(position_view))
 }
 
-fn position_view((position, symbol, code): &Seen) -> PositionView {
+fn position_view((position, symbol, code): &Details) -> PositionView {
     PositionView {
         firm: position.firm.0,
         firm_code: text(code),

@@ -2,7 +2,7 @@
 
 use super::risk::{Account, limits_view};
 use super::{
-    Page, bounds, by_id, id_named, lower, names, not_found, text, timed_out, unknown_user,
+    Page, by_id, capacity, id_named, lower, names, not_found, text, timed_out, unknown_user,
 };
 use lockstep_api::admin::protocol::{
     IdOrName, Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
@@ -64,7 +64,7 @@ fn session_view(entry: &SessionEntry) -> SessionView {
 }
 
 pub async fn sessions(queries: &EngineQueries, after: u32) -> Result<Page<SessionView>, Problem> {
-    let last = bounds(queries).await?.sessions_max;
+    let last = capacity(queries).await?.sessions_max;
     let sessions = by_id(queries, (after, last), session_entry).await?;
     Ok(sessions.map(session_view))
 }
@@ -79,7 +79,13 @@ pub async fn users(queries: &EngineQueries, ids: &[u32]) -> Result<BTreeMap<u32,
 }
 
 pub async fn find_session(queries: &EngineQueries, user: &str) -> Result<Option<u32>, Problem> {
-    id_named(queries, bounds(queries).await?.sessions_max, user, user_of).await
+    id_named(
+        queries,
+        capacity(queries).await?.sessions_max,
+        user,
+        user_of,
+    )
+    .await
 }
 
 pub async fn session_id(queries: &EngineQueries, session: &IdOrName) -> Result<u32, Problem> {
@@ -91,7 +97,7 @@ pub async fn session_id(queries: &EngineQueries, session: &IdOrName) -> Result<u
     }
 }
 
-struct Seen {
+struct Details {
     session: Option<SessionEntry>,
     account: Account,
     throttle: Option<inspect::ThrottleView>,
@@ -101,44 +107,44 @@ struct Seen {
 
 pub async fn session(
     queries: &EngineQueries,
-    asked: &ShowSession,
+    request: &ShowSession,
 ) -> Result<SessionDetail, Problem> {
-    let id = session_id(queries, &asked.session).await?;
+    let id = session_id(queries, &request.session).await?;
     let most = PAGE_SCAN as usize;
-    let seen = Seen {
+    let details = Details {
         session: None,
         account: Account::default(),
         throttle: None,
         protections: Vec::with_capacity(most),
         more: false,
     };
-    let seen = queries
-        .ask(seen, move |machine: &StateMachine, seen| {
+    let details = queries
+        .ask(details, move |machine: &StateMachine, details| {
             let session = SessionId(id);
-            seen.session = session_entry(machine, id);
-            seen.account.limits = machine.session_limits(session);
-            seen.account.used = machine.tracked_session_exposure(session);
-            seen.throttle = machine.throttle(session);
+            details.session = session_entry(machine, id);
+            details.account.limits = machine.session_limits(session);
+            details.account.used = machine.tracked_session_exposure(session);
+            details.throttle = machine.throttle(session);
             let mut protections = machine.protections(session);
-            seen.protections.extend(protections.by_ref().take(most));
-            seen.more = protections.next().is_some();
+            details.protections.extend(protections.by_ref().take(most));
+            details.more = protections.next().is_some();
         })
         .await;
-    let seen = seen.ok_or_else(timed_out)?;
-    let session = seen
+    let details = details.ok_or_else(timed_out)?;
+    let session = details
         .session
         .ok_or_else(|| not_found(format!("no session {id}")))?;
     Ok(SessionDetail {
         session: session_view(&session),
-        limits: limits_view(&seen.account),
-        throttle: seen.throttle.map(|throttle| ThrottleView {
+        limits: limits_view(&details.account),
+        throttle: details.throttle.map(|throttle| ThrottleView {
             messages_max: throttle.messages_max,
             window_ns: throttle.window,
             messages: throttle.count,
             window_start: throttle.start.0,
         }),
-        protections: seen.protections.iter().map(protection_view).collect(),
-        more_protections: seen.more,
+        protections: details.protections.iter().map(protection_view).collect(),
+        more_protections: details.more,
     })
 }
 

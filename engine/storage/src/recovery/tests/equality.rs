@@ -94,7 +94,7 @@ impl Process {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::InCluster,
+            commit_mode: CommitMode::Cluster,
         };
         let journal = Journal::open(storage, &options).map_err(|e| e.to_string())?;
         let mut reader = journal.buffer.reader().unwrap();

@@ -9,7 +9,7 @@ use lockstep_runtime::platform::SimulatedMachine;
 
 pub(super) struct Machine<S: Storage> {
     pub disk: S,
-    pub decides: Decides,
+    pub commit_mode: CommitMode,
     config: Config,
     platform: SharedPlatform,
     boots: u16,
@@ -37,7 +37,7 @@ impl<S: Storage> Machine<S> {
     pub fn new(disk: S) -> Self {
         Self {
             disk,
-            decides: Decides::Alone,
+            commit_mode: CommitMode::SingleNode,
             config: config("directory = \"not on a disk\"\n"),
             platform: ThisMachine::shared(),
             boots: 1,
@@ -63,7 +63,7 @@ impl<S: Storage> Machine<S> {
             report,
             reserve_address: &mut || Ok(()),
             uses_one_thread,
-            decides: self.decides,
+            commit_mode: self.commit_mode,
         };
         let recovered = recover_in(&self.disk, &self.config, &mut context)?;
         Ok(NodeRun {

@@ -20,7 +20,7 @@ fn killed_with_an_uncommitted_end<S: Storage>(disk: S, is_on_disk: bool) -> (Mac
     }
     let (term, tail) = (node.recovered.log.term, *node.recovered.log.appender.tail());
     node.kill();
-    machine.decides = Decides::InCluster;
+    machine.commit_mode = CommitMode::Cluster;
     let end = End {
         committed,
         hash,

@@ -41,7 +41,7 @@ impl Run {
         let (storage, meta) = (node.recovered.log.storage.inner(), &node.recovered.log.meta);
         let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ()).unwrap();
         while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
-        self.newest_snapshot = shadow.save().unwrap().facts.tail.index;
+        self.newest_snapshot = shadow.save().unwrap().info.tail.index;
     }
 
     fn trade(&mut self, node: &mut NodeRun<FaultyStorage>) -> Result<(), Fatal> {

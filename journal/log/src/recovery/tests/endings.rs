@@ -8,7 +8,7 @@ use crate::storage::{Fault, FaultyStorage};
 #[test]
 fn r01_zeros_after_the_last_batch_are_a_clean_end() {
     let crashed = Crashed::new(12, 0, 1, false);
-    forget_log_buffer(&crashed);
+    release_log_buffer(&crashed);
     let recovery = crashed.recover_and_apply(None);
     assert_eq!(recovery.tail.index, 12);
     assert_eq!(recovery.batch_count, 12);
@@ -21,16 +21,17 @@ fn r01_zeros_after_the_last_batch_are_a_clean_end() {
 }
 
 #[test]
-fn r02_a_clean_stop_is_seen() {
+fn r02_detects_clean_stop() {
     let crashed = Crashed::new(6, 0, 1, true);
     let recovery = crashed.recover_and_apply(None);
     assert!(recovery.is_clean_stop());
     assert_eq!(recovery.findings, [Finding::CleanStop]);
 }
 
-/// Story: a member of a group stopped cleanly with uncommitted batches. In its next run the group removed the last two
-/// of them. Then power failed before the second slot of the hard state was synced, and the disk damaged the first one.
-/// The second slot still described the clean stop, so the start refused a log that had lost nothing.
+/// Regression: a replica stopped cleanly with uncommitted batches, and truncated the last two in
+/// its next run. Then power failed before the second slot of the hard state was synced, and the
+/// disk damaged the first one. The second slot still recorded the clean stop, so the start rejected
+/// a log that had lost nothing.
 #[test]
 fn r02_an_older_slot_does_not_witness_a_stop() {
     let crashed = Crashed::new(9, 0, 6, true);
@@ -38,17 +39,17 @@ fn r02_an_older_slot_does_not_witness_a_stop() {
     let refused = crashed.assert_damaged(None, 8);
     assert_eq!(refused, Witness::Stopped { index: 9 });
     let newer = HardStateFile::open(&crashed.storage, &crashed.meta).unwrap();
-    let forgotten = HardState {
+    let cleared = HardState {
         stopped_index: 0,
         ..*newer.state()
     };
     let stopped = crashed.storage.get(HARD_STATE_NAME).unwrap();
-    crashed.store_hard_state(&forgotten);
+    crashed.store_hard_state(&cleared);
     assert_eq!(crashed.recover_and_apply(None).tail.index, 7);
     let block = BLOCK_LENGTH as usize;
-    let mut spoilt = stopped[..block].to_vec();
-    spoilt.resize(2 * block, 0xff);
-    crashed.storage.put(HARD_STATE_NAME, &spoilt);
+    let mut corrupted = stopped[..block].to_vec();
+    corrupted.resize(2 * block, 0xff);
+    crashed.storage.put(HARD_STATE_NAME, &corrupted);
     let recovery = crashed.recover_and_apply(None);
     assert_eq!((recovery.tail.index, recovery.is_clean_stop()), (7, false));
 }
@@ -56,13 +57,13 @@ fn r02_an_older_slot_does_not_witness_a_stop() {
 #[test]
 fn r03_an_empty_journal_begins_at_zero() {
     let crashed = Crashed::new(0, 0, 1, false);
-    forget_log_buffer(&crashed);
+    release_log_buffer(&crashed);
     let recovery = crashed.recover_and_apply(None);
     assert_eq!((recovery.tail, recovery.last), (LogTail::EMPTY, None));
     crashed.storage.delete(&segment_name(0)).unwrap();
     let recovery = crashed.recover_and_apply(None);
     assert_eq!(recovery.tail, LogTail::EMPTY);
-    assert!(crashed.storage.get(&segment_name(0)).is_some(), "made anew");
+    assert!(crashed.storage.get(&segment_name(0)).is_some(), "recreated");
     assert_eq!(
         crashed.recover(Some(&crashed.ring)).unwrap().tail,
         LogTail::EMPTY
@@ -70,7 +71,7 @@ fn r03_an_empty_journal_begins_at_zero() {
 }
 
 #[test]
-fn r04_a_torn_tail_without_a_witness_is_cut_and_kept() {
+fn r04_truncates_and_saves_torn_tail() {
     let crashed = Crashed::new(9, 0, 1, false);
     let victim = crashed.position(9);
     crashed.damage(victim.plus(150), |byte| byte ^ 1);
@@ -97,7 +98,7 @@ fn r04_a_torn_tail_without_a_witness_is_cut_and_kept() {
 
 /// One write contained batches 8 and 9; the disk kept 9 and tore 8. Nothing proves that 8 was committed.
 #[test]
-fn r04_a_torn_batch_before_a_whole_one_of_the_same_write_is_cut_too() {
+fn r04_truncates_valid_batch_after_torn_one() {
     let crashed = Crashed::new(9, 2, 2, false);
     let full = Crashed::new(9, 0, 2, false);
     for number in 0..3 {
@@ -108,7 +109,7 @@ fn r04_a_torn_batch_before_a_whole_one_of_the_same_write_is_cut_too() {
     crashed.damage(crashed.position(8).plus(20), |byte| !byte);
     let recovery = crashed.recover_and_apply(None);
     assert_eq!(recovery.tail.index, 7);
-    assert_eq!(recovery.cut().unwrap().whole_batches, 1);
+    assert_eq!(recovery.cut().unwrap().valid_batches, 1);
 }
 
 #[test]
@@ -154,7 +155,7 @@ fn r07_damage_that_a_later_commit_index_proves_is_refused() {
     assert_eq!(
         crashed.recover_and_apply(None).tail.index,
         9,
-        "nothing said 10 was committed"
+        "no witness covers batch 10"
     );
 }
 
@@ -215,9 +216,10 @@ fn r07_a_refusal_changes_nothing() {
 fn r08_stale_remains_of_a_truncated_suffix_are_ignored() {
     // Batches 7 to 9 of term 1 were removed. Then a shorter batch 7 of term 2 was written over the first one.
     let old = Crashed::new(9, 0, 5, false);
-    let mut bench = Bench::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, DATA);
+    let mut harness =
+        Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Durable, DATA);
     for index in 1..=7u64 {
-        bench.term = if index == 7 { 2 } else { 1 };
+        harness.term = if index == 7 { 2 } else { 1 };
         let lengths: &[usize] = match index {
             7 => &[],
             _ => match index % 5 {
@@ -228,35 +230,36 @@ fn r08_stale_remains_of_a_truncated_suffix_are_ignored() {
                 _ => &[2200],
             },
         };
-        bench.append(COMMANDS, lengths, index.saturating_sub(5));
-        bench.drain().unwrap();
+        harness.append(COMMANDS, lengths, index.saturating_sub(5));
+        harness.drain().unwrap();
     }
-    let end = bench.buffer.published_position();
+    let end = harness.buffer.published_position();
     for number in 0..=old.position(9).segment(DATA) {
         let name = segment_name(number);
         let mut bytes = old.storage.get(&name).unwrap();
-        let new = bench.storage.get(&name).unwrap_or_default();
+        let new = harness.storage.get(&name).unwrap_or_default();
         let kept = (end.0.saturating_sub(number * DATA)).min(DATA);
         let kept = (BLOCK_LENGTH + kept) as usize;
         bytes[..kept].copy_from_slice(&new[..kept]);
-        bench.storage.put(&name, &bytes);
+        harness.storage.put(&name, &bytes);
     }
     let new = Crashed {
-        storage: bench.storage.copy(),
-        meta: bench.meta,
+        storage: harness.storage.copy(),
+        meta: harness.meta,
         ring: Vec::new(),
-        appended: std::mem::take(&mut bench.appended),
+        appended: std::mem::take(&mut harness.appended),
         boot_id: old.boot_id,
     };
     let recovery = new.recover_and_apply(None);
     assert_eq!((recovery.tail.index, recovery.tail.term), (7, 2));
-    assert!(recovery.cut().unwrap().whole_batches >= 1);
+    assert!(recovery.cut().unwrap().valid_batches >= 1);
 }
 
 #[test]
-fn r08_a_whole_batch_that_does_not_follow_is_reported_as_such() {
+fn r08_reports_stale_batch() {
     let crashed = Crashed::new(9, 0, 6, false);
-    // A whole batch 8 stands where 7 should be, as after a removal that ended between two batches.
+    // A valid batch 8 is at the position of batch 7, as after a truncation that ended between two
+    // batches.
     let (seven, eight) = (crashed.position(7), crashed.position(8));
     let name = segment_name(eight.segment(DATA));
     let bytes = crashed.storage.get(&name).unwrap();
@@ -282,7 +285,7 @@ fn r08_a_whole_batch_that_does_not_follow_is_reported_as_such() {
 }
 
 #[test]
-fn what_is_refused_can_be_cut_explicitly() {
+fn damage_can_be_truncated_explicitly() {
     let crashed = Crashed::new(12, 0, 1, false);
     crashed.set_commit(12);
     crashed.damage(crashed.position(7).plus(70), |byte| !byte);
@@ -323,7 +326,7 @@ fn what_is_refused_can_be_cut_explicitly() {
     let last = crashed.position(12);
     assert!(
         kept.len() as u64 >= last.0 - end.0,
-        "everything behind is kept"
+        "all truncated bytes are saved"
     );
     let recovery = crashed.recover_and_apply(None);
     assert_eq!(
@@ -335,20 +338,21 @@ fn what_is_refused_can_be_cut_explicitly() {
 /// A run with the policy `local` dies. The next run may be `durable`, and what the first one left unsynced counts as
 /// committed there.
 #[test]
-fn what_a_recovery_builds_on_survives_a_power_cut() {
-    let mut bench = Bench::with_length(MemoryStorage::new(), AcknowledgementPolicy::Local, DATA);
+fn recovered_tail_survives_power_cut() {
+    let mut harness =
+        Harness::with_length(MemoryStorage::new(), AcknowledgementPolicy::Local, DATA);
     for index in 1..=20 {
-        bench.append(COMMANDS, &[1800], index - 1);
-        bench.drain().unwrap();
+        harness.append(COMMANDS, &[1800], index - 1);
+        harness.drain().unwrap();
     }
-    let meta = bench.meta;
-    let lost = bench.storage.power_cut(|| false);
+    let meta = harness.meta;
+    let lost = harness.storage.power_cut(|| false);
     let boot_id = BootId([7; 16]);
     let options = RecoveryOptions {
         from: LogTail::EMPTY,
         witness_index: 0,
         held_sequence: u64::MAX,
-        decides: Decides::Alone,
+        commit_mode: CommitMode::SingleNode,
         boot_id,
         log_buffer: None,
     };
@@ -356,16 +360,16 @@ fn what_a_recovery_builds_on_survives_a_power_cut() {
         recover(&lost, &meta, &options).unwrap().tail.index < 20,
         "there was something to lose"
     );
-    let recovery = recover(&bench.storage, &meta, &options).unwrap();
-    recovery.apply(&bench.storage, &meta, None).unwrap();
-    let after = bench.storage.power_cut(|| false);
+    let recovery = recover(&harness.storage, &meta, &options).unwrap();
+    recovery.apply(&harness.storage, &meta, None).unwrap();
+    let after = harness.storage.power_cut(|| false);
     assert_eq!(recover(&after, &meta, &options).unwrap().tail.index, 20);
 }
 
-/// Story: an operator cut the damaged log of a group's member. The member then voted with the shorter log, and a leader was
-/// elected that lacked orders which this member had helped to confirm.
+/// Regression: an operator truncated a replica's damaged log. The replica then voted with the
+/// shorter log, and elected a leader that was missing orders that this replica had acknowledged.
 #[test]
-fn a_member_whose_log_was_cut_does_not_vote_until_its_group_says_so() {
+fn explicit_truncation_restricts_replica() {
     for (voters, owed_index) in [(0, 0), (3, OWED_UNKNOWN)] {
         let crashed = crashed_with_voters(voters);
         let (storage, end) = (&crashed.storage, crashed.appended[5].0.end());
@@ -375,7 +379,8 @@ fn a_member_whose_log_was_cut_does_not_vote_until_its_group_says_so() {
     }
 }
 
-/// A node of a cluster with these voters, after a power loss. Each of its 12 batches says that the one before is committed.
+/// A replica with this many voters, after a power loss. Each of its 12 batches marks the previous
+/// one as committed.
 fn crashed_with_voters(voters: u64) -> Crashed {
     let crashed = Crashed::new(12, 0, 1, false);
     let mut hard_state = HardStateFile::open(&crashed.storage, &crashed.meta).unwrap();
@@ -385,9 +390,10 @@ fn crashed_with_voters(voters: u64) -> Crashed {
     crashed
 }
 
-/// Story: the restriction was stored after the batches were zeroed. A crash in between left a shorter log that looked whole.
+/// Regression: the restriction was stored after the batches were zeroed. A crash in between left a
+/// shorter log that appeared complete.
 #[test]
-fn an_interrupted_cut_never_leaves_a_shorter_log_with_an_unrestricted_vote() {
+fn interrupted_truncation_restricts_replica() {
     let crashed = crashed_with_voters(3);
     let (meta, end) = (&crashed.meta, crashed.appended[5].0.end());
     let mut interrupted_after_zeroing = 0;
@@ -407,15 +413,16 @@ fn an_interrupted_cut_never_leaves_a_shorter_log_with_an_unrestricted_vote() {
     assert!(interrupted_after_zeroing > 0);
 }
 
-/// Story: a promoted node, alone in its cluster, found a damaged batch. It truncated all acknowledged batches after it, as if a
-/// peer could send them again, and served the same session with the shorter log.
+/// Regression: a promoted node, the only one in its cluster, found a damaged batch. It truncated
+/// all acknowledged batches after it, as if a peer could resend them, and served the same session
+/// with the shorter log.
 #[test]
 fn r07_the_only_node_of_a_cluster_refuses_to_truncate_committed_batches() {
     for (voters, is_refused) in [(1, true), (3, false)] {
         let crashed = crashed_with_voters(voters);
         crashed.damage(crashed.position(6), |byte| !byte);
         let options = RecoveryOptions {
-            decides: Decides::InCluster,
+            commit_mode: CommitMode::Cluster,
             ..crashed.options(None)
         };
         match recover(&crashed.storage, &crashed.meta, &options) {

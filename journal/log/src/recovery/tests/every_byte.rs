@@ -1,4 +1,4 @@
-//! Damages every byte of a small journal, with and without each kind of evidence (trial 2).
+//! Damages every byte of a small journal, with and without each kind of witness.
 //!
 //! The result is always one from the table. It is never a wrong state, and never loses a batch that is proven to be
 //! complete.
@@ -17,9 +17,10 @@ enum Left {
 
 const BATCHES: u64 = 8;
 
-/// Returns a wrong value for a byte. Over several turns, every field gets every kind of change.
-fn damaged(byte: u8, at: u64, turn: u64) -> u8 {
-    match (at + turn) % 5 {
+/// Returns a corrupted value for a byte. Over several rounds, every field gets every kind of
+/// change.
+fn damaged(byte: u8, at: u64, round: u64) -> u8 {
+    match (at + round) % 5 {
         0 => byte ^ 0x01,
         1 => 0,
         2 => byte ^ 0x80,
@@ -107,8 +108,8 @@ fn every_damaged_byte_has_an_outcome_of_the_table() {
         (Left::HardState, 3, 3),
         (Left::CleanStop, 3, 4),
     ];
-    for (left, lag, turn) in runs {
-        let outcomes = damage_every_byte(left, lag, turn);
+    for (left, lag, round) in runs {
+        let outcomes = damage_every_byte(left, lag, round);
         println!("{left:?}, lag {lag}: {outcomes:?}");
         let expected = match left {
             Left::Nothing => &["cut", "padding", "refused"][..],
@@ -119,7 +120,7 @@ fn every_damaged_byte_has_an_outcome_of_the_table() {
     }
 }
 
-fn damage_every_byte(left: Left, lag: u64, turn: u64) -> BTreeMap<&'static str, u64> {
+fn damage_every_byte(left: Left, lag: u64, round: u64) -> BTreeMap<&'static str, u64> {
     let crashed = crashed(left, lag);
     let mut outcomes = BTreeMap::new();
     let end = crashed.appended.last().unwrap().0.end();
@@ -129,7 +130,7 @@ fn damage_every_byte(left: Left, lag: u64, turn: u64) -> BTreeMap<&'static str, 
         let name = segment_name(position.segment(DATA));
         let good = crashed.storage.get(&name).unwrap();
         let byte = good[(BLOCK_LENGTH + position.offset_in_segment(DATA)) as usize];
-        let bad = [turn, turn + 1].map(|turn| damaged(byte, at, turn));
+        let bad = [round, round + 1].map(|round| damaged(byte, at, round));
         let Some(bad) = bad.into_iter().find(|bad| *bad != byte) else {
             continue;
         };
@@ -137,7 +138,7 @@ fn damage_every_byte(left: Left, lag: u64, turn: u64) -> BTreeMap<&'static str, 
         let outcome = check(&crashed, left, lag, position);
         *outcomes.entry(outcome).or_insert(0) += 1;
         count += 1;
-        // To carry out every decision would take too long, so a sample is used.
+        // Applying every decision would take too long, so a sample is used.
         if at % 97 == 0 && outcome != "refused" && outcome != "padding" {
             apply_on_a_copy(&crashed, left);
         }
@@ -186,7 +187,7 @@ fn every_damaged_byte_of_the_other_files_too() {
     }
 }
 
-/// Cuts off the last write at every byte, as a crash may leave it.
+/// Truncates the last write at every byte, as a crash may leave it.
 #[test]
 fn every_length_of_a_torn_last_write() {
     let crashed = Crashed::new(BATCHES, 0, 1, false);
@@ -198,7 +199,7 @@ fn every_length_of_a_torn_last_write() {
         let position = LogPosition(at);
         let whole = crashed.appended.iter().take_while(|(published, body)| {
             published.position.plus((192 + body.len()) as u64) <= position
-            // The records and the magic end in bytes that are not zero, so a shorter batch is never whole.
+            // The records and the magic end in non-zero bytes, so a shorter batch is never valid.
         });
         let recovery = crashed.recover(None).unwrap();
         assert_eq!(recovery.tail.index, whole.count() as u64, "cut at {at}");

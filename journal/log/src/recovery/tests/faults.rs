@@ -17,21 +17,21 @@ const FAULTS: [Fault; 8] = [
 ];
 
 /// A run of some 30 batches with a crash at its end, sometimes with work left in the log buffer.
-fn script(bench: &mut Bench<FaultyStorage>) -> Result<(), JournalError> {
+fn script(harness: &mut Harness<FaultyStorage>) -> Result<(), JournalError> {
     let mut random = Random(11);
     for _ in 0..30u64 {
         let records = vec![8 * (1 + random.below(60)) as usize; random.below(4) as usize];
-        let durable = bench.buffer.durable_position();
-        let committed = bench
+        let durable = harness.buffer.durable_position();
+        let committed = harness
             .appended
             .iter()
             .filter(|(p, _)| p.end() <= durable)
             .count();
-        bench.append(COMMANDS, &records, committed as u64);
+        harness.append(COMMANDS, &records, committed as u64);
         // The writer delays a short write for some duty cycles.
         for _ in 0..random.below(9) {
-            bench.writer.do_work()?;
-            bench.preparer.do_work();
+            harness.writer.do_work()?;
+            harness.preparer.do_work();
         }
     }
     Ok(())
@@ -39,19 +39,19 @@ fn script(bench: &mut Bench<FaultyStorage>) -> Result<(), JournalError> {
 
 /// Like [`script`] with fewer and longer batches, so that up to four writes are in flight and end in any order. All
 /// batches fit into the log buffer.
-fn deep_script(bench: &mut Bench<FaultyStorage>) -> Result<usize, JournalError> {
+fn deep_script(harness: &mut Harness<FaultyStorage>) -> Result<usize, JournalError> {
     let (mut random, mut most) = (Random(3), 0);
     for _ in 0..12u64 {
-        let durable = bench.buffer.durable_position();
-        let done = bench.appended.iter().filter(|(p, _)| p.end() <= durable);
+        let durable = harness.buffer.durable_position();
+        let done = harness.appended.iter().filter(|(p, _)| p.end() <= durable);
         let committed = done.count() as u64;
         // This is long enough to be written while another write is in flight.
         let length = 8 * (8_400 + random.below(1_000)) as usize;
-        bench.append(COMMANDS, &[length], committed);
+        harness.append(COMMANDS, &[length], committed);
         for _ in 0..random.below(2) {
-            bench.writer.do_work()?;
-            bench.preparer.do_work();
-            most = most.max(bench.writer.in_flight_count());
+            harness.writer.do_work()?;
+            harness.preparer.do_work();
+            most = most.max(harness.writer.in_flight_count());
         }
     }
     Ok(most)
@@ -63,36 +63,36 @@ enum Script {
     Deep,
 }
 
-fn run(script_of: Script, fault: Fault, operation: u64) -> (Bench<FaultyStorage>, u64) {
+fn run(script_of: Script, fault: Fault, operation: u64) -> (Harness<FaultyStorage>, u64) {
     let (memory, data_length) = match script_of {
         Script::Small => (MemoryStorage::new(), DATA),
         Script::Deep => (MemoryStorage::new().deferring(7), 512 << 10),
     };
     let storage = FaultyStorage::new(memory, fault, operation);
-    let mut bench = Bench::with_length(storage, AcknowledgementPolicy::Durable, data_length);
-    let before = bench.storage.operation_count();
+    let mut harness = Harness::with_length(storage, AcknowledgementPolicy::Durable, data_length);
+    let before = harness.storage.operation_count();
     // A run with an error ends here, as with a crash.
     match script_of {
-        Script::Small => drop(script(&mut bench)),
+        Script::Small => drop(script(&mut harness)),
         Script::Deep => {
-            bench.writer = bench.writer.with_options(WriterOptions { depth: 4 });
-            let most = deep_script(&mut bench);
+            harness.writer = harness.writer.with_options(WriterOptions { depth: 4 });
+            let most = deep_script(&mut harness);
             assert!(
                 operation != 0 || most == Ok(4),
                 "the depth is used: {most:?}"
             );
         }
     }
-    (bench, before)
+    (harness, before)
 }
 
-fn crash(bench: &mut Bench<FaultyStorage>, storage: MemoryStorage) -> Crashed {
-    let identity = *bench.buffer.identity();
+fn crash(harness: &mut Harness<FaultyStorage>, storage: MemoryStorage) -> Crashed {
+    let identity = *harness.buffer.identity();
     let crashed = Crashed {
         storage,
-        meta: bench.meta,
-        ring: bench.ring_file(),
-        appended: std::mem::take(&mut bench.appended),
+        meta: harness.meta,
+        ring: harness.ring_file(),
+        appended: std::mem::take(&mut harness.appended),
         boot_id: identity.boot_id,
     };
     // A start does this before the first batch.
@@ -105,13 +105,13 @@ fn crash(bench: &mut Bench<FaultyStorage>, storage: MemoryStorage) -> Crashed {
 }
 
 #[test]
-fn a_fault_at_any_operation_never_loses_what_a_witness_proves() {
+fn faults_never_lose_witnessed_batches() {
     let outcomes = fail_each_operation(Script::Small, 40);
     assert!(outcomes["kept"] > 100 && outcomes.contains_key("refused"));
 }
 
 #[test]
-fn a_fault_with_four_writes_in_flight_never_loses_what_a_witness_proves() {
+fn pipelined_faults_never_lose_witnessed_batches() {
     let outcomes = fail_each_operation(Script::Deep, 12);
     assert!(outcomes["kept"] > 60, "{outcomes:?}");
 }
@@ -120,29 +120,29 @@ fn fail_each_operation(
     script_of: Script,
     operations_min: u64,
 ) -> std::collections::BTreeMap<&'static str, u64> {
-    let (bench, before) = run(script_of, Fault::Fail, 0);
-    let after = bench.storage.operation_count();
+    let (harness, before) = run(script_of, Fault::Fail, 0);
+    let after = harness.storage.operation_count();
     assert!(after - before > operations_min, "{before} {after}");
     let mut outcomes = std::collections::BTreeMap::new();
     for operation in before + 1..=after {
-        for (turn, fault) in FAULTS.into_iter().enumerate() {
-            let (mut bench, _) = run(script_of, fault, operation);
-            let durable = bench.buffer.durable_position();
+        for (round, fault) in FAULTS.into_iter().enumerate() {
+            let (mut harness, _) = run(script_of, fault, operation);
+            let durable = harness.buffer.durable_position();
             let lies = matches!(fault, Fault::Flip | Fault::Misdirect | Fault::Lost);
-            let acknowledged = bench
+            let acknowledged = harness
                 .appended
                 .iter()
                 .filter(|(p, _)| p.end() <= durable)
                 .count() as u64;
             // First only the process dies: the log buffer has everything.
-            let disk = bench.storage.inner().copy();
-            let crashed = crash(&mut bench, disk);
+            let disk = harness.storage.inner().copy();
+            let crashed = crash(&mut harness, disk);
             let all = crashed.appended.len() as u64;
             let recovery = crashed.recover_and_apply(Some(&crashed.ring));
             assert_eq!(recovery.tail.index, all, "{fault:?} at {operation}");
             // Then the machine dies: only the disk is left.
-            let mut random = Random(operation * 8 + turn as u64);
-            let disk = bench.storage.inner().power_cut(|| random.below(2) == 0);
+            let mut random = Random(operation * 8 + round as u64);
+            let disk = harness.storage.inner().power_cut(|| random.below(2) == 0);
             let crashed = Crashed {
                 storage: disk,
                 ..crashed
@@ -176,7 +176,8 @@ fn fail_each_operation(
 fn an_interrupted_recovery_is_repeated() {
     let prepare = || {
         let crashed = Crashed::new(12, 3, 6, false);
-        // There is damage to repair, a header to rewrite and, in the second turn, a torn end to cut.
+        // There is damage to repair, a header to rewrite and, without the ring, a torn tail to
+        // truncate.
         crashed.damage(crashed.position(4).plus(40), |byte| !byte);
         crashed.damage_file(&segment_name(1), 70, |byte| !byte);
         crashed
@@ -219,9 +220,9 @@ fn an_interrupted_recovery_is_repeated() {
     }
 }
 
-/// A full disk must not prevent recovery. Then the cut bytes are not kept.
+/// A full disk must not prevent recovery. The truncated bytes are then not saved.
 #[test]
-fn a_torn_tail_is_cut_on_a_full_disk_too() {
+fn truncates_torn_tail_on_full_disk() {
     let crashed = Crashed::new(4, 0, 6, false);
     crashed.damage(crashed.position(4).plus(5), |byte| !byte);
     let recovery = crashed.recover(None).unwrap();

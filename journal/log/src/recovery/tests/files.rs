@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn r09_a_newer_format_is_refused_not_cut() {
+fn r09_rejects_newer_batch_format() {
     let crashed = Crashed::new(5, 0, 1, false);
     let victim = crashed.position(5);
     let name = segment_name(victim.segment(DATA));
@@ -51,7 +51,7 @@ fn r10_a_missing_segment_is_refused_or_made_from_the_log_buffer() {
         let recovery = crashed.recover_and_apply(Some(&crashed.ring));
         assert_eq!(recovery.tail.index, 12);
     }
-    // If there is proof of a batch, the refusal names the missing batch.
+    // If a witness covers a batch, the error names the missing batch.
     let crashed = Crashed::new(12, 0, 1, false);
     crashed.storage.delete(&segment_name(0)).unwrap();
     let Err(RecoveryError::Damaged(damage)) = crashed.recover(None) else {
@@ -85,7 +85,7 @@ fn r11_a_damaged_segment_header_is_rewritten() {
 }
 
 #[test]
-fn r12_a_segment_of_another_length_is_mended() {
+fn r12_corrects_segment_length() {
     let crashed = Crashed::new(12, 0, 20, false);
     let last = crashed.position(12).segment(DATA);
     let whole = crashed.storage.get(&segment_name(last)).unwrap();
@@ -93,7 +93,7 @@ fn r12_a_segment_of_another_length_is_mended() {
     longer.extend([7; 100]);
     crashed.storage.put(&segment_name(last), &longer);
     assert_eq!(crashed.recover_and_apply(None).tail.index, 12);
-    // The file is cut within the last batch, which is then torn, and within the header block.
+    // The file is truncated within the last batch, which is then torn, and within the header block.
     let end = (BLOCK_LENGTH + crashed.position(12).offset_in_segment(DATA)) as usize;
     for length in [end + 100, end, 4096, 100, 0] {
         crashed.storage.put(&segment_name(last), &whole[..length]);
@@ -113,14 +113,14 @@ fn r12_a_segment_of_another_length_is_mended() {
 }
 
 #[test]
-fn r13_a_missing_meta_file_is_no_journal() {
+fn r13_rejects_missing_meta_file() {
     let crashed = Crashed::new(3, 0, 1, false);
     crashed.storage.delete(META_NAME).unwrap();
     assert!(read_meta(&crashed.storage).is_err());
 }
 
 #[test]
-fn r14_a_log_buffer_that_is_not_ours_is_ignored() {
+fn r14_ignores_foreign_log_buffer() {
     let crashed = Crashed::new(12, 4, 4, false);
     let reason = |recovery: &Recovery| match recovery.findings[..] {
         [Finding::LogBufferIgnored { why }] => why,
@@ -154,7 +154,7 @@ fn r14_a_log_buffer_that_is_not_ours_is_ignored() {
 }
 
 #[test]
-fn r15_a_log_buffer_that_should_be_there_is_reported() {
+fn r15_reports_missing_log_buffer() {
     let crashed = Crashed::new(5, 0, 1, false);
     let recovery = crashed.recover_and_apply(None);
     assert!(matches!(
@@ -177,7 +177,7 @@ fn r16_one_damaged_hard_state_slot_is_reported() {
 /// Story: if the newer slot was damaged, the older one named no log buffer or that of an earlier run. So the batches
 /// that only the present log buffer held were dropped.
 #[test]
-fn r16_a_damaged_slot_takes_no_batch_of_the_log_buffer_away() {
+fn r16_damaged_slot_keeps_log_buffer_batches() {
     for slot in [0, 4096] {
         let crashed = Crashed::new(12, 4, 4, false);
         crashed.damage_file(HARD_STATE_NAME, slot + 20, |byte| !byte);

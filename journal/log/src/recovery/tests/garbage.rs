@@ -1,4 +1,5 @@
-//! Random bytes in every file: recovery gives an answer, never panics, and never returns an invalid batch.
+//! Random bytes in every file: recovery terminates, never panics, and never returns an invalid
+//! batch.
 
 use super::*;
 use proptest::prelude::*;
@@ -97,7 +98,7 @@ proptest! {
             let _ = read_meta(&crashed.storage);
             for ring in [None, Some(&ring[..])] {
                 if let Ok(recovery) = crashed.recover(ring) {
-                    // What recovery accepts must be the beginning of what was written.
+                    // What recovery accepts must be a prefix of what was written.
                     crashed.recover_and_apply(ring);
                     prop_assert!(recovery.tail.index <= 9);
                 }

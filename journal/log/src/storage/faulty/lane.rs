@@ -1,18 +1,19 @@
-//! A write lane whose operations report their end late, like those of a busy disk.
+//! A write lane whose completions are delayed, like those of a busy disk.
 
 use super::FaultyFile;
 use crate::storage::{Completion, LogBytes, MemoryLane, MemoryStorage, StorageError, WriteLane};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The operations of one disk that take long.
+/// The stalled operations of one disk.
 #[derive(Debug)]
 pub(super) struct Stalls {
     /// Supplies the disk's time.
     disk: MemoryStorage,
-    /// Whether the present call comes from a lane, which can wait for the end without blocking its thread.
+    /// Whether the current call comes from a lane, which can wait for the completion without
+    /// blocking its thread.
     is_lane: AtomicBool,
-    /// When the lane's present operation ends; 0 = it has ended.
+    /// When the lane's current operation completes; 0 = at once.
     lane_until_ns: AtomicU64,
     busy_until_ns: AtomicU64,
     over: AtomicBool,
@@ -29,7 +30,7 @@ impl Stalls {
         }
     }
 
-    /// Notes that the present operation takes `ns`. Returns whether a lane waits for it.
+    /// Records that the current operation takes `ns`. Returns whether a lane waits for it.
     pub fn note(&self, ns: u64) -> bool {
         let until_ns = self.disk.now_ns().saturating_add(ns);
         let is_lane = self.is_lane.load(Ordering::Relaxed);
@@ -56,7 +57,7 @@ impl Stalls {
         self.over.load(Ordering::Relaxed) || until_ns <= self.disk.now_ns()
     }
 
-    /// Runs an operation for a lane. Returns its result and the time when it ends.
+    /// Runs an operation for a lane. Returns its result and its completion time.
     fn of_lane<T>(&self, work: impl FnOnce() -> T) -> (T, u64) {
         self.is_lane.store(true, Ordering::Relaxed);
         let result = work();
@@ -73,7 +74,7 @@ struct Operation {
     /// Offset and length of a write; `None` for a sync.
     write: Option<(u64, u64)>,
     until_ns: u64,
-    /// The result, once it is known. It is reported when the operation's time has come.
+    /// The result, once it is known. It is reported at `until_ns`.
     completion: Option<Completion>,
 }
 
@@ -94,7 +95,7 @@ impl FaultyLane {
         }
     }
 
-    /// Removes and returns an operation whose result is known and whose time has come.
+    /// Removes and returns an operation whose result is known and due.
     fn take_ended(&mut self) -> Option<Completion> {
         let has_ended = |operation: &Operation| {
             operation.completion.is_some() && self.stalls.has_ended(operation.until_ns)
@@ -155,8 +156,9 @@ impl WriteLane for FaultyLane {
         let inner = &mut self.inner;
         let (completion, until_ns) = self.stalls.of_lane(|| inner.poll());
         if let Some(completion) = completion? {
-            let is_it = |o: &&mut Operation| o.token == completion.token && o.completion.is_none();
-            let Some(operation) = self.operations.iter_mut().find(is_it) else {
+            let is_match =
+                |o: &&mut Operation| o.token == completion.token && o.completion.is_none();
+            let Some(operation) = self.operations.iter_mut().find(is_match) else {
                 unreachable!("the lane was given this operation");
             };
             operation.until_ns = operation.until_ns.max(until_ns);

@@ -1,4 +1,4 @@
-//! Storage whose operations fail on purpose, for all tests that need it.
+//! Storage with fault injection, for tests and the simulator.
 //!
 //! Operations are counted over all folders and files of the disk, including reads and syncs. A [`FaultPlan`] names the
 //! ones that fail, or derives them from a seed. After [`Fault::PowerCut`] and [`Fault::Torn`] all operations fail, as
@@ -12,7 +12,7 @@ pub use plan::{Fault, FaultChance, FaultHit, FaultPlan};
 
 use super::deferred::SharedFile;
 use super::{
-    DiskRoom, FileFacts, FileId, MemoryFile, MemoryStorage, Storage, StorageBytes, StorageError,
+    DiskSpace, FileId, FileInfo, MemoryFile, MemoryStorage, Storage, StorageBytes, StorageError,
     StorageFile, Volatility, WriteMode,
 };
 use crate::LogBuffer;
@@ -21,11 +21,11 @@ use plan::{Faults, failed};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Memory storage with planned faults.
+/// In-memory storage that injects the faults of a [`FaultPlan`].
 #[derive(Clone, Debug)]
 pub struct FaultyStorage {
     inner: MemoryStorage,
-    /// Path below the disk's first folder, which has `""`. Others end with `/`.
+    /// Path below the disk's root: `""` for the root, otherwise ending in `/`.
     path: Arc<str>,
     disk: Disk,
 }
@@ -38,8 +38,8 @@ struct Disk {
 }
 
 impl Disk {
-    /// Counts an operation that writes no bytes, and carries out its fault. Returns whether a lane must wait for its
-    /// end.
+    /// Counts an operation that writes no bytes, and injects its fault. Returns whether a lane must
+    /// wait for its completion.
     fn pass(&self, operation: &'static str, path: &str) -> Result<bool, StorageError> {
         match self.faults.next(operation, false, path)? {
             None => Ok(false),
@@ -70,7 +70,7 @@ impl FaultyStorage {
         )
     }
 
-    /// Carries out a plan. `inner` is the disk's first folder.
+    /// Injects the faults of `plan`. `inner` is the disk's root directory.
     pub fn with_plan(inner: MemoryStorage, plan: FaultPlan) -> Self {
         Self::with_faults(inner, Faults::new(plan))
     }
@@ -87,8 +87,8 @@ impl FaultyStorage {
         }
     }
 
-    /// Returns the disk after power is back: everything that was synced, and a part of the rest that follows from the
-    /// plan's seed. The plan continues. Call it on the disk's first folder.
+    /// Returns the disk after power is restored: everything that was synced, and a part of the rest
+    /// chosen by the plan's seed. The plan continues. Call it on the root directory.
     pub fn after_power_cut(&self) -> Self {
         let inner = self.inner.power_cut(self.disk.faults.keeps());
         Self::with_faults(inner, self.disk.faults.restarted())
@@ -99,6 +99,7 @@ impl FaultyStorage {
         self.disk.faults.has_power()
     }
 
+    /// The number of operations so far, on all files of the disk.
     pub fn operation_count(&self) -> u64 {
         self.disk.faults.operation_count()
     }
@@ -108,19 +109,20 @@ impl FaultyStorage {
         self.disk.faults.hits().clone()
     }
 
-    /// Ends all faults. Operations that hang or stall end too.
+    /// Stops injecting faults. Hung and stalled operations complete.
     pub fn end_faults(&self) {
         self.disk.faults.end();
         self.disk.stalls.end();
     }
 
-    /// The time of the disk until which a stalled, blocking operation lasts; `u64::MAX` if it hangs. The call itself
-    /// returns at once, so the simulator must not run the calling thread before this time.
+    /// The simulated time at which a stalled, blocking operation completes; `u64::MAX` if it hangs.
+    /// The call itself returns at once, so the simulator must not run the calling thread before
+    /// this time.
     pub fn busy_until_ns(&self) -> u64 {
         self.disk.stalls.busy_until_ns()
     }
 
-    /// The storage below, without faults.
+    /// The underlying storage, without faults.
     pub fn inner(&self) -> &MemoryStorage {
         &self.inner
     }
@@ -130,7 +132,7 @@ impl FaultyStorage {
         self.disk.pass(operation, &path).map(drop)
     }
 
-    /// A folder in this one. It shares the faults.
+    /// Wraps a subdirectory, which shares the fault plan.
     fn below(&self, name: &str, inner: MemoryStorage) -> Self {
         Self {
             inner,
@@ -161,8 +163,8 @@ impl Storage for FaultyStorage {
         self.inner.location()
     }
 
-    fn room(&self) -> Result<DiskRoom, StorageError> {
-        self.inner.room()
+    fn space(&self) -> Result<DiskSpace, StorageError> {
+        self.inner.space()
     }
 
     fn open_folder(&self, name: &str) -> Result<Self, StorageError> {
@@ -180,8 +182,8 @@ impl Storage for FaultyStorage {
         self.inner.remove_folder(name)
     }
 
-    fn examine(&self, name: &str) -> Result<FileFacts, StorageError> {
-        self.inner.examine(name)
+    fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
+        self.inner.stat(name)
     }
 
     fn volatility(&self) -> Result<Volatility, StorageError> {
@@ -247,6 +249,7 @@ impl Storage for FaultyStorage {
     }
 }
 
+/// An open file of a [`FaultyStorage`].
 #[derive(Clone, Debug)]
 pub struct FaultyFile {
     inner: MemoryFile,
@@ -284,7 +287,8 @@ impl FaultyFile {
         }
     }
 
-    /// In a lane, the write is unsynced until its time has come. For a blocking caller it is finished at once.
+    /// In a lane, the write is unsynced until it completes. For a blocking caller it completes at
+    /// once.
     fn write_slowly(&self, ns: u64, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
         match self.disk.stalls.note(ns) {
             true => self.inner.write_unsynced(offset, bytes),
@@ -292,7 +296,7 @@ impl FaultyFile {
         }
     }
 
-    /// A write or a sync of a lane has ended.
+    /// Completes a write or a sync of a lane.
     fn end(&self, write: Option<(u64, u64)>) {
         match write {
             Some((offset, length)) => self.inner.end_write(offset, length),

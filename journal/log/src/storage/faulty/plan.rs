@@ -7,15 +7,15 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What goes wrong with an operation. If a fault that needs a write is planned for another kind of operation, that
-/// operation fails.
+/// The fault to inject into an operation. A write-only fault makes any other kind of operation
+/// fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// EIO; nothing is done.
     Fail,
     /// ENOSPC; nothing is done.
     NoSpace,
-    /// Half of the bytes are written, and the result says so.
+    /// Half of the bytes are written, and the operation reports a short write.
     ShortWrite,
     /// This and all later operations fail. Earlier ones are unchanged.
     PowerCut,
@@ -29,7 +29,7 @@ pub enum Fault {
     Lost,
     /// The operation takes this long, in ns of the disk's time. A power cut in this time keeps any part of a write.
     Stall(u64),
-    /// The operation ends only when the faults end.
+    /// The operation completes only when fault injection stops.
     Hang,
 }
 
@@ -43,8 +43,9 @@ impl Fault {
 /// How often a fault occurs at random.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultChance {
+    /// The fault to inject.
     pub fault: Fault,
-    /// How many of a million suitable operations have it.
+    /// Its probability per eligible operation, in millionths.
     pub per_million: u32,
     /// The fault occurs only if the path contains this: `""` = everywhere, `journal/` = in that folder.
     pub path: String,
@@ -54,9 +55,12 @@ pub struct FaultChance {
 /// number of its operation, so removing one fault does not move the others.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct FaultPlan {
-    /// Operations count from 1 over all files and folders of the disk, including reads and syncs.
+    /// Planned faults by operation number. Operations count from 1 over the whole disk, including
+    /// reads and syncs.
     pub at: BTreeMap<u64, Fault>,
+    /// Seed of the random faults, and of what survives a power cut.
     pub seed: u64,
+    /// The random faults and their probabilities.
     pub chances: Vec<FaultChance>,
 }
 
@@ -90,10 +94,13 @@ impl FaultPlan {
 /// A fault that occurred.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultHit {
+    /// Number of the operation, from 1.
     pub operation: u64,
+    /// The injected fault.
     pub fault: Fault,
-    /// The operation.
+    /// The kind of operation, such as `write` or `sync`.
     pub what: &'static str,
+    /// Path of the file, relative to the disk's root.
     pub path: String,
 }
 
@@ -156,10 +163,10 @@ impl Faults {
 
     /// Returns a function that decides, after a power cut, whether an unsynced change had reached the disk.
     pub fn keeps(&self) -> impl FnMut() -> bool + use<> {
-        let (seed, mut asked) = (mixed(self.plan.seed, self.operation_count()), 0);
+        let (seed, mut draws) = (mixed(self.plan.seed, self.operation_count()), 0);
         move || {
-            asked += 1;
-            mixed(seed, asked) & 1 == 0
+            draws += 1;
+            mixed(seed, draws) & 1 == 0
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) struct Content {
     unsynced: BTreeMap<usize, Option<Sector>>,
     pub modified_ns: u64,
     disk: Arc<Disk>,
-    /// Whether the file has a name, so that its bytes use space.
+    /// Whether the file is linked, so that its bytes use space.
     is_named: bool,
 }
 
@@ -28,7 +28,8 @@ pub(super) struct Content {
 #[derive(Debug)]
 pub(super) struct Full;
 
-/// The bytes of a file that survive a power cut. Only in `doubtful` ranges, each sector may be old or new.
+/// The bytes of a file that survive a power cut. Within the `doubtful` ranges, each sector may be
+/// old or new.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SyncedFile {
     /// The content at the last sync.
@@ -61,9 +62,9 @@ impl Content {
         Self::synced(disk, Vec::new(), disk.now_ns())
     }
 
-    /// Makes a file that is already on disk, even if there is no space for it.
+    /// Creates a file that is already synced, even if there is no space for it.
     pub fn synced(disk: &Arc<Disk>, bytes: Vec<u8>, modified_ns: u64) -> Self {
-        disk.take_anyway(bytes.len());
+        disk.take_unchecked(bytes.len());
         Self {
             synced_length: bytes.len(),
             bytes,
@@ -78,10 +79,10 @@ impl Content {
         &self.bytes
     }
 
-    /// The file has lost its last name, so its space becomes free.
-    pub fn unname(&mut self) {
+    /// Frees the file's space when its last link is removed.
+    pub fn unlink(&mut self) {
         if std::mem::take(&mut self.is_named) {
-            self.disk.give_back(self.bytes.len());
+            self.disk.release(self.bytes.len());
         }
     }
 
@@ -93,7 +94,7 @@ impl Content {
         } else {
             self.note_old(length..self.bytes.len());
             if self.is_named {
-                self.disk.give_back(self.bytes.len() - length);
+                self.disk.release(self.bytes.len() - length);
             }
         }
         self.bytes.resize(length, 0);
@@ -174,7 +175,7 @@ impl Content {
                 break;
             };
             let old = old.as_deref().unwrap_or(&[0; SECTOR]);
-            // Sectors that were cut off have no new content.
+            // Truncated sectors have no new content.
             if *target != old[..] && (begin >= self.bytes.len() || !keep()) {
                 target.copy_from_slice(old);
             }
@@ -186,7 +187,7 @@ impl Content {
 
 impl Drop for Content {
     fn drop(&mut self) {
-        self.unname();
+        self.unlink();
     }
 }
 

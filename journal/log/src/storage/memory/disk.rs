@@ -1,6 +1,6 @@
 //! What all folders of one disk in memory share: its free space, its time, and the behaviour of its write lanes.
 
-use super::super::DiskRoom;
+use super::super::DiskSpace;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -13,9 +13,9 @@ pub(super) struct Disk {
     used: AtomicU64,
     /// The number of writes to files, including those before a power cut.
     writes: AtomicU64,
-    /// Since the Unix epoch. It changes only if somebody sets it.
+    /// Simulated time since the Unix epoch. It changes only when it is set.
     pub now_ns: Arc<AtomicU64>,
-    /// Seed of lanes whose operations end late and in any order; 0 = they end at once.
+    /// Seed of lanes whose operations complete late and in any order; 0 = they complete at once.
     defer_seed: AtomicU64,
     /// Distinguishes files from their copies; see `FileId`.
     inode: AtomicU64,
@@ -56,10 +56,10 @@ impl Disk {
         }
     }
 
-    pub fn room(&self) -> DiskRoom {
+    pub fn space(&self) -> DiskSpace {
         let size = self.size.load(Ordering::Relaxed);
         let free = size.saturating_sub(self.used.load(Ordering::Relaxed));
-        DiskRoom { free, size }
+        DiskSpace { free, size }
     }
 
     pub fn set_size(&self, bytes: u64) {
@@ -68,18 +68,18 @@ impl Disk {
 
     /// Reserves space. Returns false if there is too little.
     pub fn take(&self, bytes: usize) -> bool {
-        let has_room = self.room().free >= bytes as u64;
-        if has_room {
-            self.take_anyway(bytes);
+        let has_space = self.space().free >= bytes as u64;
+        if has_space {
+            self.take_unchecked(bytes);
         }
-        has_room
+        has_space
     }
 
-    pub fn take_anyway(&self, bytes: usize) {
+    pub fn take_unchecked(&self, bytes: usize) {
         self.used.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub fn give_back(&self, bytes: usize) {
+    pub fn release(&self, bytes: usize) {
         self.used.fetch_sub(bytes as u64, Ordering::Relaxed);
     }
 
@@ -111,7 +111,7 @@ impl Disk {
         self.device.load(Ordering::Relaxed)
     }
 
-    pub fn become_another_device(&self) {
+    pub fn renumber_device(&self) {
         self.device.fetch_add(1, Ordering::Relaxed);
     }
 

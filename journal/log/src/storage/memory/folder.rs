@@ -37,10 +37,10 @@ impl Entry {
     }
 
     /// Frees the space of an entry, although a power cut may bring it back.
-    fn unname(&self) {
+    fn unlink(&self) {
         match self {
-            Self::File(content) => guard(content).unname(),
-            Self::Folder(folder) => guard(folder).entries.values().for_each(Self::unname),
+            Self::File(content) => guard(content).unlink(),
+            Self::Folder(folder) => guard(folder).entries.values().for_each(Self::unlink),
         }
     }
 }
@@ -53,7 +53,7 @@ enum Change {
 }
 
 impl Change {
-    /// Repeats the change. If an entry that it needs is missing, nothing happens.
+    /// Replays the change. If an entry that it needs is missing, nothing happens.
     fn apply(&self, entries: &mut BTreeMap<String, Entry>) {
         let has = |entries: &BTreeMap<String, Entry>, name: &str, entry: &Entry| {
             entries.get(name).is_some_and(|found| found.is_same(entry))
@@ -103,7 +103,7 @@ impl Folder {
         };
         let replaced = self.entries.insert(to.to_owned(), entry.clone());
         if let Some(replaced) = replaced.filter(|replaced| !replaced.is_same(&entry)) {
-            replaced.unname();
+            replaced.unlink();
         }
         let change = Change::Rename(from.to_owned(), to.to_owned(), entry);
         self.changes.push(change);
@@ -115,7 +115,7 @@ impl Folder {
         let Some(entry) = self.entries.remove(name) else {
             return false;
         };
-        entry.unname();
+        entry.unlink();
         if let Entry::Folder(folder) = &entry {
             guard(folder).clear();
         }

@@ -1,8 +1,8 @@
-//! Storage in memory, which knows what was written and what was synced. For tests and the simulator.
+//! In-memory storage that tracks what was written and what was synced. For tests and the simulator.
 //!
-//! [`MemoryStorage::power_cut`] returns the folder as a power failure may leave it. Everything that was synced is
-//! there. Of the rest any part may be missing: sectors of 512 bytes, lengths, and each creation, renaming and deletion.
-//! [`MemoryStorage::synced_files`] says what must have survived.
+//! [`MemoryStorage::power_cut`] returns the directory as a power failure may leave it. Everything
+//! that was synced survives. Of the rest any part may be lost: 512-byte sectors, lengths, and each
+//! creation, rename and deletion. [`MemoryStorage::synced_files`] returns what must survive.
 
 mod content;
 mod disk;
@@ -13,7 +13,7 @@ pub use content::SyncedFile;
 use super::deferred::{DeferredLane, MemoryLane, SharedFile};
 use super::lane::BlockingLane;
 use super::{
-    DiskRoom, FileFacts, FileId, Storage, StorageBytes, StorageError, StorageFile, Volatility,
+    DiskSpace, FileId, FileInfo, Storage, StorageBytes, StorageError, StorageFile, Volatility,
     WriteMode,
 };
 use crate::LogBuffer;
@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex};
 /// A folder on a disk in memory.
 #[derive(Clone, Debug)]
 pub struct MemoryStorage {
-    /// Path for messages. The disk's first folder is `memory`.
+    /// Path for messages. The root directory is `memory`.
     path: Arc<str>,
     folder: Arc<Mutex<Folder>>,
     disk: Arc<Disk>,
@@ -41,7 +41,7 @@ impl Default for MemoryStorage {
 }
 
 impl MemoryStorage {
-    /// The first folder of a new disk.
+    /// The root directory of a new disk.
     pub fn new() -> Self {
         Self::default()
     }
@@ -55,7 +55,8 @@ impl MemoryStorage {
         }
     }
 
-    /// From now on, operations in lanes of this disk end late, in an order that follows from the seed.
+    /// From now on, operations in lanes of this disk complete late, in an order determined by the
+    /// seed.
     pub fn deferring(self, seed: u64) -> Self {
         self.disk.defer(seed);
         self
@@ -66,8 +67,8 @@ impl MemoryStorage {
         self.disk.set_size(bytes);
     }
 
-    /// Whether an operation in a lane has not ended; see [`Self::deferring`].
-    pub fn is_at_work(&self) -> bool {
+    /// Whether an operation in a lane is pending; see [`Self::deferring`].
+    pub fn has_pending_operations(&self) -> bool {
         self.disk.deferred.load(Ordering::Relaxed) != 0
     }
 
@@ -98,7 +99,8 @@ impl MemoryStorage {
         }
     }
 
-    /// The same files and folders on another disk, all synced. Journals take them for the originals.
+    /// The same files and directories on another disk, all synced. They keep their [`FileId`]s, so
+    /// a journal treats them as the originals.
     pub fn copy(&self) -> Self {
         Self::on(self.disk.another(), |disk| guard(&self.folder).copy(disk))
     }
@@ -112,7 +114,7 @@ impl MemoryStorage {
 
     /// Gives the disk another device number, as a reboot may.
     pub fn renumber_device(&self) {
-        self.disk.become_another_device();
+        self.disk.renumber_device();
     }
 
     /// Adds a complete, synced file.
@@ -194,8 +196,8 @@ impl Storage for MemoryStorage {
         Ok(Volatility::Durable)
     }
 
-    fn room(&self) -> Result<DiskRoom, StorageError> {
-        Ok(self.disk.room())
+    fn space(&self) -> Result<DiskSpace, StorageError> {
+        Ok(self.disk.space())
     }
 
     fn open_folder(&self, name: &str) -> Result<Self, StorageError> {
@@ -227,10 +229,10 @@ impl Storage for MemoryStorage {
         Ok(guard(&self.folder).entries().keys().cloned().collect())
     }
 
-    fn examine(&self, name: &str) -> Result<FileFacts, StorageError> {
+    fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
         let content = self.content(name)?;
         let content = guard(&content);
-        Ok(FileFacts {
+        Ok(FileInfo {
             length: content.bytes().len() as u64,
             modified_ns: content.modified_ns,
         })
@@ -316,6 +318,7 @@ impl Storage for MemoryStorage {
     }
 }
 
+/// An open file of a [`MemoryStorage`].
 #[derive(Clone, Debug)]
 pub struct MemoryFile {
     name: String,
@@ -330,7 +333,7 @@ impl MemoryFile {
         self.unless_full("write", written)
     }
 
-    /// Ends the write.
+    /// Completes the write.
     pub(super) fn end_write(&self, offset: u64, length: u64) {
         if self.mode == WriteMode::DirectSync {
             let range = offset as usize..(offset + length) as usize;

@@ -1,33 +1,36 @@
-//! What a member of a group remembers of the group: who belongs to it, and which journals the others had.
+//! The cluster state in the hard state: the membership, and the journal of each peer.
 
 use crate::JournalId;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Voters and learners of a group, without the one that remembers them.
+/// Maximum number of peers: the voters and learners of a cluster, excluding this node.
 pub const MEMBERS_MAX: usize = 13;
-/// The most voters of a group, and the most followers without a vote.
+/// Maximum number of voters in a cluster, and also of learners.
 const VOTERS_MAX: usize = 7;
 
-/// Numbers of nodes in ascending order, then zeros.
+/// Node ids in ascending order, padded with zeros.
 pub type NodeIds = [u64; VOTERS_MAX];
 
-/// Who belongs to the group, as the last committed change says. Without voters: this node has never been part of a group.
+/// The last committed membership. It has no voters if this node has never been part of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StoredMembership {
-    /// Index of the batch that brought them; 0 = they are those of the group's first start.
+    /// Index of the batch that set this membership; 0 = the bootstrap membership.
     pub index: u64,
+    /// The nodes that vote.
     pub voters: NodeIds,
-    /// The voters before a change that is in progress.
+    /// The old voters while a membership change is in progress.
     pub leaving_voters: NodeIds,
+    /// The nodes that replicate the log without a vote.
     pub learners: NodeIds,
-    /// The learners that stay without a vote: bit 0 is the first one.
+    /// Bit mask of the learners that are standbys and stay without a vote; bit 0 is the first
+    /// learner.
     pub standbys: u8,
     /// Whether the leaving voters become standbys.
     pub leaving_stay: bool,
-    /// Whether the group acknowledges by `replicated`; otherwise by `durable`.
+    /// Whether the cluster's acknowledgement policy is `replicated` rather than `durable`.
     pub is_replicated: bool,
-    /// Which history of the group this is; 0 = the first one.
+    /// Number of the cluster's timeline; 0 = the first one.
     pub lineage: u64,
     /// The highest id of any present or former member.
     pub highest_node: u64,
@@ -107,13 +110,13 @@ pub(crate) struct RawHistory {
 }
 const _: () = assert!(size_of::<RawHistory>() == 16);
 
-/// The journal that each other member had when this one first met it. A member that comes with another one has lost its own,
-/// and with it its votes and what it confirmed.
+/// The journal id of each peer at the first handshake. A peer that presents another id has lost its
+/// journal, and with it its votes and acknowledgements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerJournals {
-    /// Node and journal; node 0 = nobody.
+    /// Node id and journal id; node 0 marks a free entry.
     entries: [(u64, JournalId); MEMBERS_MAX],
-    /// The last start of each of them on which this one has relied.
+    /// The last start of each peer that this node has relied on.
     starts: [NodeStart; MEMBERS_MAX],
     acknowledged: [Acknowledged; MEMBERS_MAX],
 }
@@ -121,21 +124,25 @@ pub struct PeerJournals {
 /// A batch that a node has reported as committed and synced. If its log later ends before it, its disk has lost data. Zeros: none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Acknowledged {
+    /// Term of the batch.
     pub term: u64,
+    /// Index of the batch.
     pub index: u64,
 }
 
-/// One start of a node. An older state of its folder, put back in place, shows by it.
+/// Identifies one start of a node. It exposes a directory that was rolled back to an older state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NodeStart {
-    /// Generation of its hard state. Each start has a higher one.
+    /// Generation of the node's hard state, which increases with each start.
     pub generation: u64,
-    /// Random. It differs between two starts with the same generation, of which one followed a restore.
+    /// A random number. It distinguishes two starts with the same generation, one of which followed
+    /// a restore.
     pub id: u64,
 }
 
 impl NodeStart {
-    /// Whether a node that knows this start of us proves that our folder is older than it was.
+    /// Whether this start, as recorded by a peer, proves that the directory with start `own` was
+    /// rolled back.
     pub fn is_later_than(&self, own: &Self) -> bool {
         self.generation > own.generation || self.generation == own.generation && self.id != own.id
     }
@@ -147,23 +154,24 @@ impl PeerJournals {
         entries.position(|(known, _)| *known == node && node != 0)
     }
 
+    /// The recorded journal id of a peer.
     pub fn get(&self, node: u64) -> Option<JournalId> {
         self.index_of(node).map(|at| self.entries[at].1)
     }
 
-    /// The highest number of a node that this one has ever met, also if that has left the group; 0 = none.
+    /// The highest recorded node id, even if that node has left the cluster; 0 = none.
     pub fn highest(&self) -> u64 {
         let nodes = self.entries.iter().map(|(node, _)| *node);
         nodes.max().unwrap_or(0)
     }
 
-    /// The last start of a member; zeros if it is not known.
+    /// The last recorded start of a peer; zeros if unknown.
     pub fn start(&self, node: u64) -> NodeStart {
         self.index_of(node)
             .map_or_else(NodeStart::default, |at| self.starts[at])
     }
 
-    /// Remembers a start of a member that has all that it ever confirmed.
+    /// Records the start of a peer that still has everything it acknowledged.
     pub fn set_start(&mut self, node: u64, start: NodeStart) {
         if let Some(at) = self.index_of(node) {
             self.starts[at] = start;
@@ -176,13 +184,14 @@ impl PeerJournals {
             .map_or_else(Acknowledged::default, |at| self.acknowledged[at])
     }
 
+    /// Records how far a peer has acknowledged the log. An unknown peer is ignored.
     pub fn set_acknowledged(&mut self, node: u64, acknowledged: Acknowledged) {
         if let Some(at) = self.index_of(node) {
             self.acknowledged[at] = acknowledged;
         }
     }
 
-    /// Remembers a member that is not known yet. Returns false if there is no room.
+    /// Records a new peer. Returns false if all [`MEMBERS_MAX`] entries are in use.
     #[must_use]
     pub fn insert(&mut self, node: u64, journal: JournalId) -> bool {
         let free = self.entries.iter().position(|(known, _)| *known == 0);
@@ -194,7 +203,7 @@ impl PeerJournals {
         free.is_some()
     }
 
-    /// Forgets those who have left the group.
+    /// Removes the peers that have left the cluster.
     pub fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
         for entry in &mut self.entries {
             if !is_member(entry.0) {

@@ -1,8 +1,8 @@
-//! One member of the group: a journal on a disk in memory, with the same parts as in a running node.
+//! One replica: a journal on an in-memory disk, with the same parts as in a running node.
 
 use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Host, Journal, StartOptions};
-use lockstep_journal::recovery::Decides;
+use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::{SegmentHeader, SegmentPreparer, segment_name};
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::writer::JournalWriter;
@@ -15,14 +15,14 @@ use tempfile::TempDir;
 
 pub const DATA_LENGTH: u64 = 16 << 10;
 
-/// A batch, as the member's consensus has read it from the log buffer.
+/// A batch, as consensus has read it from the log buffer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
     pub bytes: Vec<u8>,
     pub end: LogTail,
 }
 
-pub struct Life {
+pub struct Process {
     pub journal: Journal<MemoryStorage>,
     pub consensus: LogBufferReader,
     pub engine: LogBufferReader,
@@ -32,21 +32,21 @@ pub struct Life {
     pub preparer: SegmentPreparer<MemoryStorage>,
 }
 
-pub struct Member {
+pub struct Replica {
     pub storage: MemoryStorage,
-    pub life: Option<Life>,
-    /// The log as consensus knows it.
+    pub process: Option<Process>,
+    /// The log as consensus sees it.
     pub log: Vec<Entry>,
     /// Batches that the engine has applied.
     pub applied: Vec<Vec<u8>>,
     pub policy: AcknowledgementPolicy,
-    /// Until its log reaches this index, the member does not vote, and its storage does not count.
+    /// Until its log reaches this index, the replica neither votes nor counts towards commits.
     pub owed_index: u64,
-    lives: u8,
+    starts: u8,
     folder: TempDir,
 }
 
-impl Member {
+impl Replica {
     pub fn new(id: u8, seed: u64, policy: AcknowledgementPolicy) -> Self {
         let storage = MemoryStorage::new().deferring(seed);
         let options = FormatOptions {
@@ -57,22 +57,22 @@ impl Member {
             created: id.into(),
         };
         format(&storage, &options).unwrap();
-        let mut member = Self {
+        let mut replica = Self {
             storage,
-            life: None,
+            process: None,
             log: Vec::new(),
             applied: Vec::new(),
             policy,
             owed_index: 0,
-            lives: 0,
+            starts: 0,
             folder: tempfile::tempdir().unwrap(),
         };
-        member.start();
-        member
+        replica.start();
+        replica
     }
 
     pub fn start(&mut self) {
-        self.lives += 1;
+        self.starts += 1;
         let options = StartOptions {
             open: OpenOptions {
                 policy: self.policy,
@@ -80,7 +80,7 @@ impl Member {
             },
             host: Some(Host {
                 boot_id: BootId::current().unwrap(),
-                log_buffer_id: LogBufferId([self.lives; 16]),
+                log_buffer_id: LogBufferId([self.starts; 16]),
                 log_buffer_folder: self.folder.path().to_owned(),
             }),
             log_buffer_path: None,
@@ -89,7 +89,7 @@ impl Member {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::InCluster,
+            commit_mode: CommitMode::Cluster,
         };
         let journal = Journal::open(&self.storage, &options).unwrap();
         self.replay(&journal);
@@ -98,9 +98,9 @@ impl Member {
         let engine = buffer.committed_reader().unwrap();
         let mut follower = buffer.follower().unwrap();
         let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
-        appender.rest();
+        appender.deactivate();
         follower.resume().unwrap();
-        self.life = Some(Life {
+        self.process = Some(Process {
             consensus,
             engine,
             follower,
@@ -124,28 +124,29 @@ impl Member {
         self.owed_index = journal.recovery.owed_index;
     }
 
-    /// Kills the process at any moment. What was not given to the disk is only in the log buffer.
+    /// Kills and restarts the process. What was not submitted to the disk is only in the log
+    /// buffer.
     pub fn kill(&mut self) {
-        self.life = None;
+        self.process = None;
         self.start();
         self.read();
     }
 
-    /// A clean stop: the disk has the whole log, committed or not, and the hard state says so.
+    /// A clean stop: the disk has the whole log, committed or not, and the hard state records that.
     pub fn stop(&mut self) {
         self.drain();
-        let life = self.life();
-        life.writer.sync().unwrap();
-        let commit_index = life.journal.buffer.commit_index();
-        life.journal.stopped(commit_index).unwrap();
-        self.life = None;
+        let process = self.process();
+        process.writer.sync().unwrap();
+        let commit_index = process.journal.buffer.commit_index();
+        process.journal.stopped(commit_index).unwrap();
+        self.process = None;
     }
 
     pub fn stop_and_start(&mut self) {
         self.stop();
         let log = std::mem::take(&mut self.log);
         self.start();
-        let recovery = &self.life().journal.recovery;
+        let recovery = &self.process().journal.recovery;
         assert_eq!(recovery.is_clean_stop(), !log.is_empty());
         self.read();
         assert!(self.log == log, "a clean stop changed the log");
@@ -153,19 +154,19 @@ impl Member {
 
     /// The machine loses power: the log buffer is gone, and any part of the unsynced data.
     pub fn cut_power(&mut self, random: &mut Random) {
-        self.life = None;
+        self.process = None;
         self.storage = self.storage.power_cut(|| random.below(2) == 0);
         let buffer = self
             .folder
             .path()
-            .join(format!("lockstep-{}.log", LogBufferId([self.lives; 16])));
+            .join(format!("lockstep-{}.log", LogBufferId([self.starts; 16])));
         std::fs::remove_file(buffer).unwrap();
         self.start();
         self.read();
     }
 
-    pub fn life(&mut self) -> &mut Life {
-        self.life.as_mut().expect("a member that runs")
+    pub fn process(&mut self) -> &mut Process {
+        self.process.as_mut().expect("the replica is running")
     }
 
     pub fn tail(&self) -> LogTail {
@@ -182,62 +183,65 @@ impl Member {
 
     /// Consensus reads new batches from the log buffer, and the engine applies the committed ones.
     pub fn read(&mut self) {
-        let life = self.life.as_mut().unwrap();
-        while let Some(batch) = life.consensus.next_published() {
-            // Batches were dropped. The first one in their place has a lower index.
+        let process = self.process.as_mut().unwrap();
+        while let Some(batch) = process.consensus.next_published() {
+            // After a truncation, the first replacement batch has a lower index.
             self.log.truncate(batch.header.index as usize - 1);
             assert_eq!(batch.header.index, self.log.len() as u64 + 1);
             let end = LogTail::after(&batch.header, batch.position);
             let bytes = batch.bytes().to_vec();
             self.log.push(Entry { bytes, end });
         }
-        life.consensus.release();
-        while let Some(batch) = life.engine.next_committed() {
+        process.consensus.release();
+        while let Some(batch) = process.engine.next_committed() {
             assert_eq!(batch.header.index, self.applied.len() as u64 + 1);
             self.applied.push(batch.bytes().to_vec());
         }
-        life.engine.release();
+        process.engine.release();
     }
 
     /// Runs a few duty cycles of the journal's agents.
     pub fn write(&mut self, random: &mut Random) {
         let cycles = random.below(12);
-        let life = self.life();
+        let process = self.process();
         for _ in 0..cycles {
-            life.preparer.do_work();
-            life.writer.do_work().unwrap();
+            process.preparer.do_work();
+            process.writer.do_work().unwrap();
         }
     }
 
     pub fn drain(&mut self) {
-        let life = self.life();
-        while !life.writer.is_drained() {
-            life.preparer.do_work();
-            life.writer.do_work().unwrap();
-            life.follower.poll_truncated();
-            life.consensus.next_until(lockstep_journal::LogPosition(0));
+        let process = self.process();
+        while !process.writer.is_drained() {
+            process.preparer.do_work();
+            process.writer.do_work().unwrap();
+            process.follower.poll_truncated();
+            process
+                .consensus
+                .next_until(lockstep_journal::LogPosition(0));
         }
     }
 
     /// Becomes the leader. Consensus names the end of the log.
     pub fn lead(&mut self) {
         let end = self.tail();
-        let life = self.life();
-        assert!(life.follower.rest());
-        let tail = life.appender.resume_at(end.index, end.position).unwrap();
+        let process = self.process();
+        assert!(process.follower.deactivate());
+        let tail = process.appender.resume_at(end.index, end.position).unwrap();
         assert_eq!(tail, end);
     }
 
     pub fn follow(&mut self) {
-        let life = self.life();
-        life.appender.rest();
-        life.follower.resume().unwrap();
+        let process = self.process();
+        process.appender.deactivate();
+        process.follower.resume().unwrap();
     }
 
-    /// Appends a batch as a leader. It reserves more space than it needs, which leaves gaps that nobody can calculate.
+    /// Appends a batch as a leader. It reserves more space than it needs, which leaves gaps that
+    /// cannot be derived.
     pub fn append(&mut self, term: u64, random: &mut Random) {
-        let commit_index = self.life().journal.buffer.commit_index();
-        let appender = &mut self.life().appender;
+        let commit_index = self.process().journal.buffer.commit_index();
+        let appender = &mut self.process().appender;
         let reserved = 8 * (1 + random.below(1000) as usize);
         if appender.begin(reserved).is_err() {
             return;
@@ -264,21 +268,21 @@ impl Member {
     /// Appends a leader's batches as a follower.
     pub fn receive(&mut self, batches: &[Entry]) {
         for entry in batches {
-            self.life().follower.append(&entry.bytes).unwrap();
+            self.process().follower.append(&entry.bytes).unwrap();
         }
         self.read();
     }
 
     pub fn commit(&mut self, index: u64) {
         let end = self.end_of(index);
-        let buffer = &self.life().journal.buffer;
+        let buffer = &self.process().journal.buffer;
         if index > buffer.commit_index() {
             buffer.publish_commit(index, end.position);
         }
         self.read();
     }
 
-    /// Header blocks of the segments that the log has reached, without the fields that name this member.
+    /// Header blocks of the segments that the log has reached, without the journal id.
     pub fn segment_headers(&self) -> Vec<SegmentHeader> {
         let segments = 0..self.tail().position.0.div_ceil(DATA_LENGTH);
         let header = |number| SegmentHeader {

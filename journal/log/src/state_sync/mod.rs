@@ -1,19 +1,20 @@
-//! Fills the empty journal of a new node with files of another one, so that the time to join a group does not grow with the
-//! age of its log.
+//! State sync: bootstraps the empty journal of a new node from a peer's files, so that the time to
+//! join a cluster does not grow with the age of its log.
 //!
-//! The new node gets what every node keeps at least ([`super::archive::retention`]): the newest snapshot, the one from before
-//! the trading day opened, and all segments from that one on. A replay makes the day's streams from these. The stream files of
-//! earlier days come as they are.
+//! The new node receives the minimum that every node retains ([`super::archive::retention`]): the
+//! newest snapshot, the last one before the trading day opened, and all segments from that one on.
+//! A replay rebuilds the current day's streams from these. Stream files of earlier days are copied
+//! unchanged.
 //!
-//! [`Offer`] is the sender's side and [`Filling`] the receiver's. The receiver asks for each piece, some of them ahead, so that the
-//! distance does not slow it down. Of each receiver the sender remembers only the list. Neither side knows how the pieces travel. The
-//! layout of the list is normative in `docs/cluster-protocol.md`.
+//! [`StateSyncReceiver`] requests each chunk from a [`StateSyncSender`], and pipelines its requests to hide
+//! the round-trip time. The sender's only state per receiver is the file list. Both are independent
+//! of the transport. `docs/cluster-protocol.md` specifies the layout of the list.
 
-mod offer;
-mod taking;
+mod receiver;
+mod sender;
 
-pub use offer::{Offer, Piece};
-pub use taking::{Copied, Filling, FillingError, is_begun};
+pub use receiver::{StateSyncError, StateSyncReceiver, TransferProgress, is_unfinished};
+pub use sender::{Chunk, StateSyncSender};
 
 use crate::folder::{RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME, StoredMembership};
 use crate::position::BLOCK_LENGTH;
@@ -22,8 +23,8 @@ use crate::snapshot::snapshot_name;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of a piece, unless less is left. Pieces of a file begin at multiples of a block.
-pub const PIECE_LENGTH: usize = 64 << 10;
+/// Bytes of a chunk, except the last of a file. Chunks begin at block boundaries.
+pub const CHUNK_LENGTH: usize = 64 << 10;
 const HEAD_LENGTH: usize = 200;
 const ENTRY_LENGTH: usize = 40;
 
@@ -54,7 +55,7 @@ impl ListHead {
     }
 }
 
-/// The transmitted form of [`Listed`].
+/// The transmitted form of [`FileEntry`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct RawEntry {
@@ -65,13 +66,14 @@ struct RawEntry {
 }
 const _: () = assert!(size_of::<RawEntry>() == ENTRY_LENGTH);
 
-/// A place in the files of the sender.
+/// The position of a chunk in the sender's files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct PieceAt {
-    /// The list that names the file. The sender makes a new one when it is asked for the list's beginning.
+pub struct ChunkPosition {
+    /// Id of the file list. The sender creates a new list when offset 0 of the list is requested.
     pub list: u64,
-    /// Place of the file in that list, from 1; 0 = the list itself.
+    /// Index of the file in that list, from 1; 0 = the list itself.
     pub file: u64,
+    /// Byte offset in the file.
     pub offset: u64,
 }
 
@@ -83,23 +85,23 @@ enum Kind {
     Stream = 3,
     StreamIndex = 4,
     DayEnd = 5,
-    /// Records that a replay leaves out.
+    /// Records that a replay skips.
     Skipped = 6,
 }
 
 /// One file in a list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Listed {
+struct FileEntry {
     kind: Kind,
     /// The number in the file's name: of a batch, a segment or a session.
     number: u64,
-    /// Bytes of the file. Of the last segment only what is committed.
+    /// Bytes of the file; for the last segment, only the committed prefix.
     length: u64,
-    /// The folder of a trading day, then zeros.
+    /// Directory name of the trading day, padded with zeros.
     day: [u8; 16],
 }
 
-impl Listed {
+impl FileEntry {
     fn name(&self) -> String {
         match self.kind {
             Kind::Snapshot => snapshot_name(self.number),
@@ -127,7 +129,7 @@ impl Listed {
         })
     }
 
-    /// Where the first piece begins. Each node writes the header blocks of its own segments.
+    /// Offset of the first chunk. Each node writes the header blocks of its own segments.
     fn begin(&self) -> u64 {
         match self.kind {
             Kind::Segment => BLOCK_LENGTH,
@@ -151,7 +153,8 @@ impl Listed {
         })
     }
 
-    /// `None`: no node lists such a file. So a list can name no file outside the folders of journal and streams.
+    /// Returns `None` for an invalid entry, so that a list cannot name a file outside the journal
+    /// and stream directories.
     fn decode(bytes: &[u8]) -> Option<Self> {
         let raw = RawEntry::ref_from_bytes(bytes).ok()?;
         let kinds = [
@@ -180,8 +183,8 @@ impl Listed {
     }
 }
 
-/// Whether a folder has this name because of a trading session: a date, with a letter if the date was opened again, or ten digits
-/// and capital letters on a later timeline.
+/// Whether `name` is that of a trading day's directory: a date, with a letter if the date was
+/// reopened, or ten digits and capital letters on a later timeline.
 fn is_day(name: &str) -> bool {
     let name = name.as_bytes();
     let is_plain = |byte: &u8| byte.is_ascii_digit() || byte.is_ascii_uppercase();

@@ -1,9 +1,10 @@
-//! Files that are written as a whole, and files that may be missing.
+//! Atomic file replacement, and operations on files that may be missing.
 
 use super::{Storage, StorageError, StorageFile, WriteMode};
 
+/// Whether the file exists. Errors other than [`StorageError::NotFound`] are returned.
 pub fn exists<S: Storage>(folder: &S, name: &str) -> Result<bool, StorageError> {
-    match folder.examine(name) {
+    match folder.stat(name) {
         Err(StorageError::NotFound { .. }) => Ok(false),
         examined => examined.map(|_| true),
     }
@@ -17,8 +18,8 @@ pub fn remove_file<S: Storage>(folder: &S, name: &str) -> Result<(), StorageErro
     }
 }
 
-/// Writes a file as a whole. After a crash at any point there is the old file or the new one. It is on the disk when this
-/// returns. Meanwhile there is a file `NAME.preparing`.
+/// Replaces a file atomically and durably, through the temporary file `NAME.preparing`. A crash
+/// leaves either the old file or the new one.
 pub fn replace_file<S: Storage>(folder: &S, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
     let preparing = format!("{name}.preparing");
     remove_file(folder, &preparing)?;

@@ -1,6 +1,6 @@
-//! The sender's side: lists what a new node needs, and reads pieces of it.
+//! The sender of a state sync: lists the files that a new node needs, and reads chunks of them.
 
-use super::{Kind, ListHead, Listed, PIECE_LENGTH, PieceAt, is_day};
+use super::{CHUNK_LENGTH, ChunkPosition, FileEntry, Kind, ListHead, is_day};
 use crate::archive::retention::{Retention, plan};
 use crate::folder::{HardStateError, HardStateLoad, JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
@@ -11,50 +11,56 @@ use crate::{LogBuffer, LogPosition};
 use std::sync::Arc;
 use zerocopy::IntoBytes;
 
-/// A group has no more new nodes at one time.
+/// Maximum number of concurrent receivers. A cluster never has more new nodes at once.
 const LISTS_MAX: usize = 8;
-/// A receiver that is silent for longer has given up, or its disk needs too long for a file. It can ask for a new list.
+/// Idle timeout of a receiver, which has then given up or is stalled by its disk. It can request a
+/// new list.
 const IDLE_NS_MAX: u64 = 600_000_000_000;
 
-/// Part of a file, or of the list.
+/// A chunk of a file or of the file list.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Piece {
-    pub at: PieceAt,
-    /// Bytes of the whole list; 0: there is nothing to offer, and the log must be sent from its beginning.
+pub struct Chunk {
+    /// Where the chunk begins.
+    pub at: ChunkPosition,
+    /// Bytes of the whole list; 0 if there is nothing to transfer and the log must be replicated
+    /// from its beginning.
     pub length: u64,
+    /// The data: at most [`CHUNK_LENGTH`] bytes.
     pub bytes: Vec<u8>,
 }
 
-/// What one receiver was offered.
+/// The file list of one receiver.
 #[derive(Debug)]
 struct List<F> {
     receiver: usize,
     id: u64,
     bytes: Vec<u8>,
-    files: Vec<Listed>,
-    /// Snapshots, with their numbers in the list. An open file can be read after its name was removed. Otherwise a snapshot that takes
-    /// longer to send than the next ones take to come would never arrive.
+    files: Vec<FileEntry>,
+    /// Open snapshots, by index in the list. An open file stays readable after it is unlinked.
+    /// Otherwise a transfer that takes longer than the snapshot's retention would never complete.
     open: Vec<(u64, F)>,
-    /// When the receiver asked for the last time.
-    asked_ns: u64,
+    /// Time of the receiver's last request.
+    last_request_ns: u64,
 }
 
-/// See the module. Its reads block.
+/// Serves state sync requests from this node's files. Reads block.
 #[derive(Debug)]
-pub struct Offer<S: Storage> {
+pub struct StateSyncSender<S: Storage> {
     journal: S,
-    /// The folder with the folders of trading days.
+    /// The parent of the trading days' directories.
     streams: Option<S>,
     meta: JournalMeta,
     buffer: Arc<LogBuffer>,
-    /// One for each receiver, the newest at the end.
+    /// One per receiver, oldest first.
     lists: Vec<List<S::File>>,
-    /// Of the newest list.
+    /// Id of the newest list.
     last_id: u64,
     bytes: AlignedBuffer,
 }
 
-impl<S: Storage> Offer<S> {
+impl<S: Storage> StateSyncSender<S> {
+    /// Creates a sender. `streams` is the parent of the trading days' directories; without it, no
+    /// stream files are sent.
     pub fn new(journal: S, streams: Option<S>, meta: JournalMeta, buffer: Arc<LogBuffer>) -> Self {
         Self {
             journal,
@@ -63,18 +69,19 @@ impl<S: Storage> Offer<S> {
             buffer,
             lists: Vec::new(),
             last_id: 0,
-            bytes: AlignedBuffer::new(PIECE_LENGTH),
+            bytes: AlignedBuffer::new(CHUNK_LENGTH),
         }
     }
 
-    /// Returns the piece that begins at `wanted`. `receiver`: the number of the node that asks, as the caller counts. `None`: the
-    /// piece is not there any more, so that node must begin again. `now_ns`: on a clock that nobody sets.
+    /// Returns the chunk at `wanted`, or `None` if it is no longer available and the receiver must
+    /// restart. `receiver` is any number that identifies the requesting node. `now_ns` is monotonic
+    /// time.
     pub fn read(
         &mut self,
         receiver: usize,
-        wanted: PieceAt,
+        wanted: ChunkPosition,
         now_ns: u64,
-    ) -> Result<Option<Piece>, HardStateError> {
+    ) -> Result<Option<Chunk>, HardStateError> {
         if wanted.file == 0 && wanted.offset == 0 {
             let list = self.make_list(receiver)?;
             self.lists.retain(|list| list.receiver != receiver);
@@ -83,29 +90,29 @@ impl<S: Storage> Offer<S> {
             }
             self.lists.push(list);
         }
-        let is_asked = |list: &&mut List<_>| {
+        let is_requested = |list: &&mut List<_>| {
             let is_new = wanted.file == 0 && wanted.offset == 0;
             list.receiver == receiver && (is_new || list.id == wanted.list)
         };
-        let Some(list) = self.lists.iter_mut().find(is_asked) else {
+        let Some(list) = self.lists.iter_mut().find(is_requested) else {
             return Ok(None);
         };
-        list.asked_ns = now_ns;
+        list.last_request_ns = now_ns;
         let length = list.bytes.len() as u64;
         if wanted.file == 0 {
             let rest = usize::try_from(wanted.offset).ok();
             let rest = rest.and_then(|from| list.bytes.get(from..));
-            return Ok(rest.map(|rest| Piece {
-                at: PieceAt {
+            return Ok(rest.map(|rest| Chunk {
+                at: ChunkPosition {
                     list: list.id,
                     ..wanted
                 },
                 length,
-                bytes: rest[..rest.len().min(PIECE_LENGTH)].to_vec(),
+                bytes: rest[..rest.len().min(CHUNK_LENGTH)].to_vec(),
             }));
         }
-        let place = usize::try_from(wanted.file - 1).ok();
-        let Some(listed) = place.and_then(|place| list.files.get(place)) else {
+        let slot = usize::try_from(wanted.file - 1).ok();
+        let Some(listed) = slot.and_then(|slot| list.files.get(slot)) else {
             return Ok(None);
         };
         if !wanted.offset.is_multiple_of(BLOCK_LENGTH) || wanted.offset >= listed.length {
@@ -122,32 +129,33 @@ impl<S: Storage> Offer<S> {
                 None => return Ok(None),
             },
         };
-        let end = listed.length.min(wanted.offset + PIECE_LENGTH as u64);
+        let end = listed.length.min(wanted.offset + CHUNK_LENGTH as u64);
         let needed = (end - wanted.offset) as usize;
         let target = &mut self.bytes.get_mut()[..needed.next_multiple_of(BLOCK_LENGTH as usize)];
         let read = file.read_at(wanted.offset, target)?;
         if end == listed.length {
             list.open.retain(|(file, _)| *file != wanted.file);
         }
-        Ok((read >= needed).then(|| Piece {
+        Ok((read >= needed).then(|| Chunk {
             at: wanted,
             length,
             bytes: target[..needed].to_vec(),
         }))
     }
 
-    /// Forgets receivers that have given up. Returns whether files are still open, which may need room on the disk. Then call it again
-    /// some time later.
+    /// Drops the lists of idle receivers. Returns whether files are still open and may be holding
+    /// disk space; if so, call it again later.
     pub fn close_idle(&mut self, now_ns: u64) -> bool {
-        let is_idle = |list: &List<_>| now_ns.saturating_sub(list.asked_ns) > IDLE_NS_MAX;
+        let is_idle = |list: &List<_>| now_ns.saturating_sub(list.last_request_ns) > IDLE_NS_MAX;
         self.lists.retain(|list| !is_idle(list));
         self.lists.iter().any(|list| !list.open.is_empty())
     }
 
-    /// Lists the files that a node needs at this moment, up to the last batch that is committed and on this disk.
+    /// Lists the files that a new node needs, up to the last batch that is both committed and
+    /// durable here.
     fn make_list(&mut self, receiver: usize) -> Result<List<S::File>, HardStateError> {
-        // The members are stored before a batch after their change is published as committed. So the log that is sent may end
-        // before that change, which then comes again.
+        // The membership is stored before any later batch is published as committed. So the
+        // transferred log may end before the membership change, which is then replicated again.
         let group = HardStateLoad::read(&self.journal, &self.meta)?.state.group;
         let end = self.buffer.commit_position();
         let end = end.min(self.buffer.durable_position());
@@ -155,7 +163,7 @@ impl<S: Storage> Offer<S> {
         let mut bytes = Vec::new();
         if !files.is_empty() {
             bytes.extend_from_slice(ListHead::new(&group).as_bytes());
-            bytes.extend(files.iter().flat_map(Listed::encode));
+            bytes.extend(files.iter().flat_map(FileEntry::encode));
         }
         let mut snapshots = Vec::new();
         for (at, listed) in files.iter().enumerate() {
@@ -171,14 +179,14 @@ impl<S: Storage> Offer<S> {
             bytes,
             files,
             open: snapshots,
-            asked_ns: 0,
+            last_request_ns: 0,
         })
     }
 
-    /// Empty: the log is so short that it is sent from its beginning.
-    fn needed(&self, end: LogPosition) -> Result<Vec<Listed>, StorageError> {
+    /// Returns no files if the log is short enough to be replicated from its beginning.
+    fn needed(&self, end: LogPosition) -> Result<Vec<FileEntry>, StorageError> {
         let data_length = self.meta.segment_data_length;
-        let listed = |kind, number, length| Listed {
+        let listed = |kind, number, length| FileEntry {
             kind,
             number,
             length,
@@ -186,12 +194,12 @@ impl<S: Storage> Offer<S> {
         };
         let (mut snapshots, mut files) = (Vec::new(), Vec::new());
         for index in snapshot::list(&self.journal)? {
-            // A damaged one is found by its reader, here as after a restart.
+            // The receiver detects a damaged snapshot when it reads it, as after a restart.
             if let Ok(file) = SnapshotFile::open(&self.journal, index, self.meta.cluster_id)
-                && file.header().facts.tail.position <= end
+                && file.header().info.tail.position <= end
             {
                 files.push(listed(Kind::Snapshot, index, file.header().file_length));
-                snapshots.push(file.header().facts.clone());
+                snapshots.push(file.header().info.clone());
             }
         }
         let least = Retention {
@@ -213,16 +221,16 @@ impl<S: Storage> Offer<S> {
             };
             files.push(listed(Kind::Segment, number, length));
         }
-        let skipped = self.journal.examine(SKIPPED_NAME);
-        if let Some(facts) = skipped.ok().filter(|facts| facts.length > 0) {
-            files.push(listed(Kind::Skipped, 0, facts.length));
+        let skipped = self.journal.stat(SKIPPED_NAME);
+        if let Some(info) = skipped.ok().filter(|info| info.length > 0) {
+            files.push(listed(Kind::Skipped, 0, info.length));
         }
         self.list_earlier_days(&mut files)?;
         Ok(files)
     }
 
-    /// The newest day is not listed: the new node makes its streams again.
-    fn list_earlier_days(&self, files: &mut Vec<Listed>) -> Result<(), StorageError> {
+    /// The newest day is not listed, because the new node rebuilds its streams.
+    fn list_earlier_days(&self, files: &mut Vec<FileEntry>) -> Result<(), StorageError> {
         let Some(streams) = &self.streams else {
             return Ok(());
         };
@@ -232,15 +240,15 @@ impl<S: Storage> Offer<S> {
         for name in days {
             let mut day = [0; 16];
             day[..name.len()].copy_from_slice(name.as_bytes());
-            // Old days are removed from time to time, perhaps at this moment.
+            // Retention may be removing an old day concurrently.
             let folder = streams.open_folder(&name);
             let names = folder.as_ref().map(Storage::list);
             let (Ok(folder), Ok(Ok(names))) = (&folder, names) else {
                 continue;
             };
             for name in names {
-                let length = folder.examine(&name).map_or(0, |facts| facts.length);
-                let listed = Listed::of_day(day, &name, length);
+                let length = folder.stat(&name).map_or(0, |info| info.length);
+                let listed = FileEntry::of_day(day, &name, length);
                 files.extend(listed.filter(|file| file.length > 0));
             }
         }
@@ -248,11 +256,11 @@ impl<S: Storage> Offer<S> {
     }
 }
 
-/// `None`: the file is not there any more.
+/// Returns `None` if the file has been removed.
 fn open<S: Storage>(
     journal: &S,
     streams: Option<&S>,
-    listed: &Listed,
+    listed: &FileEntry,
 ) -> Result<Option<S::File>, StorageError> {
     let folder = match (listed.folder(), streams) {
         (None, _) => Ok(journal.clone()),

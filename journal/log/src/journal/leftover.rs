@@ -1,8 +1,8 @@
 //! Finds the log buffers that earlier processes left in shared memory: this folder's own, and those of other folders.
 //!
-//! A copy of a folder has the same ids as the original and continues the same log, so ids cannot tell whose a log
-//! buffer is. The hard state names the right one, and is valid only in the file to which it was written
-//! (`folder::HardStateLoad`).
+//! A copy of a directory has the same ids as the original and continues the same log, so ids do not
+//! identify the owner of a log buffer. The hard state names the right one, and is valid only in the
+//! file to which it was written (`folder::HardStateLoad`).
 
 use super::{Host, OpenError};
 use crate::folder::{
@@ -25,12 +25,12 @@ fn observe(
 ) -> Result<Option<ObservedLogBuffer>, LogBufferError> {
     let default = LogBuffer::path_in(log_buffer_folder, named.id);
     // The configured path is tried too, because the log buffer may have been moved together with the folder.
-    let places = [Some(named.path.as_path()), configured, Some(&default)];
-    for path in places.into_iter().flatten() {
+    let candidates = [Some(named.path.as_path()), configured, Some(&default)];
+    for path in candidates.into_iter().flatten() {
         match ObservedLogBuffer::open_positions(path) {
             Ok(Some(found)) if found.identity.log_buffer_id == named.id => return Ok(Some(found)),
             Ok(_) | Err(LogBufferError::Header { .. }) => {}
-            // Without permission to read the file, nobody knows what would be lost.
+            // An unreadable file may hold acknowledged batches, so it cannot be ignored.
             Err(error) => return Err(error),
         }
     }
@@ -58,8 +58,8 @@ fn own_log_buffer_in(
     Ok(found.map(|found| found.path))
 }
 
-/// Like [`own_log_buffer`], and locks the file for this process. The file's header must name this folder too, because
-/// an operator may have given the log buffer to another one.
+/// Like [`own_log_buffer`], and locks the file for this process. The file's header must name this
+/// directory too, because an operator may have reassigned the log buffer.
 pub(super) fn take_own(
     load: &HardStateLoad,
     configured: Option<&Path>,
@@ -92,7 +92,7 @@ pub(super) fn check_original(
         return Ok(Some(Finding::CopiedWithoutLogBuffer));
     };
     let missing = found.commit_index.saturating_sub(tail.index);
-    if missing > 0 && !found.owner().is_there() && !is_in_use(&found.path) {
+    if missing > 0 && !found.owner().exists() && !is_in_use(&found.path) {
         return Err(OpenError::LeftBehind {
             log_buffer: found.path,
             folder: found.folder,
@@ -111,7 +111,7 @@ fn is_in_use(path: &Path) -> bool {
     )
 }
 
-/// Finds log buffers of this folder, made since the machine was started, which its hard state does not name.
+/// Finds this directory's log buffers of the current boot that its hard state does not name.
 fn unnamed(owner: &Owner, named: LogBufferId, host: &Host) -> Vec<ObservedLogBuffer> {
     let mut found = list(&host.log_buffer_folder);
     found.retain(|buffer| {
@@ -123,8 +123,8 @@ fn unnamed(owner: &Owner, named: LogBufferId, host: &Host) -> Vec<ObservedLogBuf
     found
 }
 
-/// Refuses the start if such a log buffer has committed batches that the log lacks. Then an older hard state was put
-/// into this folder.
+/// Refuses the start if an unnamed log buffer has committed batches that are missing from the log.
+/// This means that the hard state was replaced by an older one.
 pub(super) fn refuse_unsaved(
     owner: &Owner,
     load: &HardStateLoad,
@@ -146,37 +146,52 @@ pub(super) fn refuse_unsaved(
 pub(super) fn remove_unnamed(owner: &Owner, named: LogBufferId, host: &Host) {
     for buffer in unnamed(owner, named, host) {
         if !is_in_use(&buffer.path) {
-            // If this fails, it only wastes memory; `journal buffers` shows the file.
+            // A failure only wastes memory; `journal buffers` lists the file.
             let _ = std::fs::remove_file(&buffer.path);
         }
     }
 }
 
-/// The reason why a folder does not get a log buffer. Nothing has been changed.
+/// The reason why [`take_log_buffer`] failed. Nothing has been changed.
 #[derive(Debug, Error)]
 pub enum TakeError {
+    /// No log buffer was found.
     #[error("this journal names no log buffer that exists; name the file with --log-buffer")]
     None,
+    /// The log buffer belongs to another journal or an earlier boot.
     #[error(
         "log buffer {path} belongs to another journal, or was made before the machine was restarted"
     )]
-    OtherJournal { path: PathBuf },
+    OtherJournal {
+        /// Path of the log buffer.
+        path: PathBuf,
+    },
+    /// The directory that owns the log buffer still exists.
     #[error(
         "log buffer {path} belongs to {folder}, which still exists: start that folder, and it will contain the last batches"
     )]
-    OwnerIsThere { path: PathBuf, folder: PathBuf },
+    OwnerExists {
+        /// Path of the log buffer.
+        path: PathBuf,
+        /// Path of the owning directory.
+        folder: PathBuf,
+    },
+    /// The log buffer could not be opened or written.
     #[error(transparent)]
     LogBuffer(#[from] LogBufferError),
+    /// The hard state could not be read or stored.
     #[error(transparent)]
     HardState(#[from] HardStateError),
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// The boot id could not be read.
     #[error("cannot read this boot's id: {0}")]
     BootId(std::io::Error),
 }
 
-/// Gives a log buffer to this folder, at an operator's command. The next start continues with its batches. `path` names
-/// it if the hard state does not.
+/// Reassigns a log buffer to this directory, at an operator's command, and returns its path. The
+/// next start recovers its batches. `path` names it if the hard state does not.
 pub fn take_log_buffer<S: Storage>(
     folder: &JournalFolder<S>,
     path: Option<&Path>,
@@ -202,9 +217,9 @@ pub fn take_log_buffer<S: Storage>(
     };
     let mut hard_state = HardStateFile::open(storage, meta)?;
     let new_owner = super::owner(folder, hard_state.file_id());
-    if owner.is_there() && !owner.hard_state.is_same(&new_owner.hard_state) {
+    if owner.exists() && !owner.hard_state.is_same(&new_owner.hard_state) {
         let folder = owner.folder;
-        return Err(TakeError::OwnerIsThere { path, folder });
+        return Err(TakeError::OwnerExists { path, folder });
     }
     // This order matters: if the process dies in between, the same command can be repeated.
     buffer.give_to(&new_owner)?;

@@ -1,7 +1,9 @@
-//! A live copy: the archive also gets what the journal still needs, as soon as it is committed.
+//! Continuous backup: copies the log to the archive as soon as it is committed, regardless of
+//! retention.
 //!
-//! Finished segments and snapshots go into the archive as always. The end of the log is in a file `….segment.open`, which grows
-//! with the log: the beginning of that segment's file. So a venue can start from the archive alone.
+//! Finished segments and snapshots are archived as usual. The committed prefix of the open segment
+//! is kept in a growing `….segment.open` file. A venue can therefore be restored from the archive
+//! alone.
 
 use super::{Archive, ArchiveError, ArchiveKind};
 use crate::folder::{JournalMeta, SKIPPED_NAME};
@@ -16,25 +18,25 @@ use crate::storage::{
 use crate::{LogPosition, LogTail};
 use sha2::{Digest, Sha256};
 
-/// Added to the name of the segment.
+/// Suffix of the backup of the open segment.
 const OPEN: &str = ".open";
-/// Highest number of batches that a step reads.
+/// Maximum number of batches read per step.
 const BATCHES_MAX: usize = 1 << 14;
-/// Bytes that are read and written at once.
-const PIECE_LENGTH: u64 = 1 << 20;
-/// The cluster's id in the header block of a segment.
+/// Bytes copied per read and write.
+const CHUNK_LENGTH: u64 = 1 << 20;
+/// Byte range of the cluster id in a segment's header block.
 const CLUSTER_ID: std::ops::Range<usize> = 16..32;
 
-/// What a step has done.
+/// The result of one backup step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Copied {
-    /// The archive has the log up to here.
+pub struct BackupProgress {
+    /// The end of the log in the archive.
     pub tail: LogTail,
-    /// There is more to do at once.
+    /// Whether more work is pending, so that the next step should follow at once.
     pub has_more: bool,
 }
 
-/// The copy of the segment that the log is in.
+/// The backup of the open segment.
 #[derive(Debug)]
 struct End<F> {
     number: u64,
@@ -42,20 +44,23 @@ struct End<F> {
     copied: LogPosition,
 }
 
-/// Copies a journal while it is in use. It has no thread of its own, and blocks on both disks.
+/// Backs up a journal while it is in use. The caller provides the thread; calls block on both
+/// disks.
 #[derive(Debug)]
-pub struct LiveCopy<J: Storage, A: Storage> {
+pub struct ContinuousBackup<J: Storage, A: Storage> {
     journal: J,
     meta: JournalMeta,
     archive: Archive<A>,
     reader: Option<JournalReader<J>>,
     end: Option<End<A::File>>,
     bytes: AlignedBuffer,
-    /// The archived segment that was last found to be the same as this log's.
+    /// The last archived segment that was verified to match this log.
     compared: Option<u64>,
 }
 
-impl<J: Storage, A: Storage> LiveCopy<J, A> {
+impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
+    /// Creates a backup of `journal` into `archive`. No I/O happens before the first
+    /// [`Self::step`].
     pub fn new(journal: &J, meta: &JournalMeta, archive: Archive<A>) -> Self {
         Self {
             journal: journal.clone(),
@@ -63,13 +68,16 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
             archive,
             reader: None,
             end: None,
-            bytes: AlignedBuffer::new((PIECE_LENGTH + BLOCK_LENGTH) as usize),
+            bytes: AlignedBuffer::new((CHUNK_LENGTH + BLOCK_LENGTH) as usize),
             compared: None,
         }
     }
 
-    /// Copies what is new up to the batch `commit_index`, and at most one finished file.
-    pub fn step(&mut self, commit_index: u64) -> Result<Copied, ArchiveError> {
+    /// Copies new batches up to `commit_index`, and at most one finished segment or snapshot.
+    ///
+    /// Fails with [`ArchiveError::OtherLog`] or [`ArchiveError::Ahead`] if the archive is not a
+    /// prefix of this log.
+    pub fn step(&mut self, commit_index: u64) -> Result<BackupProgress, ArchiveError> {
         let tail = self.follow(commit_index)?;
         let open = tail.position.segment(self.meta.segment_data_length);
         self.refuse_other_log(open)?;
@@ -77,13 +85,14 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
         self.copy_skipped()?;
         let has_more = self.copy_file(open)? || tail.index < commit_index;
         if !has_more {
-            self.forget_ends(open)?;
+            self.remove_open_copies(open)?;
         }
-        Ok(Copied { tail, has_more })
+        Ok(BackupProgress { tail, has_more })
     }
 
-    /// The archive may have the end of another log: of a node that was cut off, and has the group's log now. Segments follow each other, so
-    /// the last one that both have speaks for those before it. `open`: the segment that the log is in.
+    /// Rejects an archive that holds a diverged log, as after a fenced node has rejoined its
+    /// cluster. Batches are chained, so comparing the last common segment covers all earlier ones.
+    /// `open` is the number of the open segment.
     fn refuse_other_log(&mut self, open: u64) -> Result<(), ArchiveError> {
         let entries = self.archive.entries().iter();
         let segments = entries.filter(|entry| entry.kind == ArchiveKind::Segment);
@@ -107,13 +116,13 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
         }
     }
 
-    /// Verifies the log up to `commit_index`, as far as the segments have it.
+    /// Verifies the log up to `commit_index`, or as far as it is on disk.
     fn follow(&mut self, commit_index: u64) -> Result<LogTail, ArchiveError> {
         let reader = match &mut self.reader {
             Some(reader) => reader,
             None => {
                 let (journal, all) = (self.journal.clone(), ReadOptions::ALL);
-                let reader = JournalReader::beside_writer(journal, &self.meta, all);
+                let reader = JournalReader::concurrent(journal, &self.meta, all);
                 self.reader.insert(reader.seek_index(commit_index)?)
             }
         };
@@ -139,7 +148,7 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
         let data_length = self.meta.segment_data_length;
         while end.copied < until {
             let from = end.copied.block_floor();
-            let length = (until.0 - from.0).min(PIECE_LENGTH);
+            let length = (until.0 - from.0).min(CHUNK_LENGTH);
             let offset = BLOCK_LENGTH + from.offset_in_segment(data_length);
             let target = length.next_multiple_of(BLOCK_LENGTH) as usize;
             let read = source.read_at(offset, &mut self.bytes.get_mut()[..target])?;
@@ -152,8 +161,9 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
         Ok(end.file.sync()?)
     }
 
-    /// Begins or continues the copy of an open segment. An earlier process may have copied a part of it, and then that is the same as here.
-    /// `until`: the end of the log. If the copy has more, it is not touched: it may be the only one.
+    /// Starts or resumes the backup of the open segment. What an earlier process copied must match
+    /// the journal. If the backup extends past `until`, the end of the log, it is left untouched:
+    /// it may be the only copy.
     fn begin_end(
         &mut self,
         number: u64,
@@ -172,7 +182,7 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
         };
         let folder = storage.describe();
         let begin = LogPosition(number * self.meta.segment_data_length);
-        let mut known = vec![0; PIECE_LENGTH as usize];
+        let mut known = vec![0; CHUNK_LENGTH as usize];
         let header = file.read_at(0, &mut known[..BLOCK_LENGTH as usize])?;
         if header == BLOCK_LENGTH as usize && known[CLUSTER_ID] != block[CLUSTER_ID] {
             return Err(ArchiveError::OtherLog { folder, name });
@@ -186,7 +196,7 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
         storage.sync_folder()?;
         let mut copied = begin;
         while copied < there {
-            let length = (there.0 - copied.0).min(PIECE_LENGTH) as usize;
+            let length = (there.0 - copied.0).min(CHUNK_LENGTH) as usize;
             let offset = BLOCK_LENGTH + (copied.0 - begin.0);
             // The journal is read in whole blocks.
             let blocks = length.next_multiple_of(BLOCK_LENGTH as usize);
@@ -220,7 +230,7 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
             return Ok(false);
         };
         match self.archive.add(&self.journal, kind, number) {
-            // Another process adds a file, or the keeper has removed this one in the meantime.
+            // Another process holds the lock, or the archiver has just removed this file.
             Err(ArchiveError::Storage(
                 StorageError::Locked { .. } | StorageError::NotFound { .. },
             )) => Ok(false),
@@ -234,13 +244,13 @@ impl<J: Storage, A: Storage> LiveCopy<J, A> {
         }
     }
 
-    /// Every replay needs to know which records were taken out of the log.
+    /// Copies the list of skipped records, which every replay needs.
     fn copy_skipped(&self) -> Result<(), StorageError> {
         copy_small(&self.journal, self.archive.storage(), SKIPPED_NAME)
     }
 
-    /// Removes the copies of segments that are in the archive as a whole now.
-    fn forget_ends(&self, open: u64) -> Result<(), StorageError> {
+    /// Removes the `.open` files of segments that are now fully archived.
+    fn remove_open_copies(&self, open: u64) -> Result<(), StorageError> {
         let storage = self.archive.storage();
         for number in ends(storage)? {
             let is_whole = self.archive.entry(ArchiveKind::Segment, number).is_some();
@@ -276,8 +286,9 @@ fn copy_small<A: Storage, B: Storage>(from: &A, to: &B, name: &str) -> Result<()
     replace_file(to, name, &bytes)
 }
 
-/// Puts the end of the log back into a journal folder that lacks it. Returns the names of the files.
-pub fn restore_end<A: Storage, J: Storage>(
+/// Restores the open segment and the list of skipped records, if the journal directory does not
+/// have them. Returns the names of the restored segments.
+pub fn restore_open_segment<A: Storage, J: Storage>(
     archive: &Archive<A>,
     journal: &J,
 ) -> Result<Vec<String>, ArchiveError> {
@@ -294,7 +305,7 @@ pub fn restore_end<A: Storage, J: Storage>(
         let file = journal.create(&preparing, WriteMode::Buffered)?;
         let bytes = storage.map(&end_name(number))?;
         file.write_at(0, &bytes)?;
-        // Recovery says what is wrong with a header that cannot be read.
+        // Recovery reports an unreadable header.
         if let Ok(header) = SegmentHeader::decode(&bytes) {
             file.set_length(segment_file_length(header.data_length))?;
         }
@@ -314,12 +325,12 @@ pub fn restore_end<A: Storage, J: Storage>(
 mod tests {
     use super::*;
     use crate::BootId;
-    use crate::folder::{AcknowledgementPolicy, remake};
-    use crate::recovery::{Decides, RecoveryOptions, recover};
+    use crate::folder::{AcknowledgementPolicy, rebuild_metadata};
+    use crate::recovery::{CommitMode, RecoveryOptions, recover};
     use crate::storage::MemoryStorage;
-    use crate::testing::{Bench, DATA_LENGTH};
+    use crate::testing::{DATA_LENGTH, Harness};
 
-    /// The log that a start finds in a folder which was made from the archive alone.
+    /// Restores a journal from only the archive, and returns the tail that recovery finds.
     fn restored(archive: &MemoryStorage, meta: &JournalMeta) -> LogTail {
         let (archive, journal) = (
             Archive::open(archive.clone()).unwrap(),
@@ -329,33 +340,33 @@ mod tests {
             let restored = archive.restore(&journal, entry.kind, entry.number);
             restored.unwrap();
         }
-        restore_end(&archive, &journal).unwrap();
-        remake(&journal, meta).unwrap();
+        restore_open_segment(&archive, &journal).unwrap();
+        rebuild_metadata(&journal, meta).unwrap();
         let options = RecoveryOptions {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::Alone,
+            commit_mode: CommitMode::SingleNode,
             boot_id: BootId([9; 16]),
             log_buffer: None,
         };
         recover(&journal, meta, &options).unwrap().tail
     }
 
-    /// Story: a node was cut off, rejoined the group and kept its archive. The live copy went on after the old segments, said nothing, and
-    /// could not be restored when all nodes were lost.
+    /// Regression: a fenced node rejoined the cluster and kept its archive. The backup silently
+    /// continued after the diverged segments, and could not be restored when all nodes were lost.
     #[test]
-    fn the_copy_does_not_go_on_after_another_log() {
+    fn backup_rejects_diverged_archive() {
         let archive = MemoryStorage::new();
         let copy_of = |records: usize| {
-            let mut bench = Bench::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
+            let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
             let mut copied = Vec::new();
             for index in 1..=20 {
-                bench.append(1, &[records, 640], index - 1);
-                bench.drain().unwrap();
-                // Each process begins anew.
+                harness.append(1, &[records, 640], index - 1);
+                harness.drain().unwrap();
+                // Simulates a restart.
                 let opened = Archive::open(archive.clone()).unwrap();
-                let mut copy = LiveCopy::new(&bench.storage, &bench.meta, opened);
+                let mut copy = ContinuousBackup::new(&harness.storage, &harness.meta, opened);
                 copied.push(copy.step(index).map(|_| ()));
             }
             copied
@@ -373,29 +384,29 @@ mod tests {
         assert_eq!(archive.list().unwrap(), before, "nothing was added");
     }
 
-    /// Story: the archive had every closed segment. The disk with the journal died, and with it all trades since the last one:
-    /// on that quiet day, all of them.
+    /// Regression: only finished segments were archived. When the journal's disk failed, all trades
+    /// in the open segment were lost: on a quiet day, all of them.
     #[test]
-    fn the_archive_alone_has_every_committed_batch() {
-        let mut bench = Bench::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
+    fn backup_has_every_committed_batch() {
+        let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
         let archive = MemoryStorage::new();
-        let new_copy = |bench: &Bench<MemoryStorage>| {
+        let new_copy = |harness: &Harness<MemoryStorage>| {
             let archive = Archive::open(archive.clone()).unwrap();
-            LiveCopy::new(&bench.storage, &bench.meta, archive)
+            ContinuousBackup::new(&harness.storage, &harness.meta, archive)
         };
-        let mut copy = new_copy(&bench);
+        let mut copy = new_copy(&harness);
         for index in 1..=40 {
-            bench.append(1, &[800, 640], index - 1);
-            bench.drain().unwrap();
-            let tail = *bench.appender.tail();
-            // Each process begins anew.
+            harness.append(1, &[800, 640], index - 1);
+            harness.drain().unwrap();
+            let tail = *harness.appender.tail();
+            // Simulates a restart.
             if index % 7 == 0 {
-                copy = new_copy(&bench);
+                copy = new_copy(&harness);
             }
             while copy.step(tail.index).unwrap().has_more {}
-            assert_eq!(restored(&archive, &bench.meta), tail, "batch {index}");
+            assert_eq!(restored(&archive, &harness.meta), tail, "batch {index}");
         }
-        assert!(bench.appender.tail().position.0 > 3 * DATA_LENGTH);
+        assert!(harness.appender.tail().position.0 > 3 * DATA_LENGTH);
         assert_eq!(ends(&archive).unwrap().len(), 1, "only the open segment");
     }
 }

@@ -1,11 +1,14 @@
-//! The receiver's side: writes the pieces to its own folders.
+//! The receiver of a state sync: writes chunks to this node's directories.
 //!
-//! Until everything is there and verified, the journal has a file `filling`. A start that finds it asks for a new list, keeps the
-//! files that are whole, and goes on with the others. A file gets its name when all of it is on the disk. After an orderly interruption a
-//! long file goes on where it ended ([`Filling::pause`]). Only the last segment, into which the log goes on, is written in place: so
-//! the highest one is always sent again.
+//! Until all files are received and verified, the journal has the marker file "filling". A start
+//! that finds it requests a new list, keeps the complete files and fetches the rest. A file is
+//! renamed to its final name once it is synced. After a clean interruption, a large file resumes at
+//! its offset ([`StateSyncReceiver::pause`]). Only the last segment, where the log continues, is written
+//! in place, so the highest segment is always transferred again.
 
-use super::{ENTRY_LENGTH, HEAD_LENGTH, Kind, ListHead, Listed, PIECE_LENGTH, Piece, PieceAt};
+use super::{
+    CHUNK_LENGTH, Chunk, ChunkPosition, ENTRY_LENGTH, FileEntry, HEAD_LENGTH, Kind, ListHead,
+};
 use crate::LogBufferId;
 use crate::folder::{
     HardState, HardStateError, HardStateFile, HardStateLoad, JournalMeta, SKIPPED_NAME,
@@ -19,78 +22,86 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 use zerocopy::FromBytes;
 
-const FILLING_NAME: &str = "filling";
-/// Ends the name of a file that is not whole yet.
+const MARKER_NAME: &str = "filling";
+/// Suffix of an incomplete file.
 const PART_SUFFIX: &str = ".part";
-/// The same of a file whose beginning is on the disk, as long as the file is.
+/// Suffix of an incomplete file that is synced up to its length, so that it can be resumed.
 const KEPT_SUFFIX: &str = ".kept";
-/// A list of 400,000 files.
+/// Enough for 400,000 files.
 const LIST_LENGTH_MAX: u64 = 16 << 20;
 
-/// Why the journal is not filled.
+/// The reason why a state sync failed.
 #[derive(Debug, Error)]
-pub enum FillingError {
-    #[error("the other node does not have these files any more")]
+pub enum StateSyncError {
+    /// The sender no longer has the list or a listed file. The transfer must restart.
+    #[error("the peer no longer has these files")]
     Gone,
-    #[error("the other node sent {0}, which makes no sense")]
-    Senseless(&'static str),
+    /// The sender violated the protocol. The text describes what it sent.
+    #[error("protocol violation: the peer sent {0}")]
+    Protocol(&'static str),
+    /// A received snapshot failed verification.
     #[error("a file that was sent is damaged: {0}")]
     Snapshot(#[from] SnapshotError),
+    /// The hard state could not be read or stored.
     #[error(transparent)]
     HardState(#[from] HardStateError),
+    /// The local log could not be read.
     #[error(transparent)]
     Read(#[from] ReadError),
+    /// A file operation failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
 
-/// How far a transfer is, in bytes of the listed files.
+/// Progress of a transfer, in bytes of the listed files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Copied {
+pub struct TransferProgress {
+    /// Bytes received, including those of an interrupted transfer.
     pub done: u64,
-    /// 0: there is no list yet.
+    /// Total bytes; 0 until the list is received.
     pub all: u64,
 }
 
-/// See the module. Its writes block.
+/// Receives a state sync into an empty journal. Writes block.
 #[derive(Debug)]
-pub struct Filling<S: Storage> {
+pub struct StateSyncReceiver<S: Storage> {
     journal: S,
     streams: S,
     meta: JournalMeta,
     list: Vec<u8>,
-    /// `None`: nothing has come yet.
+    /// `None` until the first chunk arrives.
     list_length: Option<u64>,
-    files: Vec<Listed>,
-    /// How much of each file an interrupted transfer has left.
+    files: Vec<FileEntry>,
+    /// Bytes of each file that an interrupted transfer has left.
     held: Vec<u64>,
-    /// The piece that must come next; `None`: everything is here.
-    next: Option<PieceAt>,
-    copied: Copied,
-    /// The file that `next` belongs to, if a part of it came before.
+    /// The next expected chunk; `None` when the transfer is complete.
+    next: Option<ChunkPosition>,
+    copied: TransferProgress,
+    /// The partially received file that `next` belongs to.
     open: Option<S::File>,
-    /// An earlier transfer was interrupted, and has left files.
-    was_begun: bool,
+    /// Whether an interrupted transfer has left files.
+    is_resumed: bool,
 }
 
-impl<S: Storage> Filling<S> {
-    /// Begins, if this journal has no batch and its node never had a vote. `streams`: the folder with the folders of trading days.
-    /// The caller holds the journal's lock.
+impl<S: Storage> StateSyncReceiver<S> {
+    /// Starts or resumes a state sync. Returns `None` if the journal already has state: a batch, a
+    /// snapshot, a vote or a membership. `streams` is the parent of the trading days' directories.
+    /// The caller must hold the journal's lock.
     pub fn begin(
         journal: &S,
         streams: &S,
         meta: &JournalMeta,
-    ) -> Result<Option<Self>, FillingError> {
+    ) -> Result<Option<Self>, StateSyncError> {
         let names = journal.list()?;
-        let was_begun = is_begun(journal)?;
+        let is_resumed = is_unfinished(journal)?;
         let state = HardStateLoad::read(journal, meta)?.state;
-        let has_past = state.vote != 0 || state.group.is_cluster();
+        let has_history = state.vote != 0 || state.group.is_cluster();
         let has_snapshot = names.iter().any(|name| snapshot_index(name).is_some());
-        // A node that started when nobody could help it has segments without a batch.
-        if !was_begun && (has_past || has_snapshot || oldest_index(journal, meta)?.is_some()) {
+        // A node that started while no peer was reachable has segments but no batch.
+        if !is_resumed && (has_history || has_snapshot || oldest_index(journal, meta)?.is_some()) {
             return Ok(None);
         }
-        let filling = Self {
+        let sync = Self {
             journal: journal.clone(),
             streams: streams.clone(),
             meta: *meta,
@@ -98,133 +109,138 @@ impl<S: Storage> Filling<S> {
             list_length: None,
             files: Vec::new(),
             held: Vec::new(),
-            next: Some(PieceAt::default()),
-            copied: Copied::default(),
+            next: Some(ChunkPosition::default()),
+            copied: TransferProgress::default(),
             open: None,
-            was_begun,
+            is_resumed,
         };
-        if !was_begun {
-            filling.clear()?;
+        if !is_resumed {
+            sync.clear()?;
         }
-        Ok(Some(filling))
+        Ok(Some(sync))
     }
 
-    /// Whether this transfer goes on where an earlier one was interrupted.
-    pub fn was_begun(&self) -> bool {
-        self.was_begun
+    /// Whether this transfer resumes an interrupted one.
+    pub fn is_resumed(&self) -> bool {
+        self.is_resumed
     }
 
-    /// Leaves an empty journal.
+    /// Removes all received log files and the marker, leaving an empty journal.
     pub fn clear(&self) -> Result<(), StorageError> {
-        for name in self.journal.list()?.iter().filter(|name| is_of_log(name)) {
+        for name in self.journal.list()?.iter().filter(|name| is_log_file(name)) {
             self.journal.delete(name)?;
         }
         self.journal.sync_folder()?;
-        remove_file(&self.journal, FILLING_NAME)?;
+        remove_file(&self.journal, MARKER_NAME)?;
         self.journal.sync_folder()
     }
 
-    /// The piece that must come next; `None`: there is no further one.
-    pub fn wanted(&self) -> Option<PieceAt> {
+    /// The next expected chunk; `None` when the transfer is complete.
+    pub fn wanted(&self) -> Option<ChunkPosition> {
         self.next
     }
 
-    /// The piece to ask for after `asked`, before that one is here. `None`: there is no further one, or only the rest of the list says
-    /// which.
-    pub fn wanted_after(&self, asked: PieceAt) -> Option<PieceAt> {
-        let place = usize::try_from(asked.file).ok()?;
-        let length = match place {
+    /// The chunk that follows `requested`, for pipelined requests. Returns `None` if there is none, or
+    /// if the file list is still incomplete.
+    pub fn wanted_after(&self, requested: ChunkPosition) -> Option<ChunkPosition> {
+        let index = usize::try_from(requested.file).ok()?;
+        let length = match index {
             0 => self.list_length?,
-            _ => self.files.get(place - 1)?.length,
+            _ => self.files.get(index - 1)?.length,
         };
-        let offset = asked.offset + PIECE_LENGTH as u64;
+        let offset = requested.offset + CHUNK_LENGTH as u64;
         if offset < length {
-            return Some(PieceAt { offset, ..asked });
+            return Some(ChunkPosition {
+                offset,
+                ..requested
+            });
         }
-        // Before the list is whole, there are no files.
+        // `files` is empty until the list is complete.
         let is_missing = |at: &usize| self.held[*at] < self.files[*at].length;
-        let at = (place..self.files.len()).find(is_missing)?;
-        Some(PieceAt {
+        let at = (index..self.files.len()).find(is_missing)?;
+        Some(ChunkPosition {
             file: at as u64 + 1,
             offset: self.held[at],
-            ..asked
+            ..requested
         })
     }
 
+    /// The number of listed files; 0 until the list is complete.
     pub fn file_count(&self) -> usize {
         self.files.len()
     }
 
-    pub fn copied(&self) -> Copied {
+    /// Bytes received so far, and their total.
+    pub fn copied(&self) -> TransferProgress {
         self.copied
     }
 
-    /// Takes the piece that [`Self::wanted`] names.
-    pub fn take(&mut self, piece: &Piece) -> Result<(), FillingError> {
+    /// Stores the chunk at [`Self::wanted`]. Any other chunk fails with [`StateSyncError::Gone`].
+    pub fn take(&mut self, chunk: &Chunk) -> Result<(), StateSyncError> {
         let Some(mut wanted) = self.next else {
-            return Err(FillingError::Senseless("a piece too many"));
+            return Err(StateSyncError::Protocol("a chunk after the last one"));
         };
         if self.list_length.is_none() {
-            wanted.list = piece.at.list;
+            wanted.list = chunk.at.list;
         }
-        if piece.at != wanted {
-            return Err(FillingError::Gone);
+        if chunk.at != wanted {
+            return Err(StateSyncError::Gone);
         }
         match wanted.file {
-            0 => self.take_list(piece)?,
-            file => self.write(file as usize - 1, piece)?,
+            0 => self.take_list(chunk)?,
+            file => self.write(file as usize - 1, chunk)?,
         }
         self.next = self.wanted_after(wanted);
         Ok(())
     }
 
-    fn take_list(&mut self, piece: &Piece) -> Result<(), FillingError> {
-        let end = piece.at.offset + piece.bytes.len() as u64;
-        let is_possible = piece.length <= LIST_LENGTH_MAX
-            && end == piece.length.min(piece.at.offset + PIECE_LENGTH as u64)
-            && self.list_length.is_none_or(|length| length == piece.length);
+    fn take_list(&mut self, chunk: &Chunk) -> Result<(), StateSyncError> {
+        let end = chunk.at.offset + chunk.bytes.len() as u64;
+        let is_possible = chunk.length <= LIST_LENGTH_MAX
+            && end == chunk.length.min(chunk.at.offset + CHUNK_LENGTH as u64)
+            && self.list_length.is_none_or(|length| length == chunk.length);
         if !is_possible {
-            return Err(FillingError::Senseless("a list of files"));
+            return Err(StateSyncError::Protocol("a malformed file list"));
         }
-        self.list_length = Some(piece.length);
-        self.list.extend_from_slice(&piece.bytes);
-        if end < piece.length || end == 0 {
+        self.list_length = Some(chunk.length);
+        self.list.extend_from_slice(&chunk.bytes);
+        if end < chunk.length || end == 0 {
             return Ok(());
         }
         let entries = self.list.get(HEAD_LENGTH..).unwrap_or_default();
         let files = entries.chunks(ENTRY_LENGTH).map(|entry| {
             let whole = entry.len() == ENTRY_LENGTH;
-            let listed = whole.then(|| Listed::decode(entry)).flatten();
+            let listed = whole.then(|| FileEntry::decode(entry)).flatten();
             listed.filter(|file| file.kind != Kind::Segment || self.is_segment(file))
         });
         let files: Option<Vec<_>> = files.collect();
-        self.files = files.ok_or(FillingError::Senseless("a list of files"))?;
-        if !self.was_begun {
-            let mark = self.journal.create(FILLING_NAME, WriteMode::Buffered)?;
+        self.files = files.ok_or(StateSyncError::Protocol("a malformed file list"))?;
+        if !self.is_resumed {
+            let mark = self.journal.create(MARKER_NAME, WriteMode::Buffered)?;
             mark.sync()?;
             self.journal.sync_folder()?;
         }
         self.remove_unneeded()?;
         let held = self.files.iter().map(|file| self.held(file));
         self.held = held.collect::<Result<_, _>>()?;
-        self.copied = Copied {
+        self.copied = TransferProgress {
             done: self.held.iter().sum(),
             all: self.files.iter().map(|file| file.length).sum(),
         };
         Ok(())
     }
 
-    /// Removes files of an interrupted transfer that are not listed any more, or perhaps not whole.
+    /// Removes files of an interrupted transfer that are no longer listed or may be incomplete.
     fn remove_unneeded(&self) -> Result<(), StorageError> {
         let names = self.journal.list()?;
         let highest = names.iter().filter_map(|name| segment_number(name)).max();
         let listed = self.files.iter().filter(|file| file.folder().is_none());
-        let listed: BTreeSet<_> = listed.map(Listed::name).collect();
+        let listed: BTreeSet<_> = listed.map(FileEntry::name).collect();
         let is_kept = |name: &String| {
             let whole = name.strip_suffix(KEPT_SUFFIX).unwrap_or(name);
             listed.contains(whole) && (highest.is_none() || segment_number(name) != highest)
         };
-        for name in names.iter().filter(|name| is_of_log(name)) {
+        for name in names.iter().filter(|name| is_log_file(name)) {
             if !is_kept(name) {
                 self.journal.delete(name)?;
             }
@@ -232,20 +248,21 @@ impl<S: Storage> Filling<S> {
         self.journal.sync_folder()
     }
 
-    fn is_segment(&self, file: &Listed) -> bool {
+    fn is_segment(&self, file: &FileEntry) -> bool {
         let length = segment_file_length(self.meta.segment_data_length);
         (BLOCK_LENGTH..=length).contains(&file.length) && file.number < u64::MAX / length
     }
 
-    /// How much of the file an interrupted transfer has left, or all of it if nothing must be sent.
-    fn held(&self, file: &Listed) -> Result<u64, StorageError> {
+    /// Returns the offset at which the transfer of `file` resumes, or its length if nothing must be
+    /// sent.
+    fn held(&self, file: &FileEntry) -> Result<u64, StorageError> {
         let begin = file.begin();
         // A segment without data needs nothing but its header, which the next start writes.
         if begin >= file.length {
             return Ok(file.length);
         }
-        // The records that a replay leaves out are the only file that changes after it is whole.
-        if !self.was_begun || file.kind == Kind::Skipped || self.is_last_segment(file) {
+        // The list of skipped records is the only file that can change after it is complete.
+        if !self.is_resumed || file.kind == Kind::Skipped || self.is_last_segment(file) {
             return Ok(begin);
         }
         let folder = match file.folder() {
@@ -256,8 +273,8 @@ impl<S: Storage> Filling<S> {
             Err(StorageError::NotFound { .. }) => return Ok(begin),
             opened => opened?,
         };
-        let length = |name: &str| match folder.examine(name) {
-            Ok(facts) => Ok(facts.length),
+        let length = |name: &str| match folder.stat(name) {
+            Ok(info) => Ok(info.length),
             Err(StorageError::NotFound { .. }) => Ok(0),
             Err(error) => Err(error),
         };
@@ -270,24 +287,24 @@ impl<S: Storage> Filling<S> {
         Ok(if is_usable { kept.max(begin) } else { begin })
     }
 
-    /// The log goes on in this segment, which needs zeros after its content.
-    fn is_last_segment(&self, file: &Listed) -> bool {
+    /// Whether the log continues in this segment, which then needs zeros after its content.
+    fn is_last_segment(&self, file: &FileEntry) -> bool {
         let whole = segment_file_length(self.meta.segment_data_length);
         file.kind == Kind::Segment && file.length < whole
     }
 
-    fn write(&mut self, at: usize, piece: &Piece) -> Result<(), FillingError> {
+    fn write(&mut self, at: usize, chunk: &Chunk) -> Result<(), StateSyncError> {
         let listed = self.files[at];
-        let length = piece.bytes.len() as u64;
-        let end = piece.at.offset + length;
-        if end != listed.length.min(piece.at.offset + PIECE_LENGTH as u64) {
-            return Err(FillingError::Senseless("a piece of a file"));
+        let length = chunk.bytes.len() as u64;
+        let end = chunk.at.offset + length;
+        if end != listed.length.min(chunk.at.offset + CHUNK_LENGTH as u64) {
+            return Err(StateSyncError::Protocol("a chunk of the wrong length"));
         }
         let file = match self.open.take() {
             Some(file) => file,
-            None => self.create(&listed, piece.at.offset)?,
+            None => self.create(&listed, chunk.at.offset)?,
         };
-        file.write_at(piece.at.offset, &piece.bytes)?;
+        file.write_at(chunk.at.offset, &chunk.bytes)?;
         self.copied.done += length;
         if end == listed.length {
             file.sync()?;
@@ -299,8 +316,8 @@ impl<S: Storage> Filling<S> {
         Ok(())
     }
 
-    /// `from`: where the first piece of this transfer begins.
-    fn create(&self, listed: &Listed, from: u64) -> Result<S::File, StorageError> {
+    /// Opens the target file for a transfer that starts at offset `from`.
+    fn create(&self, listed: &FileEntry, from: u64) -> Result<S::File, StorageError> {
         let name = listed.name();
         if self.is_last_segment(listed) {
             remove_file(&self.journal, &name)?;
@@ -326,8 +343,9 @@ impl<S: Storage> Filling<S> {
         Ok(file)
     }
 
-    /// Ends this transfer so that the next one can go on in the middle of a file. The content of snapshots and segments is verified when
-    /// they are whole, so another node may send the rest. Without this call, as after a crash, the file is sent again.
+    /// Stops the transfer so that the next one can resume in the middle of a file. Snapshots and
+    /// segments are verified once complete, so another peer may send the rest. Without this call,
+    /// as after a crash, the whole file is sent again.
     pub fn pause(mut self) -> Result<(), StorageError> {
         let (Some(file), Some(next)) = (self.open.take(), self.next) else {
             return Ok(());
@@ -346,8 +364,8 @@ impl<S: Storage> Filling<S> {
         self.journal.sync_folder()
     }
 
-    /// Gives a file its name, because all of it is on the disk.
-    fn name(&self, listed: &Listed) -> Result<(), StorageError> {
+    /// Renames a complete, synced file to its final name.
+    fn name(&self, listed: &FileEntry) -> Result<(), StorageError> {
         if self.is_last_segment(listed) {
             return Ok(());
         }
@@ -361,10 +379,11 @@ impl<S: Storage> Filling<S> {
         folder.sync_folder()
     }
 
-    /// Verifies the snapshots; the next start verifies the log. Returns false if the other node had nothing to offer.
-    pub fn finish(self) -> Result<bool, FillingError> {
+    /// Verifies the snapshots and stores the membership; the next start verifies the log. Returns
+    /// false if the peer had nothing to transfer.
+    pub fn finish(self) -> Result<bool, StateSyncError> {
         if self.next.is_some() {
-            return Err(FillingError::Senseless("less than it listed"));
+            return Err(StateSyncError::Protocol("less data than it listed"));
         }
         if self.files.is_empty() {
             self.clear()?;
@@ -374,19 +393,20 @@ impl<S: Storage> Filling<S> {
         for file in snapshots {
             let opened = SnapshotFile::open(&self.journal, file.number, self.meta.cluster_id);
             if let Err(damaged) = opened.and_then(|snapshot| snapshot.verify()) {
-                // The next attempt gets it again.
+                // The next attempt transfers it again.
                 remove_file(&self.journal, &file.name())?;
                 return Err(damaged.into());
             }
         }
-        // A snapshot has no members, and the log may name them only before it begins here.
+        // Snapshots do not contain the membership, and its last change may precede the transferred
+        // log.
         let Ok((head, _)) = ListHead::ref_from_prefix(&self.list) else {
             unreachable!("a list that names files has a head");
         };
         let group = head.membership();
         let mut hard_state = HardStateFile::open(&self.journal, &self.meta)?;
         let state = *hard_state.state();
-        // The log buffer of an earlier start has nothing that this log lacks.
+        // The log buffer of an earlier run has nothing that this log is missing.
         hard_state.store(&HardState {
             group,
             log_buffer_id: LogBufferId::ZERO,
@@ -394,18 +414,18 @@ impl<S: Storage> Filling<S> {
             ..state
         })?;
         self.journal.sync_folder()?;
-        remove_file(&self.journal, FILLING_NAME)?;
+        remove_file(&self.journal, MARKER_NAME)?;
         self.journal.sync_folder()?;
         Ok(true)
     }
 }
 
-/// Whether the journal has only a part of what it needs from another node.
-pub fn is_begun<S: Storage>(journal: &S) -> Result<bool, StorageError> {
-    Ok(journal.list()?.iter().any(|name| name == FILLING_NAME))
+/// Whether the journal has an unfinished state sync.
+pub fn is_unfinished<S: Storage>(journal: &S) -> Result<bool, StorageError> {
+    Ok(journal.list()?.iter().any(|name| name == MARKER_NAME))
 }
 
-fn is_of_log(name: &str) -> bool {
+fn is_log_file(name: &str) -> bool {
     let is_part = [PART_SUFFIX, KEPT_SUFFIX]
         .iter()
         .any(|end| name.ends_with(end));

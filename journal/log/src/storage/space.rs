@@ -1,0 +1,47 @@
+//! The free space of the disk that holds a folder.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// Space of a file system, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DiskSpace {
+    /// Free space for an ordinary user, without what is reserved for root.
+    pub free: u64,
+    /// Total size of the file system.
+    pub size: u64,
+}
+
+/// Reads the free space repeatedly. It keeps the folder open.
+#[derive(Debug)]
+pub struct SpaceGauge(File);
+
+impl SpaceGauge {
+    /// Opens the directory whose file system is measured.
+    pub fn open(folder: &Path) -> io::Result<Self> {
+        File::open(folder).map(Self)
+    }
+
+    /// Reads the current values with `fstatvfs`.
+    pub fn read(&self) -> io::Result<DiskSpace> {
+        let (free, size) = crate::os::file_system_space(&self.0)?;
+        Ok(DiskSpace { free, size })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_space_in_bytes() {
+        let folder = tempfile::tempdir().unwrap();
+        let space = SpaceGauge::open(folder.path()).unwrap().read().unwrap();
+        assert!(
+            space.free <= space.size && space.size > 1 << 20,
+            "{space:?}"
+        );
+        assert!(SpaceGauge::open(&folder.path().join("not there")).is_err());
+    }
+}

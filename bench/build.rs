@@ -1,4 +1,4 @@
-//! Tells the crate its commit (`unknown` without git), its build profile and its processor.
+//! Passes the commit (`unknown` without git), build profile and target CPU to the crate.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ fn git(arguments: &[&str]) -> Option<String> {
     output.status.success().then(|| text.trim().to_owned())
 }
 
-/// The processor that rustc was told to build for; `baseline` without one.
+/// The `target-cpu` given to rustc, or `baseline` if there is none.
 fn target_cpu() -> String {
     let flags = std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
     let mut flags = flags.split('\u{1f}').rev();
@@ -16,7 +16,8 @@ fn target_cpu() -> String {
     named.unwrap_or("baseline").to_owned()
 }
 
-/// The profile's folder name, from `target/HOST/PROFILE/build/CRATE/out`: cargo's variable knows only two profiles.
+/// The profile's directory name, from `target/HOST/PROFILE/build/CRATE/out`. Cargo's `PROFILE`
+/// variable is only ever `debug` or `release`.
 fn profile() -> String {
     let out = std::env::var("OUT_DIR").unwrap_or_default();
     let folder = std::path::Path::new(&out).ancestors().nth(3);

@@ -1,17 +1,18 @@
-//! `bench activation`: measures whether clients notice that an operator activates a feature.
+//! `bench activation`: measures the latency impact of activating a feature.
 //!
-//! The agents of a node run on one thread, without sockets, and get records at a fixed rate (`harness/load.rs`). Time is divided
-//! into windows of 10 ms with pauses between them. In one half of the windows a feature is activated at the beginning, in
-//! the other half nothing happens. Both kinds take turns, so they meet the same host. After its window each feature is
-//! reverted, so every activation finds a dormant one.
+//! A node's agents run on one thread, without sockets, and receive records at a fixed rate
+//! (`harness/load.rs`). Time is divided into 10 ms windows separated by pauses. Half of the windows
+//! start with a feature activation, and the rest are the baseline. The two kinds are interleaved,
+//! so host noise affects both equally. Each feature is reverted after its window, so every
+//! activation starts from a dormant feature.
 
 use crate::engine::stream::Stream;
 use crate::harness::load::Load;
 use crate::harness::{self, Harness};
 use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
+use crate::measure::thread::describe_core;
 use crate::measure::thread::in_own_thread;
-use crate::measure::thread::place;
 use crate::runner::options::DirArgs;
 use crate::runner::table::{Table, decimal, list};
 use crate::runner::{Report, Target, progress};
@@ -24,24 +25,24 @@ use std::path::Path;
 
 /// Length of a window, and of the pause after it, in ns.
 const WINDOW_NS: u64 = 10_000_000;
-/// The p99.9 with activations should be at most this many times as high as that without.
+/// Target for the p99.9 with activations, as a multiple of the baseline.
 const RATIO_MAX: f64 = 1.2;
-/// The activations are also compared in this number of parts, which shows how much the host differs.
+/// The ratio is also reported for this many parts of the run, to show the host's variance.
 const PARTS: u32 = 5;
-/// A window may end this much later.
+/// Maximum delay of the end of a window.
 const TIMEOUT_NS: u64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Args)]
 pub struct ActivationArgs {
     #[command(flatten)]
     pub dir: DirArgs,
-    /// Number of activations. There are as many windows without one.
+    /// Number of activations, and of baseline windows.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(i64::from(PARTS)..=1_000))]
     pub activations: u32,
-    /// Requests a second.
+    /// Requests per second.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     pub rate: u32,
-    /// Approximate number of orders that rest in the books.
+    /// Approximate number of resting orders.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
     pub live_orders: u32,
     /// Seed of the generated orders
@@ -63,17 +64,17 @@ pub struct ActivationReport {
     pub live_orders: u32,
     /// Requests that were due within 10 ms after an activation.
     pub with: Summary,
-    /// Those in windows in which nothing happened.
+    /// Requests that were due in a baseline window.
     pub without: Summary,
-    /// p99.9 of the first to p99.9 of the second.
+    /// Ratio of the p99.9 of `with` to that of `without`.
     pub ratio: f64,
-    /// The same for each fifth of the run.
+    /// The same ratio for each fifth of the run.
     pub parts: Vec<f64>,
 }
 
 pub fn run(arguments: &ActivationArgs) -> Result<ActivationReport> {
     progress::status(format!("measuring {} activations", arguments.activations));
-    // As many as are due in all windows and pauses, and some more for the time until the last answer.
+    // Enough requests for all windows and pauses, plus a margin until the last response.
     let windows = u64::from(arguments.activations) * 4 + 10;
     let count = windows * WINDOW_NS * u64::from(arguments.rate) / 1_000_000_000;
     let stream = harness::commands(count as u32, arguments.live_orders, arguments.seed)?;
@@ -82,7 +83,7 @@ pub fn run(arguments: &ActivationArgs) -> Result<ActivationReport> {
         .with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
 }
 
-/// A value that differs from the default and changes nothing for the orders of the stream.
+/// A value that differs from the default but does not affect the stream's orders.
 fn harmless(feature: &Feature) -> u64 {
     match feature.default > feature.lowest {
         true => feature.default - 1,
@@ -90,8 +91,8 @@ fn harmless(feature: &Feature) -> u64 {
     }
 }
 
-/// Whether the window with this number begins with an activation. The order changes with each pair: with, without, without,
-/// with.
+/// Whether this window starts with an activation. The order alternates between pairs: with,
+/// without, without, with.
 const fn has_activation(window: u64) -> bool {
     matches!(window % 4, 0 | 3)
 }
@@ -104,7 +105,7 @@ fn measure(
 ) -> Result<ActivationReport> {
     let harness = Harness::pinned(directory, arguments.core, arguments.worker_core)?;
     let mut load = Load::new(harness, stream)?;
-    // A feature with a migration begins later, see `bench migration`.
+    // Features with a migration take effect later; `bench migration` measures them.
     let features = REGISTRY.iter().filter(|f| f.needs == 0 && !f.migrates);
     let mut features = features.cycle();
     let windows = u64::from(arguments.activations) * 2;
@@ -112,7 +113,7 @@ fn measure(
     let mut parts: Vec<[Latency; 2]> = Vec::new();
     parts.resize_with(PARTS as usize, Default::default);
     load.set_rate(arguments.rate);
-    // The first window begins after a pause, in which everything becomes warm.
+    // The first window starts after a warm-up.
     let begun_ns = load.now_ns() + 10 * WINDOW_NS;
     let mut note = |due_ns: u64, took_ns: u64| {
         let Some(since_ns) = due_ns.checked_sub(begun_ns) else {
@@ -139,7 +140,7 @@ fn measure(
         if let Some(feature) = feature {
             while load.machine().feature_state(feature).active.is_none() {
                 load.cycle(&mut note)?;
-                // The host may have kept the bench from its work.
+                // The host may have preempted the bench.
                 if load.now_ns() > from_ns + TIMEOUT_NS {
                     bail!("{} was not activated within a second", feature.name);
                 }
@@ -147,7 +148,7 @@ fn measure(
             load.revert(feature);
         }
     }
-    // This sends what was due in the last window, however late it is.
+    // Sends the requests that were due in the last window, however late.
     load.cycle(&mut note)?;
     load.set_rate(0);
     while load.is_waiting() {
@@ -167,7 +168,7 @@ fn report(arguments: &ActivationArgs, parts: &[[Latency; 2]]) -> ActivationRepor
             .zip(part)
             .for_each(|(all, part)| all.add(part));
     }
-    let layout = format!("agents fused on {}", place(arguments.core));
+    let layout = format!("agents fused on {}", describe_core(arguments.core));
     ActivationReport {
         setting: Setting::new("none", "local", &layout),
         activations: arguments.activations,
@@ -215,10 +216,10 @@ impl fmt::Display for ActivationReport {
 mod tests {
     use super::*;
 
-    /// A small run, so that the bench cannot break unnoticed: each feature becomes active, both kinds of windows are measured,
-    /// and no file is left.
+    /// Smoke test: each feature becomes active, both kinds of windows are measured, and no file
+    /// remains.
     #[test]
-    fn a_tiny_run_activates_features_and_leaves_nothing() {
+    fn small_run_activates_features_and_cleans_up() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = ActivationArgs {
             dir: DirArgs::below(folder.path()),

@@ -1,8 +1,10 @@
-//! `bench book`: measures the order book alone, on the order stream that is used to compare matching engines.
+//! `bench book`: measures the order book in isolation, on a published workload for comparing
+//! matching engines.
 //!
-//! A first pass, which is not timed, checks the stream and its trades. Then three kinds of passes take turns: an empty
-//! loop over the records, the book alone, and the book with the time-stamp counter read around each operation. Every
-//! pass must give the same hash. At the end come streams that are difficult for some kinds of books (`shapes`).
+//! An untimed first pass validates the stream and its trades. Three kinds of passes are then
+//! interleaved: an empty loop over the records, the book's throughput, and its latency with the
+//! time-stamp counter read around each operation. Every pass must produce the same hash. Finally
+//! come the scenarios that are worst cases for some book designs (`shapes`).
 
 pub mod drive;
 pub mod report;
@@ -24,13 +26,13 @@ use std::hint::black_box;
 use std::path::PathBuf;
 
 pub const ROUNDS_MAX: u16 = 1_000;
-/// Highest number of records in a generated stream.
+/// Maximum number of records in a generated stream.
 pub const STREAM_MAX: u64 = 100_000_000;
-/// Room in the first pass, which checks the stream. The timed passes have the room that it needed.
+/// Capacity for the validation pass. The timed passes are sized from what it used.
 const CHECK_ORDERS_MAX: u32 = 1 << 24;
 const CHECK_LEVELS_MAX: u32 = 1 << 20;
 
-/// Measures the order book alone.
+/// Measures the order book in isolation.
 #[derive(Clone, Debug, Args)]
 pub struct BookArgs {
     /// A file with a stream of 24-byte records; default: a generated stream.
@@ -42,10 +44,10 @@ pub struct BookArgs {
     /// Number of records in the generated stream.
     #[arg(long, value_name = "N", default_value_t = OPERATIONS_DEFAULT as u64, value_parser = clap::value_parser!(u64).range(1..=STREAM_MAX))]
     pub operations: u64,
-    /// Number of rounds of all passes. The report has their medians.
+    /// Number of rounds of all passes. The report shows the medians.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=ROUNDS_MAX as i64))]
     pub rounds: u16,
-    /// Leave out the streams that are difficult for some books, and the passes with announced operations.
+    /// Skip the worst-case scenarios and the passes with prefetching.
     #[arg(long)]
     pub no_shapes: bool,
     /// Pin to this core.
@@ -60,12 +62,12 @@ pub fn run(arguments: &BookArgs) -> Result<BookReport> {
     }
     let (records, expected) = load(arguments)?;
     ensure!(!records.is_empty(), "the workload is empty");
-    let stream = look_at(&records, expected)?;
+    let stream = validate(&records, expected)?;
     let ticks = Ticks::calibrate();
     let mut measured = measure(&records, &stream, arguments.rounds, &ticks)?;
     let mut shape_reports = Vec::new();
     if !arguments.no_shapes {
-        measured.announced = measure_announced(&records, &stream, arguments.rounds)?;
+        measured.prefetched = measure_prefetched(&records, &stream, arguments.rounds)?;
         for shape in shapes(&Sizes::default(), arguments.seed) {
             progress::status(format!("scenario: {}", shape.name));
             shape_reports.push(run_shape(&shape, arguments.rounds)?);
@@ -82,15 +84,15 @@ pub fn run(arguments: &BookArgs) -> Result<BookReport> {
     ))
 }
 
-/// Runs the first pass, which checks the stream.
-fn look_at(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream> {
-    let roomy = BookCapacity {
+/// Runs the validation pass.
+fn validate(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream> {
+    let ample = BookCapacity {
         orders_max: CHECK_ORDERS_MAX.min(records.len() as u32),
         levels_max: CHECK_LEVELS_MAX,
     };
-    let (book, checked) = check::<One>(records, roomy, 1)?;
+    let (book, checked) = check::<One>(records, ample, 1)?;
     same(
-        "the checked pass",
+        "the validation pass",
         checked.trades,
         expected.unwrap_or(checked.trades),
     )?;
@@ -98,20 +100,20 @@ fn look_at(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream
         operations: records.len() as u64,
         checked,
         final_book: final_book(&book.0),
-        bounds: BookCapacity {
-            orders_max: room(checked.live_max),
-            levels_max: room(levels(&book.0)),
+        capacity: BookCapacity {
+            orders_max: round_up(checked.live_max),
+            levels_max: round_up(levels(&book.0)),
         },
     })
 }
 
-/// The stream, and its trades if the generator knows them.
+/// Returns the stream and, if it was generated, its expected trades.
 fn load(arguments: &BookArgs) -> Result<(Vec<WorkRecord>, Option<TradeHash>)> {
     if let Some(path) = &arguments.workload {
         return Ok((read_file(path)?, None));
     }
-    let made = generate(arguments.operations as usize, arguments.seed);
-    Ok((made.records, Some(made.trades)))
+    let generated = generate(arguments.operations as usize, arguments.seed);
+    Ok((generated.records, Some(generated.trades)))
 }
 
 fn same(what: &'static str, got: TradeHash, wanted: TradeHash) -> Result<()> {
@@ -119,23 +121,22 @@ fn same(what: &'static str, got: TradeHash, wanted: TradeHash) -> Result<()> {
     Ok(())
 }
 
-/// A bound for something that reaches at most `most`.
-fn room(most: u32) -> u32 {
-    most.checked_next_power_of_two().unwrap_or(most).max(64)
+/// A capacity that fits `peak`.
+fn round_up(peak: u32) -> u32 {
+    peak.checked_next_power_of_two().unwrap_or(peak).max(64)
 }
 
-/// A bound for the price levels of a book after its stream: twice those at the end, because the highest number is not
-/// known.
+/// Estimates the peak number of price levels, which is not tracked, as twice the final number.
 fn levels(book: &OrderBook) -> u32 {
     let count = |side| book.depth(side).count() as u32;
     2 * (count(Side::Buy) + count(Side::Sell))
 }
 
 fn final_book(book: &OrderBook) -> FinalBook {
-    let shares = |side| book.depth(side).map(|level| level.1).sum::<u64>();
+    let quantity = |side| book.depth(side).map(|level| level.1).sum::<u64>();
     FinalBook {
         orders: book.len(),
-        quantity: shares(Side::Buy) + shares(Side::Sell),
+        quantity: quantity(Side::Buy) + quantity(Side::Sell),
         bid: book.best(Side::Buy),
         ask: book.best(Side::Sell),
     }
@@ -146,7 +147,7 @@ fn final_book(book: &OrderBook) -> FinalBook {
 pub(crate) struct Measured {
     pub empty: Vec<Run>,
     pub book: Vec<Run>,
-    pub announced: Vec<Run>,
+    pub prefetched: Vec<Run>,
     pub latency: Vec<TickHistogram>,
 }
 
@@ -156,26 +157,26 @@ fn measure(
     rounds: u16,
     ticks: &Ticks,
 ) -> Result<Measured> {
-    let (bounds, expected) = (stream.bounds, stream.checked.trades);
+    let (capacity, expected) = (stream.capacity, stream.checked.trades);
     let mut measured = Measured::default();
     for _ in progress::track("rounds", 0..rounds) {
         measured.empty.push(Run::of(|| empty(records)));
-        let (run, trades) = throughput::<One>(records, 0, bounds, 1, Pass::Alone);
+        let (run, trades) = throughput::<One>(records, 0, capacity, 1, Pass::Plain);
         same("a timed pass", trades, expected)?;
         measured.book.push(run);
-        let (histogram, trades) = latency(records, bounds, ticks);
+        let (histogram, trades) = latency(records, capacity, ticks);
         same("a latency pass", trades, expected)?;
         measured.latency.push(histogram);
     }
     Ok(measured)
 }
 
-/// Runs the default stream with each operation announced.
-fn measure_announced(records: &[WorkRecord], stream: &Stream, rounds: u16) -> Result<Vec<Run>> {
-    let (bounds, expected) = (stream.bounds, stream.checked.trades);
+/// Runs the default stream with prefetching.
+fn measure_prefetched(records: &[WorkRecord], stream: &Stream, rounds: u16) -> Result<Vec<Run>> {
+    let (capacity, expected) = (stream.capacity, stream.checked.trades);
     let round = |_| {
-        let (run, trades) = throughput::<One>(records, 0, bounds, 1, Pass::Announced);
-        same("an announced pass", trades, expected).map(|()| run)
+        let (run, trades) = throughput::<One>(records, 0, capacity, 1, Pass::Prefetched);
+        same("a pass with prefetching", trades, expected).map(|()| run)
     };
     (0..rounds).map(round).collect()
 }
@@ -189,29 +190,29 @@ fn empty(records: &[WorkRecord]) {
     }
 }
 
-/// How the operations are given to a book.
+/// How operations are passed to a book.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Pass {
-    /// Only when they are executed.
-    Alone,
-    /// Each is announced some operations before, as a caller with batches can do.
-    Announced,
+    /// Without prefetching.
+    Plain,
+    /// Each operation is prefetched a few operations ahead, as a caller with batches can do.
+    Prefetched,
 }
 
 fn throughput<B: Driven>(
     records: &[WorkRecord],
-    filling: usize,
-    bounds: BookCapacity,
+    prefill: usize,
+    capacity: BookCapacity,
     books: u32,
     pass: Pass,
 ) -> (Run, TradeHash) {
-    let mut book = B::new(bounds, books);
+    let mut book = B::new(capacity, books);
     let mut trades = Trades::default();
-    let (first, timed) = records.split_at(filling);
+    let (first, timed) = records.split_at(prefill);
     play_all(&mut book, 0, first, &mut trades);
     let run = Run::of(|| match pass {
-        Pass::Alone => play_all(&mut book, filling, timed, &mut trades),
-        Pass::Announced => play_announced(&mut book, filling, timed, &mut trades),
+        Pass::Plain => play_all(&mut book, prefill, timed, &mut trades),
+        Pass::Prefetched => play_prefetched(&mut book, prefill, timed, &mut trades),
     });
     (run, trades.0)
 }
@@ -224,7 +225,7 @@ fn play_all<B: Driven>(book: &mut B, begin: usize, records: &[WorkRecord], trade
 }
 
 #[inline(never)]
-fn play_announced<B: Driven>(
+fn play_prefetched<B: Driven>(
     book: &mut B,
     begin: usize,
     records: &[WorkRecord],
@@ -243,10 +244,10 @@ fn play_announced<B: Driven>(
 #[inline(never)]
 fn latency(
     records: &[WorkRecord],
-    bounds: BookCapacity,
+    capacity: BookCapacity,
     ticks: &Ticks,
 ) -> (TickHistogram, TradeHash) {
-    let mut book = One::new(bounds, 1);
+    let mut book = One::new(capacity, 1);
     let mut trades = Trades::default();
     let mut histogram = TickHistogram::new();
     for (at, record) in records.iter().enumerate() {
@@ -259,14 +260,15 @@ fn latency(
 
 fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport> {
     let play = |pass| -> Result<Run> {
-        let (records, filling, bounds) = (&shape.records, shape.filling, shape.bounds);
+        let (records, prefill, capacity) = (&shape.records, shape.prefill, shape.capacity);
         let (run, trades) = if shape.books == 1 {
-            throughput::<One>(records, filling, bounds, 1, pass)
+            throughput::<One>(records, prefill, capacity, 1, pass)
         } else {
-            throughput::<Many>(records, filling, bounds, shape.books, pass)
+            throughput::<Many>(records, prefill, capacity, shape.books, pass)
         };
         let got = TradeHash {
-            // With many books, trades come in another order than with one book after the other.
+            // With many books, trades are interleaved, so the order-dependent hash cannot be
+            // compared.
             hash: if shape.books == 1 {
                 trades.hash
             } else {
@@ -277,21 +279,21 @@ fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport> {
         same(shape.name, got, shape.trades)?;
         Ok(run)
     };
-    let (mut alone, mut announced) = (Vec::new(), Vec::new());
+    let (mut plain, mut prefetched) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        alone.push(play(Pass::Alone)?);
-        announced.push(play(Pass::Announced)?);
+        plain.push(play(Pass::Plain)?);
+        prefetched.push(play(Pass::Prefetched)?);
     }
-    Ok(ShapeReport::new(shape, &alone, &announced))
+    Ok(ShapeReport::new(shape, &plain, &prefetched))
 }
 
 /// Runs a shape once and compares its trades. For tests with small sizes.
 pub fn check_shape(shape: &Shape) -> Result<()> {
     if shape.books == 1 {
-        let checked = check::<One>(&shape.records, shape.bounds, 1)?.1;
+        let checked = check::<One>(&shape.records, shape.capacity, 1)?.1;
         same(shape.name, checked.trades, shape.trades)?;
     } else {
-        check::<Many>(&shape.records, shape.bounds, shape.books)?;
+        check::<Many>(&shape.records, shape.capacity, shape.books)?;
     }
     run_shape(shape, 1).map(drop)
 }

@@ -1,8 +1,9 @@
-//! `lockstep bench catch-up`: how fast a standby gets and applies millions of records that it lacks, and what that costs the leader and
-//! its clients.
+//! `bench catch-up`: measures how fast a standby that lags by millions of records catches up, and
+//! what that costs the leader and its clients.
 //!
-//! In each round the standby is stopped, and the leader gets new records. Then clients send a light load twice: once alone, and once
-//! while the standby catches up. An echo server under the same load shows whether the host was quiet in this round.
+//! Each round stops the standby and appends new records on the leader. Clients then send a light
+//! load twice: before and during the catch-up. An echo server under the same load shows whether the
+//! host was quiet in that round.
 
 use crate::echo::EchoOptions;
 use crate::load::baseline::run_baseline;
@@ -32,11 +33,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Places in the group.
+/// Node indices in the cluster.
 const LEADER: usize = 0;
 const STANDBY: usize = 1;
 const SESSIONS: u32 = 4;
-/// Of each session, while the leader gets its records.
+/// Requests in flight per session while the leader's log is filled.
 const WINDOW: usize = 256;
 const FILL_STEP: Duration = Duration::from_secs(1);
 const WARM_UP: Duration = Duration::from_millis(100);
@@ -46,21 +47,21 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const RECORDS_PER_S_MIN: u64 = 3_000_000;
 const LEADER_PERCENT_MAX: f64 = 5.0;
 const P99_RATIO_MAX: f64 = 1.5;
-/// In a quiet round the p99 of the echo server is at most so many times that of the best round.
+/// A round is quiet if the echo server's p99 is at most this multiple of its best round's.
 const QUIET_RATIO_MAX: f64 = 1.5;
 
 #[derive(Clone, Debug, Args)]
 pub struct CatchUpArgs {
-    /// Records that the standby lacks in each round; a round needs about 300 bytes of disk for each
+    /// The standby's lag in each round, in records; each needs about 300 bytes of disk
     #[arg(long, value_name = "N", default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
     records: u64,
     /// Number of rounds
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
-    /// Requests a second while it catches up
+    /// Requests per second during the catch-up
     #[arg(long, value_name = "N", default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(10..=1_000_000))]
     rate: u64,
-    /// How long clients send them; the catch-up should take longer
+    /// Duration of that load; the catch-up should take longer
     #[arg(long, value_name = "DURATION", default_value = "1500ms", value_parser = duration_in(Duration::from_millis(100)..=Duration::from_secs(60)))]
     duration: Duration,
     /// One core for the leader and its clients, and one for the standby [default: the kernel chooses]
@@ -72,17 +73,17 @@ pub struct CatchUpArgs {
 
 #[derive(Clone, Debug, Serialize)]
 struct Round {
-    /// That the standby lacked.
+    /// The standby's initial lag.
     records: u64,
-    /// From the first record that the standby applied until it had all.
+    /// From the first record that the standby applied until it had caught up.
     catch_up_ms: u64,
     records_per_s: u64,
-    /// Additional time of the leader's agents on a processor, in percent of one core.
+    /// Additional CPU time of the leader's agents, in percent of one core.
     leader_percent: f64,
     before_p99_ns: u64,
     during_p99_ns: u64,
     echo_p99_ns: u64,
-    /// Whether the standby needed longer than the load. Otherwise the other figures of this round say too little.
+    /// Whether the catch-up outlasted the load. If not, the round's other figures are unreliable.
     covers_load: bool,
 }
 
@@ -91,7 +92,8 @@ pub struct CatchUpReport {
     setting: Setting,
     rate: u64,
     rounds: Vec<Round>,
-    /// Medians, of quiet rounds only for the ratio. `None`: there was none.
+    /// Medians over the rounds. `p99_ratio` uses only quiet rounds, and is `None` if there was
+    /// none.
     records_per_s: u64,
     leader_percent: f64,
     p99_ratio: Option<f64>,
@@ -128,7 +130,8 @@ fn measure(arguments: &CatchUpArgs, path: &Path) -> Result<CatchUpReport> {
     run.group.stop(STANDBY)?;
     run.pin(STANDBY)?;
     if let Some(core) = arguments.cores.get(STANDBY) {
-        // What the standby does beside its agents must not take time from the leader. A process inherits the core of the thread that starts it.
+        // The standby's worker threads must not take CPU time from the leader. A process inherits
+        // the affinity of the thread that spawns it.
         pin(*core as usize)?;
     }
     let mut rounds = Vec::new();
@@ -146,15 +149,16 @@ struct Run<'a> {
     arguments: &'a CatchUpArgs,
 }
 
-/// What a light load has shown.
+/// Results of a light load.
 struct Light {
     p99_ns: u64,
-    /// The part of a core that the leader's agents used.
+    /// The fraction of a core that the leader's agents used.
     leader_share: f64,
 }
 
 impl Run<'_> {
-    /// Puts a node on its core, before it starts. A core can have only one thread of agents.
+    /// Pins a node to its core; call it before the node starts. A core can run only one agent
+    /// thread.
     fn pin(&mut self, at: usize) -> Result<()> {
         let folder = &mut self.group.nodes[at].folder;
         if let Some(core) = self.arguments.cores.get(at) {
@@ -174,24 +178,25 @@ impl Run<'_> {
         let had = self.applied(STANDBY);
         self.fill(had + self.arguments.records)?;
         let echo_p99_ns = self.echo()?;
-        let alone = self.light()?;
+        let before = self.light()?;
         let goal = self.applied(LEADER);
         let node = &mut self.group.nodes[STANDBY];
-        // It may have a small log before it listens.
+        // Does not wait for the listener: the standby may already have a small log before it
+        // listens.
         node.process = Some(VenueProcess::spawn(self.binary, &node.folder, &[])?);
         let run = &*self;
-        // Until then it starts, and applies its own log.
+        // Excludes the standby's start-up and the replay of its own log.
         let (first, begun) = run.await_applied(had + 1)?;
-        let (caught_up, meanwhile) = std::thread::scope(|scope| {
+        let (caught_up, during) = std::thread::scope(|scope| {
             let light = scope.spawn(|| {
                 let light = run.light()?;
                 anyhow::Ok((light, run.applied(STANDBY) < goal))
             });
             let caught_up = run.await_applied(goal);
-            let meanwhile = join(light);
-            anyhow::Ok((caught_up?, meanwhile?))
+            let during = join(light);
+            anyhow::Ok((caught_up?, during?))
         })?;
-        let (meanwhile, covers_load) = meanwhile;
+        let (during, covers_load) = during;
         let (last, ended) = caught_up;
         let took = (ended - begun).max(POLL_INTERVAL);
         let round = |share: f64| (share * 10_000.0).round() / 100.0;
@@ -199,15 +204,16 @@ impl Run<'_> {
             records: goal - had,
             catch_up_ms: took.as_millis() as u64,
             records_per_s: ((last - first) as f64 / took.as_secs_f64()) as u64,
-            leader_percent: round(meanwhile.leader_share - alone.leader_share),
-            before_p99_ns: alone.p99_ns,
-            during_p99_ns: meanwhile.p99_ns,
+            leader_percent: round(during.leader_share - before.leader_share),
+            before_p99_ns: before.p99_ns,
+            during_p99_ns: during.p99_ns,
             echo_p99_ns,
             covers_load,
         })
     }
 
-    /// Waits until the standby has applied this record. Returns its last record, and when that was.
+    /// Waits until the standby has applied this record. Returns its last applied record and the
+    /// time.
     fn await_applied(&self, goal: u64) -> Result<(u64, Instant)> {
         let until = Instant::now() + TIMEOUT;
         loop {
@@ -224,11 +230,11 @@ impl Run<'_> {
         }
     }
 
-    /// Sends as fast as the leader answers, until it has this record.
+    /// Runs a closed loop until the leader has applied this record.
     fn fill(&self, until: u64) -> Result<()> {
         let missing = |run: &Self| until.saturating_sub(run.applied(LEADER));
         while missing(self) > 0 {
-            // A few records need no whole second.
+            // A small remainder does not need a whole second.
             let step = match missing(self) {
                 few if few < 100_000 => FILL_STEP / 20,
                 _ => FILL_STEP,
@@ -239,7 +245,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The light load, and what it costs the leader.
+    /// Runs the light load and measures the leader's CPU time.
     fn light(&self) -> Result<Light> {
         let process = self.group.nodes[LEADER].process.as_ref();
         let process = process.map_or(0, |process| process.id());
@@ -312,13 +318,13 @@ impl Run<'_> {
     }
 }
 
-/// Returns the p99 of all answers, in ns.
+/// Returns the p99 of all responses, in ns.
 fn load(options: &LoadOptions) -> Result<u64> {
     let outcome = in_own_thread(|| run_load(options));
     Ok(outcome?.report.all.p99)
 }
 
-/// How long the agents of a node have been on a processor, in ns.
+/// CPU time of a node's agent threads, in ns.
 fn agents_ns(process: u32) -> u64 {
     let Ok(threads) = fs::read_dir(format!("/proc/{process}/task")) else {
         return 0;

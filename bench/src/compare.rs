@@ -1,9 +1,10 @@
 //! `bench compare A B`: compares two sets of reports of one bench by their medians and spread, and gives a verdict.
 //!
-//! A file holds one or more JSON reports of the same kind, one after the other (`… --json >> A.json`). The name of a
-//! figure says which way is better: percentiles and names that end in `_ns` are better low, names that end in `_per_s`
-//! are better high. All runs in a report and all reports in a file are samples of one figure. Reports
-//! that are invalid, or differ in kind or settings, are not compared.
+//! A file holds one or more concatenated JSON reports of the same kind (`… --json >> A.json`). A
+//! figure's name determines its direction: lower is better for percentiles and names that end in
+//! `_ns`, higher for names that end in `_per_s`. All runs in a report and all reports in a file are
+//! samples of one figure. Reports that are invalid, or differ in kind or settings, are not
+//! compared.
 
 use crate::measure::setting::Setting;
 use crate::measure::stats::percentile;
@@ -18,9 +19,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// Highest number of reports in one file.
+/// Maximum number of reports in one file.
 const REPORTS_MAX: usize = 10_000;
-/// Parts of a report that say how it was measured, and are no results.
+/// Report fields that describe the measurement and are not results.
 const NOT_FIGURES: [&str; 18] = [
     "targets",
     "setting",
@@ -36,7 +37,7 @@ const NOT_FIGURES: [&str; 18] = [
     "neighbours",
     "venue_threads",
     "own_threads",
-    "lateness",
+    "send_delay",
     "range",
     "decades",
     "gaps",
@@ -53,7 +54,7 @@ const SETTINGS: [&[&str]; 8] = [
     &["machine", "clock_source"],
 ];
 /// Options that must be equal, as fields of the whole report.
-const ASKED: [&str; 7] = [
+const OPTIONS: [&str; 7] = [
     "bench",
     "pace",
     "profile",
@@ -115,7 +116,7 @@ pub struct Figure {
     pub better: Better,
     pub before: Samples,
     pub after: Samples,
-    /// The median after the change, in thousandths of the one before.
+    /// The median after the change, per mille of the median before.
     pub ratio_per_mille: u64,
     pub change: Change,
 }
@@ -197,7 +198,7 @@ pub fn compare(
     }
 }
 
-/// For each name: which direction is better, and every sample.
+/// Each figure's direction and samples, by name.
 type Figures = BTreeMap<String, (Better, Vec<u64>)>;
 
 fn figures_of(reports: &[Value]) -> Figures {
@@ -252,11 +253,11 @@ fn collect<'a>(value: &'a Value, path: &mut Vec<&'a str>, figures: &mut Figures)
     }
 }
 
-/// Which direction is better for the figure at `path`. `None`: it is no figure.
+/// Which direction is better for the figure at `path`, or `None` if it is not a figure.
 fn better_of(path: &[&str]) -> Option<Better> {
     let name = path.last()?;
-    let asked = ["warm_up_ns", "duration_ns", "clock_read_ns", "threshold_ns"];
-    if asked.contains(name) {
+    let options = ["warm_up_ns", "duration_ns", "clock_read_ns", "threshold_ns"];
+    if options.contains(name) {
         return None;
     }
     if name.ends_with("_per_s") {
@@ -303,12 +304,12 @@ fn figure(name: &str, better: Better, before: &[u64], after: &[u64], tolerance: 
     }
 }
 
-/// Returns whether the report, or a run in it, says that it is invalid.
+/// Returns whether the report, or a run in it, is marked invalid.
 fn is_invalid(value: &Value) -> bool {
     match value {
         Value::Object(fields) => fields.iter().any(|(name, value)| match name.as_str() {
             "invalid" => value.as_array().is_some_and(|reasons| !reasons.is_empty()),
-            // A sweep continues until a run is invalid. This is its result.
+            // A sweep ends at its first invalid run, so that run is part of a valid result.
             "steps" => false,
             _ => is_invalid(value),
         }),
@@ -347,7 +348,7 @@ fn differences(before: &[Value], after: &[Value]) -> Vec<String> {
         let values = all().map(|report| at(report).unwrap_or_default());
         note(path.join("."), values.collect());
     }
-    for name in ASKED {
+    for name in OPTIONS {
         let values = all().map(|report| report.get(name).map(Value::to_string));
         note(
             name.to_owned(),
@@ -423,8 +424,8 @@ mod tests {
         json!({
             "bench": "load",
             "setting": {"policy": policy, "machine": {"cores": 2}, "clock_read_ns": 20},
-            "duration_ns": 1000, "answered_per_s": per_s, "counts": {"sent": 5},
-            "all": {"count": 9, "p99": p99}, "lateness": {"p99": 1}, "invalid": [],
+            "duration_ns": 1000, "completed_per_s": per_s, "counts": {"sent": 5},
+            "all": {"count": 9, "p99": p99}, "send_delay": {"p99": 1}, "invalid": [],
         })
     }
 
@@ -434,13 +435,13 @@ mod tests {
     }
 
     #[test]
-    fn medians_are_judged_by_direction_tolerance_and_spread() {
+    fn compares_medians_by_direction_tolerance_and_spread() {
         let many = |p99s: [u64; 3], per_s| p99s.map(|p99| report(p99, per_s, "local")).to_vec();
         let before = many([100, 110, 120], 1_000);
         let slower = compare(&before, &many([200, 210, 220], 1_100), 5.0, false);
         assert_eq!(slower.verdict(), Verdict::TargetMissed, "{slower}");
         assert_eq!(change(&slower, "all.p99"), Change::Worse);
-        assert_eq!(change(&slower, "answered_per_s"), Change::Better);
+        assert_eq!(change(&slower, "completed_per_s"), Change::Better);
         assert_eq!(slower.figures.len(), 2, "{slower}");
         let figure = &slower.figures[0];
         let samples = (figure.before.min, figure.before.median, figure.before.max);
@@ -455,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn only_equals_are_held_against_each_other() {
+    fn rejects_incomparable_reports() {
         let before = [report(100, 1_000, "local")];
         let other = [report(100, 1_000, "durable")];
         let refused = compare(&before, &other, 5.0, false);
@@ -496,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_several_reports_is_read_and_other_files_are_errors() {
+    fn reads_concatenated_reports_and_rejects_other_files() {
         let folder = tempfile::tempdir().expect("temporary folder");
         let path = folder.path().join("a.json");
         let one = report(1, 2, "local");

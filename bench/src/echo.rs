@@ -1,11 +1,11 @@
-//! An echo server for comparison: it answers each OUCH request with messages of the same sizes as a venue's, and does
-//! nothing else.
+//! The baseline echo server: it responds to each OUCH request with messages of the same sizes as a
+//! venue's, and does nothing else.
 //!
-//! It uses the same network driver as a venue. So the difference between a figure for a venue and one for this server
-//! is the cost of the venue itself. It must never do other work or answer with other sizes.
+//! It uses the same network driver as a venue, so the difference between their figures is the cost
+//! of the venue itself. It must never do other work or respond with other sizes.
 //!
 //! ```text
-//! O day → A (64)          O IOC → A (64), E (36), E (36): both ends of a trade, the other's number 0
+//! O day → A (64)          O IOC → A (64), E (36), E (36): both sides of a trade; the resting side has UserRefNum 0
 //! X → C (18)              U → U (68)          Q → Q (13)          L → A          R → H
 //! ```
 
@@ -30,18 +30,18 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Length of the longest answer, with its packet header.
+/// Length of the longest response, with its packet header.
 const RESPONSE_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + Replaced::FIXED_LENGTH;
-/// Length of all answers to one request.
-const ANSWERS_LENGTH_MAX: usize = 3 * RESPONSE_LENGTH_MAX;
+/// Maximum length of all responses to one request.
+const RESPONSES_LENGTH_MAX: usize = 3 * RESPONSE_LENGTH_MAX;
 const LISTEN_BACKLOG: u32 = 1024;
-/// How long a parked server sleeps before it checks whether it must stop.
+/// How long a parked server sleeps between checks of its stop flag.
 const PARK_MAX: Duration = Duration::from_millis(20);
-/// Offset of the order number in the requests `O`, `X` and `U` (there the new one).
+/// Offset of the UserRefNum in the requests `O`, `X` and `U` (for `U`, the replacement's).
 const USER_REF_AT: usize = 1;
 const REPLACE_USER_REF_AT: usize = 5;
-/// Offset of the order number in an answer with its packet header.
-const ANSWER_USER_REF_AT: usize = FRAME_HEADER_LENGTH + 9;
+/// Offset of the UserRefNum in a framed response.
+const RESPONSE_USER_REF_AT: usize = FRAME_HEADER_LENGTH + 9;
 const REPLACED_USER_REF_AT: usize = FRAME_HEADER_LENGTH + 13;
 /// Offset of the time in force in `O`.
 const TIME_IN_FORCE_AT: usize = 26;
@@ -81,14 +81,15 @@ pub struct EchoServer {
 impl EchoServer {
     /// Starts the server on its own thread, and waits until it listens.
     pub fn start(options: EchoOptions) -> Result<Self, EchoError> {
-        let (listening, told) = mpsc::channel();
+        let (listening, listening_at) = mpsc::channel();
         let stop = Arc::new(AtomicBool::new(false));
         let stop_too = Arc::clone(&stop);
         let thread = std::thread::Builder::new()
             .name("echo".to_owned())
             .spawn(move || match open(&options) {
                 Ok((driver, address)) => {
-                    // The starting thread waits for this message. If it is gone, nobody will stop the server.
+                    // The spawning thread waits for this message. If that thread is gone, nothing
+                    // would ever stop the server.
                     if listening.send(Ok((address, driver.kind()))).is_ok() {
                         serve(driver, options.idle, &stop_too);
                     }
@@ -96,7 +97,7 @@ impl EchoServer {
                 Err(error) => drop(listening.send(Err(error))),
             })
             .map_err(EchoError::Thread)?;
-        let (address, driver) = told.recv().map_err(|_| EchoError::Ended)??;
+        let (address, driver) = listening_at.recv().map_err(|_| EchoError::Ended)??;
         Ok(Self {
             address,
             driver,
@@ -119,7 +120,7 @@ impl Drop for EchoServer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // If it panicked, the message has been printed.
+            // A panic has already been printed.
             let _ = thread.join();
         }
     }
@@ -146,7 +147,7 @@ fn serve(mut driver: AnyDriver, idle: Idle, stop: &AtomicBool) {
     }
 }
 
-/// An answer with its packet header, in which only the order number is missing.
+/// A pre-encoded, framed response in which only the UserRefNum must be filled in.
 #[derive(Clone, Copy, Debug)]
 struct Template {
     bytes: [u8; RESPONSE_LENGTH_MAX],
@@ -173,7 +174,7 @@ impl Template {
     }
 }
 
-/// Answers every request at once. It is public, so that tests can run it on their own driver.
+/// Responds to every request immediately. Public so that tests can run it on their own driver.
 #[derive(Clone, Debug)]
 pub struct Echo {
     accepted: Template,
@@ -181,7 +182,7 @@ pub struct Echo {
     canceled: Template,
     replaced: Template,
     query: Template,
-    /// Connections whose clients do not read.
+    /// Connections that are paused because their clients do not read.
     paused: Vec<ConnectionId>,
 }
 
@@ -195,16 +196,16 @@ impl Echo {
     pub fn new() -> Self {
         let none = Appendage::ABSENT;
         Self {
-            accepted: Template::new(ANSWER_USER_REF_AT, |out| ACCEPTED.encode(none, out)),
-            executed: Template::new(ANSWER_USER_REF_AT, |out| EXECUTED.encode(none, out)),
-            canceled: Template::new(ANSWER_USER_REF_AT, |out| CANCELED.encode(none, out)),
+            accepted: Template::new(RESPONSE_USER_REF_AT, |out| ACCEPTED.encode(none, out)),
+            executed: Template::new(RESPONSE_USER_REF_AT, |out| EXECUTED.encode(none, out)),
+            canceled: Template::new(RESPONSE_USER_REF_AT, |out| CANCELED.encode(none, out)),
             replaced: Template::new(REPLACED_USER_REF_AT, |out| REPLACED.encode(none, out)),
-            query: Template::new(ANSWER_USER_REF_AT, |out| QUERY.encode(none, out)),
+            query: Template::new(RESPONSE_USER_REF_AT, |out| QUERY.encode(none, out)),
             paused: Vec::new(),
         }
     }
 
-    /// Reads again from clients whose buffers have room.
+    /// Resumes paused connections whose send buffers are at least half empty.
     fn resume(&mut self, connections: &mut Connections) {
         let enough = connections.limits().send_buffer_bytes as usize / 2;
         self.paused.retain(|connection| {
@@ -217,9 +218,9 @@ impl Echo {
         });
     }
 
-    /// Answers one OUCH request. `send` takes whole answers.
+    /// Responds to one OUCH request. `send` receives complete frames.
     #[inline]
-    fn answer(&mut self, request: &[u8], send: &mut impl FnMut(&[u8])) {
+    fn respond(&mut self, request: &[u8], send: &mut impl FnMut(&[u8])) {
         let number = |at: usize| {
             let mut number = [0; 4];
             if let Some(bytes) = request.get(at..at + 4) {
@@ -243,11 +244,11 @@ impl Echo {
         }
     }
 
-    /// Answers one packet. Returns false if the client has logged out.
+    /// Handles one packet. Returns false if the client has logged out.
     #[inline]
     fn packet(&mut self, packet_type: u8, payload: &[u8], send: &mut impl FnMut(&[u8])) -> bool {
         match packet_type {
-            b'U' => self.answer(payload, send),
+            b'U' => self.respond(payload, send),
             b'R' => send(&SERVER_HEARTBEAT),
             b'L' => {
                 let mut accepted = [0; LOGIN_ACCEPTED_FRAME_LENGTH];
@@ -275,8 +276,9 @@ impl Handler for Echo {
     ) -> usize {
         let mut consumed = 0;
         loop {
-            // Sends all answers to a request or none. If a client does not read, the server stops reading from it.
-            if connections.send_capacity(connection) < ANSWERS_LENGTH_MAX {
+            // Sends all responses to a request or none. A client that does not read gets
+            // backpressure.
+            if connections.send_capacity(connection) < RESPONSES_LENGTH_MAX {
                 connections.pause(connection);
                 self.paused.push(connection);
                 return consumed;
@@ -290,9 +292,9 @@ impl Handler for Echo {
                 }
             };
             consumed += frame.length();
-            let mut send = |answer: &[u8]| {
-                let sent = connections.send(connection, answer);
-                debug_assert!(sent == answer.len());
+            let mut send = |response: &[u8]| {
+                let sent = connections.send(connection, response);
+                debug_assert!(sent == response.len());
             };
             if !self.packet(frame.packet_type, frame.payload, &mut send) {
                 connections.close(connection, Close::AfterFlush);
@@ -372,18 +374,20 @@ mod tests {
     use lockstep_wire::ouch::Outbound;
     use lockstep_wire::soup::split_server;
 
-    fn answers(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<Vec<u8>> {
+    fn responses(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<Vec<u8>> {
         let mut request = [0; 64];
         let length = encode(&mut request);
-        let mut answers = Vec::new();
-        assert!(Echo::new().packet(b'U', &request[..length], &mut |answer| {
-            answers.push(answer.to_vec())
-        }));
-        answers
+        let mut responses = Vec::new();
+        assert!(
+            Echo::new().packet(b'U', &request[..length], &mut |response| {
+                responses.push(response.to_vec())
+            })
+        );
+        responses
             .iter()
-            .map(|answer| {
-                let frame = split_server(answer).expect("frame").expect("whole");
-                assert_eq!((frame.packet_type, frame.length()), (b'S', answer.len()));
+            .map(|response| {
+                let frame = split_server(response).expect("frame").expect("whole");
+                assert_eq!((frame.packet_type, frame.length()), (b'S', response.len()));
                 frame.payload.to_vec()
             })
             .collect()
@@ -404,13 +408,13 @@ mod tests {
     }
 
     #[test]
-    fn answers_have_the_sizes_and_numbers_of_a_venues() {
-        let got = answers(enter(false));
+    fn responses_match_venue_sizes_and_user_refs() {
+        let got = responses(enter(false));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64]);
         assert!(
             matches!(Outbound::parse(&got[0]), Ok(Outbound::Accepted(a)) if a.user_ref_num() == 77)
         );
-        let got = answers(enter(true));
+        let got = responses(enter(true));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64, 36, 36]);
         assert!(
             matches!(Outbound::parse(&got[1]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 0)
@@ -418,24 +422,24 @@ mod tests {
         assert!(
             matches!(Outbound::parse(&got[2]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 77)
         );
-        let got = answers(|out| encode_cancel(78, 0, out));
+        let got = responses(|out| encode_cancel(78, 0, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [18]);
         assert!(
             matches!(Outbound::parse(&got[0]), Ok(Outbound::Canceled(c)) if c.user_ref_num() == 78)
         );
-        let got = answers(|out| encode_replace(78, 79, 1, Price(1), out));
+        let got = responses(|out| encode_replace(78, 79, 1, Price(1), out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [68]);
         assert!(
             matches!(Outbound::parse(&got[0]), Ok(Outbound::Replaced(r)) if r.user_ref_num() == 79)
         );
-        let got = answers(encode_account_query);
+        let got = responses(encode_account_query);
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [13]);
     }
 
     #[test]
-    fn short_and_strange_requests_do_no_harm() {
+    fn malformed_requests_do_not_panic() {
         for request in [&b""[..], b"O", b"X1", b"U123456", b"?"] {
-            Echo::new().answer(request, &mut |_| {});
+            Echo::new().respond(request, &mut |_| {});
         }
     }
 }

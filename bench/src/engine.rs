@@ -1,8 +1,8 @@
 //! `bench engine`: measures the whole state machine, from records to encoded OUCH messages, without network or journal.
 //!
-//! Three kinds of passes take turns: an empty loop that only parses the records; batches alone; and, for the latency,
-//! each record as a batch of its own, with the time-stamp counter read around it. Every pass must give the same digest,
-//! which covers each field of each event.
+//! Three kinds of passes are interleaved: an empty loop that only parses the records; throughput,
+//! in batches; and latency, with one record per batch and the time-stamp counter read around it.
+//! Every pass must produce the same digest, which covers each field of each event.
 
 pub mod report;
 pub mod stream;
@@ -24,7 +24,7 @@ use stream::{Log, Stream, make};
 
 pub const SESSIONS_MAX: i64 = 99_999;
 pub const INSTRUMENTS_MAX: i64 = 9_999;
-/// Number of outbound bytes that are kept, as in an egress ring. A power of two.
+/// Size of the output ring, which stands in for an egress ring. A power of two.
 const RING_LENGTH: usize = 1 << 20;
 /// Number of sessions of each firm.
 const FIRM_SESSIONS: u32 = 10;
@@ -41,19 +41,19 @@ pub struct EngineArgs {
     /// Number of instruments
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=INSTRUMENTS_MAX))]
     pub instruments: u32,
-    /// Approximate number of orders that rest in the books.
+    /// Approximate number of resting orders.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub live_orders: u32,
     /// Number of records in a batch.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_024))]
     pub batch: u32,
-    /// Number of rounds of all passes. The report has their medians.
+    /// Number of rounds of all passes. The report shows the medians.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub rounds: u16,
     /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Also define limits and throttles, which every order is checked against and none reaches.
+    /// Also define risk limits and throttles, which are checked for every order but never reached.
     #[arg(long)]
     pub protections: bool,
     /// Pin to this core.
@@ -83,8 +83,8 @@ pub struct Wire {
 impl Default for Wire {
     fn default() -> Self {
         Self {
-            // Written before the timed pass, so that no page is new in it. Memory of zeros (also of zeros that the
-            // compiler recognises) comes from the kernel page by page, which caused 90 page faults in the timed pass.
+            // Non-zero, so that the pages are prefaulted. Zeroed memory (also when the compiler
+            // infers the zeros) is mapped lazily, which caused 90 page faults in the timed pass.
             ring: vec![1; RING_LENGTH + SEQUENCED_LENGTH_MAX].into(),
             at: 0,
             messages: 0,
@@ -119,7 +119,7 @@ impl Ready {
             wire: Wire::default(),
             log: Log::default(),
         };
-        ready.apply(stream, 0, stream.filling, 1)?;
+        ready.apply(stream, 0, stream.prefill, 1)?;
         (ready.wire.messages, ready.wire.bytes) = (0, 0);
         Ok(ready)
     }
@@ -193,7 +193,8 @@ fn measure(stream: &Stream, arguments: &EngineArgs, ticks: &Ticks) -> Result<Mea
         same(digest, measured.digest)?;
         drop(ready);
         let (histogram, digest) = latency(stream, ticks)?;
-        // Other batches have other timestamps, which are in every message, so these passes have their own digest.
+        // Different batching gives different timestamps, which are in every message, so the latency
+        // passes have their own digest.
         same(digest, *latency_digest.get_or_insert(digest))?;
         measured.latency.push(histogram);
     }
@@ -211,7 +212,7 @@ fn same(got: u64, wanted: u64) -> Result<()> {
 /// Only parses the records.
 #[inline(never)]
 fn empty(stream: &Stream) {
-    for at in stream.filling..stream.records.len() {
+    for at in stream.prefill..stream.records.len() {
         if let Ok((record, _)) = Record::parse(stream.records.range(at, 1)) {
             black_box(record.header().kind);
         }
@@ -227,14 +228,14 @@ fn throughput(stream: &Stream, batch: usize) -> Result<(Run, Ready), ApplyError>
 
 #[inline(never)]
 fn timed(ready: &mut Ready, stream: &Stream, batch: usize) -> Result<(), ApplyError> {
-    ready.apply(stream, stream.filling, stream.records.len(), batch)
+    ready.apply(stream, stream.prefill, stream.records.len(), batch)
 }
 
 #[inline(never)]
 fn latency(stream: &Stream, ticks: &Ticks) -> Result<(TickHistogram, u64), ApplyError> {
     let mut ready = Ready::new(stream)?;
     let mut histogram = TickHistogram::new();
-    for at in stream.filling..stream.records.len() {
+    for at in stream.prefill..stream.records.len() {
         let info = ready.log.batch(1);
         let record = stream.records.range(at, 1);
         let begin = ticks.begin();
@@ -263,8 +264,7 @@ mod tests {
         }
     }
 
-    /// A small run, so that the bench cannot break unnoticed: the stream has everything that it should, and the passes
-    /// agree.
+    /// Smoke test: the stream contains every kind of event, and the passes agree.
     #[test]
     fn a_small_stream_runs_and_reports() {
         for protections in [false, true] {
@@ -301,8 +301,8 @@ mod tests {
         let stream = make(&arguments).expect("makes");
         let (_, ready) = throughput(&stream, 64).expect("runs");
         let c = stream.counts;
-        let heard = c.accepted + c.executed + c.canceled + c.replaced + c.self_trades_prevented;
-        assert_eq!(ready.wire.messages, heard);
-        assert!(ready.wire.bytes > heard * 20);
+        let events = c.accepted + c.executed + c.canceled + c.replaced + c.self_trades_prevented;
+        assert_eq!(ready.wire.messages, events);
+        assert!(ready.wire.bytes > events * 20);
     }
 }

@@ -1,7 +1,8 @@
-//! `lockstep bench failover`: how long clients wait when the leader of a group dies, hangs or hands over.
+//! `bench failover`: measures how long clients wait when a cluster's leader dies, hangs or
+//! transfers leadership.
 //!
-//! Three nodes run as processes on this machine, with parked threads. Clients trade all the time. They are told nothing of
-//! the change, and find the next leader by themselves.
+//! Three nodes run as processes on this machine, with parked threads. Clients trade continuously.
+//! They are not notified of the change, and must discover the new leader themselves.
 
 mod promotion;
 
@@ -26,8 +27,8 @@ use std::time::{Duration, Instant};
 
 const NODES: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Clients trade for this time between a node's return and the next event. The time differs from event to event, so that
-/// the events do not always hit the same phase of heartbeats and writes.
+/// Minimum trading time between a node's recovery and the next event. Jitter is added, so that
+/// events do not always hit the same phase of heartbeats and writes.
 const CALM_MS: u64 = 250;
 
 #[derive(Clone, Debug, Args)]
@@ -38,7 +39,7 @@ pub struct FailoverArgs {
     /// Number of leader changes
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rounds: u32,
-    /// Sessions that trade, each over a connection of its own
+    /// Number of trading sessions, each with its own connection
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     sessions: u32,
     /// `durable` or `replicated`
@@ -51,18 +52,19 @@ pub struct FailoverArgs {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Event {
-    /// SIGKILL; the node starts again afterwards
+    /// SIGKILL; the node is restarted afterwards
     Kill,
-    /// SIGSTOP: the process hangs, and its connections stay
+    /// SIGSTOP: the process hangs with its connections open
     Freeze,
-    /// An operator hands leadership over
+    /// An operator transfers leadership
     Transfer,
-    /// A site with one node is lost, and an operator lets the standby of another site go on alone
+    /// A single-node site is lost, and an operator force-promotes the standby at another site
     Promote,
 }
 
 impl Event {
-    /// The longest good p50 and p99, in ms: until the first new acknowledgement, or for a handover of the gap between two.
+    /// Targets for p50 and p99, in ms: the time until the first new acknowledgement, or for a
+    /// transfer the acknowledgement gap.
     const fn target_ms(self) -> (u64, Option<u64>) {
         match self {
             Self::Kill => (30, Some(250)),
@@ -73,30 +75,31 @@ impl Event {
     }
 }
 
-/// 99 % of the sessions trade again within this time after a kill.
-const ALL_BACK_MS: u64 = 1_000;
+/// Target for the p99 of session recovery after a kill.
+const SESSION_RECOVERY_MS_MAX: u64 = 1_000;
 
-/// A kill is then judged by the sessions' return alone: so many new connections at once delay the first order.
+/// In a login storm, only the session recovery target applies: so many simultaneous connections
+/// delay the first order.
 fn is_login_storm(event: Event, sessions: u32) -> bool {
     event == Event::Kill && sessions >= 100
 }
 
-/// All times in ns, from the event on.
+/// All times are in ns since the event.
 #[derive(Debug, Serialize)]
 pub struct FailoverReport {
     setting: Setting,
     event: Event,
     sessions: u32,
     retry_pause_us: u128,
-    /// Until the first session noticed that its connection had ended.
+    /// Until the first session detected the disconnect.
     first_disconnect: Summary,
-    /// Until the first session has an acknowledgement of the next leader.
+    /// Until the first acknowledgement from the new leader.
     first: Summary,
-    /// Between the last acknowledgement of the old leader and the first one of the next.
+    /// Between the old leader's last acknowledgement and the new leader's first.
     gap: Summary,
-    /// Until each session has one.
+    /// Until each session's first acknowledgement from the new leader.
     session_recovery: Summary,
-    /// Password hashes that the next leader calculated, because it had no proof.
+    /// Password hashes that the new leader calculated because of login cache misses.
     passwords_hashed: u64,
 }
 
@@ -148,7 +151,8 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
         run.clients.trade(Duration::from_millis(calm))?;
         leader = run.change_leader(run.clients.leader().unwrap_or(leader))?;
     }
-    // A clean stop removes the log buffers. The leader comes last, so that no other one begins a term.
+    // A clean shutdown removes the log buffers. The leader stops last, so that no other node starts
+    // a term.
     let nodes = run.group.nodes.len();
     for after in 1..=nodes {
         run.group.stop((leader + after) % nodes)?;
@@ -168,10 +172,10 @@ struct Run {
 }
 
 impl Run {
-    /// Lets the event happen to the leader, waits for the next one, and mends what is broken.
+    /// Injects the event, waits for a new leader, and restores the old one.
     fn change_leader(&mut self, leader: usize) -> Result<usize> {
         let hashed_before: Vec<u64> = (0..NODES).map(|at| self.hashed(at)).collect();
-        // It connects before the time begins.
+        // Connects before the clock starts.
         let mut operator = match self.event {
             Event::Transfer => Some(self.operator(leader)?),
             _ => None,
@@ -193,8 +197,8 @@ impl Run {
         self.first_disconnect
             .record(lost_ns.saturating_sub(begun_ns));
         self.gap.record(self.clients.gap_ns().unwrap_or_default());
-        let answered = self.clients.first_ack_ns();
-        let waited: Vec<u64> = answered.map(|at| at.saturating_sub(begun_ns)).collect();
+        let acknowledged = self.clients.first_ack_ns();
+        let waited: Vec<u64> = acknowledged.map(|at| at.saturating_sub(begun_ns)).collect();
         self.first
             .record(waited.iter().copied().min().unwrap_or_default());
         waited
@@ -222,7 +226,7 @@ impl Run {
         Ok(AdminClient::connect(&folder.admin_socket())?)
     }
 
-    /// Trades until the node has what the leader has now.
+    /// Trades until the node has caught up with the leader's current applied index.
     fn await_return(&mut self, node: usize, leader: usize) -> Result<()> {
         let applied = |group: &Cluster, at: usize| group.nodes[at].counter(CounterId::AppliedIndex);
         let (goal, until) = (applied(&self.group, leader), Instant::now() + TIMEOUT);
@@ -282,7 +286,7 @@ impl Report for FailoverReport {
             targets.push(target(
                 "session recovery, p99",
                 self.session_recovery.p99,
-                ALL_BACK_MS,
+                SESSION_RECOVERY_MS_MAX,
             ));
         }
         targets
@@ -315,7 +319,7 @@ impl fmt::Display for FailoverReport {
         }
         writeln!(
             f,
-            "{table}passwords hashed by the next leader: {}",
+            "{table}passwords hashed by the new leader: {}",
             self.passwords_hashed
         )
     }

@@ -1,4 +1,5 @@
-//! The agents of a node between two rings, without gateway and sockets. Several benches measure it.
+//! A test harness with a node's agents between the ingress and egress rings, without order entry or
+//! sockets. Several benches use it.
 
 pub(crate) mod load;
 
@@ -30,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-/// The agent that takes snapshots of a harness, and their folder.
+/// A harness's snapshot agent and its storage.
 pub(crate) struct SnapshotParts {
     pub agent: SnapshotAgent<DirectStorage>,
     pub storage: DirectStorage,
@@ -40,7 +41,7 @@ pub(crate) struct SnapshotParts {
 
 const RING_BYTES: usize = 1 << 20;
 
-/// The two ends, where a real node has its gateway: records go in, messages come out.
+/// The ring ends that order entry holds in a real node: records go in, messages come out.
 pub(crate) struct Ends {
     ingress: Producer,
     egress: Consumer,
@@ -53,14 +54,15 @@ pub(crate) struct Agents {
     upstream: Vec<Box<dyn Agent>>,
     engine: EngineAgent,
     begun: Instant,
-    /// Must be dropped before the journal's lock, so that nothing is created in the folder of the next harness.
+    /// Must be dropped before the journal's lock, so that it creates nothing in the next harness's
+    /// directory.
     preparer: Preparer,
     finish: Finish,
     buffer: Arc<LogBuffer>,
 }
 
-/// The helper that creates segments. Dropping it waits for its end. Story: a helper that was left running after a
-/// failed round removed the next harness's unfinished segment.
+/// The worker thread that preallocates segments. Dropping it joins the thread: a worker that
+/// outlived a failed round once removed the next harness's unfinished segment.
 struct Preparer {
     thread: Option<JoinHandle<()>>,
     done: Arc<AtomicBool>,
@@ -85,7 +87,7 @@ pub(crate) fn commands(count: u32, live_orders: u32, seed: u64) -> Result<Stream
     make(&EngineArgs {
         commands: count,
         sessions: 100,
-        // A market with only a few orders would become empty.
+        // A market with only a few orders would run empty.
         instruments: (live_orders / 50).min(100),
         live_orders,
         batch: 1,
@@ -97,22 +99,22 @@ pub(crate) fn commands(count: u32, live_orders: u32, seed: u64) -> Result<Stream
 }
 
 impl Harness {
-    /// Creates a harness without snapshots, and keeps the calling thread on `core`, and the thread that prepares segments on
-    /// `worker_core`.
+    /// Creates a harness without snapshots. Pins the calling thread to `core` and the segment
+    /// worker to `worker_core`.
     pub fn pinned(
         directory: &Path,
         core: Option<usize>,
         worker_core: Option<usize>,
     ) -> Result<Self> {
-        // The helper begins on the core of the thread that starts it.
+        // The worker inherits the affinity of the thread that spawns it.
         worker_core.map(pin).transpose()?;
         let (harness, _) = Self::create(directory, u64::MAX)?;
         core.map(pin).transpose()?;
         Ok(harness)
     }
 
-    /// Creates a harness in the folder `directory`. Also returns the agent for its snapshots, which need not run. A snapshot
-    /// is due after `every_records` records.
+    /// Creates a harness in `directory`. Also returns its snapshot agent, which need not be run. A
+    /// snapshot is due every `every_records` records.
     pub fn create(directory: &Path, every_records: u64) -> Result<(Self, SnapshotParts)> {
         let config = config(directory)?;
         format_journal(&config, None)?;
@@ -138,8 +140,8 @@ impl Harness {
             thread: Some(thread),
             done,
         };
-        // Snapshots are taken after a number of records, and not on request: an agent that follows batches of one
-        // record may never reach the end of the log, and a request would wait for this.
+        // Snapshots are triggered by record count and not by request: an agent that follows
+        // single-record batches may never reach the end of the log, which a request would wait for.
         let config = SnapshotConfig {
             every_records,
             ..SnapshotConfig::default()
@@ -207,7 +209,7 @@ impl Preparer {
 
 impl Drop for Preparer {
     fn drop(&mut self) {
-        // This is after an error. The result of the thread does not matter.
+        // Only reached after an error, so the thread's result is irrelevant.
         let _ = self.stop();
     }
 }
@@ -227,9 +229,9 @@ impl Ends {
         self.ingress.push(self.status.term_tag(), record)
     }
 
-    /// Returns whether there is a message that was not read.
+    /// Returns whether the egress ring has an unread message.
     #[inline(always)]
-    pub fn has_answer(&mut self) -> bool {
+    pub fn has_response(&mut self) -> bool {
         self.egress.peek().is_some()
     }
 
@@ -238,7 +240,8 @@ impl Ends {
         self.status.applied_sequence().0
     }
 
-    /// Reads the messages, because a full ring would stop everything. Returns their number and their bytes.
+    /// Drains the egress ring, which would stall the pipeline when full. Returns the message and
+    /// byte counts.
     pub fn drain(&mut self) -> (u64, u64) {
         let (mut messages, mut bytes) = (0, 0);
         while let Some(frame) = self.egress.peek() {
@@ -264,7 +267,7 @@ impl Agents {
         Ok(self.engine.do_work(now)? != 0)
     }
 
-    /// Like `cycle`. If a batch was applied, returns the processor time that the engine needed for it, in ns.
+    /// Like `cycle`. If a batch was applied, returns the engine's CPU time for it, in ns.
     pub fn timed_cycle(&mut self) -> Result<Option<u64>, Fatal> {
         let now = Now {
             monotonic_ns: self.begun.elapsed().as_nanos() as u64,
@@ -282,7 +285,7 @@ impl Agents {
         self.engine.machine()
     }
 
-    /// Writes everything to disk, and removes what is in memory's file system.
+    /// Flushes the log to disk and removes the log buffer from shared memory.
     pub fn finish(mut self) -> Result<()> {
         while self.buffer.durable_position() != self.buffer.published_position() {
             self.cycle()?;

@@ -1,7 +1,8 @@
-//! `bench jitter`: measures how much time a machine takes away from a thread that only spins.
+//! `bench jitter`: measures how much time the host steals from a spinning thread.
 //!
-//! The thread reads the clock again and again. Any gap that is longer than a read was caused by the kernel, a
-//! hypervisor, the firmware or another thread. A latency measured on this core cannot be better than these gaps.
+//! The thread reads the clock in a loop. Any gap longer than one read was caused by the kernel, a
+//! hypervisor, the firmware or another thread. No latency measured on this core can be better than
+//! these gaps.
 
 use crate::measure::clock::Clock;
 use crate::measure::latency::{Latency, Summary};
@@ -16,12 +17,12 @@ use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
 
-/// Gaps are counted in classes, each ten times as long as the one before, in ns.
+/// Lower bounds of the gap histogram's buckets, in ns.
 const DECADES_NS: [u64; 6] = [1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
 
 #[derive(Clone, Debug, Args)]
 pub struct JitterArgs {
-    /// Core to measure; default: wherever the thread runs.
+    /// Core to measure; default: not pinned.
     #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
     /// How long to measure
@@ -32,7 +33,7 @@ pub struct JitterArgs {
     pub threshold: Duration,
 }
 
-/// Gaps from a length up to ten times that length.
+/// Gaps from `from_ns` up to ten times that.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Decade {
     pub from_ns: u64,
@@ -40,7 +41,7 @@ pub struct Decade {
     pub total_ns: u64,
 }
 
-/// The time that was taken away, in ns.
+/// Stolen time, in ns.
 #[derive(Clone, Debug, Serialize)]
 pub struct JitterReport {
     pub setting: Setting,
@@ -50,7 +51,7 @@ pub struct JitterReport {
     /// Gaps of at least the threshold.
     pub stolen_gaps: u64,
     pub stolen_ns: u64,
-    /// Share of the time that was taken away, in parts per million.
+    /// Proportion of the time that was stolen, in parts per million.
     pub stolen_ppm: u64,
     pub stolen_gaps_per_s: u64,
     /// All gaps, and those of at least the threshold.
@@ -92,7 +93,7 @@ struct Spin {
 impl Spin {
     fn new(threshold_ns: u64) -> Self {
         let mut gaps = Latency::new();
-        // Page faults of the first records are not caused by the host.
+        // Prefaults the histogram, so that its page faults are not attributed to the host.
         gaps.clear();
         Self {
             threshold_ns,
@@ -158,7 +159,7 @@ impl fmt::Display for JitterReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} reads in {} ms; {} gaps of {} ns or more took {} ppm of the time, {} a second",
+            "{} reads in {} ms; {} gaps of {} ns or more took {} ppm of the time, {} per second",
             self.reads,
             self.duration_ns / 1_000_000,
             self.stolen_gaps,
@@ -188,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_are_counted_where_they_belong() {
+    fn counts_gaps_by_decade() {
         let mut spin = Spin::new(1_000);
         for ns in [20, 999, 1_000, 9_999, 10_000, 5_000_000, 900_000_000] {
             spin.gap(ns);
@@ -209,7 +210,7 @@ mod tests {
             duration: Duration::from_secs(1),
             threshold: Duration::from_micros(1),
         };
-        let report = run(&arguments).expect("no core asked for");
+        let report = run(&arguments).expect("runs unpinned");
         assert!(
             report.duration_ns >= 1_000_000_000 && report.reads > 1_000,
             "{report}"

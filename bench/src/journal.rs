@@ -1,14 +1,16 @@
-//! `bench journal`: compares the journal's writer with raw writes of the same sizes, flags and depth, in one folder.
+//! `bench journal`: compares the journal writer with raw writes of the same sizes, flags and queue
+//! depth, in one directory.
 //!
-//! There are two tests. *Stream* appends batches of one size as fast as possible. *One at a time* appends the next
-//! batch only when the last one is durable. The raw side writes the same bytes with `pwrite` (O_DIRECT and O_DSYNC, one
-//! thread for each write in flight) to a file that was filled with zeros before, like a segment. Rounds of both sides
-//! take turns, and the report says how much memory of each is in huge pages.
+//! There are two tests. *Stream* appends batches of one size as fast as possible. *One at a time*
+//! appends a batch only when the previous one is durable. The baseline writes the same bytes with
+//! `pwrite` (O_DIRECT and O_DSYNC, one thread per write in flight) to a zero-filled file, like a
+//! segment. Rounds of both sides are interleaved, and the report shows how much of each side's
+//! memory is in huge pages.
 
 use crate::measure::setting::Setting;
 use crate::measure::stats::{median, per_second, percentile};
 use crate::measure::thread::join;
-use crate::measure::thread::{pin, place};
+use crate::measure::thread::{describe_core, pin};
 use crate::runner::options::{DirArgs, size_in};
 use crate::runner::table::{Table, cells, decimal};
 use crate::runner::{Report, file_error, progress};
@@ -50,13 +52,13 @@ pub struct JournalArgs {
     /// Data written for each batch size in each round
     #[arg(long, default_value = "32MiB", value_parser = size_in(1 << 20..=1 << 29))]
     pub size: u64,
-    /// Number of writes in a round of one at a time.
+    /// Number of writes per round in the one-at-a-time test.
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(10..=100_000))]
     pub singles: u32,
     /// Number of rounds
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rounds: u32,
-    /// Numbers of writes in flight, for both sides.
+    /// Queue depths (writes in flight), for both sides.
     #[arg(long, value_name = "N", default_values_t = [1, 2, 4], value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=4))]
     pub depths: Vec<u32>,
     #[command(flatten)]
@@ -69,14 +71,14 @@ pub struct JournalArgs {
     pub worker_core: Option<usize>,
 }
 
-/// One size and depth of the stream: bytes a second in the median round.
+/// One size and depth of the stream: bytes per second in the median round.
 #[derive(Clone, Debug, Serialize)]
 pub struct StreamRow {
     pub batch_bytes: usize,
     pub depth: u32,
     pub raw_bytes_per_s: u64,
     pub journal_bytes_per_s: u64,
-    /// Speed of the journal divided by that of the raw writes.
+    /// Journal throughput divided by raw throughput.
     pub ratio: f64,
 }
 
@@ -112,7 +114,10 @@ pub fn run(arguments: &JournalArgs) -> Result<JournalReport> {
 fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
     arguments.core.map(pin).transpose()?;
     let raw = Raw::create(&dir.join("raw.zeros"), arguments.size)?;
-    let (writing, appending) = (place(arguments.core), place(arguments.worker_core));
+    let (writing, appending) = (
+        describe_core(arguments.core),
+        describe_core(arguments.worker_core),
+    );
     let layout = format!("writing on {writing}, appending in the stream on {appending}");
     let mut report = JournalReport {
         setting: Setting::new("none", "durable", &layout),
@@ -232,8 +237,8 @@ impl Raw {
     }
 
     fn write(&self, size: usize, offset: u64) -> Result<()> {
-        // The memory is spread as in the journal. A device that finds the same megabyte in a cache each time would
-        // behave differently.
+        // Cycles through as much memory as the journal does. Rewriting the same cached megabyte
+        // would make the device behave differently.
         let begin = self.skip + (offset % RING_LENGTH) as usize;
         let begin = begin.min(self.skip + RING_LENGTH as usize - size);
         let bytes = &self.buffer[begin..begin + size];
@@ -340,12 +345,13 @@ impl TestJournal {
         })
     }
 
-    /// Appends one batch of `size` bytes, including its header. Returns false if there is no room yet.
+    /// Appends one batch of `size` bytes, including its header. Returns false if the log buffer is
+    /// full.
     fn append(&mut self, size: usize) -> bool {
         append(&mut self.appender, &self.body, size)
     }
 
-    /// Measures bytes a second. Another thread appends, a few megabytes ahead of the writer.
+    /// Measures bytes per second. Another thread appends, a few megabytes ahead of the writer.
     fn stream(&mut self, size: usize, arguments: &JournalArgs) -> Result<u64> {
         self.writer.do_work()?;
         let count = arguments.size / size as u64;
@@ -390,7 +396,7 @@ impl TestJournal {
     fn singles(&mut self, size: usize, count: u32, times_ns: &mut Vec<u64>) -> Result<()> {
         self.writer.do_work()?;
         for _ in 0..count {
-            assert!(self.append(size), "an empty ring has room");
+            assert!(self.append(size), "an empty ring must accept a batch");
             let begun = Instant::now();
             while !self.writer.is_drained() {
                 self.writer.do_work()?;
@@ -482,7 +488,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tiny_run_measures_every_size_and_leaves_nothing() {
+    fn small_run_measures_every_size_and_cleans_up() {
         let test = std::env::current_exe().unwrap();
         let folder = tempfile::tempdir_in(test.parent().unwrap()).unwrap();
         let arguments = JournalArgs {

@@ -1,9 +1,10 @@
-//! `bench layout`: measures the cost of running the gateway on one core and the rest of the node on another.
+//! `bench layout`: measures the cost of running order entry on one core and the rest of the node on
+//! another.
 //!
-//! The agents of a node run without sockets, once on the thread that also acts as gateway, and once on a core of their
-//! own. Both get the same records, one at a time and in turns. The time runs from before a record enters the ingress
-//! ring until its answer is seen in the egress ring. The cost of one hand-off between the two cores (`bench ring`) is
-//! measured in turns with them.
+//! A node's agents run without sockets in two layouts: fused, on the thread that also plays order
+//! entry, and split, on their own core. Both get the same records, one at a time, in interleaved
+//! rounds. Latency runs from before a record enters the ingress ring until its response appears in
+//! the egress ring. Each round also measures one hand-off between the two cores (`bench ring`).
 
 use crate::engine::stream::Stream;
 use crate::harness::{self, Ends, Harness};
@@ -29,7 +30,7 @@ use std::sync::mpsc;
 
 /// Number of hand-offs in a round that measures only the ring.
 const HAND_OFFS: u64 = 100_000;
-/// Approximate number of orders that rest in the books.
+/// Approximate number of resting orders.
 const LIVE_ORDERS: u32 = 10_000;
 const THREAD_ENDED: &str = "the other thread of the bench ended early";
 
@@ -37,7 +38,7 @@ const THREAD_ENDED: &str = "the other thread of the bench ended early";
 pub struct LayoutArgs {
     #[command(flatten)]
     pub dir: DirArgs,
-    /// Number of commands in a round.
+    /// Number of commands per round.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..=10_000_000))]
     pub commands: u32,
     /// Number of rounds for each layout.
@@ -46,8 +47,9 @@ pub struct LayoutArgs {
     /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Core of the gateway's side (and of everything, if fused), and core of the other agents (if split). Without them
-    /// the threads are not pinned and yield, which measures the scheduler.
+    /// Core of the order entry side (and of all agents when fused), and core of the remaining
+    /// agents when split. Without them the threads are not pinned and yield, which measures the
+    /// scheduler.
     #[arg(long, num_args = 2, value_names = ["CORE", "CORE"])]
     pub cores: Vec<usize>,
 }
@@ -55,13 +57,13 @@ pub struct LayoutArgs {
 #[derive(Clone, Debug, Serialize)]
 pub struct LayoutReport {
     pub setting: Setting,
-    /// Number of commands in a round.
+    /// Number of commands per round.
     pub commands: u32,
     /// Medians of the rounds' medians.
     pub fused_p50_ns: u64,
     pub split_p50_ns: u64,
     pub hand_off_ns: f64,
-    /// Median of (split − fused), in hand-offs measured in the same turn.
+    /// Median of (split − fused), in hand-offs measured in the same round.
     pub hand_offs: f64,
     pub hand_offs_by_round: Vec<f64>,
     pub fused: Summary,
@@ -83,25 +85,25 @@ pub fn run(arguments: &LayoutArgs) -> Result<LayoutReport> {
 struct Signals {
     running: AtomicBool,
     over: AtomicBool,
-    /// True if the other thread has ended with an error.
+    /// Set if the agents' thread has exited with an error.
     failed: AtomicBool,
 }
 
-/// The other side of the split layout: runs its agents while it is told to.
+/// The agents' thread of the split layout: runs them while `running` is set.
 fn run_agents(
     directory: &Path,
-    place: Placement,
+    placement: Placement,
     signals: &Signals,
     sender: &mpsc::Sender<Ends>,
 ) -> Result<()> {
-    place.enter()?;
+    placement.enter()?;
     let (Harness { ends, mut agents }, _) = Harness::create(directory, u64::MAX)?;
     sender.send(ends).map_err(|_| anyhow!(THREAD_ENDED))?;
     while !signals.over.load(Ordering::Acquire) {
         if !signals.running.load(Ordering::Acquire) {
             std::thread::yield_now();
         } else if !agents.cycle()? {
-            place.wait();
+            placement.wait();
         }
     }
     Ok(agents.finish()?)
@@ -109,7 +111,7 @@ fn run_agents(
 
 fn measure(arguments: &LayoutArgs, stream: &Stream, directory: &Path) -> Result<LayoutReport> {
     let [here, there] = Placement::two(&arguments.cores);
-    // The thread that prepares segments for the fused journal inherits the core of the thread that starts it.
+    // The fused journal's segment worker inherits the affinity of the thread that spawns it.
     there.enter()?;
     let (fused, _) = Harness::create(&directory.join("fused"), u64::MAX)?;
     here.enter()?;
@@ -131,9 +133,9 @@ fn measure(arguments: &LayoutArgs, stream: &Stream, directory: &Path) -> Result<
                 fused,
                 split: ends,
                 signals,
-                places: [here, there],
+                placements: [here, there],
                 sent: [(0, 0); 2],
-                answers: Vec::new(),
+                responses: Vec::new(),
             }
             .run(),
             // The other thread reports its own error.
@@ -152,25 +154,25 @@ struct Rounds<'a> {
     fused: Harness,
     split: Ends,
     signals: &'a Signals,
-    places: [Placement; 2],
+    placements: [Placement; 2],
     /// Number and bytes of the messages, fused and split.
     sent: [(u64, u64); 2],
     /// Number of messages for each record of the last fused round.
-    answers: Vec<u64>,
+    responses: Vec<u64>,
 }
 
 impl Rounds<'_> {
     fn run(mut self) -> Result<LayoutReport> {
-        self.fused_round(0..self.stream.filling)?;
-        self.split_round(0..self.stream.filling)?;
+        self.fused_round(0..self.stream.prefill)?;
+        self.split_round(0..self.stream.prefill)?;
         let (mut fused, mut split, mut hand_offs_ps) = (Vec::new(), Vec::new(), Vec::new());
-        let mut at = self.stream.filling;
+        let mut at = self.stream.prefill;
         for _ in progress::track("rounds", 0..self.arguments.rounds) {
             let range = at..at + self.arguments.commands as usize;
             at = range.end;
             fused.push(self.fused_round(range.clone())?);
             split.push(self.split_round(range)?);
-            hand_offs_ps.push(hand_off_ps(self.places, HAND_OFFS)?);
+            hand_offs_ps.push(hand_off_ps(self.placements, HAND_OFFS)?);
         }
         let [sent, sent_split] = self.sent;
         ensure!(
@@ -185,18 +187,18 @@ impl Rounds<'_> {
     #[inline(never)]
     fn fused_round(&mut self, range: Range<usize>) -> Result<Latency, Fatal> {
         let mut latency = Latency::new();
-        self.answers.clear();
+        self.responses.clear();
         for at in range {
             let record = self.stream.records.range(at, 1);
             let begin = self.ticks.begin();
             self.fused.pass(record)?;
-            let has_output = self.fused.ends.has_answer();
+            let has_output = self.fused.ends.has_response();
             let taken = self.ticks.end().saturating_sub(begin);
             if has_output {
                 latency.record(self.ticks.ns(taken));
             }
             let sent = self.fused.ends.drain();
-            self.answers.push(sent.0);
+            self.responses.push(sent.0);
             add(&mut self.sent[0], sent);
         }
         Ok(latency)
@@ -209,30 +211,31 @@ impl Rounds<'_> {
         let before = self.split.applied();
         let mut pushed = 0;
         self.signals.running.store(true, Ordering::Release);
-        for (at, answers) in range.zip(std::mem::take(&mut self.answers)) {
+        for (at, responses) in range.zip(std::mem::take(&mut self.responses)) {
             let record = self.stream.records.range(at, 1);
             let begin = self.ticks.begin();
             while !self.split.push(record) {
                 self.wait_for_other()?;
             }
             pushed += 1;
-            if answers > 0 {
-                while !self.split.has_answer() {
+            if responses > 0 {
+                while !self.split.has_response() {
                     self.wait_for_other()?;
                 }
                 let taken = self.ticks.end().saturating_sub(begin);
                 latency.record(self.ticks.ns(taken));
             } else {
-                // Only at this point: a real gateway does not read the engine's status, and reading it takes the cache
-                // line from the engine.
+                // Only for records without a response: real order entry does not read the engine's
+                // status, and reading it takes the cache line away from the engine.
                 while self.split.applied() < before + pushed {
                     self.wait_for_other()?;
                 }
             }
-            // Reads all messages. Otherwise the next record's time could end with an answer to this one.
+            // Drains all messages, so that a late response to this record cannot end the next
+            // record's measurement.
             let mut drained = 0;
-            while drained < answers {
-                if !self.split.has_answer() {
+            while drained < responses {
+                if !self.split.has_response() {
                     self.wait_for_other()?;
                     continue;
                 }
@@ -254,7 +257,7 @@ impl Rounds<'_> {
         if self.signals.failed.load(Ordering::Relaxed) {
             return Err(anyhow!(THREAD_ENDED));
         }
-        self.places[0].wait();
+        self.placements[0].wait();
         Ok(())
     }
 }
@@ -335,9 +338,9 @@ impl fmt::Display for LayoutReport {
 mod tests {
     use super::*;
 
-    /// A small run, so that the bench cannot break unnoticed: both layouts give the same messages, and no file is left.
+    /// Smoke test: both layouts produce the same messages, and no file remains.
     #[test]
-    fn a_tiny_run_compares_both_layouts_and_leaves_nothing() {
+    fn small_run_compares_layouts_and_cleans_up() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = LayoutArgs {
             dir: DirArgs::below(folder.path()),
@@ -347,14 +350,14 @@ mod tests {
             cores: Vec::new(),
         };
         let report = run(&arguments).unwrap();
-        assert!(report.fused.count > 1_500, "most commands are answered");
+        assert!(report.fused.count > 1_500, "most commands have a response");
         assert_eq!(report.fused.count, report.split.count);
         assert!(report.hand_off_ns > 0.0 && report.hand_offs_by_round.len() == 2);
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn a_folder_that_is_not_there_is_an_error() {
+    fn rejects_missing_parent_directory() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = LayoutArgs {
             dir: DirArgs::below(&folder.path().join("none")),

@@ -1,7 +1,8 @@
 //! The benches of `lockstep bench`: their runner, the load generator, the echo baseline and market replay.
 //!
-//! Load and replays use OUCH over sockets like any client, and know only what the venue answers. A figure or a
-//! comparison must never depend on the engine's memory or files.
+//! The load generator and market replay use OUCH over sockets like any client, and see only the
+//! venue's responses. Their figures and comparisons must never depend on the engine's memory or
+//! files.
 
 pub mod activation;
 pub mod book;

@@ -1,7 +1,7 @@
 //! Runs the state machine in this process with OUCH messages, without journal, sockets or other threads.
 //!
-//! A replay or a flow can use it in place of a venue, so that the results can be compared. It is no real venue, because
-//! it stores nothing that it acknowledges.
+//! A replay or a flow can use it instead of a venue, to compare results. It is not a real venue,
+//! because it persists nothing that it acknowledges.
 
 use crate::market::link::{LinkError, VenueLink};
 use lockstep_core::{ApplyError, Capacity, StateMachine};
@@ -17,13 +17,13 @@ use lockstep_record::{
 use lockstep_wire::ouch::{Inbound, OUTBOUND_LENGTH_MAX, encode_event};
 use std::collections::VecDeque;
 
-/// 2026-01-02 00:00:00 UTC in ns since the Unix epoch. It has only this day.
+/// 2026-01-02 00:00:00 UTC in ns since the Unix epoch: the only trading day.
 const MIDNIGHT: u64 = 1_767_312_000_000_000_000;
 const DATE: u32 = 20_260_102;
 /// Each batch is one microsecond later than the one before.
 const BATCH_NS: u64 = 1_000;
 
-/// Bounds of a local venue.
+/// Capacity of a local venue.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalLimits {
     pub open_orders_max: u32,
@@ -40,7 +40,7 @@ impl Default for LocalLimits {
 }
 
 impl LocalLimits {
-    /// Room for this number of live orders, each at a different price; at least the defaults.
+    /// Capacity for this many live orders, each at a different price, and at least the defaults.
     pub fn for_live_orders(live: usize) -> Self {
         let least = Self::default();
         let wanted = u32::try_from(live.saturating_add(1)).unwrap_or(u32::MAX);
@@ -54,14 +54,14 @@ impl LocalLimits {
 #[repr(align(8))]
 struct Record([u8; RECORD_LENGTH_MAX]);
 
-/// The answers as the sessions would receive them.
+/// The responses as the sessions would receive them.
 #[derive(Debug, Default)]
-struct Answers {
+struct Responses {
     queue: VecDeque<(usize, Vec<u8>)>,
     epochs: Vec<ConnectionEpoch>,
 }
 
-impl EventSink for Answers {
+impl EventSink for Responses {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let mut bytes = vec![0; OUTBOUND_LENGTH_MAX];
         let length = encode_event(to, &event, &mut bytes);
@@ -80,14 +80,14 @@ impl EventSink for Answers {
 #[allow(missing_debug_implementations)]
 pub struct LocalVenue {
     machine: StateMachine,
-    answers: Answers,
+    responses: Responses,
     index: u64,
     sequence: u64,
 }
 
 impl LocalVenue {
-    /// Defines a firm, these users (sessions from 0 on, all logged in) and these symbols (tick and lot size 1), and
-    /// opens the day.
+    /// Defines a firm, these users (as sessions numbered from 0, all logged in) and these symbols
+    /// (tick and lot size 1), and opens the day.
     pub fn new(
         users: &[[u8; 6]],
         symbols: &[[u8; 8]],
@@ -95,7 +95,7 @@ impl LocalVenue {
     ) -> Result<Self, ApplyError> {
         let mut venue = Self {
             machine: StateMachine::new(Capacity::default()),
-            answers: Answers {
+            responses: Responses {
                 queue: VecDeque::new(),
                 epochs: vec![ConnectionEpoch(0); users.len()],
             },
@@ -166,7 +166,7 @@ impl LocalVenue {
     pub fn submit(&mut self, session: usize, message: &[u8]) -> Result<(), LinkError> {
         let refused = |reason: String| LinkError::Refused { session, reason };
         let request = Inbound::parse(message).map_err(|error| refused(error.to_string()))?;
-        let Some(epoch) = self.answers.epochs.get(session) else {
+        let Some(epoch) = self.responses.epochs.get(session) else {
             return Err(refused("there is no such session".to_owned()));
         };
         let source = Source {
@@ -180,9 +180,9 @@ impl LocalVenue {
             .map_err(|error| refused(error.to_string()))
     }
 
-    /// The oldest answer that was not read: session (from 0) and OUCH message.
-    pub fn take_answer(&mut self) -> Option<(usize, Vec<u8>)> {
-        self.answers.queue.pop_front()
+    /// Removes the oldest unread response: session (from 0) and OUCH message.
+    pub fn take_response(&mut self) -> Option<(usize, Vec<u8>)> {
+        self.responses.queue.pop_front()
     }
 
     fn command<B: Body>(&mut self, body: &B) -> Result<(), ApplyError> {
@@ -223,7 +223,7 @@ impl LocalVenue {
         };
         self.sequence += 1;
         self.machine
-            .apply(&batch, &record.0[..length], &mut self.answers)
+            .apply(&batch, &record.0[..length], &mut self.responses)
     }
 }
 
@@ -232,10 +232,10 @@ impl VenueLink for LocalVenue {
         self.submit(session, message)
     }
 
-    fn poll(&mut self, answer: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
+    fn poll(&mut self, response: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
         let mut count = 0;
-        while let Some((session, bytes)) = self.answers.queue.pop_front() {
-            answer(session, &bytes);
+        while let Some((session, bytes)) = self.responses.queue.pop_front() {
+            response(session, &bytes);
             count += 1;
         }
         Ok(count)

@@ -1,12 +1,13 @@
-//! `bench migration`: measures how long it takes to give all live orders a new field, and how long each batch of this keeps the
-//! venue from its work.
+//! `bench migration`: measures how long it takes to add a field to all live orders, and how long
+//! each batch of that migration blocks the engine.
 //!
-//! The agents of a node run on one thread, without sockets (`harness/load.rs`). The feature `reduced_percent_min` is activated in
-//! a venue with many live orders: first memory is taken in small parts, then the orders are visited in small parts. Each
-//! round does this in two new venues: one is idle, the other one gets requests. A used venue would already have the memory.
+//! A node's agents run on one thread, without sockets (`harness/load.rs`). The feature
+//! `reduced_percent_min` is activated in a venue with many live orders, which first allocates
+//! memory and then visits the orders, both in small chunks. Each round uses two new venues, one
+//! idle and one under load. A reused venue would already have the memory.
 //!
-//! The host may take the core away in the middle of a batch, and that counts as processor time. In an idle venue each round has the same
-//! batches. So the time of a batch is its median over all rounds.
+//! The host may steal the core in the middle of a batch, which counts as CPU time. An idle venue
+//! has the same batches in every round, so each batch's time is its median over all rounds.
 
 use crate::engine::stream::Stream;
 use crate::harness::load::Load;
@@ -14,8 +15,8 @@ use crate::harness::{self, Harness};
 use crate::measure::latency::{Latency, Summary, us};
 use crate::measure::setting::Setting;
 use crate::measure::stats::median;
+use crate::measure::thread::describe_core;
 use crate::measure::thread::in_own_thread;
-use crate::measure::thread::place;
 use crate::runner::options::DirArgs;
 use crate::runner::table::{Table, cells};
 use crate::runner::{Report, Target, file_error, progress};
@@ -26,10 +27,10 @@ use serde::Serialize;
 use std::fmt;
 use std::path::Path;
 
-/// A batch should not need more processor time than this, and the migration should be complete after this time, in ns.
+/// Targets for the CPU time of one batch and for the duration of the whole migration, in ns.
 const BATCH_NS_MAX: u64 = 200_000;
 const TOTAL_NS_MAX: u64 = 2_000_000_000;
-/// The load runs for this time before the activation, for comparison, and the migration may take this long, in ns.
+/// Duration of the baseline load before the activation, and the migration's timeout, in ns.
 const BEFORE_NS: u64 = 500_000_000;
 const TIMEOUT_NS: u64 = 60_000_000_000;
 
@@ -40,7 +41,7 @@ pub struct MigrationArgs {
     /// Number of live orders.
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
     pub live_orders: u32,
-    /// Requests a second in the venue that is not idle.
+    /// Requests per second in the loaded venue.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     pub rate: u32,
     /// Number of rounds
@@ -57,16 +58,17 @@ pub struct MigrationArgs {
     pub worker_core: Option<usize>,
 }
 
-/// What one migration did.
+/// The results of one migration.
 #[derive(Clone, Debug, Serialize)]
 pub struct Migration {
     pub batches: u64,
-    /// Processor time of the engine's thread for the longest batch, and for all of them.
+    /// CPU time of the engine's thread for the longest batch, and for all of them.
     pub longest_batch_ns: u64,
-    pub processor_ns: u64,
-    /// From the command until the last order had its field. The command itself is planned 200 ms ahead, for the memory.
+    pub cpu_ns: u64,
+    /// From the command until the last order had its field. This includes the 200 ms by which the
+    /// activation is scheduled ahead, to allocate the memory.
     pub total_ns: u64,
-    /// Of each batch.
+    /// CPU time of each batch.
     #[serde(skip)]
     batches_ns: Vec<u64>,
 }
@@ -79,7 +81,8 @@ pub struct MigrationReport {
     /// One for each round.
     pub idle: Vec<Migration>,
     pub loaded: Vec<Migration>,
-    /// The longest batch of the idle venue, with the medians of all rounds; of the loaded one, the median of each round's longest.
+    /// Idle venue: the longest of the per-batch medians over all rounds. Loaded venue: the median
+    /// of each round's longest batch.
     pub longest_idle_ns: u64,
     pub longest_loaded_ns: u64,
     /// Requests in the half second before the activations, and during the migrations.
@@ -92,7 +95,7 @@ pub fn run(arguments: &MigrationArgs) -> Result<MigrationReport> {
 }
 
 fn measure(arguments: &MigrationArgs, dir: &Path) -> Result<MigrationReport> {
-    // For the time before the activation and for twice the time that the migration should need.
+    // Enough requests for the baseline load and twice the migration's target duration.
     let count = (BEFORE_NS + 2 * TOTAL_NS_MAX) / 1_000_000 * u64::from(arguments.rate) / 1_000;
     let stream = harness::commands(count as u32, arguments.live_orders, arguments.seed)?;
     let feature = REGISTRY.iter().find(|feature| feature.migrates);
@@ -115,7 +118,7 @@ fn measure(arguments: &MigrationArgs, dir: &Path) -> Result<MigrationReport> {
     }
     let longest_idle_ns = longest_of_medians(&idle);
     let longest_loaded_ns = median(loaded.iter().map(|m| m.longest_batch_ns));
-    let layout = format!("agents fused on {}", place(arguments.core));
+    let layout = format!("agents fused on {}", describe_core(arguments.core));
     Ok(MigrationReport {
         setting: Setting::new("none", "local", &layout),
         live_orders: arguments.live_orders,
@@ -152,21 +155,21 @@ fn migrate(
     load.is_timed = true;
     load.set_rate(rate);
     let begun_ns = load.now_ns();
-    let mut asked_ns = u64::MAX;
-    let mut note = |due_ns: u64, took_ns: u64, asked_ns: u64| match due_ns < asked_ns {
+    let mut requested_ns = u64::MAX;
+    let mut note = |due_ns: u64, took_ns: u64, requested_ns: u64| match due_ns < requested_ns {
         true => before.record(took_ns),
         false => during.record(took_ns),
     };
     while rate != 0 && load.now_ns() < begun_ns + BEFORE_NS {
-        load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, asked_ns))?;
+        load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, requested_ns))?;
     }
-    asked_ns = load.now_ns();
+    requested_ns = load.now_ns();
     load.activate(feature, feature.highest);
     let mut batches_ns = Vec::new();
     loop {
-        let took = load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, asked_ns))?;
+        let took = load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, requested_ns))?;
         let Some(took_ns) = took else {
-            if load.now_ns() > asked_ns + TIMEOUT_NS {
+            if load.now_ns() > requested_ns + TIMEOUT_NS {
                 bail!(
                     "the migration was not complete after {} s",
                     TIMEOUT_NS / 1_000_000_000
@@ -181,16 +184,16 @@ fn migrate(
             break;
         }
     }
-    let total_ns = load.now_ns() - asked_ns;
+    let total_ns = load.now_ns() - requested_ns;
     load.set_rate(0);
     while load.is_waiting() {
-        load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, asked_ns))?;
+        load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, requested_ns))?;
     }
     load.finish()?;
     Ok(Migration {
         batches: batches_ns.len() as u64,
         longest_batch_ns: batches_ns.iter().copied().max().unwrap_or(0),
-        processor_ns: batches_ns.iter().sum(),
+        cpu_ns: batches_ns.iter().sum(),
         total_ns,
         batches_ns,
     })
@@ -229,7 +232,7 @@ impl fmt::Display for MigrationReport {
                 name,
                 m.batches,
                 us(m.longest_batch_ns),
-                m.processor_ns / 1_000_000,
+                m.cpu_ns / 1_000_000,
                 m.total_ns / 1_000_000
             ]);
         }
@@ -247,9 +250,9 @@ impl fmt::Display for MigrationReport {
 mod tests {
     use super::*;
 
-    /// A small run, so that the bench cannot break unnoticed: both venues migrate their orders, and no file is left.
+    /// Smoke test: both venues migrate their orders, and no file remains.
     #[test]
-    fn a_tiny_run_migrates_an_idle_and_a_loaded_venue() {
+    fn small_run_migrates_idle_and_loaded_venue() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = MigrationArgs {
             dir: DirArgs::below(folder.path()),

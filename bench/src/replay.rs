@@ -1,8 +1,9 @@
 //! `bench replay`: measures how fast one thread reads, verifies and applies a journal.
 //!
-//! The journal is written first, by the real appender, log buffer, writer and segments. Then four passes over the same
-//! files take turns, to separate their costs: *touch* reads only batch headers, *verify* checks both checksums, *apply*
-//! runs the state machine without checksums, and *replay* does everything, like recovery and `journal replay`.
+//! The journal is written first, by the real appender, log buffer, writer and segments. Four passes
+//! over the same files are then interleaved, to separate their costs: *touch* reads only batch
+//! headers, *verify* checks both checksums, *apply* runs the state machine without checksums, and
+//! *replay* does everything, like recovery and `journal replay`.
 
 pub mod builder;
 
@@ -36,7 +37,7 @@ const RING_LENGTH: u64 = 64 << 20;
 pub const RECORDS_MAX: u64 = 1 << 32;
 pub const ROUNDS_MAX: u32 = 1000;
 
-/// Replays a made journal and times it.
+/// Times the replay of a generated journal.
 #[derive(Clone, Debug, Args)]
 pub struct ReplayArgs {
     /// Number of records in the journal.
@@ -45,7 +46,7 @@ pub struct ReplayArgs {
     /// Number of rounds of all four passes. The best of each pass counts; all are printed.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=ROUNDS_MAX as i64))]
     pub rounds: u32,
-    /// Approximate number of orders that rest in the books. It needs at least as many records to reach it.
+    /// Approximate number of resting orders. Reaching it takes at least as many records.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=i64::from(LIVE_ORDERS_MAX)))]
     pub live_orders: u32,
     /// Seed of the generated orders
@@ -62,7 +63,8 @@ pub struct ReplayArgs {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Pass {
     pub rounds_ns: Vec<u64>,
-    /// Processor time in each round. If it is much lower than `rounds_ns`, the machine was busy with other work.
+    /// CPU time in each round. If it is much lower than `rounds_ns`, the machine was busy with
+    /// other work.
     pub rounds_cpu_ns: Vec<u64>,
     pub best_ns: u64,
     pub records_per_s: u64,
@@ -115,7 +117,7 @@ impl Stopwatch {
     }
 }
 
-/// Processor time of this thread in ns; 0 if the kernel does not count it.
+/// CPU time of this thread in ns; 0 if the kernel does not count it.
 fn cpu_ns() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let first = text.split_whitespace().next();
@@ -127,7 +129,7 @@ pub struct ReplayReport {
     pub records: u64,
     pub batches: u64,
     pub bytes: u64,
-    /// What the flow did: events of each sort.
+    /// Event counts of the flow, by type.
     pub accepted: u64,
     pub executed: u64,
     pub canceled: u64,
@@ -175,7 +177,7 @@ pub fn run(arguments: &ReplayArgs) -> Result<ReplayReport> {
 
 fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport> {
     let mut counts = EventCounts::default();
-    let made = make(arguments, folder, &mut counts)?;
+    let expected = make(arguments, folder, &mut counts)?;
     let storage = DirectStorage::open(&folder.join("journal"))?;
     let meta = read_meta(&storage)?;
     let passes = Passes { storage, meta };
@@ -184,8 +186,8 @@ fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport> {
     for _ in progress::track("rounds", 0..arguments.rounds) {
         touch.push(passes.read(false)?.elapsed);
         verify.push(passes.read(true)?.elapsed);
-        apply.push(passes.apply(false, &made)?.elapsed);
-        result = passes.apply(true, &made)?;
+        apply.push(passes.apply(false, &expected)?.elapsed);
+        result = passes.apply(true, &expected)?;
         replay.push(result.elapsed);
     }
     let pass = |rounds: &[Elapsed]| Pass::of(rounds, result.records, result.bytes);
@@ -198,13 +200,13 @@ fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport> {
         canceled: counts.canceled,
         replaced: counts.replaced,
         rejected: counts.rejected,
-        open_orders: made.open_order_count(),
+        open_orders: expected.open_order_count(),
         touch: pass(&touch),
         verify: pass(&verify),
         apply: pass(&apply),
         replay: pass(&replay),
-        state_hash: hex::encode(made.state_hash()),
-        digest: format!("{:016x}", made.digest()),
+        state_hash: hex::encode(expected.state_hash()),
+        digest: format!("{:016x}", expected.digest()),
         setting: Setting::new("none", "none", "one thread, mapped segments"),
     })
 }
@@ -271,7 +273,7 @@ impl Passes {
         Ok(result)
     }
 
-    fn apply(&self, verify: bool, made: &StateMachine) -> Result<PassResult> {
+    fn apply(&self, verify: bool, expected: &StateMachine) -> Result<PassResult> {
         let watch = Stopwatch::start();
         let mut result = PassResult::default();
         let mut replayer = Replayer::new(StateMachine::new(Capacity::default()));
@@ -282,10 +284,12 @@ impl Passes {
         }
         result.elapsed = watch.stop();
         (result.records, result.batches) = (replayer.records, replayer.batches);
-        let (replayed, made) = (replayer.machine.state_hash(), made.state_hash());
-        if replayed != made {
-            let (replayed, made) = (hex::encode(replayed), hex::encode(made));
-            bail!("the replayed state hash is {replayed}, but the journal was written with {made}");
+        let (replayed, expected) = (replayer.machine.state_hash(), expected.state_hash());
+        if replayed != expected {
+            let (replayed, expected) = (hex::encode(replayed), hex::encode(expected));
+            bail!(
+                "the replayed state hash is {replayed}, but the journal was written with {expected}"
+            );
         }
         Ok(result)
     }
@@ -350,10 +354,10 @@ impl fmt::Display for ReplayReport {
 mod tests {
     use super::*;
 
-    /// A run with a small journal, so that the bench cannot break unnoticed: all passes read every record, the replayed
-    /// state is the original one, and the flow has all kinds of events.
+    /// Smoke test: all passes read every record, the replayed state equals the original, and the
+    /// flow has all kinds of events.
     #[test]
-    fn a_small_journal_is_made_and_replayed() {
+    fn small_journal_is_generated_and_replayed() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = ReplayArgs {
             records: 20_000,

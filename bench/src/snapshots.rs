@@ -1,9 +1,10 @@
-//! `bench snapshots`: measures how much a snapshot on another core slows the engine's thread down.
+//! `bench snapshots`: measures how much a snapshot on another core slows down the engine's thread.
 //!
-//! The agents of a node run on one thread, without sockets. The time of a record runs from before it enters the ingress
-//! ring until it is stored under the policy `local`, committed and applied, and its events are in the egress ring.
-//! Three kinds of rounds take turns: nothing runs on the other core; a loop without memory access runs there, to show
-//! the effect of two busy cores; the snapshot agent runs there and takes one snapshot after another.
+//! A node's agents run on one thread, without sockets. A record's latency runs from before it
+//! enters the ingress ring until it is stored under the policy `local`, committed and applied, and
+//! its events are in the egress ring. Three kinds of rounds are interleaved. The other core is
+//! idle; or runs a busy loop without memory access, to show the effect of two busy cores; or runs
+//! the snapshot agent, which takes snapshots continuously.
 
 mod report;
 mod snapshotter;
@@ -31,13 +32,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub struct SnapshotsArgs {
     #[command(flatten)]
     pub dir: DirArgs,
-    /// Number of commands in a round.
+    /// Number of commands per round.
     #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = clap::value_parser!(u32).range(1_000..=10_000_000))]
     pub commands: u32,
-    /// Number of rounds of each of the three kinds; their order changes.
+    /// Number of rounds of each of the three kinds; their order rotates.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub rounds: u16,
-    /// Approximate number of orders that rest in the books.
+    /// Approximate number of resting orders.
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
     pub live_orders: u32,
     /// Seed of the generated orders
@@ -46,7 +47,7 @@ pub struct SnapshotsArgs {
     /// Core of the agents.
     #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Core of the snapshot agent, of the loop, and of the thread that prepares segments.
+    /// Core of the snapshot agent, the busy loop, and the worker that preallocates segments.
     #[arg(long, value_name = "CORE")]
     pub worker_core: Option<usize>,
 }
@@ -59,7 +60,7 @@ enum Arm {
     Snapshots,
 }
 
-/// Number of snapshots that become due in a round.
+/// Number of snapshots that become due per round.
 const SNAPSHOTS_DUE: u64 = 8;
 
 const ARMS: [Arm; 3] = [Arm::Idle, Arm::Loop, Arm::Snapshots];
@@ -84,32 +85,33 @@ fn measure(
     stream: &Stream,
     directory: &Path,
 ) -> Result<SnapshotsReport> {
-    // A new thread begins on the core of the thread that starts it. So this thread first moves to the helpers' core.
+    // A new thread inherits the affinity of the thread that spawns it, so this thread first moves
+    // to the workers' core.
     arguments.worker_core.map(pin).transpose()?;
     let (mut harness, snapshot_parts) =
         Harness::create(directory, u64::from(arguments.commands) / SNAPSHOTS_DUE)?;
     let mut snapshotter = Snapshotter::new(snapshot_parts);
     arguments.core.map(pin).transpose()?;
     let ticks = Ticks::calibrate();
-    for at in 0..stream.filling {
+    for at in 0..stream.prefill {
         harness.pass(stream.records.range(at, 1))?;
         harness.ends.drain();
     }
-    let mut at = stream.filling;
+    let mut at = stream.prefill;
     let mut rounds = ARMS.map(|_| Vec::new());
     for round in progress::track("rounds", 0..usize::from(arguments.rounds)) {
-        for turn in 0..ARMS.len() {
-            let arm = (round + turn) % ARMS.len();
+        for offset in 0..ARMS.len() {
+            let arm = (round + offset) % ARMS.len();
             let range = at..at + arguments.commands as usize;
             at = range.end;
             let mut timed =
                 |range: Range<usize>| timed(arguments, &mut harness, stream, range, &ticks);
             rounds[arm].push(match ARMS[arm] {
                 Arm::Idle => timed(range)?,
-                Arm::Loop => beside(arguments, spin_until, || timed(range))?,
+                Arm::Loop => concurrently(arguments, spin_until, || timed(range))?,
                 Arm::Snapshots => {
                     snapshotter.catch_up()?;
-                    beside(
+                    concurrently(
                         arguments,
                         |over| snapshotter.take_until(over),
                         || timed(range),
@@ -130,9 +132,9 @@ fn timed(
     range: Range<usize>,
     ticks: &Ticks,
 ) -> Result<Round, Fatal> {
-    let look = stalls::Look::begin(arguments.core);
+    let counter = stalls::StallCounter::begin(arguments.core);
     let latency = one_at_a_time(harness, stream, range, ticks)?;
-    let stalls = look.end();
+    let stalls = counter.end();
     Ok(Round { latency, stalls })
 }
 
@@ -163,7 +165,7 @@ fn spin_until(over: &AtomicBool) -> Result<()> {
 }
 
 /// Runs `work` while `other` runs on the other core.
-fn beside(
+fn concurrently(
     arguments: &SnapshotsArgs,
     other: impl FnOnce(&AtomicBool) -> Result<()> + Send,
     work: impl FnOnce() -> Result<Round, Fatal>,
@@ -186,13 +188,12 @@ fn beside(
 mod tests {
     use super::*;
 
-    /// A small run, so that the bench cannot break unnoticed: all kinds of rounds run, snapshots are taken, and no file
-    /// is left.
+    /// Smoke test: all kinds of rounds run, snapshots are taken, and no file remains.
     ///
-    /// Story: there were more orders than the egress ring had room for answers. The bench did not read the ring while
-    /// it filled the books, so it waited forever.
+    /// Regression: the bench did not drain the egress ring while it prefilled the books, and hung
+    /// when the responses exceeded the ring's capacity.
     #[test]
-    fn a_tiny_run_takes_snapshots_and_leaves_nothing() {
+    fn small_run_takes_snapshots_and_cleans_up() {
         let mut folder = tempfile::tempdir().unwrap();
         let mut arguments = SnapshotsArgs {
             dir: DirArgs::below(folder.path()),

@@ -1,8 +1,9 @@
-//! `lockstep bench start`: how long a start takes from a snapshot of the previous release, compared with one of this release.
+//! `bench start`: compares the start-up time from a snapshot of the previous release with that from
+//! a snapshot of this release.
 //!
-//! One log with many live orders is made, and copied. Each copy gets a snapshot: one from the previous release's binary, the
-//! other one from this binary. Then this binary serves both folders by turns. The time runs from the start of the process
-//! until it listens for clients.
+//! A log with many live orders is generated and copied. The previous release's binary takes a
+//! snapshot of one copy, and this binary of the other. This binary then serves both directories,
+//! interleaved. The time runs from the start of the process until it listens for clients.
 
 pub mod restore;
 
@@ -21,15 +22,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-/// A start from the previous release's snapshot should take at most this many times as long.
+/// Target for the start-up time from the previous release's snapshot, as a multiple of this
+/// release's.
 const RATIO_MAX: f64 = 1.2;
 /// Records in the log for each live order: the number of orders only approaches its target.
 const RECORDS_PER_ORDER: u64 = 4;
 
 #[derive(Clone, Debug, Args)]
 pub struct StartArgs {
-    /// The binary of the previous release; without it, this binary writes both snapshots, which shows only how much the
-    /// machine differs from itself
+    /// The binary of the previous release; without it, this binary writes both snapshots, which
+    /// shows only the host's noise
     #[arg(long, value_name = "BINARY")]
     previous: Option<PathBuf>,
     /// Approximate number of live orders
@@ -51,7 +53,7 @@ pub struct StartReport {
     /// Each start, in ms.
     from_previous_ms: Vec<u64>,
     from_same_ms: Vec<u64>,
-    /// Of the medians.
+    /// Ratio of the medians.
     ratio: f64,
 }
 
@@ -75,7 +77,7 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
         "bench", "replay", "--rounds", "1", "--keep", "--dir", &of_log,
     ];
     let size = ["--records", &records, "--live-orders", &orders];
-    // The previous release may not read a log of this one.
+    // The previous release writes the log, because it may be unable to read this release's.
     call(&previous, &[&make[..], &size].concat())?;
     copy(&log.join("journal"), &same.join("data/journal"))?;
     let folders = [venue(&of_previous)?, venue(&same)?];
@@ -88,8 +90,8 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
     let mut starts = [Vec::new(), Vec::new()];
     let mut live_orders = [0, 0];
     for round in progress::track("rounds", 0..usize::from(arguments.rounds)) {
-        for turn in 0..2 {
-            let at = (round + turn) % 2;
+        for offset in 0..2 {
+            let at = (round + offset) % 2;
             let (ms, orders) = start(&binary, &folders[at])?;
             starts[at].push(ms);
             live_orders[at] = orders;
@@ -116,7 +118,7 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
     })
 }
 
-/// Runs a binary to its end.
+/// Runs a binary to completion.
 fn call(binary: &Path, arguments: &[&str]) -> Result<()> {
     let output = Command::new(binary)
         .args(arguments)
@@ -161,10 +163,11 @@ fn venue(path: &Path) -> Result<VenueDir> {
     Ok(folder)
 }
 
-/// Starts and stops a venue. Returns how long the start took in ms, the number of live orders, and what the process has said.
+/// Starts and stops a venue. Returns the start-up time in ms, the number of live orders, and the
+/// process's output.
 fn serve_once(binary: &Path, folder: &VenueDir) -> Result<(u64, u64, Vec<String>)> {
     let begun = Instant::now();
-    // The log's orders are of a past day.
+    // The log's orders are from a past day.
     let mut process = VenueProcess::spawn(binary, folder, &["--accept-clock"])?;
     process.wait_listening()?;
     let ms = begun.elapsed().as_millis() as u64;
@@ -172,7 +175,7 @@ fn serve_once(binary: &Path, folder: &VenueDir) -> Result<(u64, u64, Vec<String>
     Ok((ms, orders, process.stop()?.lines))
 }
 
-/// A start from the snapshot. Returns how long it took in ms, and the number of live orders.
+/// Starts from the snapshot. Returns the start-up time in ms and the number of live orders.
 fn start(binary: &Path, folder: &VenueDir) -> Result<(u64, u64)> {
     let (ms, orders, output) = serve_once(binary, folder)?;
     let mut lines = output.iter();

@@ -1,9 +1,9 @@
 //! Runs the load generator against the echo server over real sockets, with both network drivers.
 //!
-//! The runs are short and measure nothing. They check that every request is answered and counted.
+//! The runs are short and measure nothing. They check that every request completes and is counted.
 
 use lockstep_bench::echo::{EchoOptions, EchoServer};
-use lockstep_bench::load::baseline::{Turn, against_baseline};
+use lockstep_bench::load::baseline::{Subject, against_baseline};
 use lockstep_bench::load::run::{LoadError, LoadOptions, Pace, run};
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Class, Market, Mix};
@@ -17,8 +17,8 @@ fn drivers() -> Vec<DriverKind> {
     let report = probe();
     match &report.io_uring {
         Ok(()) => vec![DriverKind::Epoll, DriverKind::IoUring],
-        Err(lack) => {
-            println!("SKIP: no io_uring here: {lack}");
+        Err(error) => {
+            println!("SKIP: no io_uring here: {error}");
             vec![DriverKind::Epoll]
         }
     }
@@ -36,7 +36,7 @@ fn echo_options(driver: DriverKind) -> EchoOptions {
 
 fn load_options(address: SocketAddr, driver: DriverKind, sessions: usize) -> LoadOptions {
     let login = |name: &str, number: usize| {
-        Login::new(&format!("{name}{number}"), "SECRET", 0).expect("legal")
+        Login::new(&format!("{name}{number}"), "SECRET", 0).expect("valid")
     };
     LoadOptions {
         address,
@@ -73,16 +73,16 @@ fn an_open_loop_sends_at_its_rate_and_accounts_for_everything() {
         assert_eq!(server.driver(), driver);
         let outcome = run(&load_options(server.address(), driver, 3)).expect("run");
         let report = &outcome.report;
-        // 300 ms at 2,000 requests a second: all 600 are sent, even if some are late.
+        // 300 ms at 2,000 requests per second: all 600 are sent, even if some are late.
         assert_eq!(report.counts.sent, 600, "{report}");
-        assert_eq!(report.counts.answered, 600, "{report}");
+        assert_eq!(report.counts.completed, 600, "{report}");
         assert_eq!(
-            (report.counts.unanswered, report.counts.out_of_order),
+            (report.counts.timed_out, report.counts.out_of_order),
             (0, 0),
             "{report}"
         );
         assert_eq!(
-            (report.all.count, report.lateness.count),
+            (report.all.count, report.send_delay.count),
             (500, 500),
             "{report}"
         );
@@ -119,32 +119,32 @@ fn a_closed_loop_keeps_its_window() {
         let report = run(&options).expect("run").report;
         assert!(report.is_valid(), "{report}");
         assert!(
-            report.counts.sent > 16 && report.counts.sent == report.counts.answered,
+            report.counts.sent > 16 && report.counts.sent == report.counts.completed,
             "{report}"
         );
     }
 }
 
 #[test]
-fn venue_and_baseline_take_turns() {
+fn venue_and_baseline_are_interleaved() {
     let venue = EchoServer::start(echo_options(DriverKind::Auto)).expect("echo server");
     let mut options = load_options(venue.address(), DriverKind::Auto, 1);
     options.duration = Duration::from_millis(60);
-    let mut turns = Vec::new();
-    let mut turn = |turn| {
-        turns.push(turn);
+    let mut subjects = Vec::new();
+    let mut switch_to = |subject| {
+        subjects.push(subject);
         Ok(())
     };
-    let report = against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut turn)
+    let report = against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut switch_to)
         .expect("both run");
     assert_eq!(
-        turns,
+        subjects,
         [
-            Turn::Venue,
-            Turn::Baseline,
-            Turn::Venue,
-            Turn::Baseline,
-            Turn::Venue
+            Subject::Venue,
+            Subject::Baseline,
+            Subject::Venue,
+            Subject::Baseline,
+            Subject::Venue
         ]
     );
     assert_eq!((report.venue.len(), report.baseline.len()), (2, 2));
@@ -164,21 +164,21 @@ fn venue_and_baseline_take_turns() {
 }
 
 #[test]
-fn hundreds_of_idle_sessions_stay_logged_in_beside_a_busy_one() {
+fn idle_sessions_stay_logged_in_under_load() {
     for driver in drivers() {
         let server = EchoServer::start(echo_options(driver)).expect("echo server");
         let mut options = load_options(server.address(), driver, 1);
-        let login = |number: usize| Login::new(&format!("I{number}"), "SECRET", 0).expect("legal");
+        let login = |number: usize| Login::new(&format!("I{number}"), "SECRET", 0).expect("valid");
         options.idle_logins = (0..300).map(login).collect();
         // Long enough for each connection to exchange a heartbeat.
         options.duration = Duration::from_millis(1_200);
         options.pace = Pace::Rate { per_s: 500 };
-        let report = run(&options).expect("nobody is cut off").report;
+        let report = run(&options).expect("no session is disconnected").report;
         assert_eq!(
             (
                 report.idle_sessions,
                 report.counts.sent,
-                report.counts.answered
+                report.counts.completed
             ),
             (300, 625, 625),
             "{report}"
@@ -188,17 +188,17 @@ fn hundreds_of_idle_sessions_stay_logged_in_beside_a_busy_one() {
 
 #[test]
 fn the_venue_is_never_left_stopped() {
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").expect("port");
-    let options = load_options(nobody.local_addr().expect("address"), DriverKind::Auto, 1);
-    drop(nobody);
-    let mut turns = Vec::new();
-    let mut turn = |turn| {
-        turns.push(turn);
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("port");
+    let options = load_options(listener.local_addr().expect("address"), DriverKind::Auto, 1);
+    drop(listener);
+    let mut subjects = Vec::new();
+    let mut switch_to = |subject| {
+        subjects.push(subject);
         Ok(())
     };
-    against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut turn)
-        .expect_err("nobody listens");
-    assert_eq!(turns.last(), Some(&Turn::Venue));
+    against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut switch_to)
+        .expect_err("the port is closed");
+    assert_eq!(subjects.last(), Some(&Subject::Venue));
 }
 
 #[test]
@@ -229,24 +229,24 @@ fn histograms_are_written_to_files() {
 }
 
 #[test]
-fn what_cannot_work_is_a_typed_error() {
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").expect("port");
-    let address = nobody.local_addr().expect("address");
-    drop(nobody);
+fn closed_port_and_invalid_options_are_typed_errors() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("port");
+    let address = listener.local_addr().expect("address");
+    drop(listener);
     let options = load_options(address, DriverKind::Auto, 1);
     assert!(matches!(
         run(&options),
         Err(LoadError::Ended { session: 0, .. })
     ));
-    let spoils: [fn(&mut LoadOptions); 4] = [
+    let mutations: [fn(&mut LoadOptions); 4] = [
         |options| options.pace = Pace::Rate { per_s: 0 },
         |options| options.pace = Pace::Window { requests: 1_001 },
         |options| options.logins.clear(),
         |options| options.markets.clear(),
     ];
-    for spoil in spoils {
+    for mutate in mutations {
         let mut options = load_options(address, DriverKind::Auto, 1);
-        spoil(&mut options);
+        mutate(&mut options);
         assert!(matches!(run(&options), Err(LoadError::Option { .. })));
     }
 }
@@ -263,7 +263,7 @@ fn half_of_the_throughput_is_measured_after_the_rounds() {
     let mut report = against_baseline(&options, &echo, 1, &mut |_| Ok(())).expect("both run");
     assert!(report.half.is_none());
     report.add_half(&options, 2).expect("it runs");
-    let half = report.half.as_ref().expect("it was asked for");
+    let half = report.half.as_ref().expect("half load report");
     assert_eq!(half.offered_per_s, report.throughput.venue_per_s / 2);
     assert!(half.offered_per_s > 0 && half.runs.len() == 2, "{report}");
     let paced = Pace::Rate {

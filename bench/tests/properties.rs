@@ -56,8 +56,8 @@ impl Recorder {
         self.books.push('\n');
     }
 
-    /// An order which does not trade immediately rests in the book. The flow calculates with its own book, so an order
-    /// may trade here although the flow expected it to rest.
+    /// Enters an order and rests its remainder. The flow model keeps a separate book, so an order
+    /// may trade here although the model expected it to rest.
     fn new_order(&mut self, slot: u32, side: Side, price: u64, quantity: u32) {
         let quantity = self.aggress(side, price, quantity);
         if quantity == 0 {
@@ -84,7 +84,7 @@ impl Recorder {
         Some((side, price))
     }
 
-    /// Trades against the other side up to the limit price. Returns the remaining shares.
+    /// Trades against the other side up to the limit price. Returns the remaining quantity.
     fn aggress(&mut self, side: Side, limit: u64, quantity: u32) -> u32 {
         let mut left = quantity;
         while left > 0 {
@@ -137,7 +137,7 @@ fn record(seed: u64, events: usize, depth: usize) -> Recorder {
             ..Behaviour::default()
         },
     })
-    .expect("legal");
+    .expect("valid");
     let mut recorder = Recorder {
         depth,
         ..Recorder::default()
@@ -159,7 +159,8 @@ fn record(seed: u64, events: usize, depth: usize) -> Recorder {
                 recorder.aggress(side, price, quantity);
             }
             FlowAction::Cancel { slot, new_total: 0 } => drop(recorder.reduce(slot.0, 0)),
-            // The flow knows how much of the order was executed. For this test, any reduction is valid.
+            // Only the model tracks how much of the order has executed. For this test, any
+            // reduction is valid.
             FlowAction::Cancel { slot, new_total } => drop(recorder.reduce(slot.0, new_total)),
             // In market data, a replacement is a deletion and a new order.
             FlowAction::Replace {
@@ -185,11 +186,11 @@ proptest! {
             ("m.csv".into(), recorder.messages.into_bytes()),
             ("b.csv".into(), recorder.books.into_bytes()),
         );
-        let symbol = symbol("TEST").expect("legal");
+        let symbol = symbol("TEST").expect("valid");
         let mut venue = LocalVenue::new(&USERS, &[symbol], LocalLimits::default()).expect("definitions");
         let options = ReplayOptions { window, ..ReplayOptions::default() };
         let recording = LobsterRecording::new(files, symbol);
-        let report = run(recording, &mut venue, options, &mut |_| {}).expect("sound");
+        let report = run(recording, &mut venue, options, &mut |_| {}).expect("valid");
         prop_assert!(report.is_clean(), "{report}");
         prop_assert_eq!(report.plan.rows, rows);
         let not_compared: u64 = report.plan.rows_not_compared.values().sum();
@@ -211,12 +212,12 @@ proptest! {
     }
 
     #[test]
-    fn no_answer_makes_a_client_panic(payload in prop::collection::vec(any::<u8>(), 0..100), session in 0_usize..5) {
+    fn no_response_makes_a_client_panic(payload in prop::collection::vec(any::<u8>(), 0..100), session in 0_usize..5) {
         let mut replay = Replay::new(ReplayOptions::default());
         replay.handle_response(session, &payload);
         InFlight::new(1).handle_response(&payload);
-        if let Ok(answer) = Outbound::parse(&payload) {
-            let _ = Orders::new(1).handle_response(&answer);
+        if let Ok(response) = Outbound::parse(&payload) {
+            let _ = Orders::new(1).handle_response(&response);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests trading clients and the market replay over real sockets.
 //!
-//! The test server ends while requests are on their way, and keeps its streams, like a venue with a journal.
+//! The test server crashes with requests in flight and keeps its streams, like a venue with a
+//! journal.
 
 use crate::common::{Durable, Server};
 use lockstep_bench::load::isolation::run_rounds;
@@ -31,8 +32,8 @@ fn drivers() -> Vec<DriverKind> {
     let report = probe();
     match &report.io_uring {
         Ok(()) => vec![DriverKind::Epoll, DriverKind::IoUring],
-        Err(lack) => {
-            println!("SKIP: no io_uring here: {lack}");
+        Err(error) => {
+            println!("SKIP: no io_uring here: {error}");
             vec![DriverKind::Epoll]
         }
     }
@@ -40,7 +41,7 @@ fn drivers() -> Vec<DriverKind> {
 
 fn login(user: [u8; 6]) -> Login {
     let user = std::str::from_utf8(&user).expect("text").trim();
-    Login::new(user, "SECRET", 0).expect("legal")
+    Login::new(user, "SECRET", 0).expect("valid")
 }
 
 fn traders(kind: DriverKind) -> Traders<AnyDriver> {
@@ -59,19 +60,19 @@ fn poll_until(
 ) {
     let started = Instant::now();
     while !done(traders) {
-        let work = traders.poll(&mut |_, _| {}).expect("a sound venue");
+        let work = traders.poll(&mut |_, _| {}).expect("a valid venue");
         if work == 0 {
             traders.wait(Duration::from_millis(1));
         }
         let state = || -> Vec<_> {
-            let told = |trader: &Trader| {
+            let describe = |trader: &Trader| {
                 (
                     trader.phase(),
                     trader.last_end(),
                     trader.history().next_number(),
                 )
             };
-            traders.traders().iter().map(told).collect()
+            traders.traders().iter().map(describe).collect()
         };
         assert!(
             started.elapsed() < TIMEOUT,
@@ -113,43 +114,45 @@ fn traders_receive_everything_exactly_once_across_crashes() {
         let mut traders = traders(kind);
         let mut random = Random::new(42);
         for round in 0..6 {
-            // Every second server ends early, while the clients still send their unanswered requests again.
+            // Every second server crashes early, while the clients are still resending their
+            // unacknowledged requests.
             let lives = if round % 2 == 0 { 400 + 37 * round } else { 40 };
             let died_at = durable.lock().expect("lock").requests + lives;
             durable.lock().expect("lock").dies_after = died_at;
             let server = Server::start(&durable, kind);
             traders.connect(server.address).expect("connect");
-            // Sends small bursts until the server has ended, so that many requests are unanswered at that moment.
+            // Sends small bursts until the server has crashed, so that many requests are in flight
+            // at that moment.
             let started = Instant::now();
             while !server.is_dead() || !traders.are_down() {
-                assert!(started.elapsed() < TIMEOUT, "the server does not end");
+                assert!(started.elapsed() < TIMEOUT, "the server did not crash");
                 for _ in 0..20 {
                     match send_one(&mut traders, &mut random) {
                         Ok(()) | Err(RequestError::NotReady { .. } | RequestError::Send(_)) => {}
                         Err(error) => panic!("{error}"),
                     }
                 }
-                traders.poll(&mut |_, _| {}).expect("a sound venue");
+                traders.poll(&mut |_, _| {}).expect("a valid venue");
                 std::thread::yield_now();
             }
         }
         durable.lock().expect("lock").dies_after = u64::MAX;
-        let heard: u64 = traders
+        let received: u64 = traders
             .traders()
             .iter()
             .map(|trader| trader.history().count())
             .sum();
-        // The last server sends the whole day again to every client.
+        // The last server replays the whole day to every client.
         let server = Server::start(&durable, kind);
         traders.rewind();
         traders.connect(server.address).expect("connect");
         poll_until(&mut traders, "ready", Traders::are_ready);
         (0..USERS.len()).for_each(|trader| traders.settle(trader).expect("sent"));
-        poll_until(&mut traders, "the answers", |traders| {
+        poll_until(&mut traders, "the responses", |traders| {
             traders.unanswered_count() == 0
         });
-        // Executions which were caused by the last requests of other traders may still be on the way.
-        let told: Vec<u64> = durable
+        // Executions caused by other traders' last requests may still be in flight.
+        let published: Vec<u64> = durable
             .lock()
             .expect("lock")
             .streams
@@ -160,8 +163,8 @@ fn traders_receive_everything_exactly_once_across_crashes() {
             traders
                 .traders()
                 .iter()
-                .zip(&told)
-                .all(|(trader, told)| trader.history().count() >= *told)
+                .zip(&published)
+                .all(|(trader, published)| trader.history().count() >= *published)
         });
         let verified: u64 = traders
             .traders()
@@ -174,8 +177,8 @@ fn traders_receive_everything_exactly_once_across_crashes() {
             .map(|trader| trader.resent_count())
             .sum();
         assert_eq!(
-            verified, heard,
-            "every message remembered was told again, identical"
+            verified, received,
+            "every received message must be replayed identically"
         );
         assert!(resent > 50, "{resent} requests were in doubt");
         check_accounts(&traders, &durable.lock().expect("lock"));
@@ -185,14 +188,14 @@ fn traders_receive_everything_exactly_once_across_crashes() {
 /// Compares the traders' records with the venue's streams and order books.
 fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
     let machine = durable.venue.machine();
-    machine.check_invariants().expect("sound books");
+    machine.check_invariants().expect("valid books");
     for (session, trader) in traders.traders().iter().enumerate() {
         assert_eq!(trader.phase(), Phase::Ready);
         assert_eq!(
             trader.history().count(),
             durable.streams[session].len() as u64
         );
-        // No number was used twice, and the venue has no number which the trader did not use.
+        // No user reference was used twice, and the venue has none that the trader did not use.
         let tally = trader.orders().tally();
         let used = u64::from(trader.next_user_ref()) - 1;
         assert!(
@@ -201,7 +204,7 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
         );
         let id = SessionId(session as u32 + 1);
         assert!(u64::from(machine.last_user_ref(id, 0)) <= used);
-        let believed: BTreeMap<u32, u32> = trader
+        let tracked: BTreeMap<u32, u32> = trader
             .orders()
             .iter()
             .filter(|(_, order)| order.open > 0)
@@ -212,8 +215,8 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
             .map(|order| (order.user_ref.number, order.open))
             .collect();
         assert_eq!(
-            believed, resting,
-            "what the trader believes open is what rests"
+            tracked, resting,
+            "the trader's open orders must match the venue's"
         );
     }
 }
@@ -221,7 +224,7 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
 #[test]
 fn requests_before_the_trader_is_ready_are_refused() {
     let mut traders = traders(DriverKind::Auto);
-    let error = traders.cancel(0, 1, 0).expect_err("nobody is connected");
+    let error = traders.cancel(0, 1, 0).expect_err("not connected");
     assert!(
         matches!(
             error,
@@ -249,7 +252,7 @@ fn changes_are_observed_in_the_order_of_the_messages() {
         is_immediate: false,
     };
     traders.enter(0, &order(Side::Buy)).expect("sent");
-    poll_until(&mut traders, "the answer", |traders| {
+    poll_until(&mut traders, "the response", |traders| {
         traders.unanswered_count() == 0
     });
     traders.enter(1, &order(Side::Sell)).expect("sent");
@@ -261,11 +264,11 @@ fn changes_are_observed_in_the_order_of_the_messages() {
                 executed[trader] += by;
             }
         };
-        traders.poll(&mut observe).expect("a sound venue");
+        traders.poll(&mut observe).expect("a valid venue");
         assert!(started.elapsed() < TIMEOUT, "{executed:?}");
     }
     traders.log_out();
-    poll_until(&mut traders, "the goodbye", Traders::are_down);
+    poll_until(&mut traders, "the logout", Traders::are_down);
 }
 
 fn link(server: &Server, driver: DriverKind) -> SocketLink {
@@ -373,9 +376,9 @@ fn the_load_generator_trades_with_a_matching_engine() {
         let options = load_options(server.address, kind, USERS.map(login).to_vec());
         let report = run_load(&options).expect("run").report;
         let counts = report.counts;
-        assert_eq!((counts.sent, counts.answered), (2_000, 2_000), "{report}");
+        assert_eq!((counts.sent, counts.completed), (2_000, 2_000), "{report}");
         assert_eq!(
-            (counts.unfilled, counts.refused, counts.out_of_order),
+            (counts.unfilled, counts.rejected, counts.out_of_order),
             (0, 0, 0),
             "{report}"
         );
@@ -390,21 +393,21 @@ fn the_load_generator_trades_with_a_matching_engine() {
         assert!(left <= 3, "{left} orders left");
         let again = run_load(&options).expect("run").report;
         assert_eq!(
-            (again.counts.sent, again.counts.answered),
+            (again.counts.sent, again.counts.completed),
             (2_000, 2_000),
             "{again}"
         );
         assert_eq!(
             again.request_hash, report.request_hash,
-            "the same requests, under other numbers"
+            "the requests must be equal apart from their user references"
         );
     }
 }
 
-/// A client which floods the venue, one which does not read and one whose orders are refused each do what they are made
-/// for, and the measured session's records are still exact.
+/// A flooder, a stalled reader and a login flood each generate their load, and the measured
+/// session's counts remain exact.
 #[test]
-fn neighbours_flood_stall_and_are_refused_beside_a_measured_session() {
+fn noisy_neighbours_do_not_affect_measured_counts() {
     for kind in drivers() {
         let durable = Durable::new(&USERS, &[SYMBOL]);
         let server = Server::start(&durable, kind);
@@ -418,19 +421,19 @@ fn neighbours_flood_stall_and_are_refused_beside_a_measured_session() {
             stalled_readers: vec![reveal],
             stall_requests: 500,
             login_floods: 2,
-            wrong_login: Some(Login::new("NOBODY", "WRONG", 0).expect("legal")),
+            wrong_login: Some(Login::new("NOUSER", "WRONG", 0).expect("valid")),
         };
-        // Story: on a busy machine the neighbours got 93 turns in half a second. So a run that is too short is repeated
-        // with twice the time.
+        // Regression: on a busy machine the neighbours were polled only 93 times in half a second.
+        // A run that is too short is repeated with twice the duration.
         let report = loop {
             let report = run_rounds(&options, &neighbours, 1).expect("run");
             let counts = report.with_neighbours[0]
                 .neighbours
-                .expect("they were there");
+                .expect("neighbour counts");
             let ms = options.duration.as_millis() as u64;
             let count = |per_s: u64| per_s * ms / 1000;
-            let is_enough = counts.turns > 100
-                && count(counts.flood_answered_per_s) > 250
+            let is_enough = counts.polls > 100
+                && count(counts.flood_completed_per_s) > 250
                 && count(counts.logins_refused_per_s) > 5;
             if is_enough {
                 break report;
@@ -438,15 +441,15 @@ fn neighbours_flood_stall_and_are_refused_beside_a_measured_session() {
             assert!(ms < 10_000, "{}", report.with_neighbours[0]);
             options.duration *= 2;
         };
-        let (alone, disturbed) = (&report.alone[0], &report.with_neighbours[0]);
+        let (undisturbed, disturbed) = (&report.without_neighbours[0], &report.with_neighbours[0]);
         let sent = 500 * (options.warm_up + options.duration).as_millis() as u64 / 1000;
-        for run in [alone, disturbed] {
+        for run in [undisturbed, disturbed] {
             let counts = run.counts;
-            assert_eq!((counts.sent, counts.answered), (sent, sent), "{run}");
-            assert_eq!((counts.refused, counts.out_of_order), (0, 0), "{run}");
+            assert_eq!((counts.sent, counts.completed), (sent, sent), "{run}");
+            assert_eq!((counts.rejected, counts.out_of_order), (0, 0), "{run}");
         }
-        assert_eq!(alone.neighbours, None);
-        let counts = disturbed.neighbours.expect("they were there");
+        assert_eq!(undisturbed.neighbours, None);
+        let counts = disturbed.neighbours.expect("neighbour counts");
         assert!(counts.stalled_sent > 500, "{disturbed}");
         assert!(
             disturbed.to_string().contains("that never read"),
@@ -467,8 +470,8 @@ fn neighbours_need_an_open_loop() {
         login_floods: 1,
         ..NeighbourOptions::default()
     };
-    let said = run_with_neighbours(&options, &neighbours)
+    let error = run_with_neighbours(&options, &neighbours)
         .expect_err("closed")
         .to_string();
-    assert!(said.contains("open loop"), "{said}");
+    assert!(error.contains("open loop"), "{error}");
 }

@@ -320,9 +320,9 @@ async def own_load_generator(desk):
                                     timeout=50)
     # The exit code reports whether the measurement is valid. On a busy host it may not be, so it is ignored.
     counts = json.loads(ended.stdout)["counts"]
-    assert counts["sent"] == counts["answered"] == 1500, f"{counts} {ended.stderr}"
+    assert counts["sent"] == counts["completed"] == 1500, f"{counts} {ended.stderr}"
     wrong = {name: counts[name] for name in
-             ("refused", "unfilled", "out_of_order", "unreadable", "unanswered") if counts[name]}
+             ("rejected", "unfilled", "out_of_order", "unreadable", "timed_out") if counts[name]}
     assert not wrong, wrong
     desk.shared["load_sent"] = counts["sent"]
 

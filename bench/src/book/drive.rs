@@ -1,6 +1,6 @@
-//! Plays a stream through the order book, and calculates the hash of its trades.
+//! Runs a stream through the order book and hashes its trades.
 //!
-//! All passes use the same code, timed or not. It does not check the results; the first pass does that.
+//! Timed and untimed passes share this code. Only the validation pass checks each result.
 
 use crate::workload::record::{Operation, TradeHash, WorkRecord};
 use lockstep_core::book::{
@@ -10,16 +10,16 @@ use lockstep_core::book::{
 use std::hint::select_unpredictable;
 use thiserror::Error;
 
-/// Why a stream cannot be played.
+/// Why a stream is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum StreamError {
-    #[error("record {number}: order id {id}; the low half of an id may not be 0")]
+    #[error("record {number}: order id {id}; the low half of an id must not be 0")]
     Id { number: usize, id: u64 },
-    #[error("record {number}: price {price} is no tick from 0 to {TICK_MAX}")]
+    #[error("record {number}: price {price} is outside the tick range 0 to {TICK_MAX}")]
     Price { number: usize, price: i64 },
-    #[error("record {number} adds order {id}, which is live")]
+    #[error("record {number} adds order {id}, which is already live")]
     Live { number: usize, id: u64 },
-    #[error("record {number} names order {id}, which is not live")]
+    #[error("record {number} refers to order {id}, which is not live")]
     NotLive { number: usize, id: u64 },
     #[error("record {number}: {error}")]
     Refused { number: usize, error: BookError },
@@ -53,12 +53,12 @@ fn key(record: &WorkRecord) -> OrderKey {
     }
 }
 
-/// One book or many books, which execute records.
+/// One or many books that execute records.
 pub trait Driven {
-    fn new(bounds: BookCapacity, books: u32) -> Self;
-    /// Executes a record. `at` is its number in the stream, from 0. Returns false if the book refused it.
+    fn new(capacity: BookCapacity, books: u32) -> Self;
+    /// Executes a record. `at` is its index in the stream. Returns false if the book rejects it.
     fn play(&mut self, at: usize, record: &WorkRecord, trades: &mut Trades) -> bool;
-    /// Announces the record with number `at`.
+    /// Prefetches for the record at index `at`.
     fn prefetch_for(&self, ahead: &mut Prefetcher, at: usize, record: &WorkRecord);
     fn is_live(&self, key: OrderKey) -> bool;
     fn live(&self) -> u32;
@@ -77,7 +77,7 @@ fn coming(record: &WorkRecord) -> PrefetchHint {
 #[derive(Debug)]
 pub struct One(pub OrderBook);
 
-/// Many books. The records of the stream use them in turn.
+/// Many books, to which the stream's records are assigned round-robin.
 #[derive(Debug)]
 pub struct Many {
     books: OrderBooks,
@@ -93,15 +93,16 @@ impl Many {
 }
 
 impl Driven for One {
-    fn new(bounds: BookCapacity, _: u32) -> Self {
-        Self(OrderBook::new(bounds))
+    fn new(capacity: BookCapacity, _: u32) -> Self {
+        Self(OrderBook::new(capacity))
     }
 
     #[inline(always)]
     fn play(&mut self, _: usize, record: &WorkRecord, trades: &mut Trades) -> bool {
         let key = key(record);
         let (side, tick, quantity) = (record.side, record.price as u32, record.quantity);
-        // Comparisons instead of a jump table, because a wrong prediction is then noticed earlier.
+        // Uses comparisons instead of a jump table, so that a branch misprediction is resolved
+        // earlier.
         match record.operation {
             Operation::Cancel => self.0.cancel(key).is_some(),
             Operation::Replace => self.0.replace(key, key, tick, quantity, trades).is_ok(),
@@ -124,9 +125,9 @@ impl Driven for One {
 }
 
 impl Driven for Many {
-    fn new(bounds: BookCapacity, books: u32) -> Self {
+    fn new(capacity: BookCapacity, books: u32) -> Self {
         Self {
-            books: OrderBooks::new(bounds, books),
+            books: OrderBooks::new(capacity, books),
             count: books,
         }
     }
@@ -150,8 +151,8 @@ impl Driven for Many {
 
     #[inline(always)]
     fn prefetch_for(&self, ahead: &mut Prefetcher, at: usize, record: &WorkRecord) {
-        // A cancel does not name its book. There is no branch on the kind of operation, because it would be
-        // unpredictable.
+        // A cancel does not specify its book. A branch on the kind of operation would be
+        // unpredictable, so there is none.
         let rests = matches!(record.operation, Operation::Add | Operation::Aggress);
         let book = select_unpredictable(rests, self.book_of(at), 0);
         self.books.prefetch_for(ahead, book, &coming(record));
@@ -166,23 +167,23 @@ impl Driven for Many {
     }
 }
 
-/// Results of the first pass.
+/// Results of the validation pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Checked {
     pub trades: TradeHash,
-    /// Highest number of live orders.
+    /// Peak number of live orders.
     pub live_max: u32,
     /// Live orders at the end.
     pub live_end: u32,
 }
 
-/// Checks whether the book accepts every record. `bounds` are only for this pass.
+/// Checks that the book accepts every record. `capacity` applies to this pass only.
 pub fn check<B: Driven>(
     records: &[WorkRecord],
-    bounds: BookCapacity,
+    capacity: BookCapacity,
     books: u32,
 ) -> Result<(B, Checked), StreamError> {
-    let mut book = B::new(bounds, books);
+    let mut book = B::new(capacity, books);
     let mut trades = Trades::default();
     let mut live_max = 0;
     for (number, record) in records.iter().enumerate() {
@@ -202,7 +203,7 @@ pub fn check<B: Driven>(
             return Err(StreamError::Price { number, price });
         }
         if !book.play(number, record, &mut trades) {
-            // All other errors were excluded before.
+            // The checks above rule out all other errors.
             let error = BookError::OrdersFull;
             return Err(StreamError::Refused { number, error });
         }

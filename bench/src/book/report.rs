@@ -78,13 +78,13 @@ pub struct FinalBook {
     pub ask: Option<u32>,
 }
 
-/// What is known about a stream before it is timed.
+/// Properties of a stream, from the validation pass.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stream {
     pub operations: u64,
     pub checked: Checked,
     pub final_book: FinalBook,
-    pub bounds: BookCapacity,
+    pub capacity: BookCapacity,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -93,25 +93,26 @@ pub struct ShapeReport {
     pub what: &'static str,
     pub operations: u64,
     pub trade_count: u64,
-    /// The expected hash, which every pass has given. None for many books, whose trades come in turn.
+    /// The expected hash, which every pass produced. `None` for many books, whose trades are
+    /// interleaved.
     pub trade_hash: Option<String>,
     pub operations_per_s: u64,
     pub ns_per_operation: f64,
-    /// Speed compared with the default stream in the same run, in per cent, without announcements.
+    /// Throughput without prefetching, in percent of the default stream's in the same run.
     pub percent_of_default: u64,
-    /// Throughput if each operation is announced some operations earlier.
-    pub announced_operations_per_s: u64,
-    pub announced_ns_per_operation: f64,
-    /// Speed compared with the default stream in the same run, in per cent, with or without announcements, whichever is
-    /// faster.
-    pub announced_percent_of_default: u64,
+    /// Throughput with prefetching.
+    pub prefetched_operations_per_s: u64,
+    pub prefetched_ns_per_operation: f64,
+    /// Throughput with prefetching, in percent of the default stream's best (with or without
+    /// prefetching) in the same run.
+    pub prefetched_percent_of_default: u64,
 }
 
 impl ShapeReport {
-    pub fn new(shape: &Shape, alone: &[Run], announced: &[Run]) -> Self {
-        let operations = (shape.records.len() - shape.filling) as u64;
+    pub fn new(shape: &Shape, plain: &[Run], prefetched: &[Run]) -> Self {
+        let operations = (shape.records.len() - shape.prefill) as u64;
         let wall_ns = |runs: &[Run]| median(runs.iter().map(|run| run.wall_ns));
-        let (alone, announced) = (wall_ns(alone), wall_ns(announced));
+        let (plain, prefetched) = (wall_ns(plain), wall_ns(prefetched));
         let each = |wall_ns| wall_ns as f64 / operations.max(1) as f64;
         Self {
             name: shape.name,
@@ -119,12 +120,12 @@ impl ShapeReport {
             operations,
             trade_count: shape.trades.trades,
             trade_hash: (shape.books == 1).then(|| format!("{:016x}", shape.trades.hash)),
-            operations_per_s: per_second(operations, alone),
-            ns_per_operation: each(alone),
+            operations_per_s: per_second(operations, plain),
+            ns_per_operation: each(plain),
             percent_of_default: 0,
-            announced_operations_per_s: per_second(operations, announced),
-            announced_ns_per_operation: each(announced),
-            announced_percent_of_default: 0,
+            prefetched_operations_per_s: per_second(operations, prefetched),
+            prefetched_ns_per_operation: each(prefetched),
+            prefetched_percent_of_default: 0,
         }
     }
 }
@@ -140,22 +141,22 @@ pub struct BookReport {
     pub operations_per_s: u64,
     pub ns_per_operation: f64,
     pub rounds_ns: Vec<u64>,
-    /// The same with each operation announced some operations earlier. None if shapes are left out.
-    pub announced_operations_per_s: Option<u64>,
-    pub announced_ns_per_operation: Option<f64>,
+    /// Throughput with prefetching. `None` with `--no-shapes`.
+    pub prefetched_operations_per_s: Option<u64>,
+    pub prefetched_ns_per_operation: Option<f64>,
     /// The loop over the records without a book.
     pub empty_ns_per_operation: f64,
     pub latency_ns: LatencyNs,
-    /// Two readings of the timer with nothing between them. `latency_ns` includes this.
+    /// Timer overhead: two back-to-back readings. `latency_ns` includes it.
     pub timer_ns: LatencyNs,
-    /// Highest number in any timed pass.
+    /// Maximum over all timed passes.
     pub page_faults: u64,
-    /// Highest number in any timed pass. None if the binary does not count them.
+    /// Maximum over all timed passes. `None` if the binary does not count allocations.
     pub allocations: Option<u64>,
     pub live_orders_max: u32,
     pub orders_max: u32,
     pub levels_max: u32,
-    /// Bytes for each order that the book has room for: the order and its part of the index.
+    /// Bytes per order of capacity, including its share of the index.
     pub bytes_per_order: usize,
     pub shapes: Vec<ShapeReport>,
     pub setting: Setting,
@@ -173,27 +174,27 @@ impl BookReport {
             operations,
             checked,
             final_book,
-            bounds,
+            capacity,
         } = *stream;
         let wall_ns = median(measured.book.iter().map(|run| run.wall_ns));
         let empty_ns = median(measured.empty.iter().map(|run| run.wall_ns));
         let each = |ns: u64| ns as f64 / operations.max(1) as f64;
         let operations_per_s = per_second(operations, wall_ns);
-        let announced_ns = median(measured.announced.iter().map(|run| run.wall_ns));
-        let announced_per_s = per_second(operations, announced_ns);
-        let announced = measured.announced.first();
+        let prefetched_ns = median(measured.prefetched.iter().map(|run| run.wall_ns));
+        let prefetched_per_s = per_second(operations, prefetched_ns);
+        let prefetched = measured.prefetched.first();
         let share = |part: u64, whole: u64| {
             let hundredfold = u128::from(part) * 100;
             hundredfold.checked_div(u128::from(whole)).unwrap_or(0) as u64
         };
         for shape in &mut shapes {
             shape.percent_of_default = share(shape.operations_per_s, operations_per_s);
-            shape.announced_percent_of_default = share(
-                shape.announced_operations_per_s,
-                operations_per_s.max(announced_per_s),
+            shape.prefetched_percent_of_default = share(
+                shape.prefetched_operations_per_s,
+                operations_per_s.max(prefetched_per_s),
             );
         }
-        let runs = measured.book.iter().chain(&measured.announced);
+        let runs = measured.book.iter().chain(&measured.prefetched);
         let most = Cost::most(runs.map(|run| run.cost));
         Self {
             operations,
@@ -204,16 +205,16 @@ impl BookReport {
             operations_per_s,
             ns_per_operation: each(wall_ns),
             rounds_ns: measured.book.iter().map(|run| run.wall_ns).collect(),
-            announced_operations_per_s: announced.map(|_| announced_per_s),
-            announced_ns_per_operation: announced.map(|_| each(announced_ns)),
+            prefetched_operations_per_s: prefetched.map(|_| prefetched_per_s),
+            prefetched_ns_per_operation: prefetched.map(|_| each(prefetched_ns)),
             empty_ns_per_operation: each(empty_ns),
             latency_ns: LatencyNs::of(&measured.latency, ticks),
             timer_ns: LatencyNs::of(&[ticks.own_cost()], ticks),
             page_faults: most.page_faults,
             allocations: most.allocations,
             live_orders_max: checked.live_max,
-            orders_max: bounds.orders_max,
-            levels_max: bounds.levels_max,
+            orders_max: capacity.orders_max,
+            levels_max: capacity.levels_max,
             bytes_per_order: OrderBook::bytes_per_order(),
             shapes,
             setting,
@@ -264,19 +265,23 @@ impl fmt::Display for BookReport {
             self.empty_ns_per_operation
         )?;
         if let (Some(rate), Some(ns)) = (
-            self.announced_operations_per_s,
-            self.announced_ns_per_operation,
+            self.prefetched_operations_per_s,
+            self.prefetched_ns_per_operation,
         ) {
-            writeln!(f, "announced {rate} operations/s, {ns:.2} ns each")?;
+            writeln!(f, "prefetch  {rate} operations/s, {ns:.2} ns each")?;
         }
         writeln!(f, "latency  ns: {}", self.latency_ns)?;
-        writeln!(f, "timer    ns: {} (part of every latency)", self.timer_ns)?;
+        writeln!(
+            f,
+            "timer    ns: {} (included in every latency)",
+            self.timer_ns
+        )?;
         let allocations = self
             .allocations
             .map_or("not counted".to_owned(), |count| count.to_string());
         writeln!(
             f,
-            "memory   {} bytes an order with its index ({} at most, room for {}, {} levels); page faults \
+            "memory   {} bytes per order with its index (peak {}, capacity {} orders and {} levels); page faults \
              {}, allocations {allocations}",
             self.bytes_per_order,
             self.live_orders_max,
@@ -292,7 +297,7 @@ impl fmt::Display for BookReport {
             "operations/s",
             "ns",
             "% of default",
-            "announced/s",
+            "prefetched/s",
             "ns",
             "%",
             "hash",
@@ -304,9 +309,9 @@ impl fmt::Display for BookReport {
                 it.operations_per_s,
                 decimal(it.ns_per_operation),
                 it.percent_of_default,
-                it.announced_operations_per_s,
-                decimal(it.announced_ns_per_operation),
-                it.announced_percent_of_default,
+                it.prefetched_operations_per_s,
+                decimal(it.prefetched_ns_per_operation),
+                it.prefetched_percent_of_default,
                 it.trade_hash.as_deref().unwrap_or("-"),
                 it.what
             ]);

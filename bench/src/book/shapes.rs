@@ -1,6 +1,6 @@
-//! Streams on which some kinds of order books become slow, to see how this one reacts.
+//! Scenarios that are worst cases for some order book designs.
 //!
-//! Each stream first fills the books, and the clock starts afterwards.
+//! Each stream starts with an untimed prefill of the books.
 
 use crate::workload::generate::{Away, Generator, Path, StreamShape, generate_shape};
 use crate::workload::record::{Operation, TradeHash, WorkRecord};
@@ -14,11 +14,11 @@ pub struct Shape {
     pub name: &'static str,
     pub what: &'static str,
     pub records: Vec<WorkRecord>,
-    /// Number of the first records, which only fill the books.
-    pub filling: usize,
+    /// Number of leading records that only prefill the books.
+    pub prefill: usize,
     pub books: u32,
-    pub bounds: BookCapacity,
-    /// The expected trades. Their hash counts if there is one book.
+    pub capacity: BookCapacity,
+    /// The expected trades. Their hash is only compared if there is one book.
     pub trades: TradeHash,
 }
 
@@ -58,23 +58,19 @@ pub fn shapes(sizes: &Sizes, seed: u64) -> impl Iterator<Item = Shape> {
         .chain(flickers.map(move |&(name, ticks)| flicker(&sizes, name, ticks)))
 }
 
-/// A market with its own movement of the price.
+/// Name, description and price path of a market.
 type Market = (&'static str, &'static str, Path);
 
 fn markets(sizes: &Sizes) -> [Market; 5] {
-    let swing = |per_cent, turns: usize| Path::Swing {
+    let swing = |per_cent, legs: usize| Path::Swing {
         per_cent,
-        turn: (sizes.operations / turns).max(1) as u64,
+        leg: (sizes.operations / legs).max(1) as u64,
     };
     [
-        (
-            "still",
-            "levels that hold many orders and stay",
-            Path::Still,
-        ),
+        ("still", "static levels with many orders each", Path::Still),
         (
             "walk",
-            "the price moves by up to 16 ticks an operation",
+            "the price moves by up to 16 ticks per operation",
             Path::Walk(16),
         ),
         (
@@ -109,14 +105,14 @@ fn market_shape(sizes: &Sizes, seed: u64, (name, what, path): Market) -> Shape {
         name,
         what,
         records,
-        filling: shape.live_orders,
+        prefill: shape.live_orders,
         books: 1,
-        bounds: bounds(orders_max, orders_max),
+        capacity: capacity(orders_max, orders_max),
         trades,
     }
 }
 
-/// Names of the shapes, and how far the single best price is ahead of the others, in ticks.
+/// Scenario names, and the gap between the best bid and the rest of the book, in ticks.
 const FLICKERS: [(&str, i64); 6] = [
     ("flicker 1", 1),
     ("flicker 16", 16),
@@ -127,7 +123,8 @@ const FLICKERS: [(&str, i64); 6] = [
 ];
 const FLICKER_LEVELS: i64 = 200;
 
-/// A bid which is alone at the best price comes and goes. One in eight trades instead of being cancelled.
+/// A single bid at the best price is repeatedly added and removed. One in eight trades instead of
+/// being cancelled.
 fn flicker(sizes: &Sizes, name: &'static str, ticks: i64) -> Shape {
     let order = |operation, side, id, price| WorkRecord {
         price,
@@ -159,18 +156,18 @@ fn flicker(sizes: &Sizes, name: &'static str, ticks: i64) -> Shape {
     }
     Shape {
         name,
-        what: "a single bid, this many ticks above the others, comes and goes",
+        what: "a single bid, this many ticks above the rest, is added and removed",
         records,
-        filling: FLICKER_LEVELS as usize,
+        prefill: FLICKER_LEVELS as usize,
         books: 1,
-        bounds: bounds(1_024, 1_024),
+        capacity: capacity(1_024, 1_024),
         trades,
     }
 }
 
 fn stream(sizes: &Sizes, seed: u64, shape: StreamShape) -> (Vec<WorkRecord>, TradeHash) {
-    let made = generate_shape(shape.live_orders + sizes.operations, seed, shape);
-    (made.records, made.trades)
+    let generated = generate_shape(shape.live_orders + sizes.operations, seed, shape);
+    (generated.records, generated.trades)
 }
 
 /// Prices are spread over a wide range, so nearly every order has its own level.
@@ -186,23 +183,23 @@ fn wide(sizes: &Sizes, seed: u64) -> Shape {
         name: "wide",
         what: "prices anywhere in 2 million ticks",
         records,
-        filling: live,
+        prefill: live,
         books: 1,
-        bounds: bounds(2 * live as u32, 2 * live as u32),
+        capacity: capacity(2 * live as u32, 2 * live as u32),
         trades,
     }
 }
 
-/// All orders are at one price. They are cancelled anywhere in the queue while others join it. At the end the rest
-/// trades, oldest first.
+/// All orders are at one price. Cancels hit random queue positions while new orders join. At the
+/// end the remainder trades, oldest first.
 fn one_level(sizes: &Sizes, seed: u64) -> Shape {
     let mut random = Random::new(seed);
     let (live_max, mut next_id) = (sizes.level_orders as usize, 1);
     let mut live: Vec<u64> = Vec::with_capacity(live_max);
     let mut records = Vec::new();
     while records.len() < live_max + sizes.operations {
-        let filling = records.len() < live_max;
-        if filling || live.len() < live_max - live_max / 20 || random.chance(500) {
+        let prefill = records.len() < live_max;
+        if prefill || live.len() < live_max - live_max / 20 || random.chance(500) {
             live.push(next_id);
             records.push(record(Operation::Add, Side::Sell, 1, next_id));
             next_id += 1;
@@ -224,9 +221,9 @@ fn one_level(sizes: &Sizes, seed: u64) -> Shape {
         name: "one level",
         what: "100,000 orders at one price, cancels from the middle",
         records,
-        filling: live_max,
+        prefill: live_max,
         books: 1,
-        bounds: bounds(orders_max.min(2 * sizes.level_orders + 4_096), 64),
+        capacity: capacity(orders_max.min(2 * sizes.level_orders + 4_096), 64),
         trades,
     }
 }
@@ -252,14 +249,14 @@ fn many_orders(sizes: &Sizes, seed: u64) -> Shape {
         name: "many orders",
         what: "1 million live orders",
         records,
-        filling: shape.live_orders,
+        prefill: shape.live_orders,
         books: 1,
-        bounds: bounds(sizes.live_orders + sizes.live_orders / 4 + 1_024, 4_096),
+        capacity: capacity(sizes.live_orders + sizes.live_orders / 4 + 1_024, 4_096),
         trades,
     }
 }
 
-/// A small market for each instrument. The instruments take turns, with one operation each.
+/// A small market for each instrument, visited round-robin with one operation each.
 fn many_instruments(sizes: &Sizes, seed: u64) -> Shape {
     let shape = StreamShape {
         live_orders: INSTRUMENT_ORDERS,
@@ -271,12 +268,12 @@ fn many_instruments(sizes: &Sizes, seed: u64) -> Shape {
     let mut markets: Vec<Generator> = (0..count)
         .map(|at| Generator::new(seed_of(at), shape))
         .collect();
-    // The ids of a market count from 1. The ids of the whole stream count in its own order.
+    // Each market numbers its ids from 1. They are renumbered in the order of the merged stream.
     let mut ids: Vec<Vec<u64>> = vec![Vec::new(); count];
     let (mut next_id, mut records) = (1, Vec::new());
-    let filling = INSTRUMENT_ORDERS * count;
-    // Only whole rounds, so that a record's number gives its instrument.
-    let rounds = (filling + sizes.operations).div_ceil(count);
+    let prefill = INSTRUMENT_ORDERS * count;
+    // Only whole rounds, so that a record's index determines its instrument.
+    let rounds = (prefill + sizes.operations).div_ceil(count);
     for _ in 0..rounds {
         for (market, ids) in markets.iter_mut().zip(&mut ids) {
             let mut record = market.next_record();
@@ -295,16 +292,16 @@ fn many_instruments(sizes: &Sizes, seed: u64) -> Shape {
     }
     Shape {
         name: "many instruments",
-        what: "10,000 instruments in turn",
+        what: "10,000 instruments, round-robin",
         records,
-        filling,
+        prefill,
         books: sizes.instruments,
-        bounds: bounds(filling as u32 * 2, filling as u32 * 2),
+        capacity: capacity(prefill as u32 * 2, prefill as u32 * 2),
         trades,
     }
 }
 
-fn bounds(orders_max: u32, levels_max: u32) -> BookCapacity {
+fn capacity(orders_max: u32, levels_max: u32) -> BookCapacity {
     BookCapacity {
         orders_max,
         levels_max,

@@ -17,16 +17,21 @@ fn arguments(seed: u64, operations: u64) -> BookArgs {
     }
 }
 
-/// For any seed the hash must be the generator's: `run` fails if one of its passes gives another.
+/// `run` fails if any pass produces a different hash from the generator's.
 #[test]
-fn the_book_gives_the_generators_trades_for_many_seeds() {
+fn book_matches_generator_for_many_seeds() {
     for seed in [SEED_DEFAULT, 1, 42, 7_777_777, u64::MAX] {
-        let report = run(&arguments(seed, 60_000)).expect("a sound stream");
-        let made = generate(60_000, seed);
-        assert_eq!(report.trade_hash, format!("{:016x}", made.trades.hash));
+        let report = run(&arguments(seed, 60_000)).expect("a valid stream");
+        let generated = generate(60_000, seed);
+        assert_eq!(report.trade_hash, format!("{:016x}", generated.trades.hash));
         assert!(report.trade_count > 4_000, "{report}");
         let last = report.final_book;
-        let wanted = (made.live_orders, made.live_quantity, made.bid, made.ask);
+        let wanted = (
+            generated.live_orders,
+            generated.live_quantity,
+            generated.bid,
+            generated.ask,
+        );
         let price = |tick: Option<u32>| tick.map(i64::from);
         let got = (
             last.orders as usize,
@@ -38,9 +43,9 @@ fn the_book_gives_the_generators_trades_for_many_seeds() {
     }
 }
 
-/// Compares with the published generator's own output: trades, quantity, hash and the last book.
+/// Compares trades, quantity, hash and final book with the published generator's output.
 #[test]
-fn files_of_the_published_generator_give_what_it_prints() {
+fn book_matches_published_generator() {
     let Some(source) = lockstep_testkit::test_data::file("workload/generate.cpp") else {
         return;
     };
@@ -69,7 +74,7 @@ fn files_of_the_published_generator_give_what_it_prints() {
             workload: Some(file),
             ..arguments(1, 1)
         })
-        .expect("a sound file");
+        .expect("a valid file");
         let trades = format!(
             "trades {} qty {} hash {}\n",
             report.trade_count, report.trade_quantity, report.trade_hash
@@ -91,7 +96,7 @@ fn files_of_the_published_generator_give_what_it_prints() {
 }
 
 #[test]
-fn shapes_are_played_right() {
+fn shapes_produce_expected_trades() {
     let sizes = Sizes {
         operations: 20_000,
         wide_ticks: 200_000,
@@ -111,16 +116,16 @@ fn shapes_are_played_right() {
 }
 
 #[test]
-fn streams_that_cannot_be_played_are_named() {
+fn rejects_invalid_streams() {
     let good = generate_shape(100, 1, Default::default()).records;
-    let bounds = BookCapacity {
+    let capacity = BookCapacity {
         orders_max: 1_000,
         levels_max: 1_000,
     };
     let error = |at: usize, change: &dyn Fn(&mut WorkRecord)| {
         let mut records = good.clone();
         change(&mut records[at]);
-        check::<One>(&records, bounds, 1).expect_err("changed")
+        check::<One>(&records, capacity, 1).expect_err("changed")
     };
     let (number, id) = (7, 3);
     assert_eq!(error(7, &|r| r.id = 3), StreamError::Live { number, id });
@@ -141,7 +146,7 @@ fn streams_that_cannot_be_played_are_named() {
     // Ids above u32 are separate orders.
     let mut records = good.clone();
     records.iter_mut().for_each(|record| record.id += 7 << 32);
-    assert!(check::<One>(&records, bounds, 1).is_ok());
+    assert!(check::<One>(&records, capacity, 1).is_ok());
 }
 
 #[test]

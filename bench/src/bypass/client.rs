@@ -1,4 +1,4 @@
-//! The side that measures: sends a message, and spins until the answer is here.
+//! The measuring side: sends a message and spins until the response arrives.
 
 use super::server::{driver, few_connections};
 use super::{BYPASS, KERNEL, MESSAGE_BYTES, TIMEOUT};
@@ -14,25 +14,25 @@ type Message = [u8; MESSAGE_BYTES];
 pub struct Client {
     transport: Transport,
     message: Message,
-    /// The last answer by the kernel although the client had chosen the bypass.
-    refused: Option<Message>,
+    /// The last response that the kernel sent although the client had selected bypass.
+    fallback: Option<Message>,
 }
 
 enum Transport {
     /// An ordinary client.
     Socket(TcpStream),
-    /// A client with kernel bypass of its own.
-    Bypass(Box<HostDriver>, ConnectionId, Answers),
+    /// A client that also uses kernel bypass.
+    Bypass(Box<HostDriver>, ConnectionId, Responses),
 }
 
 #[derive(Default)]
-struct Answers {
+struct Responses {
     bytes: Vec<u8>,
     is_connected: bool,
     ended: Option<ErrorKind>,
 }
 
-impl Handler for Answers {
+impl Handler for Responses {
     fn accepted(&mut self, _: &mut Connections, _: ListenerId, _: ConnectionId, _: SocketAddr) {}
 
     fn connected(&mut self, _: &mut Connections, _: ConnectionId, result: Result<(), ErrorKind>) {
@@ -53,7 +53,7 @@ impl Handler for Answers {
 }
 
 impl Client {
-    /// `interface`: the network card for kernel bypass on this side.
+    /// `interface`: the NIC for kernel bypass on this side.
     pub fn connect(address: SocketAddr, interface: Option<&str>) -> Result<Self> {
         let transport = match interface {
             None => Transport::Socket(retry_connect(address, || {
@@ -68,14 +68,14 @@ impl Client {
                     &few_connections(),
                     BypassRequests::default(),
                 )?);
-                let (id, answers) = retry_connect(address, || open(&mut driver, address))?;
-                Transport::Bypass(driver, id, answers)
+                let (id, responses) = retry_connect(address, || open(&mut driver, address))?;
+                Transport::Bypass(driver, id, responses)
             }
         };
         Ok(Self {
             transport,
             message: [b' '; MESSAGE_BYTES],
-            refused: None,
+            fallback: None,
         })
     }
 
@@ -92,7 +92,7 @@ impl Client {
         matches!(&self.transport, Transport::Bypass(driver, ..) if driver.bypass_stats().is_some_and(|stats| stats.bypassed > 0))
     }
 
-    /// Chooses kernel or bypass for the connection from now on, on both sides.
+    /// Selects the connection's data path, kernel or bypass, on both sides.
     pub fn choose(&mut self, data_path: u8) {
         self.message[0] = data_path;
         if let Transport::Bypass(driver, id, _) = &mut self.transport {
@@ -103,35 +103,35 @@ impl Client {
         }
     }
 
-    /// Exchanges one message. Returns the time in ns, and whether the kernel or the bypass sent the answer.
+    /// Exchanges one message. Returns the round-trip time in ns and the data path of the response.
     pub fn round(&mut self) -> Result<(u64, u8)> {
-        let mut answer = [0; MESSAGE_BYTES];
+        let mut response = [0; MESSAGE_BYTES];
         let sent_at = Instant::now();
         let exchanged = match &mut self.transport {
-            Transport::Socket(stream) => exchange(stream, &self.message, &mut answer),
-            Transport::Bypass(driver, id, answers) => {
+            Transport::Socket(stream) => exchange(stream, &self.message, &mut response),
+            Transport::Bypass(driver, id, responses) => {
                 driver.send(*id, &self.message);
-                answers.exchange(driver, &mut answer)
+                responses.exchange(driver, &mut response)
             }
         };
         exchanged.map_err(|error| anyhow!("the connection to the peer is broken: {error}"))?;
         let ns = sent_at.elapsed().as_nanos() as u64;
-        if answer[0] == KERNEL && self.message[0] == BYPASS {
-            self.refused = Some(answer);
+        if response[0] == KERNEL && self.message[0] == BYPASS {
+            self.fallback = Some(response);
         }
-        Ok((ns, answer[0]))
+        Ok((ns, response[0]))
     }
 
-    /// Why the kernel carried answers that should have had kernel bypass.
+    /// Why the server fell back to the kernel while bypass was selected.
     pub fn reason(&self) -> String {
-        let text = self.refused.as_ref().map(|answer| &answer[1..]);
+        let text = self.fallback.as_ref().map(|response| &response[1..]);
         String::from_utf8_lossy(text.unwrap_or_default())
             .trim()
             .to_owned()
     }
 }
 
-/// Connects, and tries again while there is no way to the other machine. Some cards reset their link when kernel bypass
+/// Connects, retrying while the peer is unreachable. Some NICs reset their link when kernel bypass
 /// starts, on either side.
 fn retry_connect<T>(address: SocketAddr, mut connect: impl FnMut() -> io::Result<T>) -> Result<T> {
     use ErrorKind::{HostUnreachable, NetworkDown, NetworkUnreachable};
@@ -152,25 +152,25 @@ fn retry_connect<T>(address: SocketAddr, mut connect: impl FnMut() -> io::Result
     }
 }
 
-fn open(driver: &mut HostDriver, address: SocketAddr) -> io::Result<(ConnectionId, Answers)> {
+fn open(driver: &mut HostDriver, address: SocketAddr) -> io::Result<(ConnectionId, Responses)> {
     let id = driver.connect(address).map_err(io::Error::other)?;
-    let (mut answers, began) = (Answers::default(), Instant::now());
-    while !answers.is_connected {
+    let (mut responses, began) = (Responses::default(), Instant::now());
+    while !responses.is_connected {
         driver.flush();
-        driver.poll(&mut answers);
+        driver.poll(&mut responses);
         let late = (began.elapsed() > TIMEOUT).then_some(ErrorKind::TimedOut);
-        if let Some(kind) = answers.ended.or(late) {
+        if let Some(kind) = responses.ended.or(late) {
             return Err(kind.into());
         }
     }
-    Ok((id, answers))
+    Ok((id, responses))
 }
 
-fn exchange(stream: &mut TcpStream, message: &Message, answer: &mut Message) -> io::Result<()> {
+fn exchange(stream: &mut TcpStream, message: &Message, response: &mut Message) -> io::Result<()> {
     stream.write_all(message)?;
     let (mut filled, began) = (0, Instant::now());
-    while filled < answer.len() {
-        match stream.read(&mut answer[filled..]) {
+    while filled < response.len() {
+        match stream.read(&mut response[filled..]) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
             Ok(count) => filled += count,
             Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
@@ -181,10 +181,10 @@ fn exchange(stream: &mut TcpStream, message: &Message, answer: &mut Message) -> 
     Ok(())
 }
 
-impl Answers {
-    fn exchange(&mut self, driver: &mut HostDriver, answer: &mut Message) -> io::Result<()> {
+impl Responses {
+    fn exchange(&mut self, driver: &mut HostDriver, response: &mut Message) -> io::Result<()> {
         let began = Instant::now();
-        while self.bytes.len() < answer.len() {
+        while self.bytes.len() < response.len() {
             driver.flush();
             driver.poll(self);
             let late = (began.elapsed() > TIMEOUT).then_some(ErrorKind::TimedOut);
@@ -192,7 +192,7 @@ impl Answers {
                 return Err(kind.into());
             }
         }
-        answer.copy_from_slice(&self.bytes);
+        response.copy_from_slice(&self.bytes);
         self.bytes.clear();
         Ok(())
     }

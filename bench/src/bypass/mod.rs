@@ -1,14 +1,14 @@
-//! `bench bypass`: compares kernel bypass with the kernel's network stack, on the network cards of two machines.
+//! `bench bypass`: compares kernel bypass with the kernel's network stack, on the NICs of two machines.
 //!
 //! ```text
 //! lockstep bench bypass --interface eth1       on the first machine: echoes messages
 //! lockstep bench bypass --peer 192.0.2.10      on the second one: measures, prints both columns
-//! lockstep bench bypass --cable eth1 eth2      both on two cards of this machine, which a cable connects
-//! lockstep bench bypass                        both on virtual network cards of this machine
+//! lockstep bench bypass --cable eth1 eth2      both sides, on two local NICs connected by a cable
+//! lockstep bench bypass                        both sides, on local virtual NICs
 //! ```
-//! One message of 60 bytes is on its way. The client chooses kernel or bypass in its messages, by turns of 20 ms on the
-//! same connection, so that a change of the machines' load affects both. Each answer says which of the two sent it, and
-//! counts only if this is what the client has chosen.
+//! One 60-byte message is in flight. The client selects kernel or bypass in its messages,
+//! interleaved every 20 ms on the same connection, so that changes in host load affect both. Each
+//! response carries its data path, and only counts if that is the selected one.
 
 mod client;
 mod server;
@@ -34,28 +34,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 const MESSAGE_BYTES: usize = 60;
-/// First byte of a message: the client's choice. First byte of an answer: which of the two sent it.
+/// First byte of a request: the selected data path. First byte of a response: the one that was
+/// used.
 const KERNEL: u8 = 0;
 const BYPASS: u8 = 1;
 
 const ROUND: Duration = Duration::from_millis(20);
-/// After a change, the first round trips are not counted, except for the longest one.
+/// Round trips within this time after a switch only count towards the maximum.
 const SWITCH_TIME: Duration = Duration::from_millis(5);
-/// No answer takes longer, unless the connection is broken.
+/// A response that takes longer means that the connection is broken.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Args)]
 pub struct BypassArgs {
-    /// Network card for kernel bypass on this machine. Without --peer: echo messages there until Ctrl-C
+    /// NIC for kernel bypass on this machine. Without --peer, runs the echo server on it until
+    /// Ctrl-C
     #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
-    /// Address of the machine that echoes: measure
+    /// Address of the echo server to measure against
     #[arg(long, value_name = "ADDRESS")]
     pub peer: Option<IpAddr>,
-    /// Two network cards of this machine which a cable connects: measure between them. Nothing else may use them
+    /// Measure between two local NICs that are connected by a cable. Nothing else may use them
     #[arg(long, num_args = 2, value_names = ["NIC", "NIC"], conflicts_with_all = ["interface", "peer"])]
     pub cable: Vec<String>,
-    /// Port of the machine that echoes
+    /// Port of the echo server
     #[arg(long, default_value_t = 9_777)]
     pub port: u16,
     /// How long to measure
@@ -70,15 +72,16 @@ pub struct BypassArgs {
 #[derive(Clone, Debug, Serialize)]
 pub struct BypassReport {
     pub setting: Setting,
-    /// How kernel bypass uses the card of the side that echoes. Empty if this is another machine, which prints it there.
+    /// How kernel bypass uses the echo server's NIC. Empty if the server is remote; it prints this
+    /// itself.
     pub card: String,
     pub kernel: Summary,
     pub bypass: Summary,
-    /// The longest answer during a change between the two.
+    /// The longest round trip during a switch of the data path.
     pub change_ns_max: u64,
-    /// Answers that were not sent the way the client had chosen. They are in no column.
+    /// Responses that took the wrong data path. They are excluded from both columns.
     pub uncounted: u64,
-    /// Why the kernel carried answers that should have had kernel bypass; empty if none did.
+    /// Why the server fell back to the kernel while bypass was selected; empty if it never did.
     pub reason: String,
 }
 
@@ -116,7 +119,7 @@ impl fmt::Display for BypassReport {
     }
 }
 
-/// Measures, or echoes until `stop` is set, and then returns nothing.
+/// Measures, or runs the echo server until `stop` is set and returns `None`.
 pub fn run(
     args: &BypassArgs,
     out: &mut dyn Write,
@@ -147,7 +150,8 @@ pub fn run(
     }
 }
 
-/// Runs both sides on this machine, in threads of their own, because these leave the host's network.
+/// Runs both sides on this machine, in separate threads because they leave the host's network
+/// namespace.
 fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
     let cable_error = |error| {
         anyhow!("cannot take these NICs for the measurement ({error}); it needs root and `ip`")
@@ -175,10 +179,10 @@ fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
         let (ready, is_ready) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
             let server = scope.spawn(|| {
-                let made = Server::new(card, address);
+                let created = Server::new(card, address);
                 // The other thread waits for this.
-                let _ = ready.send(made.as_ref().ok().map(Server::describe));
-                made.map(|mut server| server.serve(&stop))
+                let _ = ready.send(created.as_ref().ok().map(Server::describe));
+                created.map(|mut server| server.serve(&stop))
             });
             let report = match is_ready.recv() {
                 Ok(Some(card)) => wire.as_client(|| {
@@ -227,7 +231,7 @@ fn measure(
         describe(args.core, Idle::Spin),
         match interface {
             Some(interface) => format!("with kernel bypass on {interface}, too"),
-            None => "an ordinary socket".to_owned(),
+            None => "kernel socket".to_owned(),
         }
     );
     Ok(BypassReport {
@@ -256,11 +260,12 @@ mod tests {
         }
     }
 
-    /// The figures mean nothing here, but both columns must have some. One test, because two would take each other's cores.
+    /// The figures are meaningless here, but both columns must have samples. This is one test
+    /// because two would compete for cores.
     #[test]
-    fn both_columns_are_measured_on_virtual_cards_and_between_two_of_this_machine() {
+    fn measures_both_paths_on_virtual_and_cabled_nics() {
         let host = || {
-            // A host of this test, so that it can have cards.
+            // Enters a private network namespace, in which the test can create NICs.
             if let Err(error) = VirtualWire::new(1) {
                 return eprintln!("SKIP: {error}");
             }
@@ -270,7 +275,7 @@ mod tests {
         std::thread::spawn(host).join().unwrap();
     }
 
-    /// On a busy machine, a turn may be too short for the change.
+    /// Retries, because on a busy machine a round may be too short for the switch.
     fn measure_until_valid(card: &str, cable: &[&str]) {
         const TRIES: u32 = 20;
         let mut report = String::new();
@@ -296,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_card_that_does_not_exist_and_a_machine_that_does_not_answer_are_named() {
+    fn reports_missing_nic_and_unreachable_peer() {
         let stop = AtomicBool::new(true);
         let of = |args: BypassArgs| run(&args, &mut Vec::new(), &stop).unwrap_err().to_string();
         let interface = Some("lockstep-none".to_owned());
@@ -310,7 +315,7 @@ mod tests {
             ..args()
         });
         assert!(error.contains("root"), "{error}");
-        // Nobody listens on this port of the loopback device.
+        // Nothing listens on this loopback port.
         let peer = Some(IpAddr::from([127, 0, 0, 1]));
         let error = of(BypassArgs {
             peer,

@@ -1,4 +1,4 @@
-//! The side that echoes messages, with kernel bypass when the client wants it.
+//! The echo server, which uses kernel bypass when the client requests it.
 
 use super::{BYPASS, KERNEL, MESSAGE_BYTES};
 use lockstep_net::{
@@ -42,7 +42,7 @@ pub struct Server {
 #[derive(Debug, Default)]
 struct Requests {
     arrived: Vec<(ConnectionId, u8)>,
-    /// What each client wants.
+    /// The data path that each client has selected.
     chosen: Vec<(ConnectionId, u8)>,
 }
 
@@ -73,7 +73,7 @@ impl Server {
         Ok(Self { driver })
     }
 
-    /// The card, and how the bypass uses it.
+    /// Describes the NIC and how kernel bypass uses it.
     pub fn describe(&self) -> String {
         let report = self.driver.bypass_report();
         report.map_or_else(String::new, |report| report.to_string())
@@ -92,7 +92,7 @@ impl Server {
                 {
                     self.change(id, wanted);
                 }
-                self.answer(id);
+                self.respond(id);
             }
             requests.arrived.clear();
             self.driver.flush();
@@ -106,18 +106,18 @@ impl Server {
         }
     }
 
-    /// Answers whether the kernel or the bypass serves the connection, and if it is the kernel, why.
-    fn answer(&mut self, id: ConnectionId) {
-        let mut answer = [b' '; MESSAGE_BYTES];
+    /// Responds with the connection's data path and, if that is the kernel, the fallback reason.
+    fn respond(&mut self, id: ConnectionId) {
+        let mut response = [b' '; MESSAGE_BYTES];
         let path_status = self.driver.path_status(id);
         let is_bypassed = path_status.is_some_and(|path_status| path_status.is_bypassed);
-        answer[0] = if is_bypassed { BYPASS } else { KERNEL };
-        let why = path_status.and_then(|status| status.reason);
-        let text = why.map_or("", |why| why.text()).bytes();
-        answer[1..]
+        response[0] = if is_bypassed { BYPASS } else { KERNEL };
+        let reason = path_status.and_then(|status| status.reason);
+        let text = reason.map_or("", |reason| reason.text()).bytes();
+        response[1..]
             .iter_mut()
             .zip(text)
             .for_each(|(to, from)| *to = from);
-        self.driver.send(id, &answer);
+        self.driver.send(id, &response);
     }
 }

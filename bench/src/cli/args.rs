@@ -1,4 +1,4 @@
-//! The options of the bench commands, and their meaning.
+//! The options of the bench commands.
 
 use crate::echo::EchoOptions;
 use crate::load::neighbours::{NeighbourOptions, STALL_REQUESTS};
@@ -21,7 +21,7 @@ use std::time::Duration;
 /// The load, for a venue or for the echo server.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
-    /// Requests a second over all sessions (open loop).
+    /// Requests per second over all sessions (open loop).
     #[arg(
         long,
         value_name = "N",
@@ -32,11 +32,11 @@ pub struct LoadArgs {
     /// How the requests are spread: even, bursts:N (N at once), market (as on a recorded day).
     #[arg(long, default_value = "even", conflicts_with = "in_flight")]
     pub profile: Profile,
-    /// Measure one rate after another, FROM:TO requests a second, each half as high again, until the venue cannot
-    /// follow.
+    /// Sweep the rate from FROM to TO requests per second, in steps of 50 %, until the venue
+    /// saturates.
     #[arg(long, value_name = "FROM:TO", conflicts_with_all = ["in_flight", "rate"])]
     pub sweep: Option<Range>,
-    /// Use a closed loop instead, with this number of unanswered requests for each session.
+    /// Use a closed loop instead, with this many requests in flight per session.
     #[arg(long, value_name = "N")]
     pub in_flight: Option<usize>,
     /// Weights of enter:cancel:replace:cross.
@@ -51,22 +51,22 @@ pub struct LoadArgs {
     /// How long to measure
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_in(Duration::from_millis(1)..=DAY))]
     pub duration: Duration,
-    /// Highest number of unanswered requests of a session.
+    /// Maximum number of requests in flight per session.
     #[arg(long, value_name = "N", default_value_t = 16_384)]
     pub in_flight_max: usize,
-    /// Highest number of a session's own resting orders.
+    /// Maximum number of resting orders per session.
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     pub resting_max: usize,
     /// Core of the load generator.
     #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// What the generator does while no request is due.
+    /// Idle strategy of the load generator.
     #[arg(long, value_enum, default_value_t = Idle::Spin)]
     pub idle: Idle,
     /// Socket driver: auto, io_uring or epoll.
     #[arg(long, default_value = "auto")]
     pub driver: DriverKind,
-    /// Symbol to trade; can be repeated, sessions take turns.
+    /// Symbol to trade; if repeated, symbols are assigned to sessions round-robin.
     #[arg(long = "symbol", value_name = "SYMBOL", default_value = "LKST", value_parser = parse_symbol)]
     pub symbols: Vec<Symbol>,
     /// Price around which orders are entered
@@ -75,16 +75,16 @@ pub struct LoadArgs {
     /// Tick size of the symbols
     #[arg(long, value_name = "PRICE", default_value = "0.01", value_parser = parse_price)]
     pub tick_size: u64,
-    /// Shares of every order.
+    /// Quantity of every order.
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub quantity: u32,
     /// Write the raw histograms to files PREFIX-CLASS.hgrm.
     #[arg(long, value_name = "PREFIX")]
     pub hgrm: Option<PathBuf>,
-    /// Write an interval log of all kinds of requests together.
+    /// Write an HdrHistogram interval log of all request classes combined.
     #[arg(long, value_name = "FILE", conflicts_with = "sweep")]
     pub hlog: Option<PathBuf>,
-    /// Write the report as one HTML file with charts, which needs no network.
+    /// Write the report as a self-contained HTML file with charts.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
 }
@@ -95,7 +95,7 @@ pub struct ServerArgs {
     /// Core of the echo server.
     #[arg(long, value_name = "CORE")]
     pub server_core: Option<usize>,
-    /// What the echo server does while nothing arrives.
+    /// Idle strategy of the echo server.
     #[arg(long, value_name = "IDLE", value_enum, default_value_t = Idle::Spin)]
     pub server_idle: Idle,
 }
@@ -130,13 +130,13 @@ pub struct OrderArgs {
     /// The venue's thread layout, for the report.
     #[arg(long, value_name = "TEXT", default_value = "not stated")]
     pub server_layout: String,
-    /// The venue's counters file, to report what the venue did during the measurement.
+    /// The venue's counters file, to report its counters for the measurement.
     #[arg(long, value_name = "FILE")]
     pub counters: Option<PathBuf>,
     /// Number of rounds in which venue and echo server are interleaved; 0 measures only the venue.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub baseline_rounds: usize,
-    /// After the rounds, this number of runs at half of the venue's median throughput, open loop.
+    /// Number of additional open-loop runs at half of the venue's median throughput.
     #[arg(
         long,
         value_name = "N",
@@ -153,22 +153,23 @@ pub struct OrderArgs {
     pub load: LoadArgs,
 }
 
-/// Other sessions that use the venue during the measurement. Their users are numbered after those that send.
+/// Other sessions that use the venue during the measurement. Their users are numbered after the
+/// senders.
 #[derive(Clone, Debug, Args)]
 pub struct NeighbourArgs {
-    /// Number of further sessions of the pattern that only stay logged in.
+    /// Number of additional sessions that only stay logged in.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=10_000))]
     pub idle_sessions: u64,
-    /// Number of further sessions that send as fast as the venue accepts.
+    /// Number of additional sessions that send as fast as the venue accepts.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
     pub flooders: u64,
-    /// Number of unanswered requests of each flooder.
+    /// Requests in flight per flooder.
     #[arg(long, value_name = "N", default_value_t = 8_192, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub flood_in_flight: u64,
-    /// Number of further sessions that log in, send and never read.
+    /// Number of additional sessions that log in, send and never read.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
     pub stalled_readers: u64,
-    /// Number of connections that log in with a wrong password, again and again.
+    /// Number of connections that repeatedly log in with a wrong password.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
     pub login_floods: u64,
     /// Number of rounds without and with these sessions, interleaved; 0 measures once, with them.
@@ -217,19 +218,19 @@ pub struct ReplayMarketArgs {
     /// USER:PASSWORD for liquidity that the file shows only when it trades.
     #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
     pub reveal: Option<Login>,
-    /// Highest number of unanswered requests.
+    /// Maximum number of requests in flight.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=WINDOW_MAX as i64))]
     pub in_flight: u16,
     /// Only print the `[[instrument]]` tables that a venue needs for the files.
     #[arg(long)]
     pub print_instruments: bool,
-    /// Highest number of rows (ITCH: messages) to replay.
+    /// Maximum number of rows (ITCH: messages) to replay.
     #[arg(long, value_name = "N", default_value_t = u64::MAX, hide_default_value = true)]
     pub limit: u64,
-    /// Lowest number of compared rows (ITCH: reproduced events) for a valid result.
+    /// Minimum number of compared rows (ITCH: reproduced events) for a valid result.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub rows_min: u64,
-    /// Give up after this number of differences.
+    /// Stop after this many mismatches.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=MISMATCHES_MAX as i64))]
     pub mismatches_max: u16,
     /// How long to wait for a response
@@ -241,7 +242,7 @@ pub struct ReplayMarketArgs {
     /// Socket driver: auto, io_uring or epoll.
     #[arg(long, default_value = "auto")]
     pub driver: DriverKind,
-    /// What to do while waiting for answers.
+    /// Idle strategy while waiting for responses.
     #[arg(long, value_enum, default_value_t = Idle::Yield)]
     pub idle: Idle,
 }
@@ -265,30 +266,30 @@ impl OrderArgs {
     /// The sessions that disturb the venue.
     pub fn neighbours(&self) -> Result<NeighbourOptions, String> {
         let args = &self.neighbours;
-        let behind_idle = self.sessions.unwrap_or(0) + args.idle_sessions;
+        let after_idle = self.sessions.unwrap_or(0) + args.idle_sessions;
         let wrong = |user: &str| parse_login(&format!("{user}:WRONG"));
         Ok(NeighbourOptions {
-            flooders: self.patterned(behind_idle, args.flooders)?,
+            flooders: self.patterned(after_idle, args.flooders)?,
             flood_window: args.flood_in_flight as usize,
-            stalled_readers: self.patterned(behind_idle + args.flooders, args.stalled_readers)?,
+            stalled_readers: self.patterned(after_idle + args.flooders, args.stalled_readers)?,
             stall_requests: STALL_REQUESTS,
             login_floods: args.login_floods as usize,
-            wrong_login: Some(wrong("NOBODY")?),
+            wrong_login: Some(wrong("NOUSER")?),
         })
     }
 
-    /// `count` sessions of the pattern, after the first `behind`.
-    fn patterned(&self, behind: u64, count: u64) -> Result<Vec<Login>, String> {
+    /// Returns `count` logins from the pattern, skipping the first `skipped`.
+    fn patterned(&self, skipped: u64, count: u64) -> Result<Vec<Login>, String> {
         if count == 0 {
             return Ok(Vec::new());
         }
         let Some(pattern) = &self.pattern else {
-            return Err("sessions by their number need --sessions and --login-pattern".to_owned());
+            return Err("numbered sessions require --sessions and --login-pattern".to_owned());
         };
-        if !pattern.contains('%') && behind + count > 1 {
-            return Err("a login pattern for several sessions has a % in USER".to_owned());
+        if !pattern.contains('%') && skipped + count > 1 {
+            return Err("a login pattern for several sessions needs a % in USER".to_owned());
         }
-        (behind + 1..=behind + count)
+        (skipped + 1..=skipped + count)
             .map(|number| parse_login(&pattern.replacen('%', &number.to_string(), 1)))
             .collect()
     }
@@ -360,7 +361,7 @@ pub(super) fn parse_symbol(text: &str) -> Result<Symbol, String> {
         .ok_or_else(|| "a symbol has 1 to 8 printable characters without spaces".to_owned())
 }
 
-/// Reads `USER:PASSWORD`. The login asks only for new messages.
+/// Parses `USER:PASSWORD`. The login requests only new messages.
 pub fn parse_login(text: &str) -> Result<Login, String> {
     let (user, password) = text.split_once(':').ok_or("a login is USER:PASSWORD")?;
     Login::new(user, password, 0).map_err(|error| error.to_string())

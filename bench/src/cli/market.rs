@@ -118,7 +118,7 @@ fn instrument_tables(args: &ReplayMarketArgs) -> Result<String> {
             symbols.push((symbol_of(path)?, file_name(path)));
         }
     }
-    // One book for each symbol, whichever files name it.
+    // One book per symbol, even if several files contain it.
     symbols.sort();
     symbols.dedup_by(|a, b| a.0 == b.0);
     let mut tables = String::new();
@@ -136,9 +136,9 @@ fn itch_instruments(args: &ReplayMarketArgs, path: &Path) -> Result<Vec<(String,
     let named = |((locate, lane), symbol): (&(u16, u16), &[u8; 8])| {
         let what = match lane {
             0 => format!("stock {locate}"),
-            1 => format!("stock {locate}, bids that would trade at once"),
-            2 => format!("stock {locate}, asks that would trade at once"),
-            _ => format!("stock {locate}, an order that executes out of turn"),
+            1 => format!("stock {locate}, marketable bids"),
+            2 => format!("stock {locate}, marketable asks"),
+            _ => format!("stock {locate}, an order that executes out of priority"),
         };
         let symbol = String::from_utf8_lossy(symbol);
         (symbol.trim_end().to_owned(), what)
@@ -226,7 +226,7 @@ fn replay_through<R: Recording, L: VenueLink>(
         window: usize::from(args.in_flight),
         mismatches_max: usize::from(args.mismatches_max),
         cancels_at_end: !args.keep_book,
-        answer_timeout: args.timeout,
+        response_timeout: args.timeout,
         rows_max: args.limit,
     };
     let mut show = |row: u64| progress::status(format!("{name}: row {row}"));

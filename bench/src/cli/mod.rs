@@ -43,7 +43,7 @@ enum BenchCommand {
     Journal(journal::JournalArgs),
     /// Compare kernel bypass with the kernel's network stack
     Bypass(bypass::BypassArgs),
-    /// Measure the failover time that clients see when the leader dies, hangs or hands over
+    /// Measure the failover time that clients see when the leader dies, hangs or transfers leadership
     Failover(failover::FailoverArgs),
     /// Measure how fast a standby catches up, and what that costs the leader and its clients
     CatchUp(catch_up::CatchUpArgs),
@@ -51,7 +51,7 @@ enum BenchCommand {
     Restore(restore::RestoreArgs),
     /// Measure how fast a journal is read, verified and applied
     Replay(replay::ReplayArgs),
-    /// Measure the order book alone
+    /// Measure the order book in isolation
     Book(book::BookArgs),
     /// Measure the state machine, from records to OUCH messages
     Engine(engine::EngineArgs),
@@ -77,7 +77,7 @@ enum BenchCommand {
     /// Measure the latency impact of snapshots that are taken on another core
     #[command(hide = true)]
     Snapshots(snapshots::SnapshotsArgs),
-    /// Compare all agents on one core with the gateway on a core of its own
+    /// Compare all agents on one core with order entry on a separate core
     #[command(hide = true)]
     Layout(layout::LayoutArgs),
     /// Measure a hand-off between two threads
@@ -93,7 +93,7 @@ enum BenchCommand {
 
 /// Runs a bench and prints its report. The error has the exit code.
 pub fn run(args: &BenchArgs) -> Result<(), Fatal> {
-    // As `serve` does. If this fails, the page faults show in the figures.
+    // `serve` does the same. If this fails, the page faults show up in the figures.
     let _ = lockstep_runtime::mlock::prefault_binary();
     progress::enable();
     let outcome = run_to(args, &mut io::stdout());

@@ -2,7 +2,7 @@
 
 use super::args::{EchoArgs, LoadArgs, OrderArgs, parse_login};
 use crate::html::{Page, page};
-use crate::load::baseline::{Turn, against_baseline, run_baseline};
+use crate::load::baseline::{Subject, against_baseline, run_baseline};
 use crate::load::isolation::run_rounds;
 use crate::load::report::LoadOutcome;
 use crate::load::run::{LoadOptions, run as run_load, run_with_neighbours};
@@ -35,8 +35,8 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
     if args.baseline_rounds > 0 {
         let sessions = options.logins.len() + options.idle_logins.len();
         let echo = args.server.options(args.load.driver, sessions);
-        let mut turn = |turn| signal_venue(args.venue_pid, turn);
-        let mut report = against_baseline(&options, &echo, args.baseline_rounds, &mut turn)?;
+        let mut switch_to = |subject| signal_venue(args.venue_pid, subject);
+        let mut report = against_baseline(&options, &echo, args.baseline_rounds, &mut switch_to)?;
         if args.half_rounds > 0 {
             report.add_half(&options, args.half_rounds)?;
         }
@@ -47,7 +47,7 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
         let report = run_rounds(&options, &neighbours, args.neighbours.neighbour_rounds)?;
         return finish("order-neighbours", &report, &args.load, out);
     }
-    announce(&options);
+    show_status(&options);
     finish_single(
         "order",
         &run_with_neighbours(&options, &neighbours)?,
@@ -67,18 +67,18 @@ pub(super) fn echo(args: &EchoArgs, out: &mut Output<'_>) -> Result<Verdict> {
     let options = args.load.options(nowhere, logins, idle_logins);
     let server = args.server.options(args.load.driver, sessions + idle);
     if let Some(range) = args.load.sweep {
-        // Each step has its own server: a server for few connections may not have noticed yet that those of the
-        // previous step are closed.
+        // Each step starts its own server: one with a low connection limit may not yet have
+        // detected that the previous step's connections are closed.
         let report = sweep(&options, range, &mut |options| {
             run_baseline(options, &server).map(|outcome| outcome.report)
         })?;
         return finish("echo-sweep", &report, &args.load, out);
     }
-    announce(&options);
+    show_status(&options);
     finish_single("echo", &run_baseline(&options, &server)?, &args.load, out)
 }
 
-fn announce(options: &LoadOptions) {
+fn show_status(options: &LoadOptions) {
     progress::status(format!(
         "measuring for {:?} after a warm-up of {:?}",
         options.duration, options.warm_up
@@ -115,11 +115,11 @@ fn finish(
     out.report(name, report)
 }
 
-/// Stops the venue while the echo server is measured, and continues it afterwards.
-pub(super) fn signal_venue(venue: Option<u32>, turn: Turn) -> io::Result<()> {
-    match (venue, turn) {
+/// Suspends the venue while the echo server is measured, and resumes it afterwards.
+pub(super) fn signal_venue(venue: Option<u32>, subject: Subject) -> io::Result<()> {
+    match (venue, subject) {
         (None, _) => Ok(()),
-        (Some(process), Turn::Venue) => signals::thaw(process),
-        (Some(process), Turn::Baseline) => signals::freeze(process),
+        (Some(process), Subject::Venue) => signals::thaw(process),
+        (Some(process), Subject::Baseline) => signals::freeze(process),
     }
 }

@@ -1,6 +1,6 @@
 use super::order::signal_venue;
 use super::*;
-use crate::load::baseline::Turn;
+use crate::load::baseline::Subject;
 use crate::load::run::Pace;
 use crate::market::lobster::LobsterError;
 use crate::measure::thread::Idle;
@@ -23,24 +23,24 @@ fn parse(line: &str) -> Result<BenchArgs, String> {
 }
 
 #[test]
-fn the_surface_is_sound() {
+fn clap_definition_is_valid() {
     use clap::CommandFactory;
     Cli::command().debug_assert();
 }
 
-/// Hidden benches can be found only in the document.
+/// Hidden benches are only discoverable through the documentation.
 #[test]
 fn every_bench_is_documented() {
     use clap::CommandFactory;
     let document = include_str!("../../../docs/bench.md");
     for bench in Cli::command().get_subcommands() {
         let row = format!("\n| `{}` |", bench.get_name());
-        assert!(document.contains(&row), "docs/bench.md lacks {row}");
+        assert!(document.contains(&row), "docs/bench.md is missing {row}");
     }
 }
 
 #[test]
-fn an_order_run_is_described_by_its_options() {
+fn parses_order_options() {
     let line = "order --address 127.0.0.1:9000 --login a:pw --login b:pw --idle-login c:pw --rate 5000 \
                 --mix 1:2:3:4 --warm-up 250ms --duration 1500ms --core 1 --idle park --symbol A --symbol B --driver epoll \
                 --price 101.25";
@@ -74,7 +74,7 @@ fn an_order_run_is_described_by_its_options() {
 }
 
 #[test]
-fn wrong_options_say_what_is_right() {
+fn invalid_options_report_expected_form() {
     let cases = [
         ("order --address 127.0.0.1:9000", "--login"),
         ("order --address 127.0.0.1:9000 --login a", "USER:PASSWORD"),
@@ -133,7 +133,7 @@ fn a_login_pattern_names_every_session() {
     };
     let line = "order --address 127.0.0.1:9000 --sessions 3 --login-pattern T%:secret%";
     let users: Vec<_> = senders(line)
-        .expect("legal")
+        .expect("valid")
         .iter()
         .map(|login| {
             String::from_utf8_lossy(login.user.as_bytes())
@@ -148,7 +148,7 @@ fn a_login_pattern_names_every_session() {
 
 /// Users are numbered in this order: senders, idle sessions, flooders, sessions that never read.
 #[test]
-fn neighbours_are_named_by_the_same_pattern() {
+fn neighbours_use_the_login_pattern() {
     let line = "order --address 127.0.0.1:9000 --sessions 2 --login-pattern T%:pw --idle-sessions 3 \
                 --flooders 1 --stalled-readers 2 --login-floods 4";
     let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
@@ -162,8 +162,8 @@ fn neighbours_are_named_by_the_same_pattern() {
         };
         logins.iter().map(name).collect()
     };
-    let neighbours = args.neighbours().expect("legal");
-    assert_eq!(names(&args.idle().expect("legal")), ["T3", "T4", "T5"]);
+    let neighbours = args.neighbours().expect("valid");
+    assert_eq!(names(&args.idle().expect("valid")), ["T3", "T4", "T5"]);
     assert_eq!(names(&neighbours.flooders), ["T6"]);
     assert_eq!(names(&neighbours.stalled_readers), ["T7", "T8"]);
     assert_eq!((neighbours.connections(), neighbours.login_floods), (7, 4));
@@ -171,11 +171,11 @@ fn neighbours_are_named_by_the_same_pattern() {
     let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
-    let said = args.neighbours().expect_err("no pattern");
-    assert!(said.contains("--login-pattern"), "{said}");
+    let error = args.neighbours().expect_err("no pattern");
+    assert!(error.contains("--login-pattern"), "{error}");
 }
 
-/// Checks the content of the files. Whether the run was undisturbed does not matter here.
+/// Checks only the content of the files, not whether the run was valid.
 #[test]
 fn a_run_writes_its_page_and_its_interval_log() {
     let folder = tempfile::tempdir().expect("temporary folder");
@@ -186,7 +186,7 @@ fn a_run_writes_its_page_and_its_interval_log() {
         path("run.html").display(),
         path("run.hlog").display()
     );
-    run_to(&parse(&line).expect("legal"), &mut Vec::new()).expect("run");
+    run_to(&parse(&line).expect("valid"), &mut Vec::new()).expect("run");
     let log = std::fs::read_to_string(path("run.hlog")).expect("written");
     let lines = log.lines().filter(|line| line.contains("HISTFAAA"));
     assert_eq!(lines.count(), 20, "{log}");
@@ -214,8 +214,8 @@ fn assert_page(page: &str) {
     }
 }
 
-/// Story: on a busy machine a sweep over one echo server ended in a reset. The server was made for one connection, and
-/// had not noticed yet that the last step's was gone. Now each step has its own server.
+/// Regression: on a busy machine, a sweep over one echo server ended in a connection reset. The
+/// server allowed one connection, and had not yet detected that the previous step's was closed.
 #[test]
 fn a_sweep_and_a_comparison_from_the_command_line() {
     let folder = tempfile::tempdir().expect("temporary folder");
@@ -225,7 +225,7 @@ fn a_sweep_and_a_comparison_from_the_command_line() {
         path("sweep.html").display()
     );
     let mut out = Vec::new();
-    let verdict = run_to(&parse(&line).expect("legal"), &mut out).expect("run");
+    let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
     let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
     let offered = |at: usize| report["steps"][at]["offered_per_s"].as_u64();
     assert_eq!((offered(0), offered(1)), (Some(200), Some(300)));
@@ -235,7 +235,7 @@ fn a_sweep_and_a_comparison_from_the_command_line() {
     std::fs::write(path("a.json"), &out).expect("written");
     let line = format!("compare {0} {0} --json", path("a.json").display());
     let mut out = Vec::new();
-    let verdict = run_to(&parse(&line).expect("legal"), &mut out).expect("run");
+    let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
     let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
     assert_eq!(verdict, Verdict::Ok);
     assert!(report["figures"].as_array().is_some_and(|f| f.len() > 10));
@@ -252,7 +252,7 @@ fn an_echo_run_from_the_command_line_is_complete() {
     );
     // Whether the run is valid depends on the machine's other load. It must run and write its files.
     let mut out = Vec::new();
-    run_to(&parse(&line).expect("legal"), &mut out).expect("run");
+    run_to(&parse(&line).expect("valid"), &mut out).expect("run");
     let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
     assert_eq!(report["counts"]["sent"], 120);
     assert_eq!(report["idle_sessions"], 1);
@@ -260,7 +260,7 @@ fn an_echo_run_from_the_command_line_is_complete() {
 }
 
 #[test]
-fn a_replay_from_the_command_line_judges_its_outcome() {
+fn replay_market_reports_verdict() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let write =
         |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("write");
@@ -272,7 +272,7 @@ fn a_replay_from_the_command_line_judges_its_outcome() {
             folder.path().join("X_message_1.csv").display()
         );
         let mut out = Vec::new();
-        let verdict = run_to(&parse(&line).expect("legal"), &mut out).expect("run");
+        let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");
         (verdict, String::from_utf8(out).expect("text"))
     };
     let (good, table) = verdict("");
@@ -288,7 +288,7 @@ fn a_replay_from_the_command_line_judges_its_outcome() {
     );
     assert_eq!(verdict("--rows-min 2").0, Verdict::Invalid);
     assert_eq!(verdict("--limit 1").0, Verdict::Invalid);
-    let missing = parse("replay-market absent_message.csv").expect("legal");
+    let missing = parse("replay-market absent_message.csv").expect("valid");
     let error = run_to(&missing, &mut Vec::new()).expect_err("no such file");
     assert!(
         matches!(error.downcast_ref(), Some(LobsterError::Read { .. })),
@@ -298,7 +298,7 @@ fn a_replay_from_the_command_line_judges_its_outcome() {
 
 #[test]
 fn a_venue_that_cannot_be_stopped_is_an_error() {
-    assert!(signal_venue(None, Turn::Baseline).is_ok());
+    assert!(signal_venue(None, Subject::Baseline).is_ok());
     // Process ids are always far below this one.
-    assert!(signal_venue(Some(1 << 30), Turn::Baseline).is_err());
+    assert!(signal_venue(Some(1 << 30), Subject::Baseline).is_err());
 }

@@ -1,4 +1,5 @@
-//! An echo between two nodes over the same network driver as that of a cluster: as many bytes there and back as for one batch.
+//! An echo between two nodes, with the cluster's network driver and the request and response sizes
+//! of one batch.
 
 use lockstep_net::{CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId, NetError};
 use std::io;
@@ -12,37 +13,37 @@ pub(super) struct Echo<D> {
 }
 
 struct Side {
-    /// Bytes of a request, and of its answer.
+    /// Bytes of a request, and of its response.
     request: usize,
-    answer: usize,
+    response: usize,
     bytes: Vec<u8>,
     connection: Option<ConnectionId>,
     /// Whether this end sends the requests.
-    asks: bool,
-    answers: u64,
+    is_client: bool,
+    responses: u64,
 }
 
 impl<D: Driver> Echo<D> {
     /// Listens on a free port.
-    pub fn new(mut driver: D, request: usize, answer: usize) -> Result<Self, NetError> {
+    pub fn new(mut driver: D, request: usize, response: usize) -> Result<Self, NetError> {
         let (_, address) = driver.listen(([127, 0, 0, 1], 0).into(), 1)?;
         Ok(Self {
             driver,
             address,
             side: Side {
                 request,
-                answer,
-                bytes: vec![0x5a; request.max(answer)],
+                response,
+                bytes: vec![0x5a; request.max(response)],
                 connection: None,
-                asks: false,
-                answers: 0,
+                is_client: false,
+                responses: 0,
             },
         })
     }
 
-    /// Connects to the other end, which answers from now on.
+    /// Connects to the other end, which becomes the responder.
     pub fn connect(&mut self, address: SocketAddr) -> Result<(), NetError> {
-        self.side.asks = true;
+        self.side.is_client = true;
         self.driver.connect(address).map(drop)
     }
 
@@ -50,7 +51,7 @@ impl<D: Driver> Echo<D> {
         self.side.connection.is_some()
     }
 
-    pub fn ask(&mut self) {
+    pub fn send_request(&mut self) {
         if let Some(connection) = self.side.connection {
             let request = &self.side.bytes[..self.side.request];
             self.driver.send(connection, request);
@@ -58,9 +59,9 @@ impl<D: Driver> Echo<D> {
         }
     }
 
-    /// How many answers have come.
-    pub fn answers(&self) -> u64 {
-        self.side.answers
+    /// Number of responses received.
+    pub fn responses(&self) -> u64 {
+        self.side.responses
     }
 
     #[inline]
@@ -85,13 +86,17 @@ impl Handler for Side {
     }
 
     fn received(&mut self, to: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {
-        let length = if self.asks { self.answer } else { self.request };
+        let length = if self.is_client {
+            self.response
+        } else {
+            self.request
+        };
         let whole = bytes.len() / length;
         for _ in 0..whole {
-            if self.asks {
-                self.answers += 1;
+            if self.is_client {
+                self.responses += 1;
             } else {
-                to.send(id, &self.bytes[..self.answer]);
+                to.send(id, &self.bytes[..self.response]);
             }
         }
         whole * length

@@ -1,11 +1,13 @@
-//! `bench cluster`: what replication costs.
+//! `bench cluster`: measures the cost of replication.
 //!
-//! *Stored by a majority*: two nodes run on a core each. The thread of the leader makes one batch after another and takes
-//! the time until the cluster has stored it; there are no clients. Interleaved with that, the same threads send as many bytes
-//! there and back over the same kind of connection, and both make raw synchronous writes at the same moment. (The nodes share
-//! one disk, which takes longer for two writes than for one. On two machines each has its own.)
+//! *Commit latency*: two nodes run on one core each, without clients. The leader's thread appends
+//! one batch at a time and measures the time until it is committed. Interleaved with that, the same
+//! threads echo the same number of bytes over the same kind of connection, and both issue raw
+//! synchronous writes simultaneously. (The nodes share one disk, on which two writes take longer
+//! than one. On two machines each would have its own.)
 //!
-//! *The leader's work* (`work.rs`): what a record costs the leader of three on its consensus thread.
+//! *Leader's cost* (`work.rs`): the time per record on the consensus thread of a three-node
+//! cluster's leader.
 //!
 //! Two machines cannot be measured here: the network is this machine's loopback, and both nodes share its disk.
 
@@ -42,18 +44,19 @@ use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use work::Work;
 
-/// Batches, and then as many echoes, in one turn.
+/// Batches per round, and echoes per round.
 const ROUND: u32 = 100;
-/// Raw writes in one turn.
+/// Raw writes per round.
 const ROUND_WRITES: u32 = 25;
 /// Bytes of a raw write.
 const WRITE_LENGTH: usize = 4096;
-/// Turns that are not counted.
+/// Warm-up rounds, which are not counted.
 const WARM_UP: u32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How often the helpers of the other node have a turn.
+/// Interval at which the follower runs its workers.
 const WORKERS_EVERY: Duration = Duration::from_millis(1);
-/// A batch that takes longer may need the leader's helpers: for a vote, or for the next segment.
+/// A batch that takes longer may be waiting for the leader's workers, to persist a vote or prepare
+/// the next segment.
 const WORKERS_AFTER: Duration = Duration::from_millis(20);
 const LIVE_ORDERS: u32 = 1_000;
 const NO_LEADER: &str = "the nodes elected no leader";
@@ -63,7 +66,7 @@ const LEADER_CHANGED: &str = "the leader changed during the measurement: repeat 
 pub struct ClusterArgs {
     #[command(flatten)]
     pub dir: DirArgs,
-    /// Batches for each policy.
+    /// Number of batches per policy.
     #[arg(long, value_name = "N", default_value_t = 5_000, value_parser = clap::value_parser!(u32).range(500..=100_000))]
     pub batches: u32,
     /// Cores of the two nodes, which spin. Without them the threads are not pinned and yield.
@@ -71,7 +74,7 @@ pub struct ClusterArgs {
     pub cores: Vec<usize>,
 }
 
-/// Times of one policy, in ns.
+/// Latencies of one policy, in ns.
 #[derive(Clone, Debug, Serialize)]
 pub struct CommitLatency {
     pub policy: &'static str,
@@ -123,16 +126,16 @@ fn run_in(arguments: &ClusterArgs, dir: &Path) -> Result<ClusterReport> {
     })
 }
 
-/// What the node that does not lead does now.
+/// The follower's modes.
 const FOLLOW: u8 = 0;
 const ECHO: u8 = 1;
 const WRITE: u8 = 2;
 const END: u8 = 3;
 
-/// What both threads know.
+/// State shared by both threads.
 struct Shared {
     mode: AtomicU8,
-    /// Raw writes that the leader has begun, and those that the other node has done.
+    /// Raw writes that the leader has started, and that the follower has completed.
     writes_begun: AtomicU32,
     writes_done: AtomicU32,
     /// Where the echo of each node listens.
@@ -153,10 +156,10 @@ fn measure(
     folder: &Path,
 ) -> Result<CommitLatency> {
     let addresses: Vec<_> = free_addresses(2)?;
-    let places = Placement::two(&arguments.cores);
+    let placements = Placement::two(&arguments.cores);
     // The longest batch of one record.
     let lengths =
-        (stream.filling..stream.records.len()).map(|at| stream.records.range(at, 1).len());
+        (stream.prefill..stream.records.len()).map(|at| stream.records.range(at, 1).len());
     let record = lengths.max().unwrap_or_default() as u64;
     let bytes = HEAD_LENGTH + lockstep_journal::batch_length(record) as usize;
     let shared = Shared {
@@ -166,7 +169,7 @@ fn measure(
         echoes: Default::default(),
     };
     let work = |at: usize| -> Result<Option<Times>> {
-        places[at].enter()?;
+        placements[at].enter()?;
         let folder = folder.join(format!("node-{}", at + 1));
         let config = config(&folder, at + 1, &addresses, policy)?;
         let disk = DirectStorage::create(&folder)?;
@@ -181,11 +184,11 @@ fn measure(
             echo,
             raw,
             shared: &shared,
-            place: places[at],
+            placement: placements[at],
         };
         side.run(stream, rounds)
     };
-    // The other one must not wait for a side that has ended.
+    // Signals the end, so that the peer does not wait for a side that has exited.
     let side = |at| {
         let result = work(at);
         if !matches!(result, Ok(None)) {
@@ -207,11 +210,11 @@ struct MeasuringSide<'a, D> {
     echo: Echo<D>,
     raw: Raw,
     shared: &'a Shared,
-    place: Placement,
+    placement: Placement,
 }
 
 impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
-    /// The leader measures, and the other one does its part.
+    /// The leader measures; the follower runs the mode that the leader selects.
     fn run(&mut self, stream: &Stream, rounds: u32) -> Result<Option<Times>> {
         // Each side runs once.
         let _ = self.shared.echoes[self.at].set(self.echo.address);
@@ -222,7 +225,7 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
                 FOLLOW if self.node.leads() => return self.lead(stream, rounds).map(Some),
                 FOLLOW => {
                     if self.node.cycle()? == 0 {
-                        self.place.wait();
+                        self.placement.wait();
                     }
                     if workers_ran.elapsed() > WORKERS_EVERY {
                         self.node.run_workers();
@@ -251,7 +254,7 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
             echo: Latency::new(),
             raw_write_ns: Vec::new(),
         };
-        for at in 0..stream.filling {
+        for at in 0..stream.prefill {
             self.store(stream.records.range(at, 1))?;
         }
         let other = self.shared.echoes[1 - self.at].get();
@@ -265,7 +268,7 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
                 bail!(NO_LEADER);
             }
         }
-        let mut next = stream.filling;
+        let mut next = stream.prefill;
         for round in 0..rounds {
             if round == WARM_UP {
                 times.cluster.clear();
@@ -280,13 +283,13 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
             }
             self.shared.mode.store(WRITE, Ordering::Release);
             for _ in 0..ROUND_WRITES {
-                times.raw_write_ns.push(self.write_with_the_other()?);
+                times.raw_write_ns.push(self.write_with_follower()?);
             }
             self.shared.mode.store(ECHO, Ordering::Release);
             for _ in 0..ROUND {
-                let (begun, answers) = (Instant::now(), self.echo.answers());
-                self.echo.ask();
-                while self.echo.answers() == answers {
+                let (begun, responses) = (Instant::now(), self.echo.responses());
+                self.echo.send_request();
+                while self.echo.responses() == responses {
                     self.echo.poll();
                     if !self.echo.is_connected() {
                         bail!(LEADER_CHANGED);
@@ -299,7 +302,7 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
     }
 
     /// Both nodes write at the same moment. Returns the time until both writes are done, in ns.
-    fn write_with_the_other(&mut self) -> Result<u64> {
+    fn write_with_follower(&mut self) -> Result<u64> {
         let begun = Instant::now();
         let number = self.shared.writes_begun.fetch_add(1, Ordering::AcqRel) + 1;
         self.raw.singles(WRITE_LENGTH, 1, &mut Vec::new())?;
@@ -312,7 +315,7 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
         Ok(begun.elapsed().as_nanos() as u64)
     }
 
-    /// Puts one record into a batch of its own. Returns how long it took until the cluster had stored it.
+    /// Appends one record as its own batch. Returns the commit latency.
     fn store(&mut self, record: &[u8]) -> Result<Duration> {
         let node = &mut self.node;
         while !node.ends.push(record) {
@@ -364,7 +367,8 @@ impl CommitLatency {
     }
 }
 
-/// Highest cost of a record on the leader's consensus thread, at a million records a second.
+/// Target for the time per record on the leader's consensus thread, at a million records per
+/// second.
 const RECORD_NS_MAX: f64 = 150.0;
 
 impl Report for ClusterReport {

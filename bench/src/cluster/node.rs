@@ -1,4 +1,4 @@
-//! A node of a cluster without gateway and operator: records go in at one end, messages come out at the other.
+//! A cluster node without order entry or the control plane: records go in, messages come out.
 
 use crate::harness::Ends;
 use anyhow::{Result, anyhow, bail};
@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 const KEY: &[u8] = b"the key of a measurement";
 
-/// The configuration of node `node`, from 1. `nodes`: where nodes connect to each other.
+/// The configuration of node `node`, counted from 1. `nodes` holds the peer addresses.
 pub(super) fn config(
     directory: &Path,
     node: usize,
@@ -48,7 +48,7 @@ pub(super) fn config(
             at + 1
         );
     }
-    // The host may take a core away for a while, and that must not change the leader.
+    // Long timeouts, so that a host stall does not trigger an election.
     let text = format!(
         "[data]\ndirectory = {directory:?}\n[network]\nlisten = \"127.0.0.1:0\"\n\
          [acknowledge]\npolicy = {policy:?}\nallow_volatile = true\n\
@@ -60,7 +60,7 @@ pub(super) fn config(
     Config::parse(&text).map_err(|error| anyhow!("configuration: {error}"))
 }
 
-/// See the module. The caller runs its agents.
+/// A node whose agents are stepped by the caller.
 pub(super) struct Node<S: Storage> {
     pub sequencer: Box<dyn Agent>,
     pub consensus: Box<dyn Agent>,
@@ -70,15 +70,15 @@ pub(super) struct Node<S: Storage> {
     pub buffer: Arc<LogBuffer>,
     helpers: Vec<Box<dyn Helper>>,
     platform: SharedPlatform,
-    /// Nobody asks, but consensus looks.
+    /// Never used, but consensus polls the other end.
     _requests: AdminRequester,
     /// Holds the journal's lock.
     _finish: Finish<S>,
 }
 
 impl<S: Storage> Node<S> {
-    /// Starts a node with a new journal on the empty disk `data`. Call it on the thread that will run the agents. `folder`
-    /// gets the file of the counters.
+    /// Starts a node with a new journal on the empty disk `data`. Call it on the thread that will
+    /// run the agents. The counters file is created in `folder`.
     pub fn new<N: Network + 'static>(
         config: &Config,
         data: &S,
@@ -113,7 +113,7 @@ impl<S: Storage> Node<S> {
         let Some((log, digests)) = path.replica else {
             bail!("the configuration has no [cluster] section");
         };
-        let with_others = SharedParts {
+        let shared = SharedParts {
             logged_members: Vec::new(),
             digests,
             time: ClusterTime::new(Arc::new(SteadyClock::new(Arc::clone(&platform))), true),
@@ -128,7 +128,7 @@ impl<S: Storage> Node<S> {
             log,
             ends,
             &path.log,
-            with_others,
+            shared,
             (Arc::clone(&platform), parts.network.for_nodes(), key),
         )?;
         let LogAccess {
@@ -148,7 +148,7 @@ impl<S: Storage> Node<S> {
             _requests: built.requests,
             _finish: recovered.finish,
         };
-        // Later the helpers would use the disk that is measured.
+        // Finishes the workers' I/O now, so that it does not compete with the measured writes.
         while node.run_workers() {}
         Ok(node)
     }
@@ -159,8 +159,8 @@ impl<S: Storage> Node<S> {
         }
     }
 
-    /// Lets the helpers write votes and prepare segments. It may take as long as the disk does. Returns whether they have more
-    /// to do.
+    /// Runs the workers, which persist votes and prepare segments. May block on the disk. Returns
+    /// whether they have more work.
     pub fn run_workers(&mut self) -> bool {
         let now = self.now();
         let mut has_more = false;
@@ -170,7 +170,7 @@ impl<S: Storage> Node<S> {
         has_more
     }
 
-    /// One duty cycle of everything but the helpers. Returns how much there was to do.
+    /// Runs one duty cycle of all agents, but not the workers. Returns the work count.
     #[inline]
     pub fn cycle(&mut self) -> Result<usize, Fatal> {
         let now = self.now();
@@ -190,7 +190,7 @@ impl<S: Storage> Node<S> {
         self.ends.status.leading().is_some()
     }
 
-    /// Whether the cluster has stored everything that is in this log.
+    /// Whether this node's whole log is committed.
     #[inline]
     pub fn is_committed(&self) -> bool {
         self.buffer.commit_position() == self.buffer.published_position()

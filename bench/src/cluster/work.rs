@@ -1,5 +1,6 @@
-//! What a record costs the leader of three nodes on its consensus thread: from the batch in the log buffer, over the messages
-//! to two followers and their answers, to the commit. The links are in memory, and so are the disks.
+//! Measures the time per record on the consensus thread of a three-node cluster's leader: from the
+//! batch in the log buffer, through replication to two followers and their acknowledgements, to the
+//! commit. Network and disks are in memory.
 
 use super::node::{Node, config};
 use super::{LEADER_CHANGED, LIVE_ORDERS, NO_LEADER};
@@ -18,12 +19,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const NODES: usize = 3;
-/// Records in a batch. At a million records a second, one such batch comes in each step.
+/// Records per batch. One batch per step equals a million records per second.
 const BATCH_RECORDS: usize = 100;
 const STEP: Duration = Duration::from_micros(100);
 /// 2026-12-17, 10:00 UTC.
 const BEGIN_NS: u64 = 1_797_501_600_000_000_000;
-/// Steps until a new cluster must have a leader.
+/// Election timeout of a new cluster, in steps.
 const TIMEOUT: usize = 100_000;
 
 #[derive(Clone, Debug, Serialize)]
@@ -48,13 +49,14 @@ pub(super) fn measure(folder: &Path, batches: u32) -> Result<Work> {
     let stream = harness::commands(records as u32, LIVE_ORDERS, 1)?;
     let mut trio = Trio::new(folder)?;
     let leader = trio.await_leader()?;
-    let filling = stream.filling;
-    trio.run(leader, &stream, 0, filling)?;
+    let prefill = stream.prefill;
+    trio.run(leader, &stream, 0, prefill)?;
     trio.spent_ns.clear();
     let before = trio.nodes[leader].buffer.published_index();
-    trio.run(leader, &stream, filling, stream.records.len())?;
+    trio.run(leader, &stream, prefill, stream.records.len())?;
     let batches = trio.nodes[leader].buffer.published_index() - before;
-    // There is one batch in each step. The median leaves out the steps in which the host took the core away.
+    // There is one batch per step. The median excludes steps in which the host preempted the
+    // thread.
     let ns_per_batch = median(trio.spent_ns) as f64;
     Ok(Work {
         batches,

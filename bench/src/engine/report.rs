@@ -19,7 +19,7 @@ pub struct EngineReport {
     pub instruments: u32,
     pub live_orders: u32,
     pub batch: u32,
-    /// True if limits and throttles were defined, too. Self-trade prevention always is.
+    /// Whether risk limits and throttles were defined. Self-trade prevention is always on.
     pub protections: bool,
     pub events: Counts,
     pub messages: u64,
@@ -34,10 +34,10 @@ pub struct EngineReport {
     /// Latency of a record that is the only one in its batch.
     pub latency_ns: LatencyNs,
     pub timer_ns: LatencyNs,
-    /// Highest number in any timed pass.
+    /// Maximum over all timed passes.
     pub page_faults: u64,
     pub allocations: Option<u64>,
-    /// Bytes for each order that the bounds allow: the order, its details and its part of the index.
+    /// Bytes per order of capacity, including its details and its share of the index.
     pub bytes_per_order: usize,
     pub setting: Setting,
 }
@@ -50,7 +50,7 @@ impl EngineReport {
         ticks: &Ticks,
         setting: Setting,
     ) -> Self {
-        let commands = (stream.records.len() - stream.filling) as u64;
+        let commands = (stream.records.len() - stream.prefill) as u64;
         let wall_ns = median(measured.machine.iter().map(|run| run.wall_ns));
         let empty_ns = median(measured.empty.iter().map(|run| run.wall_ns));
         let each = |ns: u64| ns as f64 / commands.max(1) as f64;
@@ -129,20 +129,24 @@ impl fmt::Display for EngineReport {
             .collect();
         writeln!(
             f,
-            "engine   {} commands/s, {:.1} ns each (rounds {}); parsing alone {:.1} ns",
+            "engine   {} commands/s, {:.1} ns each (rounds {}); parsing only {:.1} ns",
             self.commands_per_s,
             self.ns_per_command,
             rounds.join(" "),
             self.empty_ns_per_command
         )?;
-        writeln!(f, "latency  ns, a batch each: {}", self.latency_ns)?;
-        writeln!(f, "timer    ns: {} (part of every latency)", self.timer_ns)?;
+        writeln!(f, "latency  ns, one record per batch: {}", self.latency_ns)?;
+        writeln!(
+            f,
+            "timer    ns: {} (included in every latency)",
+            self.timer_ns
+        )?;
         let allocations = self
             .allocations
             .map_or("not counted".to_owned(), |count| count.to_string());
         writeln!(
             f,
-            "memory   {} bytes an order with index and details; page faults {}, allocations {allocations}",
+            "memory   {} bytes per order with index and details; page faults {}, allocations {allocations}",
             self.bytes_per_order, self.page_faults
         )
     }

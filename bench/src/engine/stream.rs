@@ -1,9 +1,10 @@
 //! Commands for the whole state machine, from many sessions on many instruments, encoded before the clock starts.
 //!
-//! Each instrument has its own market from the generator of the book bench, and its orders belong to random sessions. A
-//! state machine applies each command when it is generated, because a replacement must state how much its earlier
-//! orders have executed. Self-trade prevention can make the market differ from the generator's. Some later commands
-//! then name orders that are gone, as those of a real client do; `Counts::silent` counts these commands.
+//! Each instrument has its own market from the book bench's generator, and its orders belong to
+//! random sessions. A state machine applies each command as it is generated, because a replace must
+//! include the quantity that its order chain has executed. Self-trade prevention can make the
+//! market diverge from the generator's. Some later commands then refer to orders that no longer
+//! exist, as a real client's would; `Counts::silent` counts them.
 
 use super::EngineArgs;
 use crate::workload::generate::{Generator, StreamShape};
@@ -28,7 +29,7 @@ const BEGIN: u64 = MIDNIGHT + 34_200_000_000_000;
 const BATCH_NS: u64 = 4_000;
 const TICK: u64 = 100;
 
-/// Records one after the other, aligned to 8 bytes, with the end of each.
+/// Contiguous records, aligned to 8 bytes, with the end offset of each.
 #[derive(Clone, Debug)]
 pub struct Records {
     bytes: Vec<u8>,
@@ -37,7 +38,7 @@ pub struct Records {
 }
 
 impl Records {
-    fn with_room(records: usize) -> Self {
+    fn with_capacity(records: usize) -> Self {
         // An order without options has 72 bytes. No record here is longer than 128.
         let bytes = vec![0; records * 128 + RECORD_LENGTH_MAX + 8];
         let skip = bytes.as_ptr().align_offset(8);
@@ -62,7 +63,7 @@ impl Records {
         self.ends.is_empty()
     }
 
-    /// The bytes of `count` records from `first` on.
+    /// The bytes of `count` records, starting at `first`.
     #[inline]
     pub fn range(&self, first: usize, count: usize) -> &[u8] {
         let begin = first.checked_sub(1).map_or(0, |before| self.ends[before]);
@@ -97,17 +98,17 @@ impl Log {
     }
 }
 
-/// The stream: definitions and logins, orders that fill the books, and the timed commands.
+/// The stream: definitions and logins, orders that prefill the books, and the timed commands.
 #[derive(Clone, Debug)]
 pub struct Stream {
     pub records: Records,
     /// Number of records before the timed ones.
-    pub filling: usize,
+    pub prefill: usize,
     /// The events of the timed commands, counted while the stream was generated.
     pub counts: Counts,
 }
 
-/// Numbers of events of a stream.
+/// Event counts of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize)]
 pub struct Counts {
     pub accepted: u64,
@@ -116,19 +117,19 @@ pub struct Counts {
     pub replaced: u64,
     pub rejected: u64,
     pub self_trades_prevented: u64,
-    /// Number of requests that the rules ignore without an answer.
+    /// Number of requests that the rules ignore without a response.
     pub silent: u64,
 }
 
 /// Receives the events while the stream is generated.
 #[derive(Default)]
-struct Ears {
+struct Observer {
     counts: Counts,
-    /// Executions of the last command: session and number of the order, shares.
+    /// Executions of the last command: session, user reference and quantity.
     executed: Vec<(u32, u32, u32)>,
 }
 
-impl EventSink for Ears {
+impl EventSink for Observer {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         match event {
             Event::Accepted(_) => self.counts.accepted += 1,
@@ -149,7 +150,7 @@ impl EventSink for Ears {
     fn control(&mut self, _: &Control) {}
 }
 
-/// An order as its client knows it.
+/// An order chain as its client tracks it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Chain {
     session: u32,
@@ -159,21 +160,21 @@ struct Chain {
 
 struct Market {
     generator: Generator,
-    /// By the generator's id, which counts from 1.
+    /// Indexed by the generator's id, which starts at 1.
     orders: Vec<Chain>,
 }
 
-struct Maker {
+struct StreamBuilder {
     random: Random,
     records: Records,
     machine: StateMachine,
     log: Log,
-    ears: Ears,
+    observer: Observer,
     markets: Vec<Market>,
     /// Next user reference number of each session. Entry 0 is not used.
     numbers: Vec<u32>,
-    /// By session and number: the order's market, and the generator's id.
-    places: Vec<Vec<(u32, u32)>>,
+    /// The order's market and generator id, indexed by session and user reference.
+    locations: Vec<Vec<(u32, u32)>>,
 }
 
 /// Generates the stream.
@@ -192,32 +193,32 @@ pub fn make(arguments: &EngineArgs) -> Result<Stream, ApplyError> {
         orders: vec![Chain::default()],
     });
     let total = (sessions * 4 + instruments * 2) as usize + fill + arguments.commands as usize + 64;
-    let mut maker = Maker {
+    let mut builder = StreamBuilder {
         random: Random::new(arguments.seed),
-        records: Records::with_room(total),
+        records: Records::with_capacity(total),
         machine: StateMachine::new(Capacity::default()),
         log: Log::default(),
-        ears: Ears::default(),
+        observer: Observer::default(),
         markets: markets.collect(),
         numbers: vec![1; sessions as usize + 1],
-        places: vec![vec![(0, 0)]; sessions as usize + 1],
+        locations: vec![vec![(0, 0)]; sessions as usize + 1],
     };
-    maker.define(arguments)?;
+    builder.define(arguments)?;
     for at in 0..fill {
-        maker.command(at % instruments as usize)?;
+        builder.command(at % instruments as usize)?;
     }
-    let filling = maker.records.len();
-    maker.ears.counts = Counts::default();
-    let silent = maker.machine.counters().silent;
+    let prefill = builder.records.len();
+    builder.observer.counts = Counts::default();
+    let silent = builder.machine.counters().silent;
     for _ in 0..arguments.commands {
-        let market = maker.random.below(u64::from(instruments)) as usize;
-        maker.command(market)?;
+        let market = builder.random.below(u64::from(instruments)) as usize;
+        builder.command(market)?;
     }
-    maker.ears.counts.silent = maker.machine.counters().silent - silent;
+    builder.observer.counts.silent = builder.machine.counters().silent - silent;
     Ok(Stream {
-        counts: maker.ears.counts,
-        records: maker.records,
-        filling,
+        counts: builder.observer.counts,
+        records: builder.records,
+        prefill,
     })
 }
 
@@ -235,7 +236,7 @@ fn user(session: u32) -> [u8; 6] {
     user
 }
 
-impl Maker {
+impl StreamBuilder {
     /// Writes a record, and applies it as a separate batch.
     fn put<B: Body>(
         &mut self,
@@ -252,7 +253,7 @@ impl Maker {
         });
         let batch = self.log.batch(1);
         let record = self.records.range(self.records.len() - 1, 1);
-        self.machine.apply(&batch, record, &mut self.ears)
+        self.machine.apply(&batch, record, &mut self.observer)
     }
 
     fn define(&mut self, arguments: &EngineArgs) -> Result<(), ApplyError> {
@@ -317,7 +318,7 @@ impl Maker {
         )
     }
 
-    /// Sets limits which every order is checked against and none reaches.
+    /// Sets limits that are checked for every order but never reached.
     fn protect(&mut self, arguments: &EngineArgs) -> Result<(), ApplyError> {
         let system = Source::default();
         let bounds = SetRiskBounds {
@@ -379,8 +380,8 @@ impl Maker {
             Operation::Cancel => self.cancel(market, &record)?,
             Operation::Replace => self.replace(market, &record)?,
         }
-        for (session, number, quantity) in std::mem::take(&mut self.ears.executed) {
-            let (market, id) = self.places[session as usize][number as usize];
+        for (session, number, quantity) in std::mem::take(&mut self.observer.executed) {
+            let (market, id) = self.locations[session as usize][number as usize];
             self.markets[market as usize].orders[id as usize].executed += quantity;
         }
         Ok(())
@@ -394,10 +395,10 @@ impl Maker {
         }
     }
 
-    /// Takes a session's next number for an order in a market.
+    /// Allocates a session's next user reference for an order in a market.
     fn number(&mut self, session: u32, market: usize, id: u64) -> u32 {
         let number = &mut self.numbers[session as usize];
-        self.places[session as usize].push((market as u32, id as u32));
+        self.locations[session as usize].push((market as u32, id as u32));
         *number += 1;
         *number - 1
     }

@@ -1,18 +1,19 @@
-//! `--event promote`: a site with one node is lost, and the standby of another site goes on alone. Then that one gets a standby, and
-//! so on.
+//! `--event promote`: a single-node site is lost, and the standby at another site is
+//! force-promoted. The new leader then gets its own standby for the next round.
 
 use super::{CALM_MS, Run, TIMEOUT};
 use anyhow::{Result, bail};
 use lockstep_testkit::standby;
 use std::time::{Duration, Instant};
 
-/// Long enough for the answers that are on their way.
+/// Long enough for in-flight responses to arrive.
 const SETTLE: Duration = Duration::from_millis(50);
-/// Between two demands, while the standby has not noticed the loss.
+/// Interval between promotion requests while the standby has not yet detected the loss.
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl Run {
-    /// Gives the leader a standby, kills the leader, and promotes the standby. Returns its place. The time begins with the command.
+    /// Adds a standby, kills the leader, and promotes the standby. Returns the standby's index. The
+    /// clock starts at the promotion command.
     pub(super) fn lose_site(&mut self, leader: usize, number: u32) -> Result<usize> {
         let standby = standby::add(&mut self.group, leader, leader + 2, true)?;
         let nodes = [leader, standby].map(|at| self.group.nodes[at].clients);
@@ -27,7 +28,7 @@ impl Run {
         self.group.kill(leader)?;
         let until = Instant::now() + TIMEOUT;
         let begun_ns = loop {
-            // The clients try to come back all the time.
+            // The clients keep trying to reconnect.
             self.clients.trade(PAUSE)?;
             let begun_ns = self.clients.now_ns();
             if standby::promote(&mut operator)?.is_some() {
@@ -42,8 +43,8 @@ impl Run {
         };
         self.clients
             .await_leader("after the promotion", Some(0), TIMEOUT)?;
-        let answered = self.clients.first_ack_ns();
-        let waited: Vec<u64> = answered.map(|at| at.saturating_sub(begun_ns)).collect();
+        let acknowledged = self.clients.first_ack_ns();
+        let waited: Vec<u64> = acknowledged.map(|at| at.saturating_sub(begun_ns)).collect();
         let first = waited.iter().copied().min();
         self.first.record(first.unwrap_or_default());
         waited

@@ -1,7 +1,7 @@
 //! Compares the statistics of the model with those of recorded files, within allowed ranges.
 //!
-//! The ranges are wide, because the model is one market and not the average of the recorded ones. The table is in
-//! `docs/flow-model.md`, and a test compares the document with the result here.
+//! The ranges are wide, because the model is one market and not the average of the recorded ones.
+//! The table is in `docs/flow-model.md`, and a test keeps it up to date.
 
 use super::recorded::of_file;
 use super::statistics::{Statistics, of_flow};
@@ -42,20 +42,20 @@ const ROWS: [Row; 25] = [
     row("cancels, ‰", |s| Some(s.cancel_per_mille), 320, 420),
     row("executions, ‰", |s| Some(s.execution_per_mille), 100, 170),
     row(
-        "cancels in part, ‰ of cancels",
+        "partial cancels, ‰ of cancels",
         |s| Some(s.partial_per_mille),
         0,
         10,
     ),
     row("replaces, ‰ of cancels", |s| s.replace_per_mille, 5, 250),
     row(
-        "executions an aggressor, ‰",
+        "executions per aggressor, ‰",
         |s| Some(s.fills_per_mille),
         1_100,
         1_600,
     ),
     row(
-        "aggressors on the last one's side, ‰",
+        "aggressors on the previous one's side, ‰",
         |s| Some(s.same_side_per_mille),
         740,
         840,
@@ -98,7 +98,7 @@ const ROWS: [Row; 25] = [
         500,
         650,
     ),
-    row("size p25, shares", |s| Some(s.size[1]), 15, 22),
+    row("size p25", |s| Some(s.size[1]), 15, 22),
     row("size p50", |s| Some(s.size[2]), 18, 100),
     row("size p95", |s| Some(s.size[4]), 190, 310),
     row("size, mean", |s| Some(s.size_mean), 50, 130),
@@ -124,7 +124,7 @@ const ROWS: [Row; 25] = [
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Line {
     pub statistic: &'static str,
-    /// `None`: the data does not contain this.
+    /// `None` if the file's format does not show this statistic.
     pub files: Vec<Option<u64>>,
     pub model: u64,
     pub low: u64,
@@ -245,20 +245,20 @@ mod tests {
     }
 
     #[test]
-    fn the_model_stays_within_every_band_whatever_the_seed() {
+    fn model_is_within_bands_for_many_seeds() {
         for seed in 1..=5 {
-            let report = compare(&[], seed).expect("legal options");
+            let report = compare(&[], seed).expect("valid options");
             assert!(report.invalid_reasons().is_empty(), "seed {seed}\n{report}");
         }
     }
 
-    /// A flow of another kind of market must be outside the ranges, so the test above can fail.
+    /// A different market must fall outside the bands, which shows that the test above can fail.
     #[test]
     fn another_market_is_distinguished_from_this_one() {
         let mut options = described(1);
         options.behaviour.cancel *= 4;
         options.behaviour.gaps_ppm = &[1_000_000, 1_000_001];
-        let other = of_flow(&options, 50_000).expect("legal");
+        let other = of_flow(&options, 50_000).expect("valid");
         let outside = ROWS.iter().filter(|row| {
             let value = (row.of)(&other).unwrap_or(0);
             !(row.band.0..=row.band.1).contains(&value)
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_is_what_the_command_prints() {
+    fn documented_table_is_up_to_date() {
         let Some(files) = files() else { return };
         let paths: Vec<_> = files.iter().map(PathBuf::as_path).collect();
         let report = compare(&paths, 1).expect("readable files");
@@ -277,7 +277,7 @@ mod tests {
         let text = std::fs::read_to_string(document).expect("docs/flow-model.md");
         assert!(
             text.contains(&report.to_string()),
-            "docs/flow-model.md is not\n{report}"
+            "docs/flow-model.md is out of date; expected:\n{report}"
         );
     }
 }

@@ -1,6 +1,6 @@
-//! Statistics of recorded files in the formats LOBSTER and ITCH 5.0.
+//! Statistics of recorded LOBSTER and ITCH 5.0 files.
 
-use super::statistics::{Collector, Seen, Statistics, Touch, towards};
+use super::statistics::{Collector, Observation, Statistics, Touch, towards};
 use crate::itch::reader::{ItchError, ItchFile, ItchKind, ItchMessage, is_itch};
 use crate::market::book::{FileBook, FileOrder};
 use crate::market::levels::BookRow;
@@ -13,7 +13,7 @@ use thiserror::Error;
 /// Tick size of the recorded stocks, in 1/10,000.
 const TICK: u64 = 100;
 
-/// A file that cannot be described.
+/// Why a file's statistics could not be calculated.
 #[derive(Debug, Error)]
 pub enum RecordedError {
     #[error(transparent)]
@@ -42,16 +42,20 @@ pub fn of_lobster(files: &mut LobsterFiles) -> Result<Statistics, LobsterError> 
     let mut last_execution_ns = None;
     while let Some(row) = files.next_row()? {
         if let Some(before) = &before
-            && let Some(seen) = seen_in_row(&row.message, before, &mut last_execution_ns)
+            && let Some(observation) = observe_row(&row.message, before, &mut last_execution_ns)
         {
-            collector.event(row.message.time_ns, seen, touch_of_row(&row.after));
+            collector.event(row.message.time_ns, observation, touch_of_row(&row.after));
         }
         before = Some(row.after);
     }
     Ok(collector.finish())
 }
 
-fn seen_in_row(message: &Message, before: &BookRow, last_ns: &mut Option<u64>) -> Option<Seen> {
+fn observe_row(
+    message: &Message,
+    before: &BookRow,
+    last_ns: &mut Option<u64>,
+) -> Option<Observation> {
     let Message {
         side, size, price, ..
     } = *message;
@@ -59,11 +63,11 @@ fn seen_in_row(message: &Message, before: &BookRow, last_ns: &mut Option<u64>) -
         EventKind::New => {
             let best = before.side(side).best();
             let towards = best.map(|best| towards(side, price, best.price, TICK));
-            Some(Seen::New { size, towards })
+            Some(Observation::New { size, towards })
         }
-        EventKind::PartialCancel => Some(Seen::Cancel { is_partial: true }),
-        EventKind::Delete => Some(Seen::Cancel { is_partial: false }),
-        EventKind::Execution => Some(Seen::Execution {
+        EventKind::PartialCancel => Some(Observation::Cancel { is_partial: true }),
+        EventKind::Delete => Some(Observation::Cancel { is_partial: false }),
+        EventKind::Execution => Some(Observation::Execution {
             size,
             side,
             // All executions of one aggressor have the same time.
@@ -85,7 +89,7 @@ pub fn of_itch(file: &mut ItchFile) -> Result<Statistics, ItchError> {
     let mut stocks: HashMap<u16, Stock> = HashMap::new();
     while let Some(message) = file.next_message()? {
         let stock = stocks.entry(message.locate).or_insert_with(|| Stock {
-            collector: Collector::telling_replaces(),
+            collector: Collector::with_replaces(),
             last_execution_ns: None,
             events: 0,
         });
@@ -95,7 +99,8 @@ pub fn of_itch(file: &mut ItchFile) -> Result<Statistics, ItchError> {
     Ok(busiest.map_or_else(Statistics::default, |stock| stock.collector.finish()))
 }
 
-/// Updates the book and the statistics with one message. Messages that do not fit the book are left out.
+/// Updates the book and the statistics with one message. Skips messages that are inconsistent with
+/// the book.
 fn follow(message: &ItchMessage, book: &mut FileBook, stock: &mut Stock) {
     let (at_ns, locate) = (message.time_ns, message.locate);
     let touch = |book: &FileBook| {
@@ -119,32 +124,32 @@ fn follow(message: &ItchMessage, book: &mut FileBook, stock: &mut Stock) {
             let terms = FileOrder::new(locate, order, side, shares, price);
             if book.add(order, terms) {
                 let size = shares;
-                let seen = Seen::New { size, towards };
-                stock.collector.event(at_ns, seen, touch(book));
+                let observation = Observation::New { size, towards };
+                stock.collector.event(at_ns, observation, touch(book));
             }
         }
         ItchKind::Execute { order, shares, .. } => {
             if let Some(terms) = book.take(order, shares) {
                 let is_first = stock.last_execution_ns.replace(at_ns) != Some(at_ns);
-                let seen = Seen::Execution {
+                let observation = Observation::Execution {
                     size: shares,
                     side: terms.side,
                     is_first,
                 };
-                stock.collector.event(at_ns, seen, touch(book));
+                stock.collector.event(at_ns, observation, touch(book));
             }
         }
         ItchKind::Cancel { order, shares } => {
             if book.take(order, shares).is_some() {
                 let is_partial = book.get(order).is_some();
-                let seen = Seen::Cancel { is_partial };
-                stock.collector.event(at_ns, seen, touch(book));
+                let observation = Observation::Cancel { is_partial };
+                stock.collector.event(at_ns, observation, touch(book));
             }
         }
         ItchKind::Delete { order } => {
             if book.remove(order).is_some() {
-                let seen = Seen::Cancel { is_partial: false };
-                stock.collector.event(at_ns, seen, touch(book));
+                let observation = Observation::Cancel { is_partial: false };
+                stock.collector.event(at_ns, observation, touch(book));
             }
         }
         ItchKind::Replace {
@@ -160,7 +165,7 @@ fn follow(message: &ItchMessage, book: &mut FileBook, stock: &mut Stock) {
                     open: shares,
                     ..terms
                 };
-                // If the new reference is already in use, the original order is removed all the same.
+                // If the new reference is already in use, the original order is still removed.
                 book.add(order, terms);
                 stock.collector.replace(at_ns, shares, towards, touch(book));
             }

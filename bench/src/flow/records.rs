@@ -1,6 +1,7 @@
-//! The flow as the records of a log: definitions, logins, then its events as sessions would send them.
+//! Converts the flow model to log records: definitions, logins, then its events as sessions would
+//! send them.
 //!
-//! It depends only on its seed. The number of live orders is limited.
+//! The output depends only on the seed. The number of live orders is bounded.
 
 use crate::replay::builder::{BuildError, JournalBuilder, Records};
 use lockstep_record::batch::BatchKind;
@@ -33,7 +34,8 @@ pub struct FlowOptions {
     pub instruments: u32,
     /// Approximate number of orders that all sessions together keep in the books.
     pub live_orders: u32,
-    /// The log's bound for live orders, for which memory is allocated. The default is that of the configuration.
+    /// The log's limit on live orders, for which memory is preallocated. Defaults to the
+    /// configuration's default.
     pub open_orders_max: u32,
 }
 
@@ -56,9 +58,9 @@ pub struct Flow {
     model: Model,
     /// Random numbers for the lengths of the batches.
     random: Random,
-    /// Last number that each session has used, from session 0 on.
+    /// Last user reference of each session, indexed from 0.
     last_user_refs: Vec<u32>,
-    /// Number of the order in each slot of the model.
+    /// User reference of the order in each slot of the model.
     user_refs: Vec<u32>,
     records: Records,
 }
@@ -92,7 +94,7 @@ impl Flow {
         let mut wanted = ModelOptions::new(options.seed, symbols.collect());
         wanted.traders = options.sessions as u16;
         let model =
-            Model::new(&wanted).unwrap_or_else(|_| unreachable!("clamped options are legal"));
+            Model::new(&wanted).unwrap_or_else(|_| unreachable!("clamped options are valid"));
         Self {
             random: Random::part(options.seed, 1),
             last_user_refs: vec![0; options.sessions as usize],

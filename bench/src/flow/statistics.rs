@@ -1,4 +1,4 @@
-//! Statistics of a flow which a recorded file has too, so that the two can be compared.
+//! Order flow statistics that can be calculated for both the model and recorded files.
 
 use lockstep_record::Side;
 use lockstep_testkit::model::options::{FlowError, FlowOptions};
@@ -11,13 +11,13 @@ pub const QUANTILES: [usize; 6] = [5, 25, 50, 75, 95, 99];
 /// Number of events over which the movement of the mid price is measured.
 const MOVE_EVENTS: usize = 100;
 
-/// An event, as a reader of market data sees it.
+/// An event as it appears in market data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Seen {
+pub enum Observation {
     New {
         size: u32,
-        /// Distance in ticks from the best price of its side before the event. Above 0 it improves the price, below 0
-        /// it is worse. `None`: the side was empty.
+        /// Ticks from the best price on its side before the event: positive improves it, negative
+        /// is behind it. `None` if the side was empty.
         towards: Option<i64>,
     },
     Cancel {
@@ -59,29 +59,29 @@ pub struct Collector {
     side_pairs: u64,
 }
 
-/// The statistics of a flow. Sizes are in shares, prices in ticks. A replace counts as a cancel and a new order,
-/// because market data without replaces shows it like this.
+/// The statistics of a flow. Prices are in ticks. A replace counts as a cancel and a new order, as
+/// it does in market data without replaces.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Statistics {
     pub events: u64,
     pub new_per_mille: u64,
     pub cancel_per_mille: u64,
     pub execution_per_mille: u64,
-    /// Share of the cancels that leave a part open.
+    /// Proportion of cancels that are partial.
     pub partial_per_mille: u64,
-    /// Share of the cancels that are a part of a replace. `None` if the data does not show this.
+    /// Proportion of cancels that are part of a replace. `None` if the data does not show replaces.
     pub replace_per_mille: Option<u64>,
-    /// Mean number of executions of an aggressor, in thousandths.
+    /// Mean number of executions per aggressor, in thousandths.
     pub fills_per_mille: u64,
-    /// Share of the new orders that improve the price, on a side with other orders.
+    /// Proportion of new orders that improve the best price of a non-empty side.
     pub improving_per_mille: u64,
     pub joining_per_mille: u64,
-    /// Share of the aggressors on the side of the one before.
+    /// Proportion of aggressors on the same side as the previous one.
     pub same_side_per_mille: u64,
     /// Quantiles of the time between events, in thousandths of its mean.
     pub gap_per_mille_of_mean: [u64; 6],
     pub gap_mean_ns: u64,
-    /// Share of the gaps that are shorter than a hundredth of the mean.
+    /// Proportion of gaps shorter than 1 % of the mean.
     pub short_gaps_per_mille: u64,
     pub size: [u64; 6],
     pub size_mean: u64,
@@ -93,7 +93,7 @@ pub struct Statistics {
 
 impl Collector {
     /// For data that shows replaces.
-    pub fn telling_replaces() -> Self {
+    pub fn with_replaces() -> Self {
         Self {
             replace: Some(0),
             ..Self::default()
@@ -101,15 +101,15 @@ impl Collector {
     }
 
     /// Adds one event, with the best prices after it.
-    pub fn event(&mut self, at_ns: u64, seen: Seen, touch: Touch) {
+    pub fn event(&mut self, at_ns: u64, observation: Observation, touch: Touch) {
         if let Some(last_ns) = self.last_ns.replace(at_ns) {
             self.gaps_ns.push(at_ns.saturating_sub(last_ns));
         }
         if let Some((bid, ask)) = touch {
             self.touch(bid, ask);
         }
-        match seen {
-            Seen::New { size, towards } => {
+        match observation {
+            Observation::New { size, towards } => {
                 self.new += 1;
                 self.sizes.push(u64::from(size));
                 if let Some(towards) = towards {
@@ -118,11 +118,11 @@ impl Collector {
                     self.joining += u64::from(towards == 0);
                 }
             }
-            Seen::Cancel { is_partial } => {
+            Observation::Cancel { is_partial } => {
                 self.cancel += 1;
                 self.partial += u64::from(is_partial);
             }
-            Seen::Execution {
+            Observation::Execution {
                 size,
                 side,
                 is_first,
@@ -138,8 +138,8 @@ impl Collector {
 
     /// Adds a replace: a cancel and a new order at the same time.
     pub fn replace(&mut self, at_ns: u64, size: u32, towards: Option<i64>, touch: Touch) {
-        self.event(at_ns, Seen::Cancel { is_partial: false }, None);
-        self.event(at_ns, Seen::New { size, towards }, touch);
+        self.event(at_ns, Observation::Cancel { is_partial: false }, None);
+        self.event(at_ns, Observation::New { size, towards }, touch);
         self.replace = self.replace.map(|count| count + 1);
     }
 
@@ -211,7 +211,7 @@ pub fn of_flow(options: &FlowOptions, events: usize) -> Result<Statistics, FlowE
     for _ in 0..4 * symbol.live_orders {
         flow.next_event();
     }
-    let mut collector = Collector::telling_replaces();
+    let mut collector = Collector::with_replaces();
     for _ in 0..events {
         observe(&mut flow, tick, &mut collector);
     }
@@ -239,21 +239,21 @@ fn observe(flow: &mut Flow, tick: u64, collector: &mut Collector) {
         } => {
             let towards = towards(side, price);
             let size = quantity;
-            collector.event(at_ns, Seen::New { size, towards }, touch);
+            collector.event(at_ns, Observation::New { size, towards }, touch);
         }
         FlowAction::Aggress { side, .. } => {
             for (at, size) in flow.last_fills().iter().enumerate() {
-                let seen = Seen::Execution {
+                let observation = Observation::Execution {
                     size: *size,
                     side: side.opposite(),
                     is_first: at == 0,
                 };
-                collector.event(at_ns, seen, touch);
+                collector.event(at_ns, observation, touch);
             }
         }
         FlowAction::Cancel { new_total, .. } => {
             let is_partial = new_total > 0;
-            collector.event(at_ns, Seen::Cancel { is_partial }, touch);
+            collector.event(at_ns, Observation::Cancel { is_partial }, touch);
         }
         FlowAction::Replace {
             side, price, open, ..

@@ -1,7 +1,7 @@
-//! Puts records into a harness at a fixed rate, however long it takes to answer, while an operator changes its features.
+//! An open-loop load on a harness, during which features can be activated and reverted.
 //!
-//! The time of a record runs from the moment at which it was due until its answers are in the egress ring. So if the harness
-//! stands still, every record that was due in this time shows it.
+//! Latency runs from a record's due time until its responses are in the egress ring. A stall
+//! therefore shows in every record that was due during it (no coordinated omission).
 
 use super::Harness;
 use crate::engine::stream::Stream;
@@ -12,33 +12,33 @@ use lockstep_record::command::RevertFeature;
 use lockstep_runtime::fatal::Fatal;
 use std::collections::VecDeque;
 
-/// Stands for the due time of an operator's record, which is not measured.
+/// Sentinel due time for operator records, which are not measured.
 const NOT_MEASURED: u64 = u64::MAX;
 
-/// A harness with full books, and the records that it gets.
+/// A harness with prefilled books, and the records to send to it.
 pub(crate) struct Load<'a> {
     harness: Harness,
     stream: &'a Stream,
     clock: Clock,
     /// The next record of the stream.
     next: usize,
-    /// Time between two records; `None`: none is sent.
+    /// Interval between records, or `None` to send none.
     step_ns: Option<u64>,
     due_ns: u64,
     /// Due times of the records that are not applied yet, oldest first.
     sent: VecDeque<u64>,
     /// Number of records that were applied.
     applied: u64,
-    /// Operators' records for which the ring has had no room yet.
+    /// Operator records that are waiting for space in the ring.
     commands: VecDeque<Vec<u8>>,
-    /// Whether to measure the processor time of each batch, which costs two system calls.
+    /// Whether to measure the CPU time of each batch, which costs two system calls.
     pub is_timed: bool,
 }
 
 impl<'a> Load<'a> {
-    /// Fills the books of a new harness, as fast as possible.
+    /// Prefills the books of a new harness as fast as possible.
     pub fn new(mut harness: Harness, stream: &'a Stream) -> Result<Self, Fatal> {
-        for at in 0..stream.filling {
+        for at in 0..stream.prefill {
             harness.pass(stream.records.range(at, 1))?;
             harness.ends.drain();
         }
@@ -47,7 +47,7 @@ impl<'a> Load<'a> {
             harness,
             stream,
             clock: Clock::start(),
-            next: stream.filling,
+            next: stream.prefill,
             step_ns: None,
             due_ns: 0,
             sent: VecDeque::with_capacity(1 << 16),
@@ -60,7 +60,7 @@ impl<'a> Load<'a> {
         self.clock.now_ns()
     }
 
-    /// Sends this number of records a second from now on; 0 = none.
+    /// Sets the rate in records per second; 0 stops sending.
     pub fn set_rate(&mut self, per_s: u32) {
         self.step_ns = 1_000_000_000_u64.checked_div(u64::from(per_s));
         self.due_ns = self.now_ns();
@@ -70,7 +70,7 @@ impl<'a> Load<'a> {
         self.harness.agents.machine()
     }
 
-    /// Activates a feature for the whole venue, before the next record of a client.
+    /// Activates a feature for the whole venue, ahead of the next client record.
     pub fn activate(&mut self, feature: &Feature, value: u64) {
         let parts = feature.activation_parts();
         let parts = parts.map(|(tag, text)| (tag, text.to_vec()));
@@ -86,10 +86,11 @@ impl<'a> Load<'a> {
         self.commands.push_back(record(&body, &[], "bench"));
     }
 
-    /// Sends what is due, and runs each agent once. Reports for each record that was applied when it was due and how long it
-    /// took, in ns. Returns the processor time of the engine if it has applied a batch (0 if this is not measured).
+    /// Sends the records that are due and runs each agent once. Calls `on_applied` with the due
+    /// time and latency of each applied record, in ns. If the engine applied a batch, returns its
+    /// CPU time (0 unless `is_timed`).
     #[inline]
-    pub fn cycle(&mut self, heard: &mut impl FnMut(u64, u64)) -> Result<Option<u64>, Fatal> {
+    pub fn cycle(&mut self, on_applied: &mut impl FnMut(u64, u64)) -> Result<Option<u64>, Fatal> {
         self.send();
         let agents = &mut self.harness.agents;
         let took = match self.is_timed {
@@ -103,7 +104,7 @@ impl<'a> Load<'a> {
             let count = (applied - self.applied) as usize;
             for due_ns in self.sent.drain(..count) {
                 if due_ns != NOT_MEASURED {
-                    heard(due_ns, now_ns.saturating_sub(due_ns));
+                    on_applied(due_ns, now_ns.saturating_sub(due_ns));
                 }
             }
             self.applied = applied;
@@ -137,12 +138,12 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Returns whether records are on their way.
+    /// Returns whether records are in flight.
     pub fn is_waiting(&self) -> bool {
         !self.sent.is_empty() || !self.commands.is_empty()
     }
 
-    /// Writes the log to disk, and ends the harness.
+    /// Flushes the log to disk and shuts the harness down.
     pub fn finish(self) -> anyhow::Result<()> {
         self.harness.agents.finish()
     }

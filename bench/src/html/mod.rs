@@ -1,4 +1,4 @@
-//! A report as one HTML file, which needs no network and no scripts.
+//! Renders a report as a self-contained HTML file without scripts.
 //!
 //! ```text
 //! percentile curve · latency over time · throughput against latency · histogram · the text report
@@ -104,7 +104,7 @@ fn number(value: f64) -> String {
     format!("{}{unit}", (value * 100.0).round() / 100.0)
 }
 
-/// `99.9 %` of one in a thousand.
+/// Formats "one in 1,000" as `99.9 %`.
 fn percentile(one_in: f64) -> String {
     format!("{} %", ((1.0 - 1.0 / one_in) * 1e8).round() / 1e6)
 }
@@ -206,7 +206,7 @@ fn dots(name: &str, points: impl Iterator<Item = (f64, f64)>, mark: Mark) -> Ser
     }
 }
 
-/// For each interval of a run: the rate of answers, and their latency.
+/// For each interval of a run: the rate of responses, and their latency.
 fn interval_dots(name: &str, run: &LoadReport) -> Vec<Series> {
     let rate = |count: u64, ns: u64| count as f64 * 1e9 / ns.max(1) as f64;
     let of = |suffix: &str, pick: fn(&Summary) -> u64| {
@@ -263,32 +263,32 @@ fn named<'a>(
         .map(move |(i, run): (usize, _)| (format!("{name} {i}"), run))
 }
 
-/// p99 against the rate of answers, with a dot for each run of one side.
+/// p99 against the rate of responses, with a dot for each run of one side.
 fn p99_by_rate(name: &str, runs: &[LoadReport]) -> Series {
     let points = runs
         .iter()
-        .map(|run| (run.answered_per_s as f64, run.all.p99 as f64));
+        .map(|run| (run.completed_per_s as f64, run.all.p99 as f64));
     dots(&format!("{name} p99"), points, Mark::Dots)
 }
 
 impl Page for IsolationReport {
     fn title(&self) -> String {
         format!(
-            "With neighbours and alone, {} rounds",
+            "With and without neighbours, {} rounds",
             self.with_neighbours.len()
         )
     }
 
     fn runs(&self) -> Vec<(String, &LoadReport)> {
         named("with neighbours", &self.with_neighbours)
-            .chain(named("alone", &self.alone))
+            .chain(named("without neighbours", &self.without_neighbours))
             .collect()
     }
 
     fn throughput(&self) -> Vec<Series> {
         vec![
             p99_by_rate("with neighbours", &self.with_neighbours),
-            p99_by_rate("alone", &self.alone),
+            p99_by_rate("without neighbours", &self.without_neighbours),
         ]
     }
 }
@@ -312,7 +312,7 @@ impl Page for SweepReport {
         let of = |name: &str, pick: fn(&LoadReport) -> u64| {
             let points = self.steps.iter().map(|step| {
                 let report = &step.report;
-                (report.answered_per_s as f64, pick(report) as f64)
+                (report.completed_per_s as f64, pick(report) as f64)
             });
             dots(name, points, Mark::Line)
         };
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chart_of_anything_is_well_formed_and_stays_inside() {
+    fn charts_are_well_formed_for_any_points() {
         let axis = Axis {
             label: "a & <b>",
             format: duration,

@@ -1,4 +1,4 @@
-//! Counts what was planned, what was not possible, and why. Every message is in exactly one count.
+//! Counts planned and skipped messages, with the reasons. Every message is counted exactly once.
 
 use crate::market::plan::Event;
 use crate::market::report::{Compared, Counts, Line, line};
@@ -6,20 +6,20 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Why a message was not repeated.
+/// Why a message was not replayed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Skip {
     /// `P`: its order was never displayed.
     HiddenTrade,
     /// `Q`: a trade in an auction.
     CrossTrade,
-    /// It does not concern orders. Has the type of the message.
+    /// Not an order message. Holds the message type.
     Other(char),
-    /// It names an order that the file does not add.
-    BornBeforeFile,
-    /// It names an order that was left out.
-    LeftOut,
-    /// Its shares or price are beyond the limits of OUCH.
+    /// Refers to an order that the file does not add.
+    NeverAdded,
+    /// Refers to an order that was skipped.
+    OrderSkipped,
+    /// Its quantity or price exceeds the OUCH limits.
     NotEnterable,
     MoreThanOpen,
     Duplicate,
@@ -28,14 +28,14 @@ pub enum Skip {
 impl fmt::Display for Skip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::HiddenTrade => f.write_str("type P: trade with an order that was never shown"),
+            Self::HiddenTrade => f.write_str("type P: trade with a non-displayed order"),
             Self::CrossTrade => f.write_str("type Q: trade in an auction"),
-            Self::Other(kind) => write!(f, "type {}: not about orders", kind.escape_default()),
-            Self::BornBeforeFile => f.write_str("of an order that the file never added"),
-            Self::LeftOut => f.write_str("of an order that was left out"),
-            Self::NotEnterable => f.write_str("shares or price beyond OUCH's bounds"),
-            Self::MoreThanOpen => f.write_str("takes more shares than are open"),
-            Self::Duplicate => f.write_str("adds a reference that lives"),
+            Self::Other(kind) => write!(f, "type {}: not an order message", kind.escape_default()),
+            Self::NeverAdded => f.write_str("refers to an order that the file never added"),
+            Self::OrderSkipped => f.write_str("refers to a skipped order"),
+            Self::NotEnterable => f.write_str("quantity or price exceeds the OUCH limits"),
+            Self::MoreThanOpen => f.write_str("exceeds the open quantity"),
+            Self::Duplicate => f.write_str("duplicates a live order reference"),
         }
     }
 }
@@ -54,16 +54,17 @@ pub struct ItchCounts {
     /// Instruments that the venue needs: stocks and lanes.
     pub instruments: u64,
     pub skipped: BTreeMap<Skip, u64>,
-    /// Orders entered in their own stock.
+    /// Orders entered in their stock's own book.
     pub orders_in_stock: u64,
-    /// … entered in another lane, because they would have traded at once.
+    /// Orders entered in another lane because they were marketable.
     pub orders_crossing: u64,
-    /// … entered in a lane of their own, because they execute while another order has priority.
-    pub orders_out_of_turn: u64,
-    /// Replaces that became a cancel and a new order, because the lane changes or the chain has too many shares.
-    pub replaces_in_two: u64,
+    /// Orders entered in their own lane because they execute out of priority.
+    pub orders_out_of_priority: u64,
+    /// Replaces that were split into a cancel and a new order, because the lane changes or the
+    /// chain's quantity is too large.
+    pub replaces_split: u64,
     /// Executions (`C`) whose reported price differs from the order's. They trade at the order's price.
-    pub printed_elsewhere: u64,
+    pub printed_at_other_price: u64,
 }
 
 impl ItchCounts {
@@ -75,7 +76,7 @@ impl ItchCounts {
         *match lane {
             0 => &mut self.orders_in_stock,
             1 | 2 => &mut self.orders_crossing,
-            _ => &mut self.orders_out_of_turn,
+            _ => &mut self.orders_out_of_priority,
         } += 1;
     }
 }
@@ -88,13 +89,13 @@ impl Counts for ItchCounts {
         let (events, open) = (compared.events(), compared.open_orders);
         let mut lines = vec![
             line("messages", self.messages, &stocks),
-            line("events reproduced", events, "shares, price, both ends"),
+            line("events reproduced", events, "quantity, price, both sides"),
         ];
         for (event, count) in &compared.reproduced {
             let name = match event {
                 Event::Add => "  adds",
                 Event::Execute => "  executions",
-                Event::Cancel => "  cancels in part",
+                Event::Cancel => "  partial cancels",
                 Event::Delete => "  deletes",
                 Event::Replace => "  replaces",
             };
@@ -114,21 +115,21 @@ impl Counts for ItchCounts {
             line(
                 "orders in lanes: crossing",
                 self.orders_crossing,
-                "would have traded at once",
+                "marketable on entry",
             ),
             line(
-                "orders in lanes: out of turn",
-                self.orders_out_of_turn,
-                "execute behind others",
+                "orders in lanes: out of priority",
+                self.orders_out_of_priority,
+                "execute while another order has priority",
             ),
             line(
-                "replaces in two",
-                self.replaces_in_two,
+                "split replaces",
+                self.replaces_split,
                 "cancel and new order",
             ),
             line(
-                "printed elsewhere",
-                self.printed_elsewhere,
+                "printed at another price",
+                self.printed_at_other_price,
                 "type C, traded at the order's price",
             ),
             line("instruments", self.instruments, "stocks and lanes"),

@@ -2,15 +2,15 @@
 //!
 //! ```text
 //! reader   BinaryFILE frames, plain or .gz → messages
-//! survey   first look: which orders no price-time book could treat as the file does
-//! plan     messages → requests; `market` sends them and compares the answers
-//! counts   what was planned and what was left out
+//! survey   first pass: finds orders that execute against price-time priority
+//! plan     messages → requests; `market` sends them and compares the responses
+//! counts   planned and skipped messages
 //! ```
-//! The file of a real venue shows the results of its matching, so every event can be repeated: an add rests, an
-//! execution becomes an aggressor that hits exactly that order, a replace stays a replace. Other files, such as
-//! artificial or incomplete ones, hold orders that would trade at once or execute out of turn. These orders go to
-//! *lanes*: additional instruments in which their events are possible. The report says how many there were; no order is
-//! left out silently.
+//! A real venue's file shows the results of its matching, so every event can be reproduced: an add
+//! rests, an execution becomes an aggressor that hits exactly that order, and a replace stays a
+//! replace. Artificial or incomplete files contain orders that are marketable or execute out of
+//! priority. These go to *lanes*: additional instruments in which their events are possible. The
+//! report counts them; no order is skipped silently.
 
 pub mod counts;
 pub mod plan;

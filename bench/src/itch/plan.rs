@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! A F   day order of the maker                 E C   IOC of the taker at the order's price and size
-//! X D   cancel of that many shares             U     replace
+//! X D   cancel of that quantity                U     replace
 //! ```
 //! Every order belongs to a lane of its stock: an instrument in which its events are possible.
 //!
 //! ```text
-//! lane 0    the stock itself: whatever does not cross there
-//! lane 1, 2 bids and asks that would trade at once in lane 0
-//! lane 3…   one order each: those that execute out of turn (`survey`)
+//! lane 0    the stock itself: orders that do not cross its book
+//! lane 1, 2 bids and asks that would be marketable in lane 0
+//! lane 3…   one order each: orders that execute out of priority (`survey`)
 //! ```
 //! The same messages always give the same plan.
 
@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 
 const FIRST_SOLO_LANE: u16 = 3;
-/// Highest number of lanes that a symbol can name.
+/// Maximum number of lanes that a symbol can encode.
 const LANES_MAX: u16 = 36 * 36;
 
 /// What a venue needs for the replay of a file.
@@ -34,11 +34,11 @@ pub struct Needs {
     pub survey: Survey,
     /// By stock and lane. Lane 0 is the stock itself.
     pub instruments: BTreeMap<(u16, u16), [u8; 8]>,
-    /// Highest number of orders that are live at the same time.
+    /// Peak number of live orders.
     pub live_max: usize,
 }
 
-/// Reads the file twice to find this out.
+/// Determines the requirements by reading the file twice.
 pub fn needs(path: &Path, messages_max: u64) -> Result<Needs, ItchError> {
     let survey = survey(&mut ItchFile::open(path)?, messages_max)?;
     let mut recording = ItchRecording::new(ItchFile::open(path)?, survey);
@@ -64,12 +64,12 @@ struct Lanes {
     used: u16,
 }
 
-/// An ITCH file in replay.
+/// An ITCH file being replayed.
 #[derive(Debug)]
 pub struct ItchRecording {
     file: ItchFile,
     survey: Survey,
-    left_out: HashSet<u64>,
+    skipped_orders: HashSet<u64>,
     symbols: HashMap<u16, [u8; 8]>,
     lanes: HashMap<u16, Lanes>,
     instruments: BTreeMap<(u16, u16), [u8; 8]>,
@@ -103,7 +103,7 @@ impl ItchRecording {
         Self {
             file,
             survey,
-            left_out: HashSet::new(),
+            skipped_orders: HashSet::new(),
             symbols: HashMap::new(),
             lanes: HashMap::new(),
             instruments: BTreeMap::new(),
@@ -136,7 +136,7 @@ impl ItchRecording {
             } => {
                 let terms = self.reduce(Event::Execute, order, Some(shares), planner);
                 if let (Some(terms), Some(printed)) = (terms, printed) {
-                    self.counts.printed_elsewhere += u64::from(printed != terms.price);
+                    self.counts.printed_at_other_price += u64::from(printed != terms.price);
                 }
             }
             ItchKind::Cancel { order, shares } => {
@@ -160,19 +160,21 @@ impl ItchRecording {
         }
     }
 
-    /// The order that a message names, if it lives and has these shares. Otherwise the message is skipped.
+    /// Returns the order if it is live with at least this open quantity. Otherwise counts the
+    /// message as skipped.
     fn find(&mut self, order: u64, shares: u32, planner: &Planner) -> Option<FileOrder> {
         let found = planner.book().get(order).copied();
         match found {
             Some(terms) if terms.open >= shares => return found,
             Some(_) => self.counts.skip(Skip::MoreThanOpen),
-            None if self.left_out.contains(&order) => self.counts.skip(Skip::LeftOut),
-            None => self.counts.skip(Skip::BornBeforeFile),
+            None if self.skipped_orders.contains(&order) => self.counts.skip(Skip::OrderSkipped),
+            None => self.counts.skip(Skip::NeverAdded),
         }
         None
     }
 
-    /// Executes or cancels shares of an order; `None`: all. Returns the order as it was before.
+    /// Executes or cancels a quantity of an order, or all of it for `None`. Returns the order's
+    /// previous state.
     fn reduce(
         &mut self,
         event: Event,
@@ -212,7 +214,7 @@ impl ItchRecording {
             // The order stays in the same book, so the venue can replace it.
             return planner.replace(Some(Event::Replace), original, order, shares, price);
         }
-        self.counts.replaces_in_two += 1;
+        self.counts.replaces_split += 1;
         planner.cancel(None, original, before.open);
         self.free_lane(&before);
         let terms = FileOrder {
@@ -227,7 +229,7 @@ impl ItchRecording {
     fn enter(&mut self, event: Event, order: u64, terms: FileOrder, planner: &mut Planner) {
         let is_legal = is_legal(terms.open, terms.price);
         let Some(lane) = is_legal.then(|| self.lane(&terms, planner)).flatten() else {
-            self.left_out.insert(order);
+            self.skipped_orders.insert(order);
             return self.counts.skip(Skip::NotEnterable);
         };
         self.counts.lane(lane);
@@ -238,9 +240,9 @@ impl ItchRecording {
         planner.enter(Some(event), Role::Maker, symbol, order, terms);
     }
 
-    /// The lane for an order, in which it neither trades at once nor executes while another order has priority.
+    /// Selects a lane in which the order is neither marketable nor executes out of priority.
     fn lane(&mut self, terms: &FileOrder, planner: &Planner) -> Option<u16> {
-        if self.survey.out_of_turn.contains(&terms.root) {
+        if self.survey.out_of_priority.contains(&terms.root) {
             let lanes = self.lanes.entry(terms.locate).or_default();
             return lanes.free.pop_first().or_else(|| {
                 let lane = FIRST_SOLO_LANE + lanes.used;
@@ -258,7 +260,7 @@ impl ItchRecording {
         })
     }
 
-    /// The order has ended, so another one may use its lane.
+    /// Releases the lane of a closed order for reuse.
     fn free_lane(&mut self, terms: &FileOrder) {
         if terms.lane >= FIRST_SOLO_LANE {
             let lanes = self.lanes.entry(terms.locate).or_default();
@@ -267,7 +269,7 @@ impl ItchRecording {
     }
 }
 
-/// Returns whether OUCH accepts an order or a chain with these shares at this price.
+/// Returns whether OUCH accepts an order or chain with this quantity and price.
 fn is_legal(shares: u32, price: u64) -> bool {
     (1..=ORDER_QUANTITY_MAX).contains(&shares) && (1..=PRICE_CEILING).contains(&price)
 }
@@ -311,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_lane_has_a_name_of_its_own_that_is_a_symbol() {
+    fn lane_symbols_are_unique_and_valid() {
         let name = |locate, lane| lane_symbol(*b"AAPL    ", locate, lane);
         assert_eq!(name(1, 0), *b"AAPL    ");
         assert_eq!(name(1, 2), *b"#1.2    ");

@@ -1,8 +1,8 @@
 //! Reads ITCH 5.0 files, plain or `.gz`, as a stream.
 //!
-//! The framing is BinaryFILE: a big-endian u16 with the length, then the message. A length of zero or the end of the
-//! file ends it. Messages that change displayed orders are decoded; of the others only the type is returned. A message
-//! whose length does not fit its type is an error.
+//! The framing is BinaryFILE: a big-endian u16 length, then the message. A zero length or EOF ends
+//! the stream. Messages that change displayed orders are decoded; for all other messages only the
+//! type is returned. A length that does not match the message's type is an error.
 
 use flate2::read::MultiGzDecoder;
 use lockstep_record::Side;
@@ -33,7 +33,7 @@ pub enum ItchKind {
         shares: u32,
         printed: Option<u64>,
     },
-    /// `X`: a number of shares is cancelled.
+    /// `X`: a partial cancel.
     Cancel { order: u64, shares: u32 },
     /// `D`: the rest of the order is removed.
     Delete { order: u64 },
@@ -63,9 +63,9 @@ pub struct ItchMessage {
 pub enum ItchError {
     #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: io::Error },
-    #[error("{path} message {number}: the file ends inside it")]
+    #[error("{path} message {number}: the message is truncated")]
     Truncated { path: PathBuf, number: u64 },
-    #[error("{path} message {number}: type `{kind}` has {found} bytes, must have {expected}")]
+    #[error("{path} message {number}: type `{kind}` has {found} bytes, expected {expected}")]
     Length {
         path: PathBuf,
         number: u64,
@@ -96,7 +96,7 @@ impl std::fmt::Debug for ItchFile {
     }
 }
 
-/// Returns whether the name is typical for a file in this format.
+/// Returns whether the file name contains `itch`.
 pub fn is_itch(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.to_ascii_lowercase().contains("itch")
@@ -206,7 +206,8 @@ impl ItchFile {
                     expected,
                 });
             }
-            // The message is from another version of the format. It cannot concern displayed orders.
+            // The message is from another version of the format, and cannot affect displayed
+            // orders.
             Err(itch::ItchError::Empty | itch::ItchError::UnknownType(_)) => {
                 let kind = self.buffer.first().copied().unwrap_or(0);
                 return Ok(ItchMessage {
@@ -232,11 +233,11 @@ impl ItchFile {
     }
 }
 
-/// The part of a message about displayed orders; `None` = nothing.
+/// The message's effect on displayed orders, if any.
 fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> {
     let some = |shares: u32| {
         if shares == 0 {
-            Err("no shares")
+            Err("the quantity is 0")
         } else {
             Ok(shares)
         }
@@ -247,7 +248,7 @@ fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> 
             side: match side {
                 b'B' => Side::Buy,
                 b'S' => Side::Sell,
-                _ => return Err("a side that is neither B nor S"),
+                _ => return Err("the side is neither B nor S"),
             },
             shares: some(shares)?,
             symbol,

@@ -1,16 +1,16 @@
-//! Reads a file once before the replay, to find orders that execute before others with higher priority.
+//! Scans a file before the replay for orders that execute ahead of orders with higher priority.
 //!
-//! No book with price-time priority would do that, so the plan gives each of them a book of its own.
+//! A price-time priority book cannot reproduce that, so the plan gives each of them its own book.
 
 use super::reader::{ItchError, ItchFile, ItchKind};
 use crate::market::book::{FileBook, FileOrder};
 use std::collections::BTreeSet;
 
-/// What the plan must know in advance.
+/// The results of the scan, which the plan needs in advance.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Survey {
-    /// For chains with an order that executes while another has priority: the reference of the first order.
-    pub out_of_turn: BTreeSet<u64>,
+    /// The first order reference of each chain that executes out of priority.
+    pub out_of_priority: BTreeSet<u64>,
 }
 
 /// Reads the file to its end, or up to `messages_max` messages.
@@ -21,7 +21,7 @@ pub fn survey(file: &mut ItchFile, messages_max: u64) -> Result<Survey, ItchErro
         if message.number > messages_max {
             break;
         }
-        // The plan counts messages that do not fit.
+        // Inconsistent messages are ignored here; the plan counts them.
         match message.kind {
             ItchKind::Add {
                 order,
@@ -37,7 +37,7 @@ pub fn survey(file: &mut ItchFile, messages_max: u64) -> Result<Survey, ItchErro
                 if let Some(terms) = book.get(order)
                     && !book.is_first(order)
                 {
-                    survey.out_of_turn.insert(terms.root);
+                    survey.out_of_priority.insert(terms.root);
                 }
                 book.take(order, shares);
             }
@@ -53,7 +53,7 @@ pub fn survey(file: &mut ItchFile, messages_max: u64) -> Result<Survey, ItchErro
                 shares,
                 price,
             } => {
-                // The plan skips a replacement by an order that lives, and keeps the original.
+                // The plan skips a replace whose new reference is live, and keeps the original.
                 if (order == original || book.get(order).is_none())
                     && let Some(before) = book.remove(original)
                 {

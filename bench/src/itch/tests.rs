@@ -21,7 +21,7 @@ const USERS: [[u8; 6]; 3] = [*b"MAKER ", *b"TAKER ", *b"REVEAL"];
 fn options() -> ReplayOptions {
     ReplayOptions {
         mismatches_max: 5,
-        answer_timeout: Duration::from_millis(200),
+        response_timeout: Duration::from_millis(200),
         ..ReplayOptions::default()
     }
 }
@@ -35,7 +35,7 @@ fn venue(needs: &Needs) -> LocalVenue {
 fn replay<L: VenueLink>(path: &Path, needs: &Needs, link: &mut L) -> Report<ItchCounts> {
     let file = ItchFile::open(path).expect("readable");
     let recording = ItchRecording::new(file, needs.survey.clone());
-    run(recording, link, options(), &mut |_| {}).expect("sound")
+    run(recording, link, options(), &mut |_| {}).expect("valid")
 }
 
 /// Writes ITCH messages with their framing.
@@ -112,7 +112,7 @@ impl Recorder {
         *self.counts.entry(event).or_default() += 1;
     }
 
-    /// Trades like a venue. Returns the shares that are left.
+    /// Matches like a venue. Returns the remaining quantity.
     fn aggress(&mut self, symbol: usize, side: Side, limit: u64, mut quantity: u32) -> u32 {
         while quantity > 0 {
             let within = |price: u64| match side {
@@ -141,8 +141,8 @@ impl Recorder {
         0
     }
 
-    /// Enters an order. What does not trade at once rests. An order of the flow may trade, because the flow uses its
-    /// own book.
+    /// Enters an order and rests its remainder. It may trade, because the flow model keeps a
+    /// separate book.
     fn enter(&mut self, symbol: usize, slot: u32, side: Side, price: u64, quantity: u32) {
         let left = self.aggress(symbol, side, price, quantity);
         if left == 0 {
@@ -191,7 +191,8 @@ impl Recorder {
                     return;
                 };
                 let (reference, _, _, open) = self.books[symbol][at];
-                // Any part will do, because only the flow knows how much the chain has executed.
+                // Any quantity will do, because only the model tracks how much the chain has
+                // executed.
                 let removes = if new_total == 0 {
                     open
                 } else {
@@ -239,7 +240,7 @@ fn recorded(seed: u64, events: usize) -> Recorder {
     };
     let mut options = FlowOptions::new(seed, vec![symbol(b'B', 900_000), symbol(b'C', 1_100_000)]);
     options.behaviour.partial_cancel_per_mille = 200;
-    let mut flow = Flow::new(&options).expect("legal");
+    let mut flow = Flow::new(&options).expect("valid");
     let mut recorder = Recorder::default();
     for _ in 0..events {
         let event = flow.next_event();
@@ -249,13 +250,13 @@ fn recorded(seed: u64, events: usize) -> Recorder {
 }
 
 #[test]
-fn a_venues_own_file_comes_back_whole_and_needs_no_lanes() {
+fn reproduces_a_venue_file_without_lanes() {
     let folder = tempfile::tempdir().expect("temporary folder");
     for seed in 1..=4 {
         let recorder = recorded(seed, 8_000);
         let path = recorder.writer.save(&folder);
-        let needs = needs(&path, u64::MAX).expect("sound");
-        assert!(needs.survey.out_of_turn.is_empty());
+        let needs = needs(&path, u64::MAX).expect("valid");
+        assert!(needs.survey.out_of_priority.is_empty());
         assert_eq!(needs.instruments.len(), 2);
         let mut venue = venue(&needs);
         let report = replay(&path, &needs, &mut venue);
@@ -268,17 +269,17 @@ fn a_venues_own_file_comes_back_whole_and_needs_no_lanes() {
             "{report}"
         );
         assert!(report.plan.skipped.is_empty());
-        venue.machine().check_invariants().expect("sound books");
+        venue.machine().check_invariants().expect("valid books");
         assert_eq!(venue.machine().open_order_count(), 0, "cleaned up");
     }
 }
 
 #[test]
-fn the_sample_file_comes_back_whole() {
+fn reproduces_the_sample_file() {
     let Some(path) = lockstep_testkit::test_data::file("data/ritch_example_framed.itch.gz") else {
         return;
     };
-    let needs = needs(&path, u64::MAX).expect("sound");
+    let needs = needs(&path, u64::MAX).expect("valid");
     let mut venue = venue(&needs);
     let report = replay(&path, &needs, &mut venue);
     println!("{report}");
@@ -293,7 +294,7 @@ fn the_sample_file_comes_back_whole() {
     // All other messages: trades with hidden orders, orders that the file never added, the beginning and end of the
     // day.
     assert_eq!(report.plan.skipped[&Skip::HiddenTrade], 5_000);
-    assert_eq!(report.plan.skipped[&Skip::BornBeforeFile], 117);
+    assert_eq!(report.plan.skipped[&Skip::NeverAdded], 117);
     let others: u64 = report.plan.skipped.values().sum();
     assert_eq!(others + report.compared.events(), 12_012);
     assert!(report.compared.open_orders > 3_000, "{report}");
@@ -303,7 +304,7 @@ fn the_sample_file_comes_back_whole() {
 
 /// A file that no matching engine has written: crossing orders, executions in the wrong order, unknown orders.
 #[test]
-fn what_no_book_could_hold_is_reproduced_in_lanes_and_counted() {
+fn reproduces_impossible_events_in_lanes() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let mut writer = Writer::default();
     writer.add(1, 1, Side::Buy, 100, 10_000);
@@ -318,14 +319,14 @@ fn what_no_book_could_hold_is_reproduced_in_lanes_and_counted() {
     writer.add(1, 7, Side::Sell, 5, 10_100);
     writer.replace(1, 7, 8, 5, 7_000); // would trade with 5: another lane
     writer.execute(1, 99, 1); // never added
-    writer.cancel(1, 5, 1_000); // more shares than are open
+    writer.cancel(1, 5, 1_000); // exceeds the open quantity
     writer.add(1, 5, Side::Buy, 1, 1); // reference in use
     writer.add(1, 9, Side::Buy, 2_000_000, 8_000); // beyond the limits of OUCH
     writer.delete(1, 9);
     writer.cancel(1, 2, 60); // everything that is left
     writer.message(b'?', 1, &[b"unknown"]);
     let path = writer.save(&folder);
-    let needs = needs(&path, u64::MAX).expect("sound");
+    let needs = needs(&path, u64::MAX).expect("valid");
     let mut venue = venue(&needs);
     let report = replay(&path, &needs, &mut venue);
     assert!(report.is_clean(), "{report}");
@@ -339,17 +340,17 @@ fn what_no_book_could_hold_is_reproduced_in_lanes_and_counted() {
     let lanes = (
         plan.orders_in_stock,
         plan.orders_crossing,
-        plan.orders_out_of_turn,
+        plan.orders_out_of_priority,
     );
     assert_eq!(lanes, (2, 2, 2), "{report}");
-    assert_eq!(plan.replaces_in_two, 1);
+    assert_eq!(plan.replaces_split, 1);
     let skipped: Vec<_> = plan.skipped.iter().map(|(why, n)| (*why, *n)).collect();
     assert_eq!(
         skipped,
         [
             (Skip::Other('?'), 1),
-            (Skip::BornBeforeFile, 1),
-            (Skip::LeftOut, 1),
+            (Skip::NeverAdded, 1),
+            (Skip::OrderSkipped, 1),
             (Skip::NotEnterable, 1),
             (Skip::MoreThanOpen, 1),
             (Skip::Duplicate, 1),
@@ -358,8 +359,9 @@ fn what_no_book_could_hold_is_reproduced_in_lanes_and_counted() {
     assert_eq!(report.compared.open_orders, 4);
 }
 
-/// The survey once removed an order whose replacement had a reference in use, while the plan skips such a message and
-/// keeps the order. So the plan did not expect that order to have priority, and blamed the venue for its execution.
+/// Regression: the survey removed an order whose replacement had a reference in use, whereas the
+/// plan skips that message and keeps the order. The plan then did not expect the order to have
+/// priority, and reported its execution as a mismatch.
 #[test]
 fn an_order_whose_replacement_is_skipped_keeps_its_priority() {
     let folder = tempfile::tempdir().expect("temporary folder");
@@ -370,24 +372,24 @@ fn an_order_whose_replacement_is_skipped_keeps_its_priority() {
     writer.replace(1, 1, 3, 50, 9_500);
     writer.execute(1, 2, 10);
     let path = writer.save(&folder);
-    let needs = needs(&path, u64::MAX).expect("sound");
+    let needs = needs(&path, u64::MAX).expect("valid");
     let report = replay(&path, &needs, &mut venue(&needs));
     assert!(report.is_clean(), "{report}");
     assert_eq!(report.plan.skipped[&Skip::Duplicate], 1, "{report}");
-    assert_eq!(report.plan.orders_out_of_turn, 1, "{report}");
+    assert_eq!(report.plan.orders_out_of_priority, 1, "{report}");
 }
 
-/// How a faulty venue changes one of its answers.
+/// How a faulty venue changes one of its responses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
-    /// One byte of the answer's shares or price is wrong.
+    /// Flips a bit in the response's byte at this offset.
     OtherByte(usize),
     Drops,
     Repeats,
     Garbage,
 }
 
-/// A venue that damages one answer of each type, from the hundredth on.
+/// A venue that corrupts one response: the `left`th of type `letter`.
 struct Faulty {
     venue: LocalVenue,
     letter: u8,
@@ -401,8 +403,8 @@ impl VenueLink for Faulty {
         self.venue.submit(session, message)
     }
 
-    fn poll(&mut self, answer: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
-        while let Some((session, mut bytes)) = self.venue.take_answer() {
+    fn poll(&mut self, response: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
+        while let Some((session, mut bytes)) = self.venue.take_response() {
             let is_chosen = bytes[0] == self.letter && self.left == 1;
             self.left -= u32::from(bytes[0] == self.letter && self.left > 0);
             match self.fault {
@@ -421,17 +423,17 @@ impl VenueLink for Faulty {
         }
         let count = self.queue.len();
         while let Some((session, bytes)) = self.queue.pop_front() {
-            answer(session, &bytes);
+            response(session, &bytes);
         }
         Ok(count)
     }
 }
 
 #[test]
-fn every_planted_fault_is_found() {
+fn detects_every_injected_fault() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let path = recorded(9, 4_000).writer.save(&folder);
-    let needs = needs(&path, u64::MAX).expect("sound");
+    let needs = needs(&path, u64::MAX).expect("valid");
     let run_with = |letter, fault, left| {
         let mut faulty = Faulty {
             venue: venue(&needs),
@@ -443,8 +445,8 @@ fn every_planted_fault_is_found() {
         let report = replay(&path, &needs, &mut faulty);
         (report, faulty.left)
     };
-    // Offsets of the last bytes of shares and price in each answer (order of fields: type, timestamp 8, UserRefNum 4,
-    // …).
+    // Offsets of the last bytes of quantity and price in each response (field order: type,
+    // timestamp 8, UserRefNum 4, …).
     let spots: [(u8, &[usize]); 4] = [
         (b'A', &[12, 13, 17, 33]),
         (b'E', &[12, 16, 24, 33]),
@@ -456,16 +458,16 @@ fn every_planted_fault_is_found() {
         let faults = bytes.iter().map(|at| Fault::OtherByte(*at));
         for fault in faults.chain([Fault::Drops, Fault::Repeats, Fault::Garbage]) {
             let (report, left) = run_with(letter, fault, 100);
-            assert_eq!(left, 0, "no hundredth answer of that type");
+            assert_eq!(left, 0, "no hundredth response of that type");
             let what = char::from(letter);
-            assert!(!report.is_clean(), "{what} {fault:?} was not found");
+            assert!(!report.is_clean(), "{what} {fault:?} was not detected");
             found += 1;
         }
     }
     assert_eq!(found, 28);
     assert!(
         run_with(b'A', Fault::Drops, 0).0.is_clean(),
-        "no fault, no finding"
+        "a run without faults must be clean"
     );
 }
 
@@ -484,7 +486,7 @@ fn a_silent_venue_ends_the_replay() {
     let mut writer = Writer::default();
     writer.add(1, 1, Side::Buy, 1, 100);
     let path = writer.save(&folder);
-    let needs = needs(&path, u64::MAX).expect("sound");
+    let needs = needs(&path, u64::MAX).expect("valid");
     let report = replay(&path, &needs, &mut Silent);
     assert_eq!(report.ended, Ended::Silent { row: 1 });
     assert!(!report.is_clean());
@@ -501,12 +503,12 @@ fn read_all(bytes: &[u8]) -> Result<Vec<ItchKind>, ItchError> {
 }
 
 #[test]
-fn damaged_files_are_errors_that_name_the_message() {
+fn corrupt_files_report_the_message_number() {
     let mut writer = Writer::default();
     writer.delete(1, 7);
     writer.delete(1, 8);
     let whole = writer.bytes;
-    assert_eq!(read_all(&whole).expect("sound").len(), 2);
+    assert_eq!(read_all(&whole).expect("valid").len(), 2);
     for cut in 1..whole.len() {
         let read = read_all(&whole[..cut]);
         let is_boundary = cut == whole.len() / 2;

@@ -1,7 +1,8 @@
-//! Compares a venue with the baseline: the same client puts the same load on the venue and on an echo server, in turns.
+//! Compares a venue with the baseline: one client applies the same load to the venue and to an echo
+//! server, interleaved.
 //!
-//! Slow answers of the echo server come from the machine, the network and the client. Only what the venue adds to them
-//! is its own cost.
+//! The echo server's tail latency comes from the host, the network and the client. Only the excess
+//! over it is the venue's own cost.
 
 use super::report::{LoadOutcome, LoadReport, SLOW_NS, invalid_runs, write_runs};
 use super::run::{LoadError, LoadOptions, Pace, run};
@@ -17,7 +18,7 @@ use serde::Serialize;
 use std::fmt;
 use std::io;
 
-/// Highest number of rounds.
+/// Maximum number of rounds.
 pub const ROUNDS_MAX: usize = 100;
 
 /// A ratio in thousandths: 1250 is 1.25 times.
@@ -31,7 +32,7 @@ pub struct LatencyRatio {
     pub ratio_per_mille: PerMille,
 }
 
-/// Median rates of answers, and their ratio.
+/// Median response rates, and their ratio.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Throughput {
     pub venue_per_s: u64,
@@ -39,26 +40,27 @@ pub struct Throughput {
     pub ratio_per_mille: PerMille,
 }
 
-/// Number of answers that took longer than `slower_than_ns`, in a million, over all rounds.
+/// Responses slower than `slower_than_ns`, in parts per million, over all rounds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct TailShare {
     pub slower_than_ns: u64,
     pub venue_ppm: u64,
-    /// The number for the echo server, which would remain if the venue did nothing else than echo.
+    /// The same for the echo server.
     pub baseline_ppm: u64,
-    /// Share of the venue's slow answers that exceeds the echo server's, in thousandths. The host causes the others.
+    /// Proportion of the venue's slow responses in excess of the echo server's, in thousandths. The
+    /// host causes the rest.
     pub own_per_mille: PerMille,
 }
 
-/// Results of venue and echo server, measured in turns.
+/// Results of interleaved venue and echo server runs.
 #[derive(Clone, Debug, Serialize)]
 pub struct BaselineReport {
-    /// Answers a second. For a closed loop this is the throughput.
+    /// Responses per second. For a closed loop this is the throughput.
     pub throughput: Throughput,
     pub p50: LatencyRatio,
     pub p99: LatencyRatio,
     pub p99_9: LatencyRatio,
-    /// How many slow answers the venue itself causes.
+    /// The venue's own share of the latency tail.
     pub tail: Vec<TailShare>,
     /// Number of segment changes in all rounds. None without a counters file.
     pub segment_changes: Option<u64>,
@@ -68,7 +70,7 @@ pub struct BaselineReport {
     pub half: Option<HalfReport>,
 }
 
-/// A venue at half of its highest throughput, in an open loop.
+/// A venue at half of its maximum throughput, in an open loop.
 #[derive(Clone, Debug, Serialize)]
 pub struct HalfReport {
     pub offered_per_s: u64,
@@ -83,7 +85,7 @@ pub struct HalfReport {
 impl BaselineReport {
     fn new(venue: Vec<LoadReport>, baseline: Vec<LoadReport>) -> Self {
         let against = |pick: fn(&LoadReport) -> u64| against(&venue, &baseline, pick);
-        let rate = |report: &LoadReport| report.answered_per_s;
+        let rate = |report: &LoadReport| report.completed_per_s;
         let (venue_per_s, baseline_per_s) = (
             median(venue.iter().map(rate)),
             median(baseline.iter().map(rate)),
@@ -141,50 +143,51 @@ impl BaselineReport {
 
 /// Which side is measured next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Turn {
+pub enum Subject {
     Venue,
     Baseline,
 }
 
-/// Runs `options` with the venue and, between these runs, with an echo server started as `echo` says. It should have
-/// the core, idle strategy and driver of the venue's gateway.
+/// Runs `options` against the venue, interleaved with an echo server configured by `echo`. That
+/// should have the core, idle strategy and driver of the venue's order entry agent.
 ///
-/// `turn` is called before each run. Two servers that spin on one core halve each other's speed. So `turn` must keep
-/// the venue off the core while the echo server is measured: stop its process, and continue it for the venue's turn.
+/// `switch_to` is called before each run. Two servers that spin on one core halve each other's
+/// speed, so it must suspend the venue's process while the echo server is measured, and resume it
+/// afterwards.
 pub fn against_baseline(
     options: &LoadOptions,
     echo: &EchoOptions,
     rounds: usize,
-    turn: &mut dyn FnMut(Turn) -> io::Result<()>,
+    switch_to: &mut dyn FnMut(Subject) -> io::Result<()>,
 ) -> Result<BaselineReport> {
-    let outcome = take_turns(options, echo, rounds, turn);
-    // Whatever happened, the venue must not stay stopped.
-    turn(Turn::Venue).map_err(signal_error)?;
+    let outcome = interleave(options, echo, rounds, switch_to);
+    // Resumes the venue even after an error.
+    switch_to(Subject::Venue).map_err(signal_error)?;
     let (venue, baseline) = outcome?;
     Ok(BaselineReport::new(venue, baseline))
 }
 
 fn signal_error(error: io::Error) -> anyhow::Error {
-    anyhow!("cannot stop or continue the venue: {error}")
+    anyhow!("cannot suspend or resume the venue: {error}")
 }
 
-fn take_turns(
+fn interleave(
     options: &LoadOptions,
     echo: &EchoOptions,
     rounds: usize,
-    turn: &mut dyn FnMut(Turn) -> io::Result<()>,
+    switch_to: &mut dyn FnMut(Subject) -> io::Result<()>,
 ) -> Result<(Vec<LoadReport>, Vec<LoadReport>)> {
     let (mut venue, mut baseline) = (Vec::new(), Vec::new());
     for _ in progress::track("rounds", 0..rounds.clamp(1, ROUNDS_MAX)) {
-        turn(Turn::Venue).map_err(signal_error)?;
+        switch_to(Subject::Venue).map_err(signal_error)?;
         venue.push(run(options)?.report);
-        turn(Turn::Baseline).map_err(signal_error)?;
+        switch_to(Subject::Baseline).map_err(signal_error)?;
         baseline.push(run_baseline(options, echo)?.report);
     }
     Ok((venue, baseline))
 }
 
-/// Runs the load once with an echo server, which ends afterwards.
+/// Runs the load once against a temporary echo server.
 pub fn run_baseline(options: &LoadOptions, echo: &EchoOptions) -> Result<LoadOutcome> {
     let server = EchoServer::start(*echo)?;
     let options = LoadOptions {
@@ -203,15 +206,15 @@ pub fn run_baseline(options: &LoadOptions, echo: &EchoOptions) -> Result<LoadOut
     Ok(run(&options)?)
 }
 
-/// For each limit, how many slow answers the venue itself causes.
+/// The venue's own share of the slow responses, for each threshold.
 fn tail(venue: &[LoadReport], baseline: &[LoadReport]) -> Vec<TailShare> {
     let ppm = |reports: &[LoadReport], at: usize| {
         let slow: u64 = reports.iter().map(|report| report.slower[at]).sum();
         let all: u64 = reports.iter().map(|report| report.all.count).sum();
         slow.saturating_mul(1_000_000) / all.max(1)
     };
-    let shares = SLOW_NS.into_iter().enumerate();
-    shares
+    let thresholds = SLOW_NS.into_iter().enumerate();
+    thresholds
         .map(|(at, ns)| TailShare::new(ns, ppm(venue, at), ppm(baseline, at)))
         .collect()
 }
@@ -332,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_answers_of_the_echo_server_are_not_counted_for_the_venue() {
+    fn baseline_tail_is_not_attributed_to_the_venue() {
         let own = |venue, baseline| TailShare::new(50_000, venue, baseline).own_per_mille;
         assert_eq!(own(1_000, 250), 750);
         assert_eq!(own(1_000, 0), 1_000);

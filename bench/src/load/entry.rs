@@ -1,4 +1,4 @@
-//! Connects sessions, logs them in, and asks for their next order numbers.
+//! Connects sessions, logs them in, and queries their next user references.
 
 use super::recorder::{Ready, Recorder};
 use super::run::LoadError;
@@ -9,12 +9,13 @@ use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Time limit for the logins.
+/// Login timeout.
 const LOGIN_NS_MAX: u64 = 20_000_000_000;
 /// Longest sleep while nothing arrives.
 const PARK_MAX: Duration = Duration::from_millis(1);
 
-/// Adds `logins` as the client's sessions, in their order. Waits until each knows its next order number.
+/// Adds `logins` as the client's sessions, in order. Waits until each has received its next user
+/// reference.
 pub(super) fn enter(
     client: &mut Client<AnyDriver>,
     recorder: &mut Recorder,
@@ -27,7 +28,7 @@ pub(super) fn enter(
     }
     let clock = client.clock();
     let deadline_ns = clock.now_ns() + LOGIN_NS_MAX;
-    let mut asked = vec![false; logins.len()];
+    let mut queried = vec![false; logins.len()];
     loop {
         client.flush();
         let work = client.poll(recorder);
@@ -35,7 +36,7 @@ pub(super) fn enter(
             let user = user_name(&logins[session]);
             return Err(LoadError::Ended { session, user, why });
         }
-        let waiting = ask_numbers(client, recorder, &mut asked);
+        let waiting = query_user_refs(client, recorder, &mut queried);
         if waiting == 0 {
             return Ok(());
         }
@@ -53,15 +54,19 @@ pub(super) fn user_name(login: &Login) -> String {
     String::from_utf8_lossy(login.user.as_bytes()).into_owned()
 }
 
-/// Asks once for the next number of each logged-in session. Returns how many sessions are not ready.
-fn ask_numbers(client: &mut Client<AnyDriver>, recorder: &Recorder, asked: &mut [bool]) -> usize {
+/// Sends one account query for each logged-in session. Returns how many sessions are not ready.
+fn query_user_refs(
+    client: &mut Client<AnyDriver>,
+    recorder: &Recorder,
+    queried: &mut [bool],
+) -> usize {
     let mut query = [0; 8];
     let length = encode_account_query(&mut query);
     let now_ns = client.clock().now_ns();
     let mut waiting = 0;
-    for (session, asked) in asked.iter_mut().enumerate() {
-        if recorder.ready[session] == Ready::LoggedIn && !*asked {
-            *asked = client.send(session, &query[..length], now_ns).is_ok();
+    for (session, queried) in queried.iter_mut().enumerate() {
+        if recorder.ready[session] == Ready::LoggedIn && !*queried {
+            *queried = client.send(session, &query[..length], now_ns).is_ok();
         }
         waiting += usize::from(!matches!(recorder.ready[session], Ready::At(_)));
     }

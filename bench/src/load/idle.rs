@@ -1,7 +1,7 @@
 //! Sessions that only stay logged in while others are measured.
 //!
-//! They have their own driver. It runs only while no measured request is waiting for an answer or due soon, so that its
-//! work does not count as a cost of the venue.
+//! They have their own driver. It is only polled while no measured request is in flight or due
+//! soon, so that its work is not attributed to the venue.
 
 use super::entry;
 use super::recorder::Recorder;
@@ -10,14 +10,14 @@ use crate::measure::clock::Clock;
 use lockstep_client::Client;
 use lockstep_net::{AnyDriver, Limits};
 
-/// Time between two turns.
-const TURN_NS: u64 = 250_000;
-/// These sessions get no turn if a measured request is due earlier than this …
+/// Poll interval.
+const POLL_INTERVAL_NS: u64 = 250_000;
+/// The sessions are not polled if a measured request is due within this time.
 const QUIET_NS: u64 = 25_000;
-/// … unless they have waited for this time. Under a load without quiet moments they must stay logged in.
+/// After this delay they are polled anyway, so that they stay logged in under a load without gaps.
 const OVERDUE_NS: u64 = 10_000_000;
-/// Highest number of events in a turn, so that it is short. These are the venue's heartbeats.
-const EVENTS_PER_TURN_MAX: u32 = 8;
+/// Event budget per poll, which keeps it short. The events are the venue's heartbeats.
+const EVENTS_PER_POLL_MAX: u32 = 8;
 
 pub(super) struct IdleSessions {
     client: Client<AnyDriver>,
@@ -26,12 +26,12 @@ pub(super) struct IdleSessions {
 }
 
 impl IdleSessions {
-    /// Logs them in.
+    /// Logs the sessions in.
     pub(super) fn enter(options: &LoadOptions) -> Result<Self, LoadError> {
         let logins = &options.idle_logins;
         let limits = Limits {
             connections_max: logins.len().max(1) as u32,
-            events_per_poll_max: EVENTS_PER_TURN_MAX,
+            events_per_poll_max: EVENTS_PER_POLL_MAX,
             ..Limits::default()
         };
         let driver = AnyDriver::new(options.driver, &limits)?;
@@ -45,10 +45,10 @@ impl IdleSessions {
         })
     }
 
-    /// Called in every cycle of the measuring loop, with the number of unanswered measured requests and the time until
-    /// the next one is due.
+    /// Called in every cycle of the measuring loop, with the number of measured requests in flight
+    /// and the time until the next one is due.
     #[inline]
-    pub(super) fn turn(
+    pub(super) fn poll(
         &mut self,
         options: &LoadOptions,
         now_ns: u64,
@@ -59,7 +59,7 @@ impl IdleSessions {
         if now_ns < self.due_ns || !(is_quiet || now_ns >= self.due_ns + OVERDUE_NS) {
             return Ok(());
         }
-        self.due_ns = now_ns + TURN_NS;
+        self.due_ns = now_ns + POLL_INTERVAL_NS;
         self.client.flush();
         self.client.poll(&mut self.recorder);
         match self.recorder.ended() {

@@ -1,13 +1,13 @@
-//! Latency over time: the measured time in intervals of equal length, each with its own histogram.
+//! Latency over time: the measurement is split into equal intervals, each with its own histogram.
 //!
-//! All histograms are created and touched before the run, so recording allocates nothing and causes no page fault. A
-//! request counts in the interval in which it was due.
+//! All histograms are allocated and prefaulted before the run, so recording causes no allocation or
+//! page fault. A request counts in the interval in which it was due.
 
 use super::recorder::Span;
 use crate::measure::latency::{Latency, Summary};
 use serde::Serialize;
 
-/// Highest number of intervals. Each needs 0.2 MB.
+/// Maximum number of intervals. Each needs 0.2 MB.
 pub const INTERVALS_MAX: u64 = 100;
 /// Shortest interval.
 const INTERVAL_NS_MIN: u64 = 10_000_000;
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_long_spans_have_a_sensible_number_of_pieces() {
+    fn interval_count_is_bounded() {
         assert_eq!(Intervals::new(0).latencies.len(), 1);
         assert_eq!(Intervals::new(25_000_000).latencies.len(), 3);
         assert_eq!(Intervals::new(3_600_000_000_000).latencies.len(), 100);

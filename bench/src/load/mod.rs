@@ -1,23 +1,25 @@
 //! The load generator: sends requests to a venue, in an open or closed loop, and measures the latency of each.
 //!
 //! ```text
-//! stream    the requests of a session, from mix and seed alone
-//! session   requests in flight and their answers
-//! recorder  histograms, counts, lateness
-//! schedule  when requests are due
-//! entry     sessions on their way in
-//! run       the loop: due times, sending, answers
-//! idle      sessions beside that only stay logged in      neighbours  … that behave badly
-//! intervals latency over time
-//! server    the venue's counters beside      threads  what its threads cost the kernel
-//! report    figures, their setting, and whether they are valid
-//! baseline  a venue against the echo server, interleaved
-//! isolation a session alone and with noisy neighbours, interleaved
-//! sweep     one rate after another, up to the knee
+//! stream      a session's requests, determined by mix and seed
+//! session     requests in flight and their responses
+//! recorder    histograms, counts, send delay
+//! schedule    when requests are due
+//! entry       connecting and logging in
+//! run         the main loop: due times, sending, responses
+//! idle        background sessions that only stay logged in
+//! neighbours  background sessions that misbehave
+//! intervals   latency over time
+//! server      the venue's counters
+//! threads     context switches and page faults of the venue's threads
+//! report      figures, their setting, and whether they are valid
+//! baseline    a venue against the echo server, interleaved
+//! isolation   a session with and without noisy neighbours, interleaved
+//! sweep       increasing rates, up to the knee
 //! ```
-//! Latency runs from the time at which a request was *due*. So a stalled venue or a stalled generator cannot hide its
-//! queue (no coordinated omission). The generator also measures how late it sends, and calls a run invalid if that may
-//! have changed the figures.
+//! Latency runs from the time at which a request was *due*, so a stalled venue or generator cannot
+//! hide its queue (no coordinated omission). The generator also measures its own send delay, and
+//! marks a run invalid if that may have affected the figures.
 
 pub mod baseline;
 mod entry;

@@ -1,13 +1,15 @@
-//! Bad neighbours: sessions that disturb a venue while others are measured.
+//! Noisy neighbours: sessions that disturb a venue while other sessions are measured.
 //!
 //! ```text
-//! flooders         send as fast as the venue takes it, each with a deep window of unanswered requests
-//! stalled readers  log in, send on, never read: first until the venue cannot send to them any more
-//! login floods     connections that log in with a wrong password, again as soon as they are refused
+//! flooders         send as fast as the venue accepts, each with many requests in flight
+//! stalled readers  log in and keep sending, but never read, so that the venue's send buffer fills
+//! up
+//! login floods     log in with a wrong password, and reconnect as soon as they are rejected
 //! ```
-//! They share the thread of the generator, because there may be no other core. So they run only while no measured
-//! request is waiting for an answer or due soon. A flooder has enough unanswered requests to keep the venue busy
-//! meanwhile. If these run low, it sends more in spite of the measurement, and this is counted (`fed_beside`).
+//! They share the generator's thread, because there may be no spare core, so they are only polled
+//! while no measured request is in flight or due soon. A flooder has enough requests in flight to
+//! keep the venue busy meanwhile. If these run low, it is polled anyway, which `forced_polls`
+//! counts.
 
 use super::entry;
 use super::recorder::Recorder;
@@ -25,20 +27,21 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A neighbour gets no turn if a measured request is due earlier than this.
+/// Neighbours are not polled if a measured request is due within this time.
 pub(super) const QUIET_NS: u64 = 40_000;
-/// Number of requests that flooders send in one turn.
+/// Send budget of a flooder per poll.
 const FLOOD_SENDS_MAX: usize = 32;
-/// If a flooder has fewer unanswered requests than this part of its window, it sends more at once.
+/// Flooders are polled immediately when their requests in flight drop below the window divided by
+/// this.
 const FLOOD_LOW_PART: usize = 4;
-/// Number of requests that a stalled reader sends before the measurement. The answers do not fit into the socket
-/// buffers.
+/// Number of requests that a stalled reader sends before the measurement: enough for the responses
+/// to overflow the socket buffers.
 pub const STALL_REQUESTS: usize = 150_000;
-/// Time limit for this.
+/// Timeout for sending those requests.
 const STALL_NS_MAX: u64 = 10_000_000_000;
-/// Time between two later requests of a stalled reader.
+/// Interval between a stalled reader's later requests.
 const STALLED_INTERVAL_NS: u64 = 1_000_000;
-/// Time limit for the neighbours' last answers.
+/// Timeout for the neighbours' last responses.
 const LEAVE_NS_MAX: u64 = 10_000_000_000;
 const WAIT: Duration = Duration::from_millis(1);
 
@@ -46,14 +49,14 @@ const WAIT: Duration = Duration::from_millis(1);
 #[derive(Clone, Debug, Default)]
 pub struct NeighbourOptions {
     pub flooders: Vec<Login>,
-    /// Number of unanswered requests of each flooder.
+    /// Requests in flight per flooder.
     pub flood_window: usize,
     pub stalled_readers: Vec<Login>,
     /// Number of requests that each stalled reader sends before the measurement.
     pub stall_requests: usize,
     /// Number of connections that log in with a wrong password at the same time.
     pub login_floods: usize,
-    /// The wrong login.
+    /// The credentials that login floods use.
     pub wrong_login: Option<Login>,
 }
 
@@ -62,26 +65,27 @@ pub struct NeighbourOptions {
 pub struct NeighbourCounts {
     pub flooders: usize,
     pub flood_window: usize,
-    /// Rate of answers to flooders, over the whole run.
-    pub flood_answered_per_s: u64,
+    /// Rate of responses to flooders, over the whole run.
+    pub flood_completed_per_s: u64,
     pub stalled_readers: usize,
     pub stalled_sent: u64,
     pub login_floods: usize,
     /// Rate of refused logins.
     pub logins_refused_per_s: u64,
-    /// Number of the neighbours' turns, and how many of them took place while a measured request was unanswered.
-    pub turns: u64,
-    pub fed_beside: u64,
+    /// How often the neighbours were polled, and how many of these polls happened while a measured
+    /// request was in flight.
+    pub polls: u64,
+    pub forced_polls: u64,
 }
 
 impl fmt::Display for NeighbourCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "beside:")?;
+        write!(f, "neighbours:")?;
         if self.flooders > 0 {
             write!(
                 f,
-                " {} flooder(s) of window {}, {} answers/s ·",
-                self.flooders, self.flood_window, self.flood_answered_per_s
+                " {} flooder(s) with {} in flight, {} responses/s ·",
+                self.flooders, self.flood_window, self.flood_completed_per_s
             )?;
         }
         if self.stalled_readers > 0 {
@@ -100,8 +104,8 @@ impl fmt::Display for NeighbourCounts {
         }
         write!(
             f,
-            " {} turns, {} of them while a measured request was unanswered",
-            self.turns, self.fed_beside
+            " {} polls, {} of them while a measured request was in flight",
+            self.polls, self.forced_polls
         )
     }
 }
@@ -118,7 +122,7 @@ impl NeighbourOptions {
 
 /// The neighbours of one run.
 pub(super) struct Neighbours {
-    crowds: Vec<Box<dyn Crowd>>,
+    kinds: Vec<Box<dyn NeighbourKind>>,
     counts: NeighbourCounts,
     clock: Clock,
     began_ns: u64,
@@ -126,14 +130,14 @@ pub(super) struct Neighbours {
 }
 
 /// One kind of neighbour.
-trait Crowd {
-    /// Runs one short turn.
-    fn turn(&mut self, now_ns: u64) -> Result<(), LoadError>;
-    /// Returns whether it cannot wait for a quiet moment.
+trait NeighbourKind {
+    /// Does a small, bounded amount of work.
+    fn poll(&mut self, now_ns: u64) -> Result<(), LoadError>;
+    /// Returns whether it must be polled even while a measured request is in flight.
     fn is_low(&self) -> bool {
         false
     }
-    /// Leaves the venue as it was before, as far as possible.
+    /// Disconnects and restores the venue's previous state as far as possible.
     fn leave(&mut self) -> Result<(), LoadError>;
     fn count(&self, counts: &mut NeighbourCounts, elapsed_ns: u64);
 }
@@ -144,16 +148,16 @@ impl Neighbours {
         options: &LoadOptions,
         neighbours: &NeighbourOptions,
     ) -> Result<Self, LoadError> {
-        let mut crowds: Vec<Box<dyn Crowd>> = Vec::new();
-        // This order ensures that they do not keep each other out.
+        let mut kinds: Vec<Box<dyn NeighbourKind>> = Vec::new();
+        // In this order, no kind of neighbour prevents a later one from logging in.
         if !neighbours.stalled_readers.is_empty() {
             let set = Senders::enter(options, &neighbours.stalled_readers, 1 << 20)?;
-            crowds.push(Box::new(Stalled::stall(set, neighbours.stall_requests)?));
+            kinds.push(Box::new(Stalled::stall(set, neighbours.stall_requests)?));
         }
         if !neighbours.flooders.is_empty() {
             let window = neighbours.flood_window.max(1);
             let set = Senders::enter(options, &neighbours.flooders, window)?;
-            crowds.push(Box::new(Flood {
+            kinds.push(Box::new(Flood {
                 set,
                 window,
                 next: 0,
@@ -166,11 +170,11 @@ impl Neighbours {
                 legal: "one that the venue refuses",
             })?;
             let flood = LoginFlood::new(options, login, neighbours.login_floods)?;
-            crowds.push(Box::new(flood));
+            kinds.push(Box::new(flood));
         }
         let clock = Clock::start();
         Ok(Self {
-            crowds,
+            kinds,
             counts: NeighbourCounts {
                 flooders: neighbours.flooders.len(),
                 flood_window: neighbours.flood_window,
@@ -184,35 +188,35 @@ impl Neighbours {
         })
     }
 
-    /// Called in every cycle of the measuring loop, with the number of unanswered measured requests and the time until
-    /// the next one is due.
+    /// Called in every cycle of the measuring loop, with the number of measured requests in flight
+    /// and the time until the next one is due.
     #[inline]
-    pub(super) fn turn(&mut self, outstanding: usize, ahead_ns: u64) -> Result<(), LoadError> {
+    pub(super) fn poll(&mut self, outstanding: usize, ahead_ns: u64) -> Result<(), LoadError> {
         if ahead_ns < QUIET_NS {
             return Ok(());
         }
-        self.next = (self.next + 1) % self.crowds.len().max(1);
-        let Some(crowd) = self.crowds.get_mut(self.next) else {
+        self.next = (self.next + 1) % self.kinds.len().max(1);
+        let Some(kind) = self.kinds.get_mut(self.next) else {
             return Ok(());
         };
         if outstanding > 0 {
-            if !crowd.is_low() {
+            if !kind.is_low() {
                 return Ok(());
             }
-            self.counts.fed_beside += 1;
+            self.counts.forced_polls += 1;
         }
-        self.counts.turns += 1;
-        crowd.turn(self.clock.now_ns())
+        self.counts.polls += 1;
+        kind.poll(self.clock.now_ns())
     }
 
     pub(super) fn leave(mut self) -> Result<NeighbourCounts, LoadError> {
         let elapsed_ns = (self.clock.now_ns() - self.began_ns).max(1);
-        for crowd in &self.crowds {
-            crowd.count(&mut self.counts, elapsed_ns);
+        for kind in &self.kinds {
+            kind.count(&mut self.counts, elapsed_ns);
         }
-        // The neighbours that keep others out leave first.
-        for crowd in self.crowds.iter_mut().rev() {
-            crowd.leave()?;
+        // Reverse order: neighbours that block other sessions disconnect first.
+        for kind in self.kinds.iter_mut().rev() {
+            kind.leave()?;
         }
         Ok(self.counts)
     }
@@ -289,14 +293,14 @@ impl Senders {
         }
     }
 
-    /// Cancels resting orders. With `answered`, waits for every answer.
-    fn clean_up(&mut self, answered: bool) -> Result<(), LoadError> {
+    /// Cancels resting orders. With `awaits_responses`, waits for every response.
+    fn clean_up(&mut self, awaits_responses: bool) -> Result<(), LoadError> {
         let clock = self.client.clock();
         let deadline_ns = clock.now_ns() + LEAVE_NS_MAX;
-        let waits = |set: &Self| answered && set.recorder.outstanding() > 0;
+        let waits = |set: &Self| awaits_responses && set.recorder.outstanding() > 0;
         let mut message = [0; REQUEST_LENGTH_MAX];
         for session in 0..self.streams.len() {
-            // A request that was written but never sent belongs to an order that does not exist.
+            // A request that was encoded but never sent belongs to an order that does not exist.
             self.held[session] = None;
             while clock.now_ns() < deadline_ns
                 && let Some(written) = self.streams[session].next_clean_up(&mut message)
@@ -310,7 +314,7 @@ impl Senders {
                     .send(session, &message[..written.length], now_ns);
                 if sent.is_err() {
                     self.wait()?;
-                } else if answered {
+                } else if awaits_responses {
                     let pending = Pending {
                         class: written.class,
                         user_ref: written.user_ref,
@@ -353,13 +357,15 @@ struct Flood {
     next: usize,
 }
 
-impl Crowd for Flood {
-    fn turn(&mut self, _: u64) -> Result<(), LoadError> {
+impl NeighbourKind for Flood {
+    fn poll(&mut self, _: u64) -> Result<(), LoadError> {
         let session = self.next;
         self.next = (session + 1) % self.set.streams.len();
         let now_ns = self.set.client.clock().now_ns();
         for _ in 0..FLOOD_SENDS_MAX {
-            if !self.set.recorder.in_flight[session].has_room() || !self.set.send(session, now_ns) {
+            if !self.set.recorder.in_flight[session].has_capacity()
+                || !self.set.send(session, now_ns)
+            {
                 break;
             }
         }
@@ -376,7 +382,7 @@ impl Crowd for Flood {
     }
 
     fn count(&self, counts: &mut NeighbourCounts, elapsed_ns: u64) {
-        counts.flood_answered_per_s = per_second(self.set.recorder.counts.answered, elapsed_ns);
+        counts.flood_completed_per_s = per_second(self.set.recorder.counts.completed, elapsed_ns);
     }
 }
 
@@ -407,8 +413,8 @@ impl Stalled {
     }
 }
 
-impl Crowd for Stalled {
-    fn turn(&mut self, _: u64) -> Result<(), LoadError> {
+impl NeighbourKind for Stalled {
+    fn poll(&mut self, _: u64) -> Result<(), LoadError> {
         let now_ns = self.set.client.clock().now_ns();
         if now_ns < self.due_ns {
             return Ok(());
@@ -429,7 +435,7 @@ impl Crowd for Stalled {
     }
 }
 
-/// Connections that are refused again and again.
+/// Connections whose logins are rejected repeatedly.
 struct LoginFlood {
     client: Client<AnyDriver>,
     address: SocketAddr,
@@ -438,7 +444,7 @@ struct LoginFlood {
 
 #[derive(Default)]
 struct Refused {
-    /// Sessions that must be connected again.
+    /// Sessions that must reconnect.
     again: Vec<usize>,
     count: u64,
 }
@@ -466,9 +472,9 @@ impl LoginFlood {
     }
 }
 
-impl Crowd for LoginFlood {
-    /// Makes at most one connection, because this is the most expensive action of a neighbour.
-    fn turn(&mut self, _: u64) -> Result<(), LoadError> {
+impl NeighbourKind for LoginFlood {
+    /// Opens at most one connection per poll, because that is a neighbour's most expensive action.
+    fn poll(&mut self, _: u64) -> Result<(), LoadError> {
         if let Some(session) = self.refused.again.pop() {
             self.client.connect(session, self.address)?;
         }
@@ -491,12 +497,12 @@ impl Crowd for LoginFlood {
     }
 }
 
-/// Checks the options that are not allowed together with neighbours.
+/// Rejects options that are incompatible with neighbours.
 pub(super) fn check(options: &LoadOptions) -> Result<(), LoadError> {
     match options.pace {
         Pace::Rate { .. } => Ok(()),
         Pace::Window { requests } => Err(LoadError::Option {
-            what: "window beside neighbours",
+            what: "--in-flight with neighbours",
             given: requests as u64,
             legal: "an open loop (--rate)",
         }),

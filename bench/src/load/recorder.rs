@@ -1,4 +1,4 @@
-//! Records the answers during a run. It allocates nothing and reads no clock.
+//! Records the responses during a run. It allocates nothing and reads no clock.
 
 use super::intervals::Intervals;
 use super::session::{InFlight, Outcome, Pending};
@@ -13,20 +13,20 @@ use serde::Serialize;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Counts {
     pub sent: u64,
-    pub answered: u64,
-    pub refused: u64,
+    pub completed: u64,
+    pub rejected: u64,
     /// Number of aggressors that found no order to trade with.
     pub unfilled: u64,
-    /// Number of answers that belong to no unanswered request.
+    /// Number of responses that match no request in flight.
     pub out_of_order: u64,
     pub unreadable: u64,
-    /// Number of unanswered requests at the end of the run.
-    pub unanswered: u64,
+    /// Number of requests that still had no response at the end of the run.
+    pub timed_out: u64,
     /// How often a due request could not be sent, because the window or the send buffer was full.
     pub stalls: u64,
 }
 
-/// The measured time: requests that are due in it are measured. In ns of the run's clock.
+/// The measurement window, in ns of the run's clock. Only requests that are due in it are measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Span {
     pub from_ns: u64,
@@ -45,30 +45,30 @@ impl Span {
 pub enum Ready {
     No,
     LoggedIn,
-    /// The venue has reported the next order number.
+    /// The venue has reported the next user reference.
     At(u32),
     Ended(SessionEnd),
 }
 
-/// Receives the answers in a load run.
+/// Receives the responses in a load run.
 #[derive(Debug)]
 pub struct Recorder {
     pub(super) in_flight: Vec<InFlight>,
     pub(super) ready: Vec<Ready>,
     latencies: [Latency; 4],
-    lateness: Latency,
+    send_delay: Latency,
     intervals: Intervals,
     pub(super) counts: Counts,
     span: Span,
-    /// Number of unanswered requests over all sessions.
+    /// Number of requests in flight over all sessions.
     outstanding: usize,
     ended: Option<(usize, SessionEnd)>,
-    refused: Option<(usize, u16)>,
+    rejected: Option<(usize, u16)>,
 }
 
 impl Recorder {
-    /// Creates a recorder for `sessions` sessions with at most `in_flight_max` unanswered requests each, and a
-    /// measurement of this length.
+    /// Creates a recorder for `sessions` sessions with at most `in_flight_max` requests in flight
+    /// each, and a measurement of this length.
     pub fn new(sessions: usize, in_flight_max: usize, duration_ns: u64) -> Self {
         Self {
             in_flight: (0..sessions)
@@ -76,13 +76,13 @@ impl Recorder {
                 .collect(),
             ready: vec![Ready::No; sessions],
             latencies: [(); 4].map(|()| Latency::new()),
-            lateness: Latency::new(),
+            send_delay: Latency::new(),
             intervals: Intervals::new(duration_ns),
             counts: Counts::default(),
             span: Span::default(),
             outstanding: 0,
             ended: None,
-            refused: None,
+            rejected: None,
         }
     }
 
@@ -95,9 +95,10 @@ impl Recorder {
         self.ended
     }
 
-    /// Session and reason if the venue refused a request before it accepted any. Then it will accept none.
-    pub fn refused(&self) -> Option<(usize, u16)> {
-        self.refused
+    /// Session and reason if the venue rejected a request before accepting any, in which case it
+    /// will accept none.
+    pub fn rejected(&self) -> Option<(usize, u16)> {
+        self.rejected
     }
 
     pub fn latency(&self, class: Class) -> &Latency {
@@ -124,8 +125,8 @@ impl Recorder {
         self.span = Span::default();
     }
 
-    pub fn lateness(&self) -> &Latency {
-        &self.lateness
+    pub fn send_delay(&self) -> &Latency {
+        &self.send_delay
     }
 
     /// Records that a request was passed to the driver at `now_ns`.
@@ -135,7 +136,8 @@ impl Recorder {
         self.outstanding += 1;
         self.in_flight[session].push(pending);
         if self.span.holds(pending.due_ns) {
-            self.lateness.record(now_ns.saturating_sub(pending.due_ns));
+            self.send_delay
+                .record(now_ns.saturating_sub(pending.due_ns));
         }
     }
 
@@ -150,7 +152,7 @@ impl Recorder {
         }
     }
 
-    /// Handles answers before the run: waits for the answer to the account query.
+    /// Handles responses before the run, while the account query is pending.
     #[cold]
     fn handle_early(&mut self, session: usize, payload: &[u8]) {
         if let Ok(Outbound::AccountQueryResponse(response)) = Outbound::parse(payload) {
@@ -170,15 +172,15 @@ impl Listener for Recorder {
             return self.handle_early(session, payload);
         }
         match self.in_flight[session].handle_response(payload) {
-            Outcome::Answered(pending) => {
-                self.counts.answered += 1;
+            Outcome::Completed(pending) => {
+                self.counts.completed += 1;
                 self.end(pending, now_ns);
             }
-            Outcome::Aside => {}
-            Outcome::Refused(pending, reason) => {
-                self.counts.refused += 1;
-                if self.counts.answered == 0 {
-                    self.refused.get_or_insert((session, reason));
+            Outcome::Informational => {}
+            Outcome::Rejected(pending, reason) => {
+                self.counts.rejected += 1;
+                if self.counts.completed == 0 {
+                    self.rejected.get_or_insert((session, reason));
                 }
                 self.end(pending, now_ns);
             }

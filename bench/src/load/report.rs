@@ -32,10 +32,10 @@ pub struct LoadOutcome {
     pub recorder: Recorder,
 }
 
-/// Latencies above which an answer counts as slow, in ns.
+/// Latencies above which a response counts as slow, in ns.
 pub const SLOW_NS: [u64; 6] = [50_000, 100_000, 200_000, 500_000, 1_000_000, 5_000_000];
 
-/// Results of a run. Latencies are in ns, from the time at which a request was due to its answer.
+/// Results of a run. Latencies are in ns, from the time at which a request was due to its response.
 #[derive(Clone, Debug, Serialize)]
 pub struct LoadReport {
     pub setting: Setting,
@@ -48,13 +48,13 @@ pub struct LoadReport {
     pub idle_sessions: usize,
     pub warm_up_ns: u64,
     pub duration_ns: u64,
-    /// Rate of answers during the measurement.
-    pub answered_per_s: u64,
+    /// Response rate during the measurement.
+    pub completed_per_s: u64,
     pub counts: Counts,
     pub all: Summary,
     pub classes: BTreeMap<Class, Summary>,
-    /// Time between when a request was due and when it was passed to the driver.
-    pub lateness: Summary,
+    /// Send delay: from when a request was due until it was passed to the driver.
+    pub send_delay: Summary,
     /// Number of system calls and bytes of the client's driver.
     pub driver_enters: u64,
     pub driver_bytes_sent: u64,
@@ -67,11 +67,11 @@ pub struct LoadReport {
     pub server: Option<ServerReport>,
     /// What the neighbours did, if there were any.
     pub neighbours: Option<NeighbourCounts>,
-    /// How the kernel disturbed the venue's threads during the measurement, if the process was given.
+    /// Context switches and page faults of the venue's threads, if its process id was given.
     pub venue_threads: Option<VenueThreads>,
-    /// How the kernel disturbed the load generator's own threads, if they are pinned.
+    /// The same for the load generator's threads, if they are pinned.
     pub own_threads: Option<VenueThreads>,
-    /// Number of answers that took longer than each value of `SLOW_NS`.
+    /// Number of responses that took longer than each value of `SLOW_NS`.
     pub slower: [u64; SLOW_NS.len()],
     /// Percentiles of all kinds of requests together.
     pub curve: Vec<CurvePoint>,
@@ -81,7 +81,7 @@ pub struct LoadReport {
 
 /// Results that are not in the recorder.
 pub(super) struct Observed {
-    /// One for each session, over its requests.
+    /// One hash per session, over its requests.
     pub fingerprints: Vec<u64>,
     pub stats: DriverStats,
     pub server: Option<ServerReport>,
@@ -120,7 +120,7 @@ impl LoadReport {
             .for_each(|fingerprint| request_hash.number(fingerprint));
         let (curve, buckets) = (all.curve(), all.buckets());
         let slower = SLOW_NS.map(|ns| all.count_above(ns));
-        let (all, lateness) = (all.summary(), recorder.lateness().summary());
+        let (all, send_delay) = (all.summary(), recorder.send_delay().summary());
         let duration_ns = ns(options.duration);
         Self {
             setting,
@@ -132,15 +132,15 @@ impl LoadReport {
             idle_sessions: options.idle_logins.len(),
             warm_up_ns: ns(options.warm_up),
             duration_ns,
-            answered_per_s: per_second(all.count, duration_ns),
+            completed_per_s: per_second(all.count, duration_ns),
             counts: recorder.counts,
             all,
             classes,
-            lateness,
+            send_delay,
             driver_enters: stats.enters,
             driver_bytes_sent: stats.bytes_sent,
             driver_bytes_received: stats.bytes_received,
-            invalid: invalid(options.pace, &recorder.counts, &all, &lateness),
+            invalid: invalid(options.pace, &recorder.counts, &all, &send_delay),
             request_hash,
             server,
             neighbours,
@@ -222,27 +222,30 @@ fn write_one(prefix: &Path, name: &str, latency: &Latency) -> io::Result<PathBuf
 }
 
 /// Why the figures are not valid.
-fn invalid(pace: Pace, counts: &Counts, all: &Summary, lateness: &Summary) -> Vec<String> {
+fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary) -> Vec<String> {
     let mut why = Vec::new();
     if all.count == 0 {
         why.push("nothing was measured".to_owned());
     }
     let is_open = matches!(pace, Pace::Rate { .. });
-    if is_open && lateness.p99.saturating_mul(10) > all.p99 {
+    if is_open && send_delay.p99.saturating_mul(10) > all.p99 {
         why.push(format!(
-            "the generator's p99 lateness of {} ns exceeds a tenth of the p99 of {} ns: \
-             give it a core of its own or lower the rate",
-            lateness.p99, all.p99
+            "the generator's p99 send delay of {} ns exceeds a tenth of the p99 of {} ns: \
+             give it a dedicated core or lower the rate",
+            send_delay.p99, all.p99
         ));
     }
     for (count, what) in [
-        (counts.unanswered, "requests were not answered"),
-        (counts.refused, "requests were refused"),
-        (counts.out_of_order, "answers came out of order or unasked"),
-        (counts.unreadable, "answers could not be read"),
+        (counts.timed_out, "requests got no response"),
+        (counts.rejected, "requests were rejected"),
+        (
+            counts.out_of_order,
+            "responses were out of order or unsolicited",
+        ),
+        (counts.unreadable, "responses could not be parsed"),
         (
             counts.unfilled,
-            "orders that should trade did not: another client trades in this market",
+            "marketable orders were not filled: another client trades in this market",
         ),
     ] {
         if count > 0 {
@@ -272,11 +275,13 @@ impl fmt::Display for LoadReport {
             Pace::Rate { per_s } => {
                 write!(f, "open loop, {per_s} requests/s, {}", self.profile)?;
             }
-            Pace::Window { requests } => write!(f, "closed loop, {requests} in flight a session")?,
+            Pace::Window { requests } => {
+                write!(f, "closed loop, {requests} in flight per session")?
+            }
         }
         let Counts {
             sent,
-            answered,
+            completed,
             stalls,
             ..
         } = self.counts;
@@ -293,12 +298,12 @@ impl fmt::Display for LoadReport {
             .classes
             .iter()
             .map(|(class, summary)| (class.name(), summary));
-        let totals = [("all", &self.all), ("send delay", &self.lateness)];
+        let totals = [("all", &self.all), ("send delay", &self.send_delay)];
         write!(f, "{}", Table::latencies(classes.chain(totals)))?;
         writeln!(
             f,
-            "{sent} sent, {answered} answered, {} /s · {stalls} stalls · {} driver calls · request hash {}",
-            self.answered_per_s, self.driver_enters, self.request_hash
+            "{sent} sent, {completed} completed, {}/s · {stalls} stalls · {} driver calls · request hash {}",
+            self.completed_per_s, self.driver_enters, self.request_hash
         )?;
         if let Some(neighbours) = &self.neighbours {
             writeln!(f, "{neighbours}")?;
@@ -336,7 +341,7 @@ mod tests {
         assert!(invalid(PACE, &counts, &summary(1000), &summary(100)).is_empty());
         let why = invalid(PACE, &counts, &summary(1000), &summary(101));
         assert!(
-            why.len() == 1 && why[0].contains("lateness of 101 ns"),
+            why.len() == 1 && why[0].contains("send delay of 101 ns"),
             "{why:?}"
         );
         let closed = Pace::Window { requests: 1 };
@@ -346,11 +351,11 @@ mod tests {
     #[test]
     fn everything_unexpected_makes_a_run_invalid() {
         let counts = Counts {
-            refused: 1,
+            rejected: 1,
             unfilled: 2,
             out_of_order: 3,
             unreadable: 4,
-            unanswered: 5,
+            timed_out: 5,
             ..Counts::default()
         };
         assert_eq!(invalid(PACE, &counts, &summary(1000), &summary(1)).len(), 5);

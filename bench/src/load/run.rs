@@ -1,7 +1,8 @@
 //! The main loop of a load run, on the calling thread.
 //!
-//! Open loop: request *i* is due at `start + i / rate`, whatever the venue does. Closed loop: a session sends while
-//! fewer than `window` of its requests are unanswered, and a request is due when it is sent.
+//! Open loop: request *i* is due at `start + i / rate`, regardless of the venue. Closed loop: a
+//! session sends while it has fewer than `window` requests in flight, and a request is due when it
+//! is sent.
 
 use super::entry;
 use super::idle::IdleSessions;
@@ -9,10 +10,10 @@ use super::neighbours::{self, NeighbourOptions, Neighbours};
 use super::recorder::{Ready, Recorder, Span};
 use super::report::{LoadOutcome, LoadReport, Observed};
 use super::schedule::{Profile, Schedule};
-use super::server::{ServerReport, ServerWatch};
+use super::server::{ServerReport, ServerSampler};
 use super::session::Pending;
 use super::stream::{Market, Mix, RequestStream};
-use super::threads::ThreadWatch;
+use super::threads::ThreadSampler;
 use crate::measure::clock::Clock;
 use crate::measure::setting::Setting;
 use crate::measure::thread::{Idle, PinError, describe, pin};
@@ -28,22 +29,23 @@ use std::path::PathBuf;
 use std::time::Duration;
 use thiserror::Error;
 
-/// Highest number of requests that are sent before answers are read again: in a closed loop …
-const SENDS_PER_TURN_MAX: usize = 32;
-/// … and in an open loop that has fallen behind. For each session that sends, a cycle costs as much as about ten
-/// requests. With few requests in a cycle, the generator would set the limit, and not the venue.
-const OPEN_SENDS_PER_TURN_MAX: usize = 256;
-/// How long a run waits for the last answers.
+/// Send budget between two polls for responses, in a closed loop.
+const SENDS_PER_CYCLE_MAX: usize = 32;
+/// The same for an open loop that has fallen behind. Per sending session, a cycle costs as much as
+/// about ten requests, so a small budget would make the generator the bottleneck instead of the
+/// venue.
+const OPEN_SENDS_PER_CYCLE_MAX: usize = 256;
+/// How long a run waits for the last responses.
 const DRAIN_NS_MAX: u64 = 5_000_000_000;
 /// Time between the last login and the first request.
 const LEAD_IN_NS: u64 = 2_000_000;
-/// The venue's threads are read this long before the measurement.
-const LOOK_AHEAD_NS: u64 = 1_000_000;
-/// Highest number of unanswered cancels after the run.
+/// The venue's threads are sampled this long before the measurement.
+const SAMPLE_LEAD_NS: u64 = 1_000_000;
+/// Maximum number of cancels in flight after the run.
 const CLEAN_UP_WINDOW: usize = 256;
 /// Longest sleep of a parked generator.
 const PARK_MAX: Duration = Duration::from_millis(1);
-/// Bounds of the options.
+/// Limits of the options.
 pub const RATE_PER_S_MAX: u64 = 50_000_000;
 pub const IN_FLIGHT_MAX: usize = 1 << 20;
 
@@ -53,7 +55,7 @@ pub const IN_FLIGHT_MAX: usize = 1 << 20;
 pub enum Pace {
     /// Open loop: this rate over all sessions, spread by `LoadOptions::profile`.
     Rate { per_s: u64 },
-    /// Closed loop: each session has this number of unanswered requests.
+    /// Closed loop: each session keeps this many requests in flight.
     Window { requests: usize },
 }
 
@@ -74,9 +76,9 @@ pub struct LoadOptions {
     pub seed: u64,
     pub warm_up: Duration,
     pub duration: Duration,
-    /// Highest number of unanswered requests of a session.
+    /// Maximum number of requests in flight per session.
     pub in_flight_max: usize,
-    /// Highest number of a session's own resting orders.
+    /// Maximum number of resting orders per session.
     pub resting_max: usize,
     pub core: Option<usize>,
     pub idle: Idle,
@@ -84,9 +86,9 @@ pub struct LoadOptions {
     pub policy: String,
     /// The venue's thread layout, for the report.
     pub server_layout: String,
-    /// The venue's counters file, to report what the venue did.
+    /// The venue's counters file, to report its counters for the run.
     pub counters: Option<PathBuf>,
-    /// The venue's process id. Its threads are read before and after the measurement.
+    /// The venue's process id. Its threads are sampled before and after the measurement.
     pub venue_pid: Option<u32>,
 }
 
@@ -112,18 +114,18 @@ pub enum LoadError {
     #[error("neighbour {session} ended: {why:?}; see the venue's log")]
     NeighbourEnded { session: usize, why: SessionEnd },
     #[error(
-        "the venue refused the first request of session {session} (user {user}) with reason {reason:#04x}: \
-         is {symbol} one of its instruments, its day open, and the price within its limits?"
+        "the venue rejected the first request of session {session} (user {user}) with reason {reason:#04x}: \
+         check that {symbol} is defined, the day is open, and the price is within its limits"
     )]
-    Refused {
+    Rejected {
         session: usize,
         user: String,
         reason: u16,
         symbol: String,
     },
-    #[error("the venue's counters: {0}")]
+    #[error("cannot read the venue's counters: {0}")]
     Counters(io::Error),
-    #[error("the venue's threads: {0}")]
+    #[error("cannot read the venue's thread statistics: {0}")]
     Threads(io::Error),
     #[error("{waiting} of {sessions} sessions were not logged in after 20 s")]
     Login { waiting: usize, sessions: usize },
@@ -142,16 +144,16 @@ impl LoadOptions {
                 "rate",
                 rate,
                 (1..=RATE_PER_S_MAX).contains(&rate),
-                "1 to 50,000,000 a second",
+                "1 to 50,000,000 per second",
             ),
             (
                 "window",
                 window as u64,
                 (1..=in_flight).contains(&window),
-                "1 up to the in-flight bound",
+                "1 up to the in-flight limit",
             ),
             (
-                "in-flight bound",
+                "in-flight limit",
                 in_flight as u64,
                 (1..=IN_FLIGHT_MAX).contains(&in_flight),
                 "1 to 1,048,576",
@@ -216,10 +218,10 @@ pub fn run_with_neighbours(
     if !neighbours.is_empty() {
         load.neighbours = Some(Neighbours::enter(options, neighbours)?);
     }
-    let watch = options.counters.as_deref().map(ServerWatch::start);
-    load.server = watch.transpose().map_err(LoadError::Counters)?;
+    let sampler = options.counters.as_deref().map(ServerSampler::start);
+    load.server = sampler.transpose().map_err(LoadError::Counters)?;
     load.run(options)?;
-    let server = load.server.take().map(ServerWatch::finish);
+    let server = load.server.take().map(ServerSampler::finish);
     let layout = format!(
         "client {} · server {}",
         describe(options.core, options.idle),
@@ -234,13 +236,13 @@ struct Load {
     recorder: Recorder,
     streams: Vec<RequestStream>,
     clock: Clock,
-    /// Requests that were written but could not be sent yet.
+    /// Requests that were encoded but could not be sent yet.
     held: Vec<Option<Held>>,
     idle: Option<IdleSessions>,
     neighbours: Option<Neighbours>,
-    server: Option<ServerWatch>,
-    threads: ThreadWatch,
-    own_threads: ThreadWatch,
+    server: Option<ServerSampler>,
+    threads: ThreadSampler,
+    own_threads: ThreadSampler,
 }
 
 #[derive(Clone, Copy)]
@@ -271,8 +273,8 @@ impl Load {
             idle: None,
             neighbours: None,
             server: None,
-            threads: ThreadWatch::new(options.venue_pid, options.counters.as_deref()),
-            own_threads: ThreadWatch::new(options.core.map(|_| std::process::id()), None),
+            threads: ThreadSampler::new(options.venue_pid, options.counters.as_deref()),
+            own_threads: ThreadSampler::new(options.core.map(|_| std::process::id()), None),
         })
     }
 
@@ -285,26 +287,28 @@ impl Load {
             Pace::Rate { per_s } => self.run_open(options, start_ns, per_s)?,
             Pace::Window { requests } => self.run_closed(options, start_ns, requests)?,
         }
-        self.threads.look_after().map_err(LoadError::Threads)?;
-        self.own_threads.look_after().map_err(LoadError::Threads)?;
+        self.threads.sample_after().map_err(LoadError::Threads)?;
+        self.own_threads
+            .sample_after()
+            .map_err(LoadError::Threads)?;
         self.drain(options)?;
-        self.recorder.counts.unanswered = self.recorder.outstanding() as u64;
+        self.recorder.counts.timed_out = self.recorder.outstanding() as u64;
         let counts = self.recorder.counts;
-        if counts.unanswered == 0 {
+        if counts.timed_out == 0 {
             self.clean_up(options)?;
         }
         self.recorder.counts = counts;
         Ok(())
     }
 
-    /// Cancels resting orders, so that the next run finds the same book. (One bait for each session stays, and the next
-    /// crosses take it.) This is not measured.
+    /// Cancels resting orders, so that the next run starts from the same book. (One target bid per
+    /// session remains, and the next crosses take it.) This is not measured.
     fn clean_up(&mut self, options: &LoadOptions) -> Result<(), LoadError> {
         self.recorder.end_measuring();
         let mut message = [0; REQUEST_LENGTH_MAX];
         for session in 0..self.streams.len() {
             while let Some(written) = self.streams[session].next_clean_up(&mut message) {
-                if !self.recorder.in_flight[session].has_room() {
+                if !self.recorder.in_flight[session].has_capacity() {
                     self.drain(options)?;
                 }
                 let now_ns = self.clock.now_ns();
@@ -339,11 +343,11 @@ impl Load {
         let Span { from_ns, to_ns } = self.recorder.span();
         let sessions = self.streams.len() as u64;
         loop {
-            self.look_before(from_ns)?;
+            self.sample_before(from_ns)?;
             let mut sends = 0;
             let mut due_ns = start_ns + schedule.due_ns();
             let mut now_ns = self.clock.now_ns();
-            while due_ns <= now_ns && due_ns < to_ns && sends < OPEN_SENDS_PER_TURN_MAX {
+            while due_ns <= now_ns && due_ns < to_ns && sends < OPEN_SENDS_PER_CYCLE_MAX {
                 let session = (schedule.number() % sessions) as usize;
                 if !self.send(session, due_ns, now_ns)? {
                     self.recorder.counts.stalls += 1;
@@ -354,23 +358,26 @@ impl Load {
                 due_ns = start_ns + schedule.due_ns();
                 now_ns = self.clock.now_ns();
             }
-            // If the venue has stopped answering, it does not accept requests either.
+            // A venue that has stopped responding does not accept requests either.
             if due_ns >= to_ns || now_ns >= to_ns.saturating_add(DRAIN_NS_MAX) {
                 return Ok(());
             }
             let ahead_ns = due_ns.saturating_sub(now_ns);
-            self.turn(options, sends, Duration::from_nanos(ahead_ns).min(PARK_MAX))?;
-            self.turn_of_others(options, ahead_ns)?;
+            self.poll(options, sends, Duration::from_nanos(ahead_ns).min(PARK_MAX))?;
+            self.poll_neighbours(options, ahead_ns)?;
         }
     }
 
-    /// Reads the counters of the venue's threads once, shortly before the measurement. This takes about 0.1 ms.
+    /// Samples the threads' statistics once, shortly before the measurement. This takes about 0.1
+    /// ms.
     #[inline]
-    fn look_before(&mut self, from_ns: u64) -> Result<(), LoadError> {
+    fn sample_before(&mut self, from_ns: u64) -> Result<(), LoadError> {
         let is_waiting = self.threads.is_waiting() || self.own_threads.is_waiting();
-        if is_waiting && self.clock.now_ns() + LOOK_AHEAD_NS >= from_ns {
-            self.threads.look_before().map_err(LoadError::Threads)?;
-            self.own_threads.look_before().map_err(LoadError::Threads)?;
+        if is_waiting && self.clock.now_ns() + SAMPLE_LEAD_NS >= from_ns {
+            self.threads.sample_before().map_err(LoadError::Threads)?;
+            self.own_threads
+                .sample_before()
+                .map_err(LoadError::Threads)?;
         }
         Ok(())
     }
@@ -382,14 +389,14 @@ impl Load {
         window: usize,
     ) -> Result<(), LoadError> {
         while self.clock.now_ns() < start_ns {
-            self.turn(options, 0, PARK_MAX)?;
+            self.poll(options, 0, PARK_MAX)?;
         }
         let from_ns = self.recorder.span().from_ns;
         loop {
-            self.look_before(from_ns)?;
+            self.sample_before(from_ns)?;
             let mut sends = 0;
             for session in 0..self.streams.len() {
-                while self.recorder.in_flight[session].len() < window && sends < SENDS_PER_TURN_MAX
+                while self.recorder.in_flight[session].len() < window && sends < SENDS_PER_CYCLE_MAX
                 {
                     let now_ns = self.clock.now_ns();
                     if now_ns >= self.recorder.span().to_ns {
@@ -405,36 +412,36 @@ impl Load {
             if sends == 0 && self.clock.now_ns() >= self.recorder.span().to_ns {
                 return Ok(());
             }
-            self.turn(options, sends, PARK_MAX)?;
-            self.turn_of_others(options, 0)?;
+            self.poll(options, sends, PARK_MAX)?;
+            self.poll_neighbours(options, 0)?;
         }
     }
 
-    /// Lets the neighbours and idle sessions run, if the next request is due in `ahead_ns` or later.
+    /// Polls the neighbours and idle sessions. The next measured request is due in `ahead_ns`.
     #[inline]
-    fn turn_of_others(&mut self, options: &LoadOptions, ahead_ns: u64) -> Result<(), LoadError> {
+    fn poll_neighbours(&mut self, options: &LoadOptions, ahead_ns: u64) -> Result<(), LoadError> {
         let outstanding = self.recorder.outstanding();
         if let Some(idle) = &mut self.idle {
-            idle.turn(options, self.clock.now_ns(), outstanding, ahead_ns)?;
+            idle.poll(options, self.clock.now_ns(), outstanding, ahead_ns)?;
         }
         if let Some(neighbours) = &mut self.neighbours {
-            neighbours.turn(outstanding, ahead_ns)?;
+            neighbours.poll(outstanding, ahead_ns)?;
         }
         Ok(())
     }
 
-    /// Waits for the missing answers.
+    /// Waits for the outstanding responses.
     fn drain(&mut self, options: &LoadOptions) -> Result<(), LoadError> {
         let deadline_ns = self.clock.now_ns() + DRAIN_NS_MAX;
         while self.recorder.outstanding() > 0 && self.clock.now_ns() < deadline_ns {
-            self.turn(options, 0, PARK_MAX)?;
+            self.poll(options, 0, PARK_MAX)?;
         }
         Ok(())
     }
 
-    /// Flushes, reads answers, and idles if there was nothing to do.
+    /// Flushes, reads responses, and idles if there was nothing to do.
     #[inline]
-    fn turn(
+    fn poll(
         &mut self,
         options: &LoadOptions,
         sends: usize,
@@ -443,15 +450,15 @@ impl Load {
         self.client.flush();
         let work = self.client.poll(&mut self.recorder);
         if let Some(server) = &mut self.server {
-            server.turn(self.clock.now_ns());
+            server.poll(self.clock.now_ns());
         }
         if let Some((session, why)) = self.recorder.ended() {
             let user = user_of(options, session);
             return Err(LoadError::Ended { session, user, why });
         }
-        if let Some((session, reason)) = self.recorder.refused() {
+        if let Some((session, reason)) = self.recorder.rejected() {
             let market = options.markets[session % options.markets.len()];
-            return Err(LoadError::Refused {
+            return Err(LoadError::Rejected {
                 session,
                 user: user_of(options, session),
                 reason,
@@ -470,10 +477,11 @@ impl Load {
         Ok(())
     }
 
-    /// Sends the session's next request, which was due at `due_ns`. Returns false if there is no room for it now.
+    /// Sends the session's next request, which was due at `due_ns`. Returns false if the window or
+    /// send buffer is full.
     #[inline]
     fn send(&mut self, session: usize, due_ns: u64, now_ns: u64) -> Result<bool, LoadError> {
-        if !self.recorder.in_flight[session].has_room() {
+        if !self.recorder.in_flight[session].has_capacity() {
             return Ok(false);
         }
         let stream = &mut self.streams[session];
@@ -501,7 +509,7 @@ impl Load {
                 Ok(true)
             }
             Err(SendError::Full { .. } | SendError::NotLoggedIn { .. }) => {
-                // The session is not logged in. The next cycle reports its end.
+                // Retried later. If the session has ended, the next cycle reports that.
                 self.held[session] = Some(held);
                 Ok(false)
             }

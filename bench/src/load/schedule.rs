@@ -1,12 +1,12 @@
-//! Decides when the requests of an open loop are due, from the rate, the profile and the seed alone.
+//! Determines when the requests of an open loop are due, from only the rate, the profile and the
+//! seed.
 //!
 //! ```text
 //! even        request i at i / rate
 //! bursts:N    N requests at once, the bursts evenly spaced
-//! market      gaps drawn from the flow model's, which are those of a recorded day: most requests come
-//!             in bursts, and then there is a pause
+//! market      the flow model's gaps, taken from a recorded day: bursts separated by pauses
 //! ```
-//! All profiles have the same mean rate. The schedule never depends on a clock or an answer.
+//! All profiles have the same mean rate. The schedule never depends on a clock or a response.
 
 use lockstep_testkit::model::options::Behaviour;
 use lockstep_testkit::model::quantile_mean;
@@ -15,7 +15,7 @@ use serde::Serialize;
 use std::fmt;
 use std::str::FromStr;
 
-/// Highest number of requests in one burst.
+/// Maximum number of requests in one burst.
 pub const BURST_MAX: u64 = 1_000_000;
 
 /// How an open loop's requests are spread over time.
@@ -34,7 +34,7 @@ impl FromStr for Profile {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let complaint =
+        let invalid =
             || "a profile is even, market, or bursts:N with N from 1 to 1,000,000".to_owned();
         match (text, text.strip_prefix("bursts:")) {
             ("even", _) => Ok(Self::Even),
@@ -43,9 +43,9 @@ impl FromStr for Profile {
                 Ok(requests) if (1..=BURST_MAX).contains(&requests) => {
                     Ok(Self::Bursts { requests })
                 }
-                _ => Err(complaint()),
+                _ => Err(invalid()),
             },
-            _ => Err(complaint()),
+            _ => Err(invalid()),
         }
     }
 }
@@ -79,7 +79,7 @@ impl Schedule {
         Self {
             profile,
             per_s: per_s.max(1),
-            // This part of the seed differs from those of the sessions, which are 0, 1, 2 …
+            // A random stream distinct from the sessions', which are 0, 1, 2 …
             random: Random::part(seed, u64::MAX),
             number: 0,
             gaps_ppm: 0,
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn bursts_are_bursts() {
+    fn burst_and_market_profiles_are_bursty() {
         let times = times(Profile::Bursts { requests: 4 }, 9, 1);
         assert_eq!(
             times,
@@ -166,13 +166,13 @@ mod tests {
     }
 
     #[test]
-    fn profiles_are_read_and_wrong_ones_named() {
+    fn parses_profiles() {
         assert_eq!("even".parse(), Ok(Profile::Even));
         assert_eq!("market".parse(), Ok(Profile::Market));
         assert_eq!("bursts:32".parse(), Ok(Profile::Bursts { requests: 32 }));
         for wrong in ["", "bursts", "bursts:0", "bursts:x", "bursts:1000001"] {
-            let said = wrong.parse::<Profile>().expect_err(wrong);
-            assert!(said.contains("bursts:N"), "{said}");
+            let error = wrong.parse::<Profile>().expect_err(wrong);
+            assert!(error.contains("bursts:N"), "{error}");
         }
     }
 }

@@ -1,13 +1,13 @@
-//! The unanswered requests of one session.
+//! The requests in flight of one session.
 //!
-//! A venue answers a session's requests in order. So an answer to any but the oldest request is an error of the venue
-//! or of this client, and makes the run invalid.
+//! A venue responds to a session's requests in order. A response to any but the oldest request is
+//! therefore a bug in the venue or in this client, and makes the run invalid.
 
 use super::stream::Class;
 use lockstep_wire::ouch::Outbound;
 use std::collections::VecDeque;
 
-/// A request that waits for its answer.
+/// A request that is waiting for its response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pending {
     pub class: Class,
@@ -16,24 +16,24 @@ pub struct Pending {
     pub due_ns: u64,
 }
 
-/// The effect of an answer.
+/// The effect of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// It answers the oldest request.
-    Answered(Pending),
-    /// … by refusing it, with OUCH's reason.
-    Refused(Pending, u16),
-    /// … an aggressor that found no order to trade with.
+    /// It completes the oldest request.
+    Completed(Pending),
+    /// It rejects the oldest request, with this OUCH reason.
+    Rejected(Pending, u16),
+    /// It cancels the oldest request, an aggressor that found no order to trade with.
     Unfilled(Pending),
-    /// It is an additional message about a request that still waits, or about a bait that traded.
-    Aside,
-    /// No request has asked for it, or not yet.
+    /// It is an additional message about a pending request, or about a target bid that traded.
+    Informational,
+    /// It is unsolicited or early.
     OutOfOrder,
     /// It is not valid OUCH.
     Unreadable,
 }
 
-/// The unanswered requests of one session.
+/// The requests in flight of one session.
 #[derive(Debug)]
 pub struct InFlight {
     pending: VecDeque<Pending>,
@@ -41,7 +41,7 @@ pub struct InFlight {
 }
 
 impl InFlight {
-    /// Allocates room for `max` requests.
+    /// Preallocates capacity for `max` requests.
     pub fn new(max: usize) -> Self {
         Self {
             pending: VecDeque::with_capacity(max),
@@ -57,54 +57,54 @@ impl InFlight {
         self.pending.is_empty()
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.pending.len() < self.max
     }
 
-    /// Adds a request that was sent. The caller has checked `has_room`.
+    /// Adds a request that was sent. The caller has checked `has_capacity`.
     #[inline]
     pub fn push(&mut self, pending: Pending) {
-        debug_assert!(self.has_room());
+        debug_assert!(self.has_capacity());
         self.pending.push_back(pending);
     }
 
-    /// Handles one answer.
+    /// Handles one response.
     #[inline]
     pub fn handle_response(&mut self, payload: &[u8]) -> Outcome {
-        let Ok(answer) = Outbound::parse(payload) else {
+        let Ok(response) = Outbound::parse(payload) else {
             return Outcome::Unreadable;
         };
         let head = self.pending.front().copied();
         let is = |class: Class, user_ref: u32| {
             head.is_some_and(|head| head.class == class && head.user_ref == user_ref)
         };
-        match answer {
+        match response {
             Outbound::Accepted(accepted) if is(Class::Enter, accepted.user_ref_num()) => {
-                self.end(Outcome::Answered)
+                self.end(Outcome::Completed)
             }
-            // An aggressor is answered by its execution.
+            // An aggressor is completed by its execution.
             Outbound::Accepted(accepted) if is(Class::Cross, accepted.user_ref_num()) => {
-                Outcome::Aside
+                Outcome::Informational
             }
             Outbound::Executed(executed) if is(Class::Cross, executed.user_ref_num()) => {
-                self.end(Outcome::Answered)
+                self.end(Outcome::Completed)
             }
-            Outbound::Executed(_) => Outcome::Aside,
+            Outbound::Executed(_) => Outcome::Informational,
             Outbound::Canceled(canceled) if is(Class::Cancel, canceled.user_ref_num()) => {
-                self.end(Outcome::Answered)
+                self.end(Outcome::Completed)
             }
             Outbound::Canceled(canceled) if is(Class::Cross, canceled.user_ref_num()) => {
                 self.end(Outcome::Unfilled)
             }
             Outbound::Replaced(replaced) if is(Class::Replace, replaced.user_ref_num()) => {
-                self.end(Outcome::Answered)
+                self.end(Outcome::Completed)
             }
             Outbound::Rejected(rejected)
                 if head.is_some_and(|head| head.user_ref == rejected.user_ref_num()) =>
             {
-                self.end(|pending| Outcome::Refused(pending, rejected.reason()))
+                self.end(|pending| Outcome::Rejected(pending, rejected.reason()))
             }
-            Outbound::SystemEvent(_) => Outcome::Aside,
+            Outbound::SystemEvent(_) => Outcome::Informational,
             _ => Outcome::OutOfOrder,
         }
     }
@@ -158,12 +158,15 @@ mod tests {
     }
 
     #[test]
-    fn answers_end_requests_in_their_order() {
+    fn responses_complete_requests_in_order() {
         let mut in_flight = InFlight::new(4);
         in_flight.push(pending(Class::Cancel, 1));
         in_flight.push(pending(Class::Cross, 2));
         in_flight.push(pending(Class::Cross, 3));
-        assert_eq!(in_flight.handle_response(&executed(2)), Outcome::Aside);
+        assert_eq!(
+            in_flight.handle_response(&executed(2)),
+            Outcome::Informational
+        );
         assert_eq!(
             in_flight.handle_response(&canceled(3, b'I')),
             Outcome::OutOfOrder
@@ -171,12 +174,12 @@ mod tests {
         let first = pending(Class::Cancel, 1);
         assert_eq!(
             in_flight.handle_response(&canceled(1, b'U')),
-            Outcome::Answered(first)
+            Outcome::Completed(first)
         );
         let second = pending(Class::Cross, 2);
         assert_eq!(
             in_flight.handle_response(&executed(2)),
-            Outcome::Answered(second)
+            Outcome::Completed(second)
         );
         let third = pending(Class::Cross, 3);
         assert_eq!(
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_end_the_oldest_request_only() {
+    fn rejects_complete_only_the_oldest_request() {
         let rejected = |user_ref_num| {
             let message = Rejected {
                 timestamp: 1,
@@ -207,11 +210,11 @@ mod tests {
         };
         let mut in_flight = InFlight::new(1);
         in_flight.push(pending(Class::Enter, 9));
-        assert!(!in_flight.has_room());
+        assert!(!in_flight.has_capacity());
         assert_eq!(in_flight.handle_response(&rejected(8)), Outcome::OutOfOrder);
         assert_eq!(
             in_flight.handle_response(&rejected(9)),
-            Outcome::Refused(pending(Class::Enter, 9), 2)
+            Outcome::Rejected(pending(Class::Enter, 9), 2)
         );
     }
 }

@@ -1,14 +1,14 @@
-//! The requests of one session. They depend only on the mix and the seed, not on answers, so that two runs send the
-//! same.
+//! The requests of one session. They depend only on the mix and the seed, not on responses, so runs
+//! are reproducible.
 //!
 //! ```text
-//! enter    day order at a price that never trades, or a bait: a bid at `price`
+//! enter    day order at a price that never trades, or a target: a bid at `price` for a later cross
 //! cancel   of the oldest or a random resting order that this session has sent
 //! replace  of such an order, to another price that never trades
-//! cross    IOC sell of a bait's size at the baits' price: trades with the oldest bait of any session
+//! cross    IOC sell at the targets' size and price: trades with the oldest target of any session
 //! ```
-//! Every request gets an answer: resting orders never trade, and a session sends no more crosses than baits, so each
-//! cross finds a bait.
+//! Every request gets a response: other resting orders never trade, and a session sends no more
+//! crosses than targets, so each cross finds one.
 
 use lockstep_client::request::{LimitOrder, encode_cancel, encode_enter, encode_replace};
 use lockstep_record::{Price, Side};
@@ -43,8 +43,8 @@ impl Class {
     }
 }
 
-/// Weights of the kinds of requests. Each cross needs a bait, which is an enter. So half of the weight of `cross`
-/// becomes enters.
+/// Weights of the request classes. Each cross needs a target bid, which is an enter, so half of the
+/// weight of `cross` becomes enters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Mix {
     pub enter: u32,
@@ -79,7 +79,7 @@ impl Mix {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Market {
     pub symbol: [u8; 8],
-    /// Price of the baits. Resting bids are below it, resting asks above.
+    /// Price of the target bids. Other resting bids are below it, resting asks above.
     pub price: u64,
     pub tick: u64,
     pub quantity: u32,
@@ -88,11 +88,11 @@ pub struct Market {
 /// Number of ticks over which resting orders are spread.
 const SPREAD_TICKS: u64 = 50;
 
-/// A request that was written.
+/// An encoded request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Written {
     pub class: Class,
-    /// The number in its answer.
+    /// The user reference in its response.
     pub user_ref: u32,
     pub length: usize,
 }
@@ -106,14 +106,14 @@ pub struct RequestStream {
     /// The session's own resting orders, oldest first.
     resting: VecDeque<(u32, Side)>,
     resting_max: usize,
-    baits: u64,
+    target_bids: u64,
     first_user_ref: u32,
     next_user_ref: u32,
     fingerprint: u64,
 }
 
 impl RequestStream {
-    /// `resting_max`: highest number of own resting orders. Above it, enters become cancels.
+    /// At `resting_max` resting orders, enters become cancels.
     pub fn new(mix: Mix, market: Market, resting_max: usize, random: Random) -> Self {
         let resting_max = resting_max.max(1);
         Self {
@@ -122,20 +122,20 @@ impl RequestStream {
             market,
             resting: VecDeque::with_capacity(resting_max + 1),
             resting_max,
-            baits: 0,
+            target_bids: 0,
             first_user_ref: 1,
             next_user_ref: 1,
             fingerprint: 0,
         }
     }
 
-    /// First number to use.
+    /// Sets the first user reference.
     pub fn begin_at(&mut self, user_ref: u32) {
         self.first_user_ref = user_ref;
         self.next_user_ref = user_ref;
     }
 
-    /// Hash of all requests so far. Order numbers count from the session's first.
+    /// Hash of all requests so far, with user references relative to the session's first.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
@@ -145,17 +145,17 @@ impl RequestStream {
     pub fn next(&mut self, out: &mut [u8]) -> Written {
         let class = Class::ALL[self.random.weighted(&self.weights)];
         let written = match class {
-            Class::Cross if self.baits > 0 => self.cross(out),
-            Class::Cross => self.bait(out),
+            Class::Cross if self.target_bids > 0 => self.cross(out),
+            Class::Cross => self.target_bid(out),
             Class::Cancel if !self.resting.is_empty() => self.cancel(out),
             Class::Replace if !self.resting.is_empty() => self.replace(out),
             _ if self.resting.len() >= self.resting_max => self.cancel(out),
             _ => self.enter(out),
         };
         let number = written.user_ref.wrapping_sub(self.first_user_ref);
-        let said = u64::from(number) << 8 | written.class as u64;
+        let word = u64::from(number) << 8 | written.class as u64;
         self.fingerprint =
-            (self.fingerprint.rotate_left(5) ^ said).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+            (self.fingerprint.rotate_left(5) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         written
     }
 
@@ -196,13 +196,13 @@ impl RequestStream {
         written
     }
 
-    fn bait(&mut self, out: &mut [u8]) -> Written {
-        self.baits += 1;
+    fn target_bid(&mut self, out: &mut [u8]) -> Written {
+        self.target_bids += 1;
         self.write_enter(Side::Buy, Price(self.market.price), false, out)
     }
 
     fn cross(&mut self, out: &mut [u8]) -> Written {
-        self.baits -= 1;
+        self.target_bids -= 1;
         let written = self.write_enter(Side::Sell, Price(self.market.price), true, out);
         Written {
             class: Class::Cross,
@@ -254,8 +254,8 @@ impl RequestStream {
         }
     }
 
-    /// Removes and returns a random resting order: in half of the cases one of the newest four, because real cancels
-    /// mostly concern new orders.
+    /// Removes and returns a random resting order. Half of the time it is one of the newest four,
+    /// because real cancels mostly hit recent orders.
     fn pick(&mut self) -> Option<(u32, Side)> {
         let count = self.resting.len();
         let span = if self.random.chance(500) {
@@ -286,10 +286,10 @@ mod tests {
     }
 
     #[test]
-    fn every_request_is_one_that_is_answered() {
+    fn every_request_is_valid() {
         let mut stream = stream(1);
         let mut open = BTreeSet::new();
-        let mut baits = BTreeSet::new();
+        let mut target_bids = BTreeSet::new();
         let mut last = 0;
         let mut out = [0; 64];
         for _ in 0..20_000 {
@@ -303,9 +303,12 @@ mod tests {
                     match (order.time_in_force(), order.side(), price) {
                         (b'3', b'S', 1_000_000) => {
                             assert_eq!(written.class, Class::Cross);
-                            assert!(baits.pop_first().is_some(), "a cross without a bait");
+                            assert!(
+                                target_bids.pop_first().is_some(),
+                                "a cross without a target bid"
+                            );
                         }
-                        (b'0', b'B', 1_000_000) => assert!(baits.insert(number)),
+                        (b'0', b'B', 1_000_000) => assert!(target_bids.insert(number)),
                         (b'0', b'B', _) => assert!(price < 1_000_000 && open.insert(number)),
                         (b'0', b'S', _) => assert!(price > 1_000_000 && open.insert(number)),
                         other => panic!("{other:?}"),
@@ -360,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mix_is_met_and_the_seed_decides() {
+    fn follows_the_mix_and_is_deterministic() {
         let run = |seed| {
             let mut stream = stream(seed);
             let mut counts = [0_u32; 4];

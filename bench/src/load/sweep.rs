@@ -1,8 +1,8 @@
-//! Measures one rate after another, each half as high again, to find the highest rate that the venue can keep up with.
+//! Increases the rate in steps of 50 % to find the highest rate that the venue sustains.
 //!
-//! The venue *keeps up* with a rate if the run is valid, at least 99 % of the offered rate is answered within the
-//! measured time, and p99 is at most ten times the lowest p99 so far. The sweep ends two steps after this limit, or
-//! when the generator itself is too slow; the report says which.
+//! The venue *sustains* a rate if the run is valid, at least 99 % of the offered rate completes
+//! within the measured time, and p99 is at most ten times the lowest p99 so far. The sweep ends two
+//! steps after this limit, or when the generator itself is too slow; the report shows which.
 
 use super::report::LoadReport;
 use super::run::{LoadOptions, Pace};
@@ -16,14 +16,14 @@ use std::str::FromStr;
 
 /// Ratio of two successive rates.
 const FACTOR_PER_MILLE: u64 = 1_500;
-/// With a p99 of this many times the lowest, the venue does not keep up.
+/// A rate is not sustained if its p99 exceeds this multiple of the lowest.
 const P99_FACTOR_MAX: u64 = 10;
-/// This many of a thousand requests must be answered.
-const ANSWERED_PER_MILLE_MIN: u64 = 990;
+/// Minimum proportion of completed requests, per mille.
+const COMPLETED_PER_MILLE_MIN: u64 = 990;
 /// Number of steps after the highest sustained rate, to show what happens there.
-const STEPS_BEHIND_MAX: usize = 2;
+const SATURATED_STEPS_MAX: usize = 2;
 
-/// First and last rate, in requests a second.
+/// First and last rate, in requests per second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Range {
     pub from_per_s: u64,
@@ -42,7 +42,7 @@ impl FromStr for Range {
                 from_per_s,
                 to_per_s,
             }),
-            _ => Err("a sweep is FROM:TO, requests a second, FROM at most TO".to_owned()),
+            _ => Err("a sweep is FROM:TO, in requests per second, with FROM at most TO".to_owned()),
         }
     }
 }
@@ -61,12 +61,12 @@ impl Range {
     }
 }
 
-/// Why the venue did not keep up with a rate.
+/// Why the venue did not sustain a rate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Behind {
-    /// Fewer requests were answered than sent.
-    Answers,
+pub enum Saturation {
+    /// Fewer requests completed than were offered.
+    Throughput,
     /// p99 rose too far.
     Latency,
     /// The run is not valid. Its report has the reasons.
@@ -77,8 +77,8 @@ pub enum Behind {
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
     pub offered_per_s: u64,
-    /// `None`: the venue kept up.
-    pub behind: Option<Behind>,
+    /// `None` if the venue sustained the rate.
+    pub saturation: Option<Saturation>,
     pub report: LoadReport,
 }
 
@@ -86,22 +86,22 @@ pub struct Step {
 #[derive(Clone, Debug, Serialize)]
 pub struct SweepReport {
     pub range: Range,
-    /// Highest rate with which the venue kept up; 0 if there was none.
+    /// Highest sustained rate; 0 if there was none.
     pub knee_per_s: u64,
-    /// False if the venue kept up with every rate, so that the limit may be higher.
+    /// False if the venue sustained every rate, so the limit may be higher.
     pub is_knee_found: bool,
     pub steps: Vec<Step>,
 }
 
 /// Compares a run with the lowest p99 of the runs before it.
-pub fn judge(report: &LoadReport, offered_per_s: u64, p99_min_ns: u64) -> Option<Behind> {
-    let answered_min = u128::from(offered_per_s) * u128::from(ANSWERED_PER_MILLE_MIN) / 1000;
-    if u128::from(report.answered_per_s) < answered_min || report.counts.unanswered > 0 {
-        Some(Behind::Answers)
+pub fn judge(report: &LoadReport, offered_per_s: u64, p99_min_ns: u64) -> Option<Saturation> {
+    let completed_min = u128::from(offered_per_s) * u128::from(COMPLETED_PER_MILLE_MIN) / 1000;
+    if u128::from(report.completed_per_s) < completed_min || report.counts.timed_out > 0 {
+        Some(Saturation::Throughput)
     } else if report.all.p99 > p99_min_ns.saturating_mul(P99_FACTOR_MAX) {
-        Some(Behind::Latency)
+        Some(Saturation::Latency)
     } else if !report.is_valid() {
-        Some(Behind::Invalid)
+        Some(Saturation::Invalid)
     } else {
         None
     }
@@ -123,25 +123,26 @@ pub fn sweep<E>(
             pace,
             ..options.clone()
         })?;
-        let behind = judge(&report, offered_per_s, p99_min_ns);
-        if behind.is_none() {
+        let saturation = judge(&report, offered_per_s, p99_min_ns);
+        if saturation.is_none() {
             knee_per_s = offered_per_s;
             p99_min_ns = p99_min_ns.min(report.all.p99);
         }
         steps.push(Step {
             offered_per_s,
-            behind,
+            saturation,
             report,
         });
-        let is_over = |steps: &[Step]| steps.iter().all(|step| step.behind.is_some());
-        if steps.len() > STEPS_BEHIND_MAX && is_over(&steps[steps.len() - STEPS_BEHIND_MAX..]) {
+        let is_over = |steps: &[Step]| steps.iter().all(|step| step.saturation.is_some());
+        if steps.len() > SATURATED_STEPS_MAX && is_over(&steps[steps.len() - SATURATED_STEPS_MAX..])
+        {
             break;
         }
     }
     Ok(SweepReport {
         range,
         knee_per_s,
-        is_knee_found: steps.last().is_some_and(|step| step.behind.is_some()),
+        is_knee_found: steps.last().is_some_and(|step| step.saturation.is_some()),
         steps,
     })
 }
@@ -165,7 +166,7 @@ impl fmt::Display for SweepReport {
         }
         let mut table = Table::new([
             "offered/s",
-            "answered/s",
+            "completed/s",
             "p50 µs",
             "p99",
             "p99.9",
@@ -174,15 +175,17 @@ impl fmt::Display for SweepReport {
         ]);
         for step in &self.steps {
             let all = &step.report.all;
-            let note = match step.behind {
+            let note = match step.saturation {
                 None => String::new(),
-                Some(Behind::Answers) => "responses lag".to_owned(),
-                Some(Behind::Latency) => format!("p99 is over {P99_FACTOR_MAX} times its minimum"),
-                Some(Behind::Invalid) => format!("invalid: {}", step.report.invalid.join("; ")),
+                Some(Saturation::Throughput) => "responses lag".to_owned(),
+                Some(Saturation::Latency) => {
+                    format!("p99 is over {P99_FACTOR_MAX} times its minimum")
+                }
+                Some(Saturation::Invalid) => format!("invalid: {}", step.report.invalid.join("; ")),
             };
             table.row(cells![
                 step.offered_per_s,
-                step.report.answered_per_s,
+                step.report.completed_per_s,
                 us(all.p50),
                 us(all.p99),
                 us(all.p99_9),
@@ -204,11 +207,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_rise_by_half_and_end_where_asked() {
-        let range: Range = "1000:5000".parse().expect("legal");
+    fn rates_rise_by_half_up_to_the_limit() {
+        let range: Range = "1000:5000".parse().expect("valid");
         assert_eq!(range.rates(), [1000, 1500, 2250, 3375, 5000]);
-        assert_eq!("1:3".parse::<Range>().expect("legal").rates(), [1, 2, 3]);
-        assert_eq!("7:7".parse::<Range>().expect("legal").rates(), [7]);
+        assert_eq!("1:3".parse::<Range>().expect("valid").rates(), [1, 2, 3]);
+        assert_eq!("7:7".parse::<Range>().expect("valid").rates(), [7]);
         for wrong in ["", "5", "5:4", "0:4", "a:b"] {
             assert!(wrong.parse::<Range>().is_err(), "{wrong}");
         }

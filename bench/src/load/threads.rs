@@ -1,12 +1,13 @@
-//! Measures how the kernel disturbed the venue's threads during a run: context switches, page faults and time spent
-//! waiting for a core; and counts the heap allocations of the process.
+//! Measures the context switches, page faults and run queue time of the venue's threads during a
+//! run, and the heap allocations of its process.
 //!
 //! The figures come from `/proc/PID/task`, read shortly before and right after the measured time. A pinned thread of a
 //! venue in steady state has none of these. The generator's own process is measured in the same way.
 //!
-//! Two things can mislead. The kernel also counts a `sched_yield` as *involuntary* if another thread ran; the journal's
-//! thread yields while a write is in flight (policy `durable`). Allocations come from the venue's counters, which
-//! change once a second, so some may be from the last second before the run.
+//! Two caveats: the kernel also counts a `sched_yield` as *involuntary* if another thread ran, and
+//! the journal's thread yields while a write is in flight (policy `durable`). Allocations come from
+//! the venue's counters, which are updated once per second, so some may be from the last second
+//! before the run.
 
 use crate::runner::table::{Table, cells};
 use lockstep_runtime::counters::{CounterId, read_counter};
@@ -16,7 +17,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What one thread did during the measurement.
+/// One thread's statistics for the measurement.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct ThreadCost {
     pub thread: u32,
@@ -29,16 +30,17 @@ pub struct ThreadCost {
     pub involuntary_switches: u64,
     pub minor_faults: u64,
     pub major_faults: u64,
-    /// Time in which it could have run, but another thread ran.
+    /// Time spent runnable in the run queue.
     pub waited_ns: u64,
     /// The core on which it ran last.
     pub core: u32,
-    /// How often and how long it ran. For a helper thread, this is what it took from other threads on its core.
+    /// How often and how long it ran. For a worker, this is the time it took from other threads on
+    /// its core.
     pub runs: u64,
     pub ran_ns: u64,
 }
 
-/// What the venue's threads did.
+/// Statistics of the venue's threads.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct VenueThreads {
     pub threads: Vec<ThreadCost>,
@@ -46,7 +48,7 @@ pub struct VenueThreads {
     pub allocations: Option<u64>,
 }
 
-/// What `/proc` shows about a thread at one time.
+/// A thread's statistics from `/proc` at one point in time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ThreadSample {
     thread: u32,
@@ -69,21 +71,21 @@ struct Schedule {
 }
 
 #[derive(Clone, Debug)]
-struct Look {
+struct ProcessSample {
     threads: Vec<ThreadSample>,
     allocations: Option<u64>,
 }
 
-/// Reads the threads before and after the measurement.
+/// Samples the threads before and after the measurement.
 #[derive(Debug)]
-pub(super) struct ThreadWatch {
+pub(super) struct ThreadSampler {
     process: Option<u32>,
     counters: Option<PathBuf>,
-    before: Option<Look>,
-    after: Option<Look>,
+    before: Option<ProcessSample>,
+    after: Option<ProcessSample>,
 }
 
-impl ThreadWatch {
+impl ThreadSampler {
     /// Without a process it reads nothing.
     pub(super) fn new(process: Option<u32>, counters: Option<&Path>) -> Self {
         Self {
@@ -94,23 +96,23 @@ impl ThreadWatch {
         }
     }
 
-    /// Returns whether the first reading is still missing.
+    /// Returns whether the first sample is still to be taken.
     #[inline]
     pub(super) fn is_waiting(&self) -> bool {
         self.process.is_some() && self.before.is_none()
     }
 
-    pub(super) fn look_before(&mut self) -> io::Result<()> {
-        self.before = self.look()?;
+    pub(super) fn sample_before(&mut self) -> io::Result<()> {
+        self.before = self.sample()?;
         Ok(())
     }
 
-    pub(super) fn look_after(&mut self) -> io::Result<()> {
-        self.after = self.look()?;
+    pub(super) fn sample_after(&mut self) -> io::Result<()> {
+        self.after = self.sample()?;
         Ok(())
     }
 
-    fn look(&self) -> io::Result<Option<Look>> {
+    fn sample(&self) -> io::Result<Option<ProcessSample>> {
         let Some(process) = self.process else {
             return Ok(None);
         };
@@ -118,16 +120,17 @@ impl ThreadWatch {
             Some(path) => Some(read_counter(path, CounterId::Allocations)?),
             None => None,
         };
-        Ok(Some(Look {
+        Ok(Some(ProcessSample {
             threads: threads_of(process)?,
             allocations,
         }))
     }
 
-    /// The difference between both readings. Threads that ended in between are left out. Those that began count from 0.
+    /// The difference between both samples. Threads that exited in between are omitted; new ones
+    /// count from 0.
     pub(super) fn finish(&self) -> Option<VenueThreads> {
         let (before, after) = (self.before.as_ref()?, self.after.as_ref()?);
-        let was = |thread: u32| before.threads.iter().find(|seen| seen.thread == thread);
+        let was = |thread: u32| before.threads.iter().find(|sample| sample.thread == thread);
         let threads = after.threads.iter().map(|now| {
             let new = ThreadSample::new(now.thread);
             let was = was(now.thread).unwrap_or(&new);
@@ -155,8 +158,8 @@ impl ThreadWatch {
     }
 }
 
-/// Begin of the names of the venue's agent threads. All others are helpers. They avoid the agents' cores, so with two
-/// cores they may run on only one, as if they were pinned.
+/// Name prefix of the venue's agent threads; the rest are workers. Workers avoid the agents' cores,
+/// so on a two-core host they may appear to be pinned.
 const AGENTS: &str = "agents-";
 
 impl VenueThreads {
@@ -226,7 +229,7 @@ fn threads_of(process: u32) -> io::Result<Vec<ThreadSample>> {
         };
         let folder = entry.path();
         let read = |name: &str| fs::read_to_string(folder.join(name));
-        // A thread that ends in the meantime is not one of the venue's agents.
+        // A thread that has just exited is not one of the venue's agents.
         let (Ok(status), Ok(stat)) = (read("status"), read("stat")) else {
             continue;
         };
@@ -234,7 +237,7 @@ fn threads_of(process: u32) -> io::Result<Vec<ThreadSample>> {
         let schedule = read("schedstat").unwrap_or_default();
         threads.extend(parse(thread, &status, &stat, &schedule));
     }
-    threads.sort_unstable_by_key(|seen| seen.thread);
+    threads.sort_unstable_by_key(|sample| sample.thread);
     Ok(threads)
 }
 
@@ -246,8 +249,8 @@ fn parse(thread: u32, status: &str, stat: &str, schedule: &str) -> Option<Thread
     };
     let count = |name: &str| field(name)?.parse().ok();
     // The name is in parentheses and may contain anything. The fields after it begin with the state.
-    let behind: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let number = |index: usize| behind.get(index)?.parse().ok();
+    let after_name: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    let number = |index: usize| after_name.get(index)?.parse().ok();
     Some(ThreadSample {
         thread,
         name: field("Name")?.to_owned(),
@@ -306,10 +309,7 @@ impl fmt::Display for VenueThreads {
         }
         match self.allocations {
             Some(count) => write!(f, "heap allocations of the process: {count}"),
-            None => write!(
-                f,
-                "heap allocations: not counted (--counters names the file)"
-            ),
+            None => write!(f, "heap allocations: not counted (use --counters)"),
         }
     }
 }
@@ -323,13 +323,16 @@ mod tests {
     const STAT: &str = "42 (ag) en (ts) R 1 2 3 0 -1 4194304 99 0 3 0 1 2 0 0 20 0 1 0";
 
     #[test]
-    fn proc_is_read_whatever_the_thread_is_called() {
-        let seen = parse(42, STATUS, STAT, "1000 2500 9\n").expect("legal");
-        assert_eq!((seen.voluntary, seen.involuntary), (5, 7));
-        assert_eq!((seen.minor, seen.major), (99, 3));
-        assert_eq!(seen.schedule.waited_ns, 2500);
-        assert_eq!((seen.name.as_str(), seen.cores.as_str()), ("agents-0", "1"));
-        assert_eq!(parse(42, STATUS, STAT, "").expect("legal").schedule.runs, 0);
+    fn parses_proc_with_any_thread_name() {
+        let sample = parse(42, STATUS, STAT, "1000 2500 9\n").expect("valid");
+        assert_eq!((sample.voluntary, sample.involuntary), (5, 7));
+        assert_eq!((sample.minor, sample.major), (99, 3));
+        assert_eq!(sample.schedule.waited_ns, 2500);
+        assert_eq!(
+            (sample.name.as_str(), sample.cores.as_str()),
+            ("agents-0", "1")
+        );
+        assert_eq!(parse(42, STATUS, STAT, "").expect("valid").schedule.runs, 0);
         for (status, stat) in [("", STAT), (STATUS, ""), (STATUS, "42 (x) R 1 2")] {
             assert_eq!(parse(42, status, stat, ""), None);
         }
@@ -337,21 +340,21 @@ mod tests {
 
     /// A thread that sleeps has context switches, and one that uses new memory has page faults. Both must be counted.
     #[test]
-    fn what_a_thread_does_to_itself_is_counted() {
-        let mut watch = ThreadWatch::new(Some(std::process::id()), None);
-        assert!(watch.is_waiting());
-        watch.look_before().expect("own process");
-        assert!(!watch.is_waiting());
+    fn counts_switches_and_page_faults() {
+        let mut sampler = ThreadSampler::new(Some(std::process::id()), None);
+        assert!(sampler.is_waiting());
+        sampler.sample_before().expect("own process");
+        assert!(!sampler.is_waiting());
         for _ in 0..20 {
             std::thread::sleep(std::time::Duration::from_micros(50));
         }
         let touched = vec![1_u8; 16 << 20];
-        watch.look_after().expect("own process");
+        sampler.sample_after().expect("own process");
         assert_eq!(
             touched.iter().map(|byte| u64::from(*byte)).sum::<u64>(),
             16 << 20
         );
-        let report = watch.finish().expect("looked twice");
+        let report = sampler.finish().expect("two samples");
         let name = std::thread::current().name().unwrap_or_default().to_owned();
         let mine = report
             .threads
@@ -369,10 +372,10 @@ mod tests {
     }
 
     #[test]
-    fn without_a_process_nothing_is_looked_at() {
-        let mut watch = ThreadWatch::new(None, None);
-        assert!(!watch.is_waiting());
-        watch.look_after().expect("nothing to read");
-        assert!(watch.finish().is_none());
+    fn samples_nothing_without_a_process() {
+        let mut sampler = ThreadSampler::new(None, None);
+        assert!(!sampler.is_waiting());
+        sampler.sample_after().expect("nothing to read");
+        assert!(sampler.finish().is_none());
     }
 }

@@ -1,6 +1,6 @@
 //! The displayed orders that are live according to a file, in price-time priority.
 //!
-//! It is simple on purpose, and never matches two orders.
+//! It is deliberately simple, and never matches orders.
 
 use lockstep_record::Side;
 use lockstep_testkit::model::is_better;
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 /// One live order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileOrder {
-    /// The stock, as ITCH numbers it; 0 in a LOBSTER file, which has only one.
+    /// The ITCH stock locate code; 0 in a LOBSTER file, which has only one stock.
     pub locate: u16,
     /// The lane of the order: 0 is the stock's own book (see `itch::plan`).
     pub lane: u16,
@@ -62,7 +62,7 @@ impl FileBook {
         }
     }
 
-    /// Returns whether an order at this price would trade at once in that book.
+    /// Returns whether an order at this price would be marketable in that book.
     pub fn would_trade(&self, locate: u16, lane: u16, side: Side, price: u64) -> bool {
         self.best(locate, lane, side.opposite())
             .is_some_and(|best| !is_better(side, best, price))
@@ -84,7 +84,7 @@ impl FileBook {
         queues.map_or_else(Vec::new, |queues| queues.keys().copied().collect())
     }
 
-    /// The orders of a price level with their open shares, oldest first.
+    /// The orders of a price level with their open quantities, oldest first.
     pub fn level(&self, locate: u16, lane: u16, side: Side, price: u64) -> Vec<(u64, u32)> {
         let queue = self.queues(locate, lane, side);
         let queue = queue.and_then(|queues| queues.get(&price));
@@ -92,7 +92,7 @@ impl FileBook {
         queue.into_iter().flatten().filter_map(open).collect()
     }
 
-    /// Open shares at a price.
+    /// Open quantity at a price.
     pub fn quantity_at(&self, locate: u16, lane: u16, side: Side, price: u64) -> u64 {
         let queue = self.queues(locate, lane, side);
         let queue = queue.and_then(|queues| queues.get(&price));
@@ -116,18 +116,19 @@ impl FileBook {
         true
     }
 
-    /// Removes shares from an order. Returns the order as it was before, or `None` if it does not have them.
-    pub fn take(&mut self, order: u64, shares: u32) -> Option<FileOrder> {
+    /// Reduces an order's quantity. Returns its previous state, or `None` if its open quantity is
+    /// too small.
+    pub fn take(&mut self, order: u64, quantity: u32) -> Option<FileOrder> {
         let found = self.orders.get_mut(&order)?;
         let before = *found;
-        found.open = found.open.checked_sub(shares)?;
+        found.open = found.open.checked_sub(quantity)?;
         if found.open == 0 {
             self.remove(order);
         }
         Some(before)
     }
 
-    /// Removes an order. Returns it as it was.
+    /// Removes and returns an order.
     pub fn remove(&mut self, order: u64) -> Option<FileOrder> {
         let terms = self.orders.remove(&order)?;
         let book = self.books.entry((terms.locate, terms.lane)).or_default();

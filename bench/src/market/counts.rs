@@ -1,4 +1,5 @@
-//! Counts what a replay did, what it could not do, and why. Every row and every message is in exactly one count.
+//! Counts what a LOBSTER replay did and skipped, with the reasons. Every row and message is counted
+//! exactly once.
 
 use super::report::{Compared, Counts, Line, line};
 use serde::Serialize;
@@ -11,7 +12,7 @@ use std::fmt;
 pub enum NotCompared {
     /// There is no earlier row to compare with.
     FirstRow,
-    /// The only visible level of a side became empty. Only the file knows the next one.
+    /// The only visible level of a side became empty, and the next one cannot be predicted.
     OnlyLevelRevealed,
     /// The row contradicts the row before it and its own message.
     FileContradictsItself,
@@ -24,7 +25,7 @@ impl fmt::Display for NotCompared {
         f.write_str(match self {
             Self::FirstRow => "first row: no row before it",
             Self::OnlyLevelRevealed => {
-                "a side's only visible level emptied: the next is only revealed"
+                "a side's only visible level emptied: the next one cannot be predicted"
             }
             Self::FileContradictsItself => "the file contradicts itself",
             Self::OutOfStep => "an earlier row could not be entered",
@@ -54,54 +55,54 @@ impl fmt::Display for Skip {
             Self::CrossTrade => "type 6: trade in an auction",
             Self::Halt => "type 7: halt or resumption",
             Self::OutsideView => "outside the visible levels",
-            Self::NotInBook => "names more than its level shows",
+            Self::NotInBook => "exceeds its level's quantity",
             Self::NotAtBest => "execution away from the best price",
             Self::Crossing => "new order that would trade with the visible book",
             Self::OutOfStep => "an earlier row could not be entered",
-            Self::FirstRow => "first row: its levels hold it already",
+            Self::FirstRow => "first row: already included in its levels",
         })
     }
 }
 
-/// The counts of a plan. They count rows, messages, orders or levels, and shares where the name says so.
+/// The counts of a plan: rows, messages, orders, levels or quantity, as each name indicates.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct PlanCounts {
     /// Number of levels on each side of the file; 0 for an empty file.
     pub depth: usize,
     pub rows: u64,
-    /// Rows which will be compared on both sides.
+    /// Rows that will be compared on both sides.
     pub rows_planned: u64,
     pub rows_not_compared: BTreeMap<NotCompared, u64>,
     /// Messages of type 1, entered by the maker's session.
     pub new_orders: u64,
-    /// Messages of types 2 and 3 which cancelled the order they name.
+    /// Cancels (types 2 and 3) of the order that the message refers to.
     pub cancels_direct: u64,
-    /// … which cancelled revealed liquidity, because the order is older than the file.
-    pub cancels_born_before_file: u64,
-    /// … which cancelled revealed liquidity, because the order had left the visible levels and come back.
+    /// Cancels of revealed liquidity, because the order predates the file.
+    pub cancels_predating_file: u64,
+    /// Cancels of revealed liquidity, because the order had left the visible levels and returned.
     pub cancels_left_view: u64,
-    /// … which cancelled another order, because the queues of the file and of the venue differ.
-    pub cancels_queue_parted: u64,
-    /// Messages of type 4 whose order is the first in its queue.
+    /// Cancels of another order, because the queues of the file and the venue have diverged.
+    pub cancels_queue_diverged: u64,
+    /// Executions (type 4) of the order at the front of its queue.
     pub executions_named_in_front: u64,
-    /// … whose order is not the first in its queue.
+    /// Executions of an order that is not at the front of its queue.
     pub executions_named_behind: u64,
-    /// … whose order is part of revealed liquidity, which is first in the queue.
+    /// Executions of revealed liquidity at the front of the queue.
     pub executions_revealed: u64,
-    /// … whose order is part of revealed liquidity, which is not first in the queue.
+    /// Executions of revealed liquidity that is not at the front of the queue.
     pub executions_revealed_behind: u64,
     pub messages_skipped: BTreeMap<Skip, u64>,
-    /// Levels entered by the reveal session: those of the first row, those which came into view, and those which grew
-    /// without a message.
+    /// Levels entered by the reveal session: those of the first row, those that came into view, and
+    /// those that grew without a message.
     pub levels_revealed_first_row: u64,
     pub levels_revealed_into_view: u64,
     pub levels_revealed_grown: u64,
-    pub shares_revealed: u64,
+    pub quantity_revealed: u64,
     /// Levels of a row with a crossed book, which no venue can have.
     pub levels_not_revealed_crossed: u64,
     pub levels_left_view: u64,
     pub orders_left_view: u64,
-    /// Levels which were larger than in the file and were reduced.
+    /// Levels that were larger than in the file and were reduced.
     pub levels_trimmed: u64,
 }
 
@@ -114,12 +115,12 @@ impl PlanCounts {
         *self.messages_skipped.entry(why).or_default() += 1;
     }
 
-    pub(super) fn cancel(&mut self, is_named: bool, is_born: bool, has_other: bool) {
-        let count = match (is_named, has_other, is_born) {
+    pub(super) fn cancel(&mut self, is_named: bool, was_added: bool, has_other: bool) {
+        let count = match (is_named, has_other, was_added) {
             (true, _, _) => &mut self.cancels_direct,
-            (false, true, _) => &mut self.cancels_queue_parted,
+            (false, true, _) => &mut self.cancels_queue_diverged,
             (false, false, true) => &mut self.cancels_left_view,
-            (false, false, false) => &mut self.cancels_born_before_file,
+            (false, false, false) => &mut self.cancels_predating_file,
         };
         *count += 1;
     }
@@ -134,14 +135,14 @@ impl PlanCounts {
         *count += 1;
     }
 
-    pub(super) fn revealed(&mut self, is_first_row: bool, is_new_level: bool, shares: u64) {
+    pub(super) fn revealed(&mut self, is_first_row: bool, is_new_level: bool, quantity: u64) {
         let count = match (is_first_row, is_new_level) {
             (true, _) => &mut self.levels_revealed_first_row,
             (false, true) => &mut self.levels_revealed_into_view,
             (false, false) => &mut self.levels_revealed_grown,
         };
         *count += 1;
-        self.shares_revealed += shares;
+        self.quantity_revealed += quantity;
     }
 
     pub fn executions(&self) -> u64 {
@@ -153,9 +154,9 @@ impl PlanCounts {
 
     pub fn cancels(&self) -> u64 {
         self.cancels_direct
-            + self.cancels_born_before_file
+            + self.cancels_predating_file
             + self.cancels_left_view
-            + self.cancels_queue_parted
+            + self.cancels_queue_diverged
     }
 
     pub fn skipped(&self) -> u64 {
@@ -167,8 +168,8 @@ impl Counts for PlanCounts {
     const ROW: &'static str = "row";
 
     fn compared_lines(&self, compared: &Compared) -> Vec<Line> {
-        let depth = format!("{} level(s) a side", self.depth);
-        let last_level = "the file only reveals it";
+        let depth = format!("{} level(s) per side", self.depth);
+        let last_level = "newly visible, so not predictable";
         let fills = "order, size and price, by price-time priority";
         vec![
             line("rows", self.rows, &depth),
@@ -195,7 +196,7 @@ impl Counts for PlanCounts {
             lines.push(line("rows not compared", *count, &why.to_string()));
         }
         let cancels = "cancels of revealed liquidity";
-        let parted = "queues had parted";
+        let diverged = "queues had diverged";
         lines.extend([
             line("orders entered", self.new_orders, "type 1"),
             line(
@@ -205,14 +206,14 @@ impl Counts for PlanCounts {
             ),
             line(
                 cancels,
-                self.cancels_born_before_file,
-                "order born before the file",
+                self.cancels_predating_file,
+                "order predates the file",
             ),
             line(cancels, self.cancels_left_view, "order had left the view"),
             line(
                 "cancels of another order",
-                self.cancels_queue_parted,
-                parted,
+                self.cancels_queue_diverged,
+                diverged,
             ),
             line(
                 "executions, named order in front",
@@ -222,14 +223,14 @@ impl Counts for PlanCounts {
             line(
                 "executions, named order behind",
                 self.executions_named_behind,
-                parted,
+                diverged,
             ),
             line(
                 "executions of revealed liquidity",
                 self.executions_revealed,
                 "",
             ),
-            line("  not in front", self.executions_revealed_behind, parted),
+            line("  not in front", self.executions_revealed_behind, diverged),
         ]);
         for (why, count) in &self.messages_skipped {
             lines.push(line("messages skipped", *count, &why.to_string()));
@@ -239,13 +240,17 @@ impl Counts for PlanCounts {
         lines.extend([
             line(revealed, self.levels_revealed_first_row, "by the first row"),
             line(revealed, self.levels_revealed_into_view, "came into view"),
-            line(revealed, self.levels_revealed_grown, "grew unexplained"),
+            line(
+                revealed,
+                self.levels_revealed_grown,
+                "grew without a message",
+            ),
             line(
                 "levels not revealed",
                 self.levels_not_revealed_crossed,
                 "would have crossed",
             ),
-            line("shares revealed", self.shares_revealed, ""),
+            line("quantity revealed", self.quantity_revealed, ""),
             line("levels left the view", self.levels_left_view, &left),
             line(
                 "levels trimmed",

@@ -22,11 +22,11 @@ fn replay(path: &Path, rows_min: u64) -> [u8; 32] {
         ..ReplayOptions::default()
     };
     let recording = LobsterRecording::new(files, ticker);
-    let report = run(recording, &mut venue, options, &mut |_| {}).expect("sound");
+    let report = run(recording, &mut venue, options, &mut |_| {}).expect("valid");
     println!("{}\n{report}", path.display());
     assert!(report.is_clean(), "{report}");
     assert!(report.compared.rows >= rows_min, "{report}");
-    venue.machine().check_invariants().expect("sound books");
+    venue.machine().check_invariants().expect("valid books");
     venue.state_hash()
 }
 
@@ -39,7 +39,7 @@ fn amazon_agrees_with_the_engine() {
 }
 
 #[test]
-fn apple_agrees_with_the_engine_and_does_so_again() {
+fn apple_agrees_with_the_engine_deterministically() {
     let name = "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz";
     let Some(path) = test_data::file(name) else {
         return;

@@ -1,16 +1,16 @@
-//! One request of the replay which waits for its answers, and the rule that says which answers belong to it.
+//! A replay request in flight, and the rules that match responses to it.
 
 use super::plan::{Action, Comparison, Fill, OrderKey, Request, Role};
 use lockstep_client::request::LimitOrder;
 use lockstep_client::{Cause, Change, Order, OrderId};
 use lockstep_record::{MatchNumber, Price};
 
-/// The relation between an answer and the oldest request.
+/// How a response matches the oldest request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Heard {
-    /// It is one of the expected answers, and more must follow.
+pub(super) enum Match {
+    /// It is one of the expected responses, and more must follow.
     More,
-    /// It is the last expected answer.
+    /// It is the last expected response.
     Done,
     Wrong,
 }
@@ -27,9 +27,9 @@ struct HalfTrade {
 #[derive(Debug)]
 pub(super) struct InFlight {
     pub request: Request,
-    /// Comparisons to make when the request is answered.
+    /// Comparisons to make when the request completes.
     pub comparisons: Vec<Comparison>,
-    /// For an aggressor: the number of its shares that were executed or cancelled so far, and both sides of the trades.
+    /// For an aggressor: the quantity executed or cancelled so far, and both sides of the trades.
     settled: u32,
     takers: Vec<HalfTrade>,
     makers: Vec<HalfTrade>,
@@ -47,7 +47,7 @@ impl InFlight {
     }
 
     /// Handles a change of an order of the session with this `role`.
-    pub fn handle_change(&mut self, role: Role, change: &Change) -> Heard {
+    pub fn handle_change(&mut self, role: Role, change: &Change) -> Match {
         let key = self.request.key;
         let is_own = |id: &OrderId| role == key.role && *id == OrderId::new(key.user_ref);
         let is_right = match (&self.request.action, change) {
@@ -56,7 +56,7 @@ impl InFlight {
             }
             (Action::Cross(want, _), Change::Opened { id, order }) => {
                 let is_right = is_own(id) && terms(id, order) == *want;
-                return if is_right { Heard::More } else { Heard::Wrong };
+                return if is_right { Match::More } else { Match::Wrong };
             }
             (Action::Cross(want, _), Change::Reduced { id, by, cause, .. }) => {
                 let quantity = want.quantity;
@@ -91,7 +91,7 @@ impl InFlight {
             }
             _ => false,
         };
-        if is_right { Heard::Done } else { Heard::Wrong }
+        if is_right { Match::Done } else { Match::Wrong }
     }
 
     /// Handles one side of an aggressor's execution. Both sides of every execution must arrive.
@@ -102,7 +102,7 @@ impl InFlight {
         is_own: bool,
         quantity: u32,
         cause: Cause,
-    ) -> Heard {
+    ) -> Match {
         match cause {
             Cause::Executed {
                 price,
@@ -122,14 +122,15 @@ impl InFlight {
                     self.makers.push(half);
                 }
             }
-            // The venue cancelled what the aggressor could not trade. The comparison of the fills will show the fault.
+            // The venue cancelled the aggressor's unfilled remainder. The comparison of the fills
+            // will report it.
             Cause::Canceled(_) if is_own => self.settled += quantity,
-            _ => return Heard::Wrong,
+            _ => return Match::Wrong,
         }
         if self.settled >= wanted && self.takers.len() == self.makers.len() {
-            Heard::Done
+            Match::Done
         } else {
-            Heard::More
+            Match::More
         }
     }
 
@@ -150,7 +151,7 @@ impl InFlight {
     }
 }
 
-/// The order as a request would state it, with its open shares.
+/// The order as a request would state it, with its open quantity.
 fn terms(id: &OrderId, order: &Order) -> LimitOrder {
     LimitOrder {
         user_ref: id.user_ref,

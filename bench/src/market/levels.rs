@@ -1,7 +1,7 @@
 //! The visible price levels of an order book, and how a row and its message determine the next row.
 //!
-//! Only what the file determines is compared. When a level becomes empty, a deeper one comes into view. The file only
-//! shows it, so it is never compared.
+//! Only what the file determines is compared. When a level becomes empty, a deeper one comes into
+//! view. It cannot be predicted, so it is never compared.
 
 use super::lobster::{EventKind, Message};
 use lockstep_record::Side;
@@ -12,7 +12,7 @@ use lockstep_testkit::model::is_better;
 pub struct Level {
     /// In 1/10,000.
     pub price: u64,
-    /// Shares. Never 0 in `Levels`.
+    /// Never 0 in `Levels`.
     pub quantity: u64,
 }
 
@@ -50,7 +50,7 @@ impl Levels {
         level.map_or(0, |level| level.quantity)
     }
 
-    /// Adds shares at a price.
+    /// Adds quantity at a price.
     fn add(&mut self, side: Side, price: u64, quantity: u64) {
         let at = self
             .0
@@ -61,7 +61,8 @@ impl Levels {
         }
     }
 
-    /// Takes shares from a level. Returns `None` if the level has too few shares, else whether it is now empty.
+    /// Reduces a level. Returns `None` if its quantity is too small, otherwise whether it is now
+    /// empty.
     fn take(&mut self, price: u64, quantity: u64) -> Option<bool> {
         let at = self.0.iter().position(|level| level.price == price)?;
         let left = self.0[at].quantity.checked_sub(quantity)?;
@@ -102,7 +103,7 @@ impl BookRow {
 pub struct Determined {
     /// The levels that are known, best first, at most as many as the file shows.
     pub levels: Levels,
-    /// False if a deeper level came into view, which only the file knows.
+    /// False if a deeper level came into view, which cannot be predicted.
     pub is_complete: bool,
 }
 
@@ -125,14 +126,14 @@ impl Determined {
 
 /// Why a message cannot be applied to the visible levels.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Unfit {
+pub enum Inapplicable {
     /// It is below the visible levels, so the book that is compared does not change.
     OutsideView,
-    /// A cancel or execution of more shares than the level has, or at a price without a level.
+    /// A cancel or execution that exceeds the level's quantity, or at a price without a level.
     NotInBook,
-    /// An execution at another price than the best.
+    /// An execution away from the best price.
     NotAtBest,
-    /// A new order which would trade with the other visible side.
+    /// A new order that would trade with the opposite visible side.
     Crossing,
 }
 
@@ -143,7 +144,7 @@ pub enum Effect {
     None,
     Adds,
     Takes,
-    Unfit(Unfit),
+    Inapplicable(Inapplicable),
 }
 
 /// Returns the effect of `message` on the levels `before`, in a file with `depth` levels on each side.
@@ -158,22 +159,22 @@ pub fn effect(before: &BookRow, message: &Message, depth: usize) -> Effect {
         .worst()
         .is_some_and(|worst| is_better(side, worst.price, price));
     if is_full && is_outside {
-        return Effect::Unfit(Unfit::OutsideView);
+        return Effect::Inapplicable(Inapplicable::OutsideView);
     }
     if message.kind == EventKind::New {
         let opposite = before.side(side.opposite()).best();
         let crosses = opposite.is_some_and(|best| !is_better(side, best.price, price));
         return if crosses {
-            Effect::Unfit(Unfit::Crossing)
+            Effect::Inapplicable(Inapplicable::Crossing)
         } else {
             Effect::Adds
         };
     }
     if own.quantity_at(price) < u64::from(message.size) {
-        return Effect::Unfit(Unfit::NotInBook);
+        return Effect::Inapplicable(Inapplicable::NotInBook);
     }
     if message.kind == EventKind::Execution && own.best().is_some_and(|best| best.price != price) {
-        return Effect::Unfit(Unfit::NotAtBest);
+        return Effect::Inapplicable(Inapplicable::NotAtBest);
     }
     Effect::Takes
 }
@@ -201,7 +202,7 @@ pub fn determine(
                 let is_gone = levels.take(message.price, quantity);
                 is_complete = !(was_full && is_gone == Some(true));
             }
-            Effect::None | Effect::Unfit(_) => {}
+            Effect::None | Effect::Inapplicable(_) => {}
         }
     }
     Determined {
@@ -273,14 +274,14 @@ mod tests {
             (
                 "below view",
                 of(New, Side::Buy, 5, 98),
-                Effect::Unfit(Unfit::OutsideView),
+                Effect::Inapplicable(Inapplicable::OutsideView),
                 BIDS,
                 true,
             ),
             (
                 "crosses",
                 of(New, Side::Buy, 5, 105),
-                Effect::Unfit(Unfit::Crossing),
+                Effect::Inapplicable(Inapplicable::Crossing),
                 BIDS,
                 true,
             ),
@@ -301,7 +302,7 @@ mod tests {
             (
                 "too much",
                 of(Delete, Side::Buy, 11, 100),
-                Effect::Unfit(Unfit::NotInBook),
+                Effect::Inapplicable(Inapplicable::NotInBook),
                 BIDS,
                 true,
             ),
@@ -315,7 +316,7 @@ mod tests {
             (
                 "away",
                 of(Execution, Side::Buy, 4, 99),
-                Effect::Unfit(Unfit::NotAtBest),
+                Effect::Inapplicable(Inapplicable::NotAtBest),
                 BIDS,
                 true,
             ),
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_refuse_to_be_unsorted() {
+    fn rejects_unsorted_levels() {
         let mut asks = Levels::default();
         let at = |price| Level { price, quantity: 1 };
         assert!(asks.push_worst(Side::Sell, at(10)));

@@ -15,9 +15,10 @@ use std::io::{BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// Highest size of a file after decompression. A whole day of one busy symbol with 50 levels has about 3 GB.
+/// Maximum size of a file after decompression. A whole day of one busy symbol with 50 levels is
+/// about 3 GB.
 pub const FILE_BYTES_MAX: usize = 4 << 30;
-/// Highest number of levels in an order-book file. LOBSTER sells up to 200.
+/// Maximum number of levels in an order-book file. LOBSTER sells up to 200.
 pub const DEPTH_MAX: usize = 200;
 /// Price of an empty level, with either sign.
 const EMPTY_PRICE: i64 = 9_999_999_999;
@@ -71,7 +72,7 @@ pub struct Message {
     pub time_ns: u64,
     pub kind: EventKind,
     pub order_id: u64,
-    /// Shares.
+    /// Quantity.
     pub size: u32,
     /// 1/10,000; 0 for rows of kinds without a price.
     pub price: u64,
@@ -119,7 +120,7 @@ pub enum LobsterError {
     #[error("{path} row {row}: time runs backwards")]
     TimeOrder { path: PathBuf, row: u64 },
     #[error(
-        "{longer} goes on after row {rows}, but {shorter} ends there; both must have the same number of rows"
+        "{longer} continues after row {rows}, but {shorter} ends there; both must have the same number of rows"
     )]
     RowCount {
         longer: PathBuf,
@@ -127,7 +128,7 @@ pub enum LobsterError {
         rows: u64,
     },
     #[error(
-        "{path}: the name of a message file holds `message`; its order-book file has `orderbook` there"
+        "{path}: the name of a message file must contain `message`, and that of its order-book file `orderbook` instead"
     )]
     Name { path: PathBuf },
 }
@@ -273,7 +274,7 @@ impl Text {
     }
 }
 
-/// The place of a field, for error messages.
+/// The location of a field, for error messages.
 struct At<'a> {
     path: &'a Path,
     row: u64,
@@ -341,7 +342,7 @@ fn parse_message(at: &At<'_>, line: &[u8]) -> Result<Message, LobsterError> {
     })
 }
 
-/// Size and price. Rows about the visible book need both; the others may carry markers (-1, 0).
+/// Size and price. Rows about the visible book need both; other rows may contain markers (-1, 0).
 fn parse_amounts(
     at: &At<'_>,
     kind: EventKind,
@@ -373,7 +374,7 @@ fn parse_book(at: &At<'_>, line: &[u8], depth: Option<usize>) -> Result<ParsedBo
             path: at.path.to_path_buf(),
             row: at.row,
             found,
-            expected: "four a level, at most 200 levels, the same in every row",
+            expected: "four per level, at most 200 levels, the same in every row",
         });
     }
     let mut row = BookRow::default();
@@ -479,7 +480,8 @@ fn read_file(path: &Path) -> Result<Vec<u8>, LobsterError> {
     Ok(bytes.bytes)
 }
 
-/// Output that refuses to become larger than `FILE_BYTES_MAX`, because a few bytes of `.xz` can expand to terabytes.
+/// An output buffer capped at `FILE_BYTES_MAX`, because a few bytes of `.xz` can expand to
+/// terabytes.
 #[derive(Default)]
 struct Bounded {
     bytes: Vec<u8>,

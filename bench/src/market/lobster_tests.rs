@@ -41,7 +41,7 @@ fn rows_are_read_with_every_kind() {
 }
 
 #[test]
-fn empty_levels_and_a_missing_last_newline_are_taken() {
+fn empty_levels_and_a_missing_last_newline_are_accepted() {
     let books = "105,7,-9999999999,0,9999999999,0,-9999999999,0";
     let rows = all("1.000000001,1,1,1,100,1,null", books).expect("valid files");
     assert_eq!(rows[0].message.time_ns, 1_000_000_001);
@@ -49,7 +49,7 @@ fn empty_levels_and_a_missing_last_newline_are_taken() {
     assert_eq!(rows[0].after.bids.as_slice().len(), 0);
 }
 
-/// Each bad message row: what its error must say.
+/// Each case is a bad message row and a fragment of its error.
 #[test]
 fn bad_message_rows_name_file_row_and_field() {
     let good = "1.0,1,1,1,100,1\n";
@@ -108,18 +108,18 @@ fn files_of_different_length_are_refused() {
     let rows = |n: usize| "1.0,1,1,1,100,1\n".repeat(n);
     let error = all(&rows(2), BOOK).expect_err("books shorter");
     assert!(
-        error.to_string().starts_with("m.csv goes on after row 1"),
+        error.to_string().starts_with("m.csv continues after row 1"),
         "{error}"
     );
     let error = all(&rows(1), &BOOK.repeat(2)).expect_err("messages shorter");
     assert!(
-        error.to_string().starts_with("b.csv goes on after row 1"),
+        error.to_string().starts_with("b.csv continues after row 1"),
         "{error}"
     );
 }
 
 #[test]
-fn names_lead_to_the_partner_and_the_symbol() {
+fn derives_orderbook_path_and_symbol() {
     let path = Path::new("d/AAPL_2012-06-21_message_10.csv.xz");
     let partner = orderbook_path(path).expect("a message file");
     assert_eq!(partner, Path::new("d/AAPL_2012-06-21_orderbook_10.csv.xz"));
@@ -147,7 +147,7 @@ fn compressed_files_are_read_and_damaged_ones_are_typed_errors() {
     assert!(files.next_row().expect("row").is_some());
     assert!(files.next_row().expect("end").is_none());
     std::fs::write(&path, &packed[..packed.len() / 2]).expect("damage");
-    let damaged = LobsterFiles::open(&path).expect_err("cut short");
+    let damaged = LobsterFiles::open(&path).expect_err("truncated");
     assert!(
         matches!(damaged, LobsterError::Compressed { .. }),
         "{damaged}"

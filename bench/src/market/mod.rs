@@ -1,4 +1,4 @@
-//! Replays recorded order flow through a venue, and compares the venue's answers with the recording.
+//! Replays recorded order flow through a venue, and compares the venue's responses with the recording.
 //!
 //! ```text
 //! lobster   rows of LOBSTER files                      itch::reader  messages of ITCH files
@@ -7,13 +7,13 @@
 //! ```
 //! Both formats share the rest:
 //! ```text
-//! plan      the orders at the venue, and what must be answered       (book: their priority)
-//! replay    requests in flight, answers, comparisons                 (answered: the levels according to the answers)
+//! plan      the orders at the venue and the expected responses       (book: their priority)
+//! replay    requests in flight, responses, comparisons               (acknowledged: their levels)
 //! run       the loop over a VenueLink                                (link, sockets, report)
 //! ```
-//! Only `run` knows the time, and only `sockets` uses a socket.
+//! Only `run` reads the clock, and only `sockets` uses a socket.
 
-pub mod answered;
+pub mod acknowledged;
 pub mod book;
 pub mod counts;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A simple venue for tests of the replay, with optional faults.
 //!
-//! It has one symbol, day and immediate-or-cancel limit orders, and cancels. The real encoder makes its answers, so the
-//! replay reads the same bytes as from a socket.
+//! It supports one symbol, day and IOC limit orders, and cancels. Its responses use the real
+//! encoder, so the replay reads the same bytes as from a socket.
 
 use super::link::{LinkError, VenueLink};
 use lockstep_record::event::{
@@ -15,7 +15,7 @@ use lockstep_wire::ouch::inbound::EnterOrder;
 use lockstep_wire::ouch::{Inbound, OUTBOUND_LENGTH_MAX, encode_event};
 use std::collections::VecDeque;
 
-/// Small faults of a matching engine.
+/// Matching engine bugs to inject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
     None,
@@ -23,25 +23,25 @@ pub enum Bug {
     NewestFirst,
     /// A partial cancel moves the order to the back.
     PartialCancelLosesPriority,
-    /// A cancel removes one share more than requested, if the order has it.
+    /// A cancel removes one unit more than requested, if the order has it.
     CancelTakesMore,
     /// A cancel is confirmed but removes nothing.
     CancelLies,
-    /// The last share of an aggressor rests instead of trading.
+    /// The last unit of an aggressor rests instead of trading.
     ImmediateRests,
     /// Trades are reported with a price one tick too high or too low.
     WrongPrice,
-    /// An order is accepted with one share less.
+    /// An order is accepted with one unit less.
     AcceptsLess,
     /// Only one side of a trade is reported.
     OneSidedTrade,
-    /// An aggressor's last share is cancelled instead of traded.
+    /// An aggressor's last unit is cancelled instead of traded.
     TradesLess,
-    /// Every hundredth order is refused.
+    /// Every hundredth order is rejected.
     Refuses,
-    /// The second answer to each request is not valid OUCH.
+    /// The second response to each request is not valid OUCH.
     Garbage,
-    /// Cancels are not answered.
+    /// Cancels get no response.
     Silent,
     /// Every order is accepted twice.
     AcceptsTwice,
@@ -60,7 +60,7 @@ pub struct NaiveVenue {
     bug: Bug,
     /// In time priority.
     book: Vec<Resting>,
-    answers: VecDeque<(usize, Vec<u8>)>,
+    responses: VecDeque<(usize, Vec<u8>)>,
     next_match: u64,
     orders: u64,
 }
@@ -70,7 +70,7 @@ impl NaiveVenue {
         Self {
             bug,
             book: Vec::new(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             next_match: 1,
             orders: 0,
         }
@@ -80,7 +80,7 @@ impl NaiveVenue {
         self.book.len()
     }
 
-    fn answer(&mut self, session: usize, event: Event<'_>) {
+    fn respond(&mut self, session: usize, event: Event<'_>) {
         let to = Delivery {
             session: SessionId(1 + session as u32),
             number: StreamNumber(1),
@@ -89,10 +89,10 @@ impl NaiveVenue {
         let mut bytes = vec![0; OUTBOUND_LENGTH_MAX];
         let length = encode_event(&to, &event, &mut bytes);
         bytes.truncate(length);
-        if self.bug == Bug::Garbage && self.answers.len() == 1 {
+        if self.bug == Bug::Garbage && self.responses.len() == 1 {
             bytes[0] = b'?';
         }
-        self.answers.push_back((session, bytes));
+        self.responses.push_back((session, bytes));
     }
 
     fn executed(
@@ -118,7 +118,7 @@ impl NaiveVenue {
             liquidity,
             match_number: MatchNumber(self.next_match),
         };
-        self.answer(session, Event::Executed(&executed));
+        self.respond(session, Event::Executed(&executed));
     }
 
     fn canceled(&mut self, session: usize, user_ref: u32, quantity: u32, reason: CancelReason) {
@@ -130,7 +130,7 @@ impl NaiveVenue {
             quantity,
             reason,
         };
-        self.answer(session, Event::Canceled(&canceled));
+        self.respond(session, Event::Canceled(&canceled));
     }
 
     fn enter(&mut self, session: usize, order: &EnterOrder) {
@@ -145,7 +145,7 @@ impl NaiveVenue {
                 reason: RejectReason::Other,
                 client_order_id: [b' '; 14],
             };
-            return self.answer(session, Event::Rejected(&rejected));
+            return self.respond(session, Event::Rejected(&rejected));
         }
         let less = u32::from(self.bug == Bug::AcceptsLess && order.quantity > 1);
         let quantity = order.quantity - less;
@@ -168,9 +168,9 @@ impl NaiveVenue {
                 options: Parts::default(),
             },
         };
-        self.answer(session, Event::Accepted(&accepted));
+        self.respond(session, Event::Accepted(&accepted));
         if self.bug == Bug::AcceptsTwice {
-            self.answer(session, Event::Accepted(&accepted));
+            self.respond(session, Event::Accepted(&accepted));
         }
         self.match_and_rest(session, order, quantity);
     }
@@ -288,10 +288,10 @@ impl VenueLink for NaiveVenue {
         Ok(())
     }
 
-    fn poll(&mut self, answer: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
+    fn poll(&mut self, response: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
         let mut count = 0;
-        while let Some((session, bytes)) = self.answers.pop_front() {
-            answer(session, &bytes);
+        while let Some((session, bytes)) = self.responses.pop_front() {
+            response(session, &bytes);
             count += 1;
         }
         Ok(count)

@@ -1,8 +1,9 @@
 //! The orders that a replay has at the venue, and the requests that change them.
 //!
-//! `rows` (LOBSTER) and `itch::plan` decide what a row of their file means, and call `enter`, `execute`, `cancel` and
-//! `replace`. Each call adds a request, which says what the venue must answer. The venue's answers never change the
-//! plan, so a wrong venue cannot hide its faults. This is a state machine without I/O.
+//! `rows` (LOBSTER) and `itch::plan` interpret the rows of their files and call `enter`, `execute`,
+//! `cancel` and `replace`. Each call adds a request with its expected responses. The venue's
+//! responses never change the plan, so a faulty venue cannot hide its faults. This is a state
+//! machine without I/O.
 
 use super::book::{FileBook, FileOrder};
 use super::levels::Determined;
@@ -34,21 +35,21 @@ impl Role {
     }
 }
 
-/// The name by which a session knows its order.
+/// Identifies an order at the venue: its session and user reference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OrderKey {
     pub role: Role,
     pub user_ref: u32,
 }
 
-/// Shares that an aggressor must take from one order.
+/// The quantity that an aggressor must fill against one order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fill {
     pub key: OrderKey,
     pub quantity: u32,
 }
 
-/// The events of a file that a venue can repeat.
+/// The events of a file that a venue can reproduce.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
@@ -59,7 +60,7 @@ pub enum Event {
     Replace,
 }
 
-/// What a request does, which determines the answers.
+/// What a request does, which determines the responses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
     /// An order that rests.
@@ -67,16 +68,17 @@ pub enum Action {
     /// An immediate-or-cancel order, which must trade in full with these orders, in this sequence.
     Cross(LimitOrder, Vec<Fill>),
     Cancel {
-        /// OUCH's quantity: the new total of the chain, including executed shares; 0 = everything that is open.
+        /// The OUCH quantity: the chain's new total, including what has executed. 0 cancels
+        /// everything that is open.
         new_total: u32,
-        /// Number of shares that the venue must report as cancelled.
+        /// The quantity that the venue must report as cancelled.
         removes: u32,
     },
     Replace {
         original: u32,
-        /// Total of the chain, including executed shares.
+        /// The chain's total quantity, including what has executed.
         total: u32,
-        /// The order afterwards, with its open shares.
+        /// The resulting order, with its open quantity.
         order: LimitOrder,
     },
 }
@@ -86,16 +88,16 @@ pub enum Action {
 pub struct Request {
     /// The row it belongs to.
     pub row: u64,
-    /// The event that is reproduced when it is answered, if the report counts events.
+    /// The event that its completion reproduces, if the report counts events.
     pub event: Option<Event>,
     pub key: OrderKey,
     pub action: Action,
 }
 
-/// An open order: its reference, its name at the venue, and its terms.
+/// An open order: its reference, its key at the venue, and its terms.
 pub type OpenOrder = (u64, OrderKey, FileOrder);
 
-/// What must be equal according to the file and to the venue's answers.
+/// State on which the file and the venue's responses must agree.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Comparison {
     /// The visible levels after a row, of bids and asks.
@@ -114,16 +116,16 @@ pub enum Comparison {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     Send(Request),
-    /// A comparison, to be made when everything before it is answered.
+    /// A comparison, to be made when all earlier requests have completed.
     Compare(Comparison),
 }
 
-/// An order as the venue knows it.
+/// An order as it was sent to the venue.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     key: OrderKey,
     symbol: [u8; 8],
-    /// Executed shares over the chain of replacements.
+    /// Executed quantity over the chain of replacements.
     executed: u32,
 }
 
@@ -134,7 +136,7 @@ pub struct Planner {
     book: FileBook,
     /// The orders of `book`, by the same references.
     sent: HashMap<u64, Sent>,
-    /// Last number used by each session, by `Role::session`.
+    /// Last user reference of each session, by `Role::session`.
     user_refs: [u32; 3],
     pub(crate) steps: VecDeque<Step>,
 }
@@ -151,12 +153,12 @@ impl Planner {
         }
     }
 
-    /// The orders that rest at the venue when all requests are answered.
+    /// The orders that rest at the venue once all requests have completed.
     pub fn book(&self) -> &FileBook {
         &self.book
     }
 
-    /// Number of shares that the chain of an order has executed.
+    /// The executed quantity of an order's chain.
     pub fn executed(&self, order: u64) -> u32 {
         self.sent.get(&order).map_or(0, |sent| sent.executed)
     }
@@ -188,12 +190,12 @@ impl Planner {
         self.push(event, key, Action::Enter(sent.order(&terms)));
     }
 
-    /// Executes shares of these orders with one aggressor. They must have the same price and side, and priority over
-    /// all others, in this sequence.
-    pub fn execute(&mut self, event: Option<Event>, shares: &[(u64, u32)]) {
-        let mut fills = Vec::with_capacity(shares.len());
+    /// Executes these quantities of these orders with one aggressor. The orders must have the same
+    /// price and side, and be first in priority, in this sequence.
+    pub fn execute(&mut self, event: Option<Event>, makers: &[(u64, u32)]) {
+        let mut fills = Vec::with_capacity(makers.len());
         let mut maker = None;
-        for &(order, quantity) in shares {
+        for &(order, quantity) in makers {
             let Some((terms, sent)) = self.take(order, quantity) else {
                 continue;
             };
@@ -218,7 +220,7 @@ impl Planner {
         self.push(event, key, Action::Cross(order, fills));
     }
 
-    /// Cancels shares of an order, which must have them.
+    /// Cancels a quantity of an order, which must be open.
     pub fn cancel(&mut self, event: Option<Event>, order: u64, removes: u32) {
         let Some((before, sent)) = self.take(order, removes) else {
             return;
@@ -260,7 +262,7 @@ impl Planner {
         self.push(event, key, action);
     }
 
-    /// The file has ended: compares every open order, and then cancels them if wanted.
+    /// Ends the plan: compares every open order, and then cancels them if `cancels` is set.
     pub fn finish(&mut self, cancels: bool) {
         let open = |(order, sent): (&u64, &Sent)| Some((*order, sent.key, *self.book.get(*order)?));
         let mut orders: Vec<OpenOrder> = self.sent.iter().filter_map(open).collect();
@@ -274,11 +276,11 @@ impl Planner {
         }
     }
 
-    /// Takes shares from an order. Returns the order as it was before.
-    fn take(&mut self, order: u64, shares: u32) -> Option<(FileOrder, Sent)> {
-        let before = self.book.take(order, shares)?;
+    /// Reduces an order's quantity. Returns its previous state.
+    fn take(&mut self, order: u64, quantity: u32) -> Option<(FileOrder, Sent)> {
+        let before = self.book.take(order, quantity)?;
         let sent = *self.sent.get(&order)?;
-        if shares == before.open {
+        if quantity == before.open {
             self.sent.remove(&order);
         }
         Some((before, sent))
@@ -322,7 +324,7 @@ mod tests {
     use lockstep_record::Side;
 
     #[test]
-    fn a_cancel_after_a_partial_execution_names_the_total_of_the_chain() {
+    fn cancel_after_partial_fill_uses_chain_total() {
         let mut planner = Planner::new([0; 3]);
         let terms = FileOrder::new(0, 11, Side::Sell, 10, 100);
         planner.enter(None, Role::Maker, *b"TEST    ", 11, terms);

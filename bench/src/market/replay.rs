@@ -1,12 +1,13 @@
-//! Sends the requests of a plan to a venue, and compares the venue's answers with the plan.
+//! Sends the requests of a plan to a venue, and compares the venue's responses with the plan.
 //!
-//! Requests of one session may be in flight together, up to the window, because their answers come in order. A
-//! comparison is made when the last request before it is answered, and before any later answer is used. Requests of
-//! different sessions wait for each other, and an aggressor is sent alone, because its executions are reported to two
-//! sessions. Every answer must belong to the oldest request. This is a state machine without I/O or time.
+//! Requests of one session are pipelined up to the window, because their responses arrive in order.
+//! A comparison is made when the last request before it completes, and before any later response is
+//! processed. Requests of different sessions are serialised, and an aggressor is never pipelined,
+//! because its executions are reported to two sessions. Every response must belong to the oldest
+//! request. This is a state machine without I/O or time.
 
-use super::answered::AnsweredLevels;
-use super::in_flight::{Heard, InFlight};
+use super::acknowledged::AcknowledgedLevels;
+use super::in_flight::{InFlight, Match};
 use super::levels::{Determined, Level};
 use super::link::Conversation;
 use super::plan::{Action, Comparison, OpenOrder, Planner, Request, Role, Step};
@@ -20,9 +21,9 @@ use std::time::Duration;
 
 /// Approximate number of steps that are planned in advance. A row has only a few, in a deep file up to twice its depth.
 const STEPS_AHEAD_MAX: usize = 4096;
-/// Highest number of live orders of one session.
+/// Maximum number of live orders of one session.
 const ORDERS_MAX: usize = 1 << 26;
-/// Bounds of `ReplayOptions`.
+/// Limits of `ReplayOptions`.
 pub const WINDOW_MAX: usize = 1024;
 pub const MISMATCHES_MAX: usize = 10_000;
 
@@ -31,15 +32,15 @@ pub const MISMATCHES_MAX: usize = 10_000;
 pub struct ReplayOptions {
     /// Last UserRefNum that each session has used today, by `Role::session`.
     pub last_user_refs: [u32; 3],
-    /// Highest number of unanswered requests; 1..=`WINDOW_MAX`.
+    /// Maximum number of requests in flight; 1..=`WINDOW_MAX`.
     pub window: usize,
-    /// The replay ends after this number of differences; 1..=`MISMATCHES_MAX`.
+    /// The replay ends after this many mismatches; 1..=`MISMATCHES_MAX`.
     pub mismatches_max: usize,
     /// True if the orders that rest at the end of the file are cancelled.
     pub cancels_at_end: bool,
-    /// If there is no answer for this time, the replay ends.
-    pub answer_timeout: Duration,
-    /// Highest number of rows (ITCH: messages) to replay.
+    /// If there is no response for this time, the replay ends.
+    pub response_timeout: Duration,
+    /// Maximum number of rows (ITCH: messages) to replay.
     pub rows_max: u64,
 }
 
@@ -50,7 +51,7 @@ impl Default for ReplayOptions {
             window: 64,
             mismatches_max: 20,
             cancels_at_end: true,
-            answer_timeout: Duration::from_secs(10),
+            response_timeout: Duration::from_secs(10),
             rows_max: u64::MAX,
         }
     }
@@ -64,11 +65,11 @@ pub struct Replay {
     in_flight: VecDeque<InFlight>,
     /// By session of the link.
     orders: [Orders; 3],
-    answered: AnsweredLevels,
+    acknowledged: AcknowledgedLevels,
     compared: Compared,
     mismatches: Vec<Mismatch>,
     requests: u64,
-    answers: u64,
+    responses: u64,
     levels: Vec<Level>,
 }
 
@@ -81,11 +82,11 @@ impl Replay {
             planner: Planner::new(options.last_user_refs),
             in_flight: VecDeque::new(),
             orders: [(); 3].map(|()| Orders::new(ORDERS_MAX)),
-            answered: AnsweredLevels::default(),
+            acknowledged: AcknowledgedLevels::default(),
             compared: Compared::default(),
             mismatches: Vec::new(),
             requests: 0,
-            answers: 0,
+            responses: 0,
             levels: Vec::new(),
         }
     }
@@ -95,22 +96,22 @@ impl Replay {
         &mut self.planner
     }
 
-    /// Returns whether more rows are wanted.
+    /// Returns whether the plan has capacity for more rows.
     pub fn wants_rows(&self) -> bool {
         self.planner.steps.len() < STEPS_AHEAD_MAX
     }
 
-    /// Returns whether everything so far was sent, answered and compared.
+    /// Returns whether all requests so far have completed and all comparisons were made.
     pub fn is_idle(&self) -> bool {
         self.planner.steps.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Returns whether there are too many differences to continue.
+    /// Returns whether there are too many mismatches to continue.
     pub fn has_given_up(&self) -> bool {
         self.mismatches.len() >= self.options.mismatches_max
     }
 
-    /// Row of the oldest unanswered request; 0 = none.
+    /// Row of the oldest request in flight; 0 if there is none.
     pub fn waiting_for_row(&self) -> u64 {
         self.in_flight.front().map_or(0, |head| head.request.row)
     }
@@ -119,11 +120,11 @@ impl Replay {
         self.requests
     }
 
-    pub fn answers(&self) -> u64 {
-        self.answers
+    pub fn responses(&self) -> u64 {
+        self.responses
     }
 
-    /// What was compared, and every difference.
+    /// What was compared, and every mismatch.
     pub fn into_result(self) -> (Compared, Vec<Mismatch>) {
         (self.compared, self.mismatches)
     }
@@ -152,26 +153,26 @@ impl Replay {
         }
     }
 
-    /// Matches a change with the oldest request. When that is answered, also wrongly, the comparisons that waited for it
-    /// are made.
+    /// Matches a change with the oldest request. When that completes, even with a wrong response,
+    /// makes the comparisons that were waiting for it.
     fn progress(&mut self, role: Role, change: &Change) {
         if *change == Change::None {
             return;
         }
-        let heard = match self.in_flight.front_mut() {
+        let matched = match self.in_flight.front_mut() {
             Some(head) => head.handle_change(role, change),
-            None => return self.note(0, format!("{role:?}: nothing asked for {change:?}")),
+            None => return self.note(0, format!("{role:?}: unsolicited {change:?}")),
         };
-        if heard == Heard::More {
+        if matched == Match::More {
             return;
         }
         let Some(mut head) = self.in_flight.pop_front() else {
             return;
         };
-        if heard == Heard::Wrong {
-            let asked = &head.request;
-            let what = format!("{role:?}: {asked:?} was answered by {change:?}");
-            self.note(asked.row, what);
+        if matched == Match::Wrong {
+            let request = &head.request;
+            let what = format!("{role:?}: unexpected response {change:?} to {request:?}");
+            self.note(request.row, what);
         } else {
             self.settle(&mut head);
         }
@@ -192,9 +193,9 @@ impl Replay {
                 let paired = if are_paired {
                     ""
                 } else {
-                    "; price or ends differ"
+                    "; the price or the two sides differ"
                 };
-                let what = format!("executions: expected {want:?}, answered {got:?}{paired}");
+                let what = format!("executions: expected {want:?}, got {got:?}{paired}");
                 return self.note(row, what);
             }
             traded = (price, got);
@@ -241,7 +242,8 @@ impl Replay {
         } else {
             want.len()
         };
-        self.answered.levels(symbol, side, depth, &mut self.levels);
+        self.acknowledged
+            .levels(symbol, side, depth, &mut self.levels);
         self.compared.levels += want.len() as u64;
         self.compared.hash.number(row << 1 | side as u64);
         for level in &self.levels {
@@ -250,19 +252,20 @@ impl Replay {
         }
         if self.levels != want {
             let (want, got) = (Shown(want), Shown(&self.levels));
-            let what = format!("{side:?} side: the file shows {want}, the venue made {got}");
+            let what = format!("{side:?} side: the file shows {want}, the venue has {got}");
             self.note(row, what);
         }
     }
 
-    /// Compares the open orders of the file with those of all sessions, according to the venue's answers.
+    /// Compares the open orders of the file with those of all sessions, according to the venue's responses.
     fn compare_orders(&mut self, orders: &[OpenOrder]) {
-        // A LOBSTER file has no events to reproduce. Its levels, which are in the hash already, hold the same orders.
+        // A LOBSTER file has no events to reproduce. Its levels are already in the hash, and
+        // contain the same orders.
         let is_hashed = self.compared.events() > 0;
         for (order, key, terms) in orders {
-            let answered = self.orders[key.role.session()].get(OrderId::new(key.user_ref));
-            let told = answered.map(|order| (order.side, order.price.0, order.open));
-            if told == Some((terms.side, terms.price, terms.open)) {
+            let tracked = self.orders[key.role.session()].get(OrderId::new(key.user_ref));
+            let reported = tracked.map(|order| (order.side, order.price.0, order.open));
+            if reported == Some((terms.side, terms.price, terms.open)) {
                 self.compared.open_orders += 1;
                 if is_hashed {
                     self.compared.hash.number(*order);
@@ -270,7 +273,7 @@ impl Replay {
                     self.compared.hash.number(u64::from(terms.open));
                 }
             } else {
-                let what = format!("order {order} is {terms:?}, the venue says {told:?}");
+                let what = format!("order {order} is {terms:?}, the venue reports {reported:?}");
                 self.note(0, what);
             }
         }
@@ -308,18 +311,18 @@ impl Conversation for Replay {
     }
 
     fn handle_response(&mut self, session: usize, payload: &[u8]) {
-        self.answers += 1;
+        self.responses += 1;
         let Some(role) = Role::ALL.get(session).copied() else {
-            return self.note(0, format!("session {session}: nothing was asked of it"));
+            return self.note(0, format!("session {session}: unsolicited response"));
         };
         let row = self.waiting_for_row();
-        let answer = match Outbound::parse(payload) {
-            Ok(answer) => answer,
-            Err(error) => return self.note(row, format!("{role:?}: unreadable answer: {error}")),
+        let response = match Outbound::parse(payload) {
+            Ok(response) => response,
+            Err(error) => return self.note(row, format!("{role:?}: malformed response: {error}")),
         };
-        match self.orders[session].handle_response(&answer) {
+        match self.orders[session].handle_response(&response) {
             Ok(change) => {
-                self.answered.handle_change(&change);
+                self.acknowledged.handle_change(&change);
                 self.progress(role, &change);
             }
             Err(error) => self.note(row, format!("{role:?}: {error}")),

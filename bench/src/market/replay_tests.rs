@@ -10,7 +10,7 @@ use std::time::Duration;
 
 fn options() -> ReplayOptions {
     ReplayOptions {
-        answer_timeout: Duration::from_millis(50),
+        response_timeout: Duration::from_millis(50),
         ..ReplayOptions::default()
     }
 }
@@ -28,7 +28,7 @@ fn recording(rows: &[(&str, &str)]) -> LobsterRecording {
 fn replay(rows: &[(&str, &str)], bug: Bug) -> (Report<PlanCounts>, NaiveVenue) {
     let mut venue = NaiveVenue::new(bug);
     let report = run(recording(rows), &mut venue, options(), &mut |_| {});
-    (report.expect("files and link are sound"), venue)
+    (report.expect("files and link are valid"), venue)
 }
 
 /// A file with two levels on each side. A row has the message (type, id, size, price, direction) and the book (ask,
@@ -42,12 +42,13 @@ const DAY: &[(&str, &str)] = &[
     // A partial execution, then the rest. 9900 comes back into view with another size.
     ("4,3,3,10100,1", "10500,5,10100,5,10600,6,10000,17"),
     ("4,3,5,10100,1", "10500,5,10000,17,10600,6,9900,30"),
-    // The 10 revealed shares of order 1 trade before order 2.
+    // Order 1's revealed quantity of 10 trades before order 2.
     ("4,1,4,10000,1", "10500,5,10000,13,10600,6,9900,30"),
     // A partial cancel of order 2. Then a delete of order 1, of which only revealed liquidity is in the book.
     ("2,2,3,10000,1", "10500,5,10000,10,10600,6,9900,30"),
     ("3,1,6,10000,1", "10500,5,10000,4,10600,6,9900,30"),
-    // Order 3 has ended long ago. Then an order which was never visible, a hidden execution, an auction and a halt.
+    // Order 3 is already closed. Then come an order that was never visible, a hidden execution, an
+    // auction and a halt.
     ("3,77,1,9800,1", "10500,5,10000,4,10600,6,9900,30"),
     ("5,0,9,10300,-1", "10500,5,10000,4,10600,6,9900,30"),
     ("6,0,9,10300,-1", "10500,5,10000,4,10600,6,9900,30"),
@@ -77,7 +78,7 @@ fn every_kind_of_row_is_replayed_and_counted() {
         (
             plan.cancels_direct,
             plan.cancels_left_view,
-            plan.cancels_born_before_file
+            plan.cancels_predating_file
         ),
         (1, 1, 1)
     );
@@ -111,7 +112,7 @@ fn every_kind_of_row_is_replayed_and_counted() {
 }
 
 #[test]
-fn every_planted_bug_is_found() {
+fn detects_every_injected_bug() {
     use Bug::*;
     let bugs = [
         NewestFirst,
@@ -132,14 +133,14 @@ fn every_planted_bug_is_found() {
         let rows: Vec<_> = match bug {
             // This fault needs a hundred orders.
             Refuses => many_orders(),
-            // This fault needs a second order after one that is cancelled in part.
+            // This fault needs a second order behind a partially cancelled one.
             PartialCancelLosesPriority => PRIORITY.to_vec(),
             _ => DAY.to_vec(),
         };
         let (sound, _) = replay(&rows, None);
         assert!(sound.mismatches.is_empty(), "{bug:?}: {sound}");
         let (report, _) = replay(&rows, bug);
-        assert!(!report.is_clean(), "{bug:?} was not found: {report}");
+        assert!(!report.is_clean(), "{bug:?} was not detected: {report}");
     }
 }
 
@@ -161,7 +162,7 @@ fn many_orders() -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
-fn a_wrong_row_of_the_file_is_named_and_not_blamed_on_the_venue() {
+fn inconsistent_row_is_not_a_venue_mismatch() {
     let mut rows = DAY.to_vec();
     rows[3].1 = "10500,5,10100,6,10600,6,10000,17";
     let (report, _) = replay(&rows, Bug::None);
@@ -176,7 +177,7 @@ fn a_wrong_row_of_the_file_is_named_and_not_blamed_on_the_venue() {
 }
 
 #[test]
-fn rows_that_no_book_can_hold_are_left_out_until_it_can() {
+fn skips_rows_while_the_book_is_crossed() {
     let rows = [
         ("7,0,0,-1,1", "10500,5,10000,4"),
         // A crossed book, then a message about it, then a valid book again.
@@ -197,7 +198,7 @@ fn rows_that_no_book_can_hold_are_left_out_until_it_can() {
 }
 
 #[test]
-fn unfit_messages_are_skipped_with_their_reason() {
+fn skips_inapplicable_messages_with_reason() {
     let book = "10500,5,10000,4,10600,5,9900,4";
     let rows = [
         ("7,0,0,-1,1", book),
@@ -233,14 +234,14 @@ fn sizes_beyond_one_order_are_split() {
 }
 
 #[test]
-fn the_window_changes_nothing_but_the_pace() {
+fn window_does_not_affect_the_result() {
     let outcome = |window| {
         let options = ReplayOptions {
             window,
             ..options()
         };
         let mut venue = NaiveVenue::new(Bug::None);
-        let report = run(recording(DAY), &mut venue, options, &mut |_| {}).expect("sound");
+        let report = run(recording(DAY), &mut venue, options, &mut |_| {}).expect("valid");
         assert!(report.is_clean(), "{report}");
         (report.compared, report.plan)
     };
@@ -248,7 +249,7 @@ fn the_window_changes_nothing_but_the_pace() {
 }
 
 #[test]
-fn a_silent_venue_is_named_with_its_row() {
+fn timeout_reports_the_pending_row() {
     let (report, _) = replay(DAY, Bug::Silent);
     assert!(matches!(report.ended, Ended::Silent { row: 3 }), "{report}");
 }
@@ -277,7 +278,7 @@ fn the_real_files_agree_with_a_naive_venue() {
         let files = LobsterFiles::open(&path).expect("readable files");
         let mut venue = NaiveVenue::new(Bug::None);
         let recording = LobsterRecording::new(files, symbol(ticker).expect("symbol"));
-        let report = run(recording, &mut venue, options(), &mut |_| {}).expect("sound");
+        let report = run(recording, &mut venue, options(), &mut |_| {}).expect("valid");
         println!("{report}");
         assert!(report.is_clean(), "{report}");
         assert!(report.compared.rows >= rows_min, "{report}");

@@ -12,11 +12,11 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ended {
-    /// Every row was sent, answered and compared.
+    /// Every row was sent, acknowledged and compared.
     Complete,
-    /// There were too many differences.
+    /// There were too many mismatches.
     GaveUp,
-    /// The venue did not answer in time. `row` still waits for an answer.
+    /// The response to a request of `row` timed out.
     Silent { row: u64 },
 }
 
@@ -35,11 +35,11 @@ pub struct Compared {
     pub levels: u64,
     /// Number of executions that were compared with price-time priority.
     pub fills: u64,
-    /// Events that the venue has repeated exactly: order, shares, price, both sides of a trade.
+    /// Events that the venue reproduced exactly: order, quantity, price, both sides of a trade.
     pub reproduced: BTreeMap<Event, u64>,
-    /// Number of orders open at the end of the file. Each was compared with the venue's answers.
+    /// Number of orders open at the end of the file. Each was compared with the venue's responses.
     pub open_orders: u64,
-    /// Hash over every compared level according to the answers, or over every reproduced event and open order.
+    /// Hash over every compared level according to the responses, or over every reproduced event and open order.
     pub hash: ResultHash,
 }
 
@@ -65,7 +65,7 @@ impl Compared {
 /// One difference between a venue and a file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Mismatch {
-    /// The row that was compared or not yet answered; 0 = none.
+    /// The row that was being compared or awaiting a response; 0 if there is none.
     pub row: u64,
     pub what: String,
 }
@@ -85,7 +85,7 @@ pub trait Counts: Serialize {
     /// The lines about what was compared.
     fn compared_lines(&self, compared: &Compared) -> Vec<Line>;
 
-    /// The lines about what was planned and what was left out.
+    /// The lines about what was planned and skipped.
     fn plan_lines(&self) -> Vec<Line>;
 }
 
@@ -97,12 +97,12 @@ pub struct Report<C> {
     pub mismatches: Vec<Mismatch>,
     pub ended: Ended,
     pub requests: u64,
-    pub answers: u64,
+    pub responses: u64,
     pub elapsed_ns: u64,
 }
 
 impl<C> Report<C> {
-    /// Returns whether the venue answered everything and there was no difference.
+    /// Returns whether every request completed and there was no mismatch.
     pub fn is_clean(&self) -> bool {
         self.ended == Ended::Complete && self.mismatches.is_empty()
     }
@@ -110,11 +110,11 @@ impl<C> Report<C> {
 
 impl<C: Counts> fmt::Display for Report<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let answers = format!("{} answers", self.answers);
+        let responses = format!("{} responses", self.responses);
         let mut lines = self.plan.compared_lines(&self.compared);
         lines.push(line("mismatches", self.mismatches.len() as u64, ""));
         lines.extend(self.plan.plan_lines());
-        lines.push(line("requests sent", self.requests, &answers));
+        lines.push(line("requests sent", self.requests, &responses));
         lines.push(line("time", self.elapsed_ns / 1_000_000, "ms"));
         let mut table = Table::new(["", "count", ""]);
         for (name, count, note) in lines {
@@ -128,13 +128,13 @@ impl<C: Counts> fmt::Display for Report<C> {
             Ended::Complete => Ok(()),
             Ended::GaveUp => write!(f, "\ngave up: too many mismatches"),
             Ended::Silent { row } => {
-                write!(f, "\nthe venue stopped answering at {} {row}", C::ROW)
+                write!(f, "\nthe venue stopped responding at {} {row}", C::ROW)
             }
         }
     }
 }
 
-/// Levels in a message.
+/// Formats levels for a mismatch message.
 pub(super) struct Shown<'a>(pub &'a [Level]);
 
 impl fmt::Display for Shown<'_> {

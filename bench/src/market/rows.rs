@@ -1,44 +1,45 @@
 //! Turns the rows of a LOBSTER file into requests and comparisons, row by row.
 //!
-//! Each row gives the order for its message, then a comparison of the book, then corrections: orders that left the
-//! file's view are cancelled, and orders that only came into view are entered by the `reveal` session. So before each
-//! row the venue's book holds exactly the visible levels.
+//! Each row yields the request for its message, then a comparison of the book, then corrections:
+//! orders that left the file's view are cancelled, and liquidity that came into view is entered by
+//! the `reveal` session. Before each row, the venue's book therefore holds exactly the visible
+//! levels.
 
 use super::book::FileOrder;
 use super::counts::{NotCompared, PlanCounts, Skip};
-use super::levels::{BookRow, Effect, Unfit, determine, effect};
+use super::levels::{BookRow, Effect, Inapplicable, determine, effect};
 use super::lobster::{EventKind, LobsterFiles, Message, Row};
 use super::plan::{Comparison, ORDER_QUANTITY_MAX, Planner, Role, Step};
 use super::run::{Recording, ReplayError};
 use lockstep_record::Side;
 use std::collections::HashSet;
 
-/// References from here on are not in the file, whose order ids are below. They name revealed liquidity, and the further
-/// parts of an order that is larger than OUCH allows.
+/// First synthetic order reference; the file's ids are lower. Synthetic references identify
+/// revealed liquidity, and the additional parts of an order that is larger than OUCH allows.
 const REVEALED: u64 = 1 << 63;
 
 /// Which order a cancel uses, in order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Found {
-    /// The order that the file names.
+    /// The order that the message refers to.
     Named,
-    /// Revealed liquidity, which stands for it.
+    /// Revealed liquidity, which stands in for it.
     Revealed,
     /// Another reported order, because the queues of file and venue differ.
     Other,
 }
 
-/// A LOBSTER file in replay.
+/// A LOBSTER file being replayed.
 #[derive(Debug)]
 pub struct LobsterRecording {
     files: LobsterFiles,
     /// As in OUCH, padded with spaces.
     symbol: [u8; 8],
     before: Option<BookRow>,
-    /// True if our book has exactly what the last row showed.
+    /// Whether the planned book matches the last row exactly.
     in_step: bool,
     /// Ids of orders that the file reported as new.
-    born: HashSet<u64>,
+    added: HashSet<u64>,
     next_revealed: u64,
     counts: PlanCounts,
 }
@@ -61,7 +62,7 @@ impl Recording for LobsterRecording {
             }
             None => {
                 // The message of the first row is already included in its levels, and what came before is unknown.
-                self.note_birth(&row.message);
+                self.record_add(&row.message);
                 self.counts.skip(Skip::FirstRow);
                 self.counts.not_compared(NotCompared::FirstRow);
             }
@@ -83,31 +84,31 @@ impl LobsterRecording {
             symbol,
             before: None,
             in_step: false,
-            born: HashSet::new(),
+            added: HashSet::new(),
             next_revealed: REVEALED,
             counts: PlanCounts::default(),
         }
     }
 
-    fn note_birth(&mut self, message: &Message) {
+    fn record_add(&mut self, message: &Message) {
         if message.kind == EventKind::New {
-            self.born.insert(message.order_id);
+            self.added.insert(message.order_id);
         }
     }
 
     fn plan_message(&mut self, message: &Message, effect: Effect, planner: &mut Planner) {
-        self.note_birth(message);
+        self.record_add(message);
         match effect {
             Effect::None => self.counts.skip(match message.kind {
                 EventKind::HiddenExecution => Skip::HiddenExecution,
                 EventKind::CrossTrade => Skip::CrossTrade,
                 _ => Skip::Halt,
             }),
-            Effect::Unfit(why) => self.counts.skip(match why {
-                Unfit::OutsideView => Skip::OutsideView,
-                Unfit::NotInBook => Skip::NotInBook,
-                Unfit::NotAtBest => Skip::NotAtBest,
-                Unfit::Crossing => Skip::Crossing,
+            Effect::Inapplicable(why) => self.counts.skip(match why {
+                Inapplicable::OutsideView => Skip::OutsideView,
+                Inapplicable::NotInBook => Skip::NotInBook,
+                Inapplicable::NotAtBest => Skip::NotAtBest,
+                Inapplicable::Crossing => Skip::Crossing,
             }),
             Effect::Adds | Effect::Takes if !self.in_step => self.counts.skip(Skip::OutOfStep),
             Effect::Adds => {
@@ -135,19 +136,19 @@ impl LobsterRecording {
             let quantity = left.min(ORDER_QUANTITY_MAX);
             left -= quantity;
             let queue = planner.book().level(0, 0, side, price);
-            planner.execute(None, &first_shares(&queue, u64::from(quantity)));
+            planner.execute(None, &allocate(&queue, u64::from(quantity)));
         }
     }
 
-    /// Handles a partial or whole cancel, of the named order or of what stands for it.
+    /// Handles a partial or full cancel of the referenced order or its stand-in.
     fn cancel(&mut self, message: &Message, planner: &mut Planner) {
         let level = (message.side, message.price);
         let named = Some(message.order_id);
         let found = cancel_at(level, named, u64::from(message.size), planner);
         let is_named = found.iter().all(|found| *found == Found::Named);
-        let is_born = self.born.contains(&message.order_id);
+        let was_added = self.added.contains(&message.order_id);
         self.counts
-            .cancel(is_named, is_born, found.contains(&Found::Other));
+            .cancel(is_named, was_added, found.contains(&Found::Other));
     }
 
     fn plan_comparison(
@@ -181,7 +182,7 @@ impl LobsterRecording {
         }));
     }
 
-    /// Changes our book to what the file shows.
+    /// Brings the planned book in line with the file's visible levels.
     fn follow_view(&mut self, view: &BookRow, planner: &mut Planner) {
         for side in [Side::Buy, Side::Sell] {
             self.leave_view(view, side, planner);
@@ -228,7 +229,8 @@ impl LobsterRecording {
         }
     }
 
-    /// Enters shares at a level, in as many orders as OUCH's largest quantity demands. The first one gets the file's id.
+    /// Enters a quantity at a level, split into orders within the OUCH quantity limit. The first
+    /// one gets the file's id.
     fn enter(
         &mut self,
         role: Role,
@@ -252,27 +254,27 @@ impl LobsterRecording {
     }
 }
 
-/// Number of shares that our book has at a level.
+/// The planned book's quantity at a level.
 fn held(side: Side, price: u64, planner: &Planner) -> u64 {
     planner.book().quantity_at(0, 0, side, price)
 }
 
-/// The first `quantity` shares of these orders.
-fn first_shares(orders: &[(u64, u32)], quantity: u64) -> Vec<(u64, u32)> {
+/// Allocates `quantity` to these orders, in sequence.
+fn allocate(orders: &[(u64, u32)], quantity: u64) -> Vec<(u64, u32)> {
     let mut left = quantity;
-    let mut shares = Vec::new();
+    let mut allocation = Vec::new();
     for (order, open) in orders {
         let taken = left.min(u64::from(*open)) as u32;
         if taken > 0 {
             left -= u64::from(taken);
-            shares.push((*order, taken));
+            allocation.push((*order, taken));
         }
     }
-    shares
+    allocation
 }
 
-/// Cancels shares at a level: first those of the order that the file names, then revealed liquidity, then any order,
-/// oldest first. Returns which orders were used.
+/// Cancels a quantity at a level: first from the referenced order, then from revealed liquidity,
+/// then from any order, oldest first. Returns which orders were used.
 fn cancel_at(
     (side, price): (Side, u64),
     named: Option<u64>,
@@ -286,12 +288,12 @@ fn cancel_at(
     };
     let mut level = planner.book().level(0, 0, side, price);
     level.sort_by_key(|(order, _)| found(*order));
-    let cancel = |(order, shares)| {
-        planner.cancel(None, order, shares);
+    let cancel = |(order, taken)| {
+        planner.cancel(None, order, taken);
         found(order)
     };
-    let shares = first_shares(&level, quantity);
-    shares.into_iter().map(cancel).collect()
+    let allocation = allocate(&level, quantity);
+    allocation.into_iter().map(cancel).collect()
 }
 
 #[cfg(test)]
@@ -313,8 +315,8 @@ mod tests {
     #[test]
     fn executions_take_the_oldest_first() {
         let level = planner().book().level(0, 0, LEVEL.0, LEVEL.1);
-        let shares = first_shares(&level, 35);
-        assert_eq!(shares, [(11, 10), (REVEALED, 20), (12, 5)]);
+        let allocation = allocate(&level, 35);
+        assert_eq!(allocation, [(11, 10), (REVEALED, 20), (12, 5)]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The main loop of a replay: reads rows, sends and receives messages, and watches the time.
+//! The main loop of a replay: reads rows, exchanges messages, and enforces the response timeout.
 
 use super::link::{LinkError, VenueLink, exchange};
 use super::lobster::LobsterError;
@@ -17,11 +17,12 @@ pub trait Recording {
     /// `None` at the end of the file.
     fn plan_row(&mut self, planner: &mut Planner) -> Result<Option<u64>, ReplayError>;
 
-    /// What was planned, and what was left out.
+    /// The counts of planned and skipped rows.
     fn into_counts(self) -> Self::Counts;
 }
 
-/// Why a replay was not possible. A venue with wrong or missing answers is not an error here; it is in the report.
+/// Why a replay could not run. Wrong or missing responses are not errors; they appear in the
+/// report.
 #[derive(Debug, Error)]
 pub enum ReplayError {
     #[error(transparent)]
@@ -42,7 +43,7 @@ pub fn run<R: Recording, L: VenueLink>(
     let started = Instant::now();
     let mut replay = Replay::new(options);
     let (mut rows, mut at_end) = (0, false);
-    let mut heard = started;
+    let mut last_activity = started;
     let ended = loop {
         while !at_end && replay.wants_rows() {
             let row = if rows < options.rows_max {
@@ -64,15 +65,15 @@ pub fn run<R: Recording, L: VenueLink>(
         } else if at_end && replay.is_idle() {
             break Ended::Complete;
         } else if is_busy {
-            heard = Instant::now();
-        } else if heard.elapsed() > options.answer_timeout {
+            last_activity = Instant::now();
+        } else if last_activity.elapsed() > options.response_timeout {
             let row = replay.waiting_for_row();
             break Ended::Silent { row };
         } else {
             link.wait(Duration::from_millis(1));
         }
     };
-    let (requests, answers) = (replay.requests(), replay.answers());
+    let (requests, responses) = (replay.requests(), replay.responses());
     let (compared, mismatches) = replay.into_result();
     Ok(Report {
         plan: recording.into_counts(),
@@ -80,7 +81,7 @@ pub fn run<R: Recording, L: VenueLink>(
         mismatches,
         ended,
         requests,
-        answers,
+        responses,
         elapsed_ns: u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX),
     })
 }

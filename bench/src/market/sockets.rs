@@ -13,7 +13,7 @@ use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Time limit for the logins, in ns.
+/// Login timeout, in ns.
 const LOGIN_NS_MAX: u64 = 20_000_000_000;
 
 /// The address, the logins and the driver.
@@ -42,7 +42,7 @@ impl From<NetError> for LinkError {
 }
 
 impl SocketLink {
-    /// Connects, logs in for new messages only, and asks for the next order number of each session.
+    /// Connects, logs in for new messages only, and queries each session's next user reference.
     pub fn connect(options: &SocketOptions) -> Result<Self, LinkError> {
         let driver = AnyDriver::new(options.driver, &Limits::default())?;
         let kind = driver.kind();
@@ -81,22 +81,22 @@ impl SocketLink {
     fn log_in(&mut self) -> Result<(), LinkError> {
         let mut query = [0; REQUEST_LENGTH_MAX];
         let length = encode_account_query(&mut query);
-        let mut asked = [false; 3];
+        let mut queried = [false; 3];
         let mut next: [Option<u32>; 3] = [None; 3];
         let clock = self.client.clock();
         let deadline_ns = clock.now_ns() + LOGIN_NS_MAX;
         while next.contains(&None) {
             if clock.now_ns() > deadline_ns {
                 return Err(LinkError::Other(
-                    "the logins were not answered within 20 s".to_owned(),
+                    "the logins did not complete within 20 s".to_owned(),
                 ));
             }
-            for (session, asked) in asked.iter_mut().enumerate() {
-                if self.client.is_logged_in(session) && !*asked {
+            for (session, queried) in queried.iter_mut().enumerate() {
+                if self.client.is_logged_in(session) && !*queried {
                     self.client
                         .send(session, &query[..length], clock.now_ns())
                         .map_err(refused)?;
-                    *asked = true;
+                    *queried = true;
                 }
             }
             let work = self.poll(&mut |session, payload| {
@@ -125,7 +125,8 @@ fn refused(error: SendError) -> LinkError {
 
 impl VenueLink for SocketLink {
     fn send(&mut self, session: usize, message: &[u8]) -> Result<(), LinkError> {
-        // The window limits the unanswered requests to much less than the send buffer, so there is always room.
+        // The window keeps the requests in flight far below the send buffer's capacity, so it is
+        // never full.
         let now_ns = self.client.clock().now_ns();
         self.client.send(session, message, now_ns).map_err(refused)
     }
@@ -134,17 +135,19 @@ impl VenueLink for SocketLink {
         self.client.flush();
         let mut forward = Forward {
             response,
-            answers: 0,
+            responses: 0,
             ended: None,
         };
         self.client.poll(&mut forward);
-        let Forward { answers, ended, .. } = forward;
+        let Forward {
+            responses, ended, ..
+        } = forward;
         match ended {
             Some((session, why)) => Err(LinkError::Closed {
                 session,
                 reason: format!("{why:?}"),
             }),
-            None => Ok(answers),
+            None => Ok(responses),
         }
     }
 
@@ -159,7 +162,7 @@ impl VenueLink for SocketLink {
 
 struct Forward<'a> {
     response: &'a mut dyn FnMut(usize, &[u8]),
-    answers: usize,
+    responses: usize,
     ended: Option<(usize, SessionEnd)>,
 }
 
@@ -167,7 +170,7 @@ impl Listener for Forward<'_> {
     fn logged_in(&mut self, _: usize, _: StreamNumber) {}
 
     fn response(&mut self, session: usize, _: StreamNumber, payload: &[u8], _: u64) {
-        self.answers += 1;
+        self.responses += 1;
         (self.response)(session, payload);
     }
 

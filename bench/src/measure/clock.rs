@@ -1,4 +1,4 @@
-//! The clock of the benches: nanoseconds since the start of the run, always increasing.
+//! The benches' monotonic clock: nanoseconds since the start of the run.
 //!
 //! It uses `Instant`, which is `clock_gettime(CLOCK_MONOTONIC)` without a system call. A read takes 20–30 ns here and
 //! is comparable between cores. The time-stamp counter would save about 15 ns of a round trip of several microseconds,

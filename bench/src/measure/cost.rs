@@ -1,4 +1,4 @@
-//! Counts the page faults and heap allocations that a part of the code causes.
+//! Counts the page faults and heap allocations of a section of code.
 
 use std::sync::OnceLock;
 
@@ -31,7 +31,7 @@ impl Cost {
         }
     }
 
-    /// The difference from `earlier`, without `idle`, which is the cost of the readings themselves.
+    /// The difference from `earlier`, minus `idle`, the overhead of the readings themselves.
     pub fn since(&self, earlier: &Self, idle: &Self) -> Self {
         let allocations =
             |later: u64, earlier: u64, idle: u64| (later - earlier).saturating_sub(idle);
@@ -44,7 +44,7 @@ impl Cost {
         }
     }
 
-    /// The highest value of each kind over several measurements.
+    /// The maximum of each field over several measurements.
     pub fn most(costs: impl Iterator<Item = Self>) -> Self {
         let none = Self {
             page_faults: 0,
@@ -56,7 +56,7 @@ impl Cost {
         })
     }
 
-    /// The cost of the readings themselves: two readings with nothing between them.
+    /// The overhead of two back-to-back readings.
     pub fn of_reading() -> Self {
         let none = Self {
             page_faults: 0,
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_is_taken_of_each() {
+    fn takes_the_maximum_of_each_field() {
         let cost = |page_faults, allocations| Cost {
             page_faults,
             allocations,
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn touching_fresh_memory_is_seen() {
+    fn counts_faults_on_fresh_memory() {
         let idle = Cost::of_reading();
         let before = Cost::now();
         // Larger than what an allocator keeps in reserve.

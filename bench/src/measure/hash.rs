@@ -1,5 +1,5 @@
-//! FNV-1a with 64 bits: the hash of the results of every bench. It shows whether two runs did the same, but is no
-//! protection against manipulation.
+//! 64-bit FNV-1a, the result hash of every bench. It shows whether two runs did the same work, and
+//! is not cryptographic.
 
 /// A running hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +28,7 @@ impl ResultHash {
     }
 }
 
-/// As 16 hexadecimal digits, in tables and in JSON (where a u64 does not survive every reader).
+/// Formats 16 hexadecimal digits, also in JSON, where some parsers lose precision on a u64.
 impl std::fmt::Display for ResultHash {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:016x}", self.0)

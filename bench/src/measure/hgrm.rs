@@ -1,4 +1,4 @@
-//! Writes percentile files (`.hgrm`) for the tools and plotters of HdrHistogram.
+//! Writes percentile distribution files (`.hgrm`) for HdrHistogram's tools and plotters.
 //!
 //! ```text
 //!        Value     Percentile TotalCount 1/(1-Percentile)
@@ -16,7 +16,7 @@ use std::io::{self, Write};
 
 /// Number of lines for each halving of the distance to 100 %.
 const TICKS_PER_HALF_DISTANCE: u32 = 5;
-/// Number of buckets in the histogram of `Latency`. It is only information for readers of the file.
+/// Number of buckets in a `Latency` histogram. Informational only.
 const BUCKETS: u32 = 26;
 const SUB_BUCKETS: u32 = 2048;
 
@@ -60,7 +60,7 @@ pub fn write_hgrm(latency: &Latency, out: &mut dyn Write) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A second reader for this test, written only from the description of the format.
+    /// An independent reader, written only from the format description.
     struct Read {
         /// (value ns, percentile, total count)
         rows: Vec<(u64, f64, u64)>,
@@ -128,7 +128,8 @@ mod tests {
         assert!(read.max_ns.abs_diff(values[9_999]) <= values[9_999] / 1000);
         assert!(read.rows.len() > 30);
         for (value, percentile, total) in &read.rows {
-            // As many values as the file says are at most `value`, within the precision of the histogram.
+            // The file's count of values up to `value` must be right, within the histogram's
+            // precision.
             let at_most = |bound: u64| values.partition_point(|v| *v <= bound) as u64;
             assert!(
                 at_most(value - value / 1000 - 1) <= *total
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_histogram_is_an_empty_file_that_reads() {
+    fn empty_histogram_is_readable() {
         let mut text = Vec::new();
         write_hgrm(&Latency::new(), &mut text).expect("memory");
         assert_eq!(read(std::str::from_utf8(&text).expect("text")).count, 0);

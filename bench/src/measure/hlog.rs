@@ -1,9 +1,9 @@
-//! Writes interval logs (`.hlog`) for the log processors and viewers of HdrHistogram.
+//! Writes interval logs (`.hlog`) for HdrHistogram's log processors and viewers.
 //!
 //! ```text
 //! #lockstep bench: latencies in ns
 //! #[StartTime: 0.000 (seconds since epoch)]
-//! START.sss,LENGTH.sss,MAX.mmm,HISTFAAA…      a line an interval; seconds since the span began
+//! START.sss,LENGTH.sss,MAX.mmm,HISTFAAA…      one line per interval; seconds since the measurement began
 //! ```
 //! MAX is in ms, as usual. The histogram is in HdrHistogram's V2 encoding, compressed with zlib, in base 64. Times
 //! count from the start of the measured time, so that two runs with one seed differ only in their latencies.
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
     use std::io::Read;
 
-    /// A second reader for this test, written only from the description of the format, without the library.
+    /// An independent reader, written only from the format description, without the library.
     struct Line {
         start_ms: u64,
         length_ms: u64,
@@ -63,7 +63,7 @@ mod tests {
                 b'0'..=b'9' => letter - b'0' + 52,
                 b'+' => 62,
                 b'/' => 63,
-                other => panic!("{other} is no base 64"),
+                other => panic!("{other} is not base64"),
             };
             bits = bits << 6 | u32::from(six);
             held += 6;
@@ -82,14 +82,14 @@ mod tests {
     /// Reads one ZigZag LEB128-64b9B number. Its ninth byte has eight bits of the value.
     fn number(bytes: &mut &[u8]) -> i64 {
         let mut value = 0_u64;
-        for place in 0..9 {
+        for index in 0..9 {
             let byte = bytes[0];
             *bytes = &bytes[1..];
-            if place == 8 {
+            if index == 8 {
                 value |= u64::from(byte) << 56;
                 break;
             }
-            value |= u64::from(byte & 0x7F) << (7 * place);
+            value |= u64::from(byte & 0x7F) << (7 * index);
             if byte & 0x80 == 0 {
                 break;
             }
@@ -148,8 +148,8 @@ mod tests {
         lines
     }
 
-    /// Returns the first value that counts at `index`, for a histogram which begins at 1 and has three digits: 2048
-    /// sub-buckets.
+    /// Returns the lowest value counted at `index`, for a histogram that starts at 1 and has three
+    /// significant digits (2048 sub-buckets).
     fn value_at(index: usize) -> u64 {
         let bucket = (index >> 10).saturating_sub(1);
         let sub = if index < 2048 {
@@ -190,15 +190,15 @@ mod tests {
             assert_eq!((line.start_ms, line.length_ms), (i * 250, 250));
             let mut sorted = values.clone();
             sorted.sort_unstable();
-            // The values for which the file's counts stand, in order, one for each recorded value.
-            let told: Vec<u64> = line
+            // Expands the file's counts to one value per recorded value, in order.
+            let decoded: Vec<u64> = line
                 .counts
                 .iter()
                 .flat_map(|(at, count)| (0..*count).map(|_| value_at(*at)))
                 .collect();
-            assert_eq!(told.len(), sorted.len());
-            for (told, value) in told.iter().zip(&sorted) {
-                assert!(value - told <= value / 1000, "{told} for {value}");
+            assert_eq!(decoded.len(), sorted.len());
+            for (decoded, value) in decoded.iter().zip(&sorted) {
+                assert!(value - decoded <= value / 1000, "{decoded} for {value}");
             }
             let max = sorted.last().copied().unwrap_or(0) as f64 / 1e6;
             assert!(

@@ -3,7 +3,7 @@
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Highest latency that is recorded exactly, in ns: one minute. Longer ones count as this.
+/// Highest trackable latency, in ns: one minute. Longer ones saturate.
 pub const LATENCY_NS_MAX: u64 = 60_000_000_000;
 /// Number of significant decimal digits: the error is at most 0.1 %.
 const DIGITS: u8 = 3;
@@ -24,7 +24,7 @@ impl Default for Latency {
 impl Latency {
     pub fn new() -> Self {
         let histogram = Histogram::new_with_bounds(1, LATENCY_NS_MAX, DIGITS)
-            .unwrap_or_else(|_| unreachable!("constant bounds are legal"));
+            .unwrap_or_else(|_| unreachable!("constant bounds are valid"));
         Self {
             histogram,
             saturated: 0,
@@ -53,7 +53,7 @@ impl Latency {
         self.histogram.len()
     }
 
-    /// The latency that this share of all values (in parts per million) does not exceed.
+    /// The latency at this quantile, given in parts per million.
     pub fn at_ppm(&self, ppm: u32) -> u64 {
         self.histogram.value_at_quantile(f64::from(ppm) / 1e6)
     }
@@ -67,7 +67,7 @@ impl Latency {
         &self.histogram
     }
 
-    /// For each latency, the share of requests that exceed it.
+    /// The percentile curve.
     pub fn curve(&self) -> Vec<CurvePoint> {
         let decades = (0..7_u32).flat_map(|power| {
             [10, 15, 20, 30, 50, 70].map(|tenths: u64| tenths * 10_u64.pow(power) / 10)
@@ -81,7 +81,7 @@ impl Latency {
             .collect()
     }
 
-    /// Number of values by latency, in classes of equal length on a logarithmic scale.
+    /// The histogram in logarithmic buckets.
     pub fn buckets(&self) -> Vec<Bucket> {
         let mut from_ns = 0;
         let mut buckets = Vec::new();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_bound_is_counted_not_lost() {
+    fn counts_saturated_values() {
         let mut latency = Latency::new();
         latency.record(LATENCY_NS_MAX * 2);
         let mut sum = Latency::new();

@@ -1,4 +1,4 @@
-//! The tools of every measurement: clock, latency histograms, description of the machine, and report.
+//! Measurement primitives: clocks, latency histograms, statistics and the machine's description.
 
 pub mod clock;
 pub mod cost;

@@ -22,7 +22,7 @@ pub struct Machine {
     pub cores: usize,
     pub kernel: String,
     pub clock_source: String,
-    /// True if the cores are virtual, so that the host may take time away from them.
+    /// Whether the cores are virtual, so that the host may steal time from them.
     pub is_virtual: bool,
 }
 
@@ -40,7 +40,7 @@ pub struct Setting {
     pub commit: &'static str,
     /// Build profile. Only figures of `release`, the shipped binary, are meaningful.
     pub build: &'static str,
-    /// The processor for which the compiler has optimised.
+    /// The compiler's `target-cpu`.
     pub target_cpu: &'static str,
     pub clock_read_ns: u64,
 }
@@ -112,7 +112,7 @@ impl fmt::Display for Setting {
         )?;
         writeln!(
             f,
-            "{cpu_model}, {cores} {kind} cores · Linux {kernel} · clock {clock_source}, {} ns a read",
+            "{cpu_model}, {cores} {kind} cores · Linux {kernel} · clock {clock_source}, {} ns per read",
             self.clock_read_ns
         )?;
         write!(

@@ -1,4 +1,4 @@
-//! Says on which core a thread of a bench runs, and what it does when it has no work.
+//! CPU pinning and idle strategies for bench threads.
 
 use clap::ValueEnum;
 use lockstep_net::Driver;
@@ -7,8 +7,8 @@ use std::fmt;
 use std::time::Duration;
 use thiserror::Error;
 
-/// What a thread does without work. For measurements of latency use `Spin` with a separate core. If there are fewer
-/// cores than threads, use anything else.
+/// A thread's idle strategy. Measure latency with `Spin` on a dedicated core, unless there are
+/// fewer cores than threads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Idle {
@@ -42,7 +42,7 @@ impl Idle {
     }
 }
 
-/// The host does not let this thread run on that core.
+/// The thread could not be pinned to the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "cannot pin a thread to core {core}; this process may use {cores} cores (see taskset -p, cpusets)"
@@ -55,7 +55,7 @@ pub struct PinError {
 /// Size of a Linux CPU set. A higher core number cannot be requested.
 const CORES_MAX: usize = 1024;
 
-/// Keeps the calling thread on one core.
+/// Pins the calling thread to one core.
 pub fn pin(core: usize) -> Result<(), PinError> {
     if core < CORES_MAX && core_affinity::set_for_current(core_affinity::CoreId { id: core }) {
         return Ok(());
@@ -77,13 +77,13 @@ pub fn join<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
 }
 
 /// `core 1`, for reports.
-pub fn place(core: Option<usize>) -> String {
+pub fn describe_core(core: Option<usize>) -> String {
     core.map_or("unpinned".to_owned(), |core| format!("core {core}"))
 }
 
 /// `core 1 spin`, for reports.
 pub fn describe(core: Option<usize>, idle: Idle) -> String {
-    format!("{} {idle}", place(core))
+    format!("{} {idle}", describe_core(core))
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pinning_works_or_says_why_not() {
+    fn pinning_to_a_missing_core_fails() {
         std::thread::spawn(|| {
             for core in [CORES_MAX - 1, CORES_MAX, usize::MAX] {
                 let error = pin(core).expect_err("no such core");

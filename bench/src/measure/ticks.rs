@@ -1,8 +1,8 @@
 //! The time-stamp counter, for operations that are shorter than a read of the clock.
 //!
-//! Each read has a fence on both sides, so an operation starts after the first read and is complete before the second.
-//! The cost of a read is part of every figure; [`Ticks::own_cost`] returns it. Other processors than x86-64 use the
-//! monotonic clock instead.
+//! Each read is fenced, so an operation starts after the first read and completes before the
+//! second. The overhead of the reads is included in every figure; [`Ticks::own_cost`] returns it.
+//! Architectures other than x86-64 use the monotonic clock instead.
 #![allow(unsafe_code)]
 
 use super::clock::Clock;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// A counter and its measured rate.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticks {
-    /// Ticks of 1,000,000 ns.
+    /// Ticks per millisecond.
     per_ms: u64,
     #[cfg_attr(target_arch = "x86_64", allow(dead_code))]
     clock: Clock,
@@ -75,7 +75,7 @@ impl Ticks {
         (u128::from(ticks) * 1_000_000 / u128::from(self.per_ms)) as u64
     }
 
-    /// The cost of the measurement itself: the distribution of two readings with nothing between them.
+    /// The timer overhead: the distribution of two back-to-back readings.
     pub fn own_cost(&self) -> TickHistogram {
         let mut histogram = TickHistogram::new();
         for _ in 0..COST_READS {
@@ -86,7 +86,7 @@ impl Ticks {
     }
 }
 
-/// Highest number of ticks that is recorded exactly. Longer times count as this, except in the maximum.
+/// Maximum number of ticks that is recorded exactly. Longer times saturate, except in the maximum.
 const TICKS_MAX: usize = 1 << 20;
 
 /// Counts how often an operation took each number of ticks. It is exact, and recording costs one increment.
@@ -106,7 +106,7 @@ impl Default for TickHistogram {
 impl TickHistogram {
     pub fn new() -> Self {
         Self {
-            // Not zeroed pages from the kernel, because the pages must exist before the first record.
+            // Prefaults the pages before the first record; zeroed memory would be mapped lazily.
             counts: (0..TICKS_MAX).map(|tick| (tick >> 32) as u32).collect(),
             count: 0,
             max: 0,
@@ -124,7 +124,7 @@ impl TickHistogram {
         self.max
     }
 
-    /// The number of ticks that this share of the operations (in parts per million) did not exceed.
+    /// The number of ticks at this quantile, given in parts per million.
     pub fn at_ppm(&self, ppm: u64) -> u64 {
         let wanted = (u128::from(self.count) * u128::from(ppm)).div_ceil(1_000_000) as u64;
         let mut seen = 0;
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(TickHistogram::new().at_ppm(500_000), 0);
     }
 
-    /// The counter's rate is that of the clock, within what a busy host may take away in between.
+    /// The counter's rate matches the clock's, allowing for preemption on a busy host.
     #[test]
     fn ticks_measure_time() {
         let ticks = Ticks::calibrate();

@@ -1,4 +1,5 @@
-//! `bench codec`: measures what the gateway does with one request and the engine with one answer, without sockets.
+//! `bench codec`: measures the decoding of one request in order entry and the encoding of one
+//! response in the engine, without sockets.
 
 use super::{MicroReport, Row};
 use crate::measure::clock::Clock;
@@ -17,13 +18,13 @@ use lockstep_wire::ouch::{encode_sequenced, write_command};
 use lockstep_wire::soup::{encode_unsequenced, split_client};
 use std::hint::black_box;
 
-/// Number of messages that are coded again and again. They stay in the first-level cache, like new ones.
+/// Number of distinct messages. They stay in the L1 cache, like freshly received ones.
 const MESSAGES: usize = 256;
 const OUT_LENGTH: usize = 512;
 
 #[derive(Clone, Debug, Args)]
 pub struct CodecArgs {
-    /// Number of operations in a round.
+    /// Number of operations per round.
     #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1 << 36))]
     pub operations: u64,
     /// Number of rounds
@@ -34,7 +35,7 @@ pub struct CodecArgs {
     pub core: Option<usize>,
 }
 
-/// Measures all rows in turns, round by round.
+/// Measures all rows, interleaved round by round.
 pub fn run(arguments: &CodecArgs) -> Result<MicroReport> {
     if let Some(core) = arguments.core {
         pin(core)?;
@@ -46,8 +47,8 @@ pub fn run(arguments: &CodecArgs) -> Result<MicroReport> {
         Row::new("copy a request (baseline)", count),
         Row::new("request: frame, parse, record", count),
         Row::new("record: check the header and body", count),
-        Row::new("answer: Executed, framed", count),
-        Row::new("answer: Canceled, framed", count),
+        Row::new("response: Executed, framed", count),
+        Row::new("response: Canceled, framed", count),
     ];
     let records: Vec<AlignedRecord> = packets.iter().map(|p| AlignedRecord::of(p)).collect();
     let numbers = 0..MESSAGES as u32;
@@ -69,8 +70,8 @@ pub fn run(arguments: &CodecArgs) -> Result<MicroReport> {
 
 /// Measures one round. `operation(number of the message, output)` returns the length of its output.
 ///
-/// Each operation has its own function. If it were inlined into the command line's code, its loop would get other
-/// instructions whenever a command is added.
+/// Each operation gets its own function. If it were inlined into the command's code, its loop would
+/// compile differently whenever a command is added.
 #[inline(never)]
 fn time(row: &mut Row, operation: impl Fn(usize, &mut [u8]) -> usize) {
     let mut out = [0u8; OUT_LENGTH];
@@ -90,7 +91,7 @@ fn time(row: &mut Row, operation: impl Fn(usize, &mut [u8]) -> usize) {
     row.round(elapsed_ns, hash);
 }
 
-/// Requests with their packet headers: of ten, eight enter, one cancels, one replaces.
+/// Framed requests: 80 % enter, 10 % cancel, 10 % replace.
 fn packets() -> Vec<Vec<u8>> {
     let mut out = [0u8; OUT_LENGTH];
     (0..MESSAGES as u32)
@@ -137,13 +138,14 @@ fn copy(packet: &[u8], out: &mut [u8]) -> usize {
     packet.len()
 }
 
-/// What the gateway does with one packet.
+/// What order entry does with one packet.
 #[inline]
 fn decode(packet: &[u8], out: &mut [u8]) -> usize {
     let Ok(Some(frame)) = split_client(packet) else {
-        unreachable!("made whole above")
+        unreachable!("the generated packets are complete")
     };
-    write_command(frame.payload, source(), out).unwrap_or_else(|_| unreachable!("made legal"))
+    write_command(frame.payload, source(), out)
+        .unwrap_or_else(|_| unreachable!("the generated packets are valid"))
 }
 
 /// A record with the alignment of a journal: 8 bytes.
@@ -170,7 +172,8 @@ impl AlignedRecord {
 /// The state machine's first check of a record.
 #[inline]
 fn check(record: &[u8]) -> usize {
-    let (record, _) = Record::parse(record).unwrap_or_else(|_| unreachable!("made legal"));
+    let (record, _) =
+        Record::parse(record).unwrap_or_else(|_| unreachable!("the generated records are valid"));
     usize::from(black_box(record.header().kind.0))
 }
 
@@ -204,7 +207,7 @@ fn canceled(number: u32) -> Canceled {
 mod tests {
     use super::*;
 
-    /// A small run, so that the bench cannot break unnoticed: each row is timed and does its work.
+    /// Smoke test: each row is timed and does its work.
     #[test]
     fn every_row_is_timed_and_does_its_work() {
         let arguments = CodecArgs {
@@ -212,12 +215,12 @@ mod tests {
             rounds: 2,
             core: None,
         };
-        let report = run(&arguments).expect("no core asked for");
+        let report = run(&arguments).expect("runs unpinned");
         assert_eq!(report.rows.len(), 5);
         let mut hashes: Vec<_> = report.rows.iter().map(|r| r.result_hash.value()).collect();
         hashes.sort_unstable();
         hashes.dedup();
-        assert_eq!(hashes.len(), 5, "two rows did the same: {report}");
+        assert_eq!(hashes.len(), 5, "two rows have the same hash: {report}");
         assert!(report.rows.iter().all(|row| row.rounds_ps.len() == 2));
     }
 }

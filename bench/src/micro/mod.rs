@@ -1,4 +1,5 @@
-//! `bench ring` and `bench codec`: measure one hand-off between threads, and the coding of one message.
+//! `bench ring` and `bench codec`: measure one hand-off between threads, and the encoding and
+//! decoding of one message.
 //!
 //! Each is compared with an empty loop, and a hash of the results shows that the work was done.
 
@@ -18,7 +19,7 @@ use std::fmt;
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
     pub name: &'static str,
-    /// Number of operations in a round.
+    /// Number of operations per round.
     pub operations: u64,
     pub rounds_ps: Vec<u64>,
     pub median_ps: u64,
@@ -41,7 +42,8 @@ impl Row {
         }
     }
 
-    /// Adds a round. Panics if its result differs from the rounds before, because then it did other work.
+    /// Adds a round. Panics if its result hash differs from that of earlier rounds, which means
+    /// that it did different work.
     fn round(&mut self, elapsed_ns: u64, hash: ResultHash) {
         assert!(
             self.rounds_ps.is_empty() || self.result_hash == hash,

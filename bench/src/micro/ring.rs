@@ -1,6 +1,6 @@
 //! `bench ring`: measures one hand-off through a ring, on one thread and between two cores.
 //!
-//! The baseline for two cores is a single cache line that they pass to each other.
+//! The baseline for two cores is a cache line ping-pong.
 
 use super::{MicroReport, Row};
 use crate::measure::clock::Clock;
@@ -24,7 +24,7 @@ const TAG: u32 = 1;
 
 #[derive(Clone, Debug, Args)]
 pub struct RingArgs {
-    /// Number of operations in a round. The hand-offs between cores use a tenth of it.
+    /// Number of operations per round. The hand-offs between cores use a tenth of it.
     #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1 << 36))]
     pub operations: u64,
     /// Number of rounds
@@ -42,7 +42,7 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    /// The places of two threads: on the given cores, or not pinned.
+    /// The placements of two threads: on the given cores, or not pinned.
     pub(crate) fn two(cores: &[usize]) -> [Self; 2] {
         [0, 1].map(|at| Self {
             core: cores.get(at).copied(),
@@ -127,7 +127,7 @@ fn pair() -> io::Result<(Producer, Consumer)> {
     let consumer = consumers.pop();
     Ok((
         producer,
-        consumer.unwrap_or_else(|| unreachable!("one was asked for")),
+        consumer.unwrap_or_else(|| unreachable!("the ring has one consumer")),
     ))
 }
 
@@ -150,8 +150,8 @@ fn one_thread(row: &mut Row) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs `first` here and measures it, and `second` on the other thread, which adds up what it gets. Both begin only
-/// when both are on their cores. After an error there, `first` does not wait.
+/// Times `first` on this thread while `second` runs on another thread and sums what it receives.
+/// Neither starts until both are pinned. If pinning fails, `first` is skipped.
 fn both(
     there: Placement,
     first: impl FnOnce(),
@@ -244,7 +244,7 @@ pub(crate) fn hand_off_ps([here, there]: [Placement; 2], count: u64) -> Result<u
     Ok(row.median_ps)
 }
 
-/// Transfers as many frames as one side can write and the other can read.
+/// Streams frames as fast as one side can write and the other can read.
 fn stream(row: &mut Row, here: Placement, there: Placement) -> Result<()> {
     let (mut producer, mut consumer) = pair()?;
     let count = row.operations;
@@ -262,21 +262,21 @@ fn stream(row: &mut Row, here: Placement, there: Placement) -> Result<()> {
 }
 
 #[inline]
-fn push(producer: &mut Producer, number: u64, place: Placement) {
+fn push(producer: &mut Producer, number: u64, placement: Placement) {
     let payload = frame(number);
     while !producer.push(TAG, &payload) {
-        place.wait();
+        placement.wait();
     }
 }
 
 #[inline]
-fn pop(consumer: &mut Consumer, place: Placement) -> u64 {
+fn pop(consumer: &mut Consumer, placement: Placement) -> u64 {
     loop {
         if let Some(number) = take(consumer) {
             consumer.publish();
             return number;
         }
-        place.wait();
+        placement.wait();
     }
 }
 
@@ -284,7 +284,7 @@ fn pop(consumer: &mut Consumer, place: Placement) -> u64 {
 mod tests {
     use super::*;
 
-    /// A small run, so that the bench cannot break unnoticed: each row transfers everything.
+    /// Smoke test: each row transfers all frames.
     #[test]
     fn every_row_transfers_all_frames() {
         let arguments = RingArgs {
@@ -292,7 +292,7 @@ mod tests {
             rounds: 2,
             cores: Vec::new(),
         };
-        let report = run(&arguments).expect("no core asked for");
+        let report = run(&arguments).expect("runs unpinned");
         let hashes: Vec<_> = report.rows.iter().map(|row| row.result_hash).collect();
         assert_eq!(hashes[0], hashes[1], "the same numbers: {report}");
         assert_eq!(hashes[0], hashes[4], "the same numbers: {report}");
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_core_is_an_error_and_no_thread_waits_for_it() {
+    fn missing_core_fails_without_hanging() {
         let arguments = RingArgs {
             operations: 1_000,
             rounds: 1,

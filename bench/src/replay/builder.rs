@@ -1,7 +1,7 @@
 //! Writes a journal as a node does, with appender, log buffer, writer and segments, but without sockets and threads.
 //!
-//! A state machine applies each batch when it is appended. So the log has the same digests as that of a live node, and
-//! a replay can be compared with them.
+//! A state machine applies each batch as it is appended, so the log has the same digests as a live
+//! node's, and a replay can verify them.
 
 use lockstep_core::{ApplyError, Capacity, StateMachine};
 use lockstep_journal::folder::{
@@ -42,7 +42,7 @@ pub enum BuildError {
     Journal(#[from] JournalError),
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    #[error("cannot name a journal: {0}")]
+    #[error("cannot generate the journal's ids: {0}")]
     Name(io::Error),
     #[error("a batch of {length} bytes does not fit: at most {max}")]
     BatchTooLong { length: usize, max: usize },
@@ -52,7 +52,7 @@ pub enum BuildError {
 
 #[derive(Clone, Debug)]
 pub struct BuildOptions {
-    /// An empty folder, or one that does not exist.
+    /// An empty or nonexistent directory.
     pub folder: PathBuf,
     pub log_buffer: PathBuf,
     pub segment_data_length: u64,
@@ -66,7 +66,7 @@ fn store_term(journal: &mut Journal<DirectStorage>, term: u64) -> Result<(), Bui
     Ok(())
 }
 
-/// The records of a batch, one after the other, aligned to 8 bytes.
+/// The contiguous records of a batch, aligned to 8 bytes.
 #[derive(Debug)]
 pub struct Records {
     bytes: Vec<u8>,
@@ -120,7 +120,7 @@ impl Records {
     }
 }
 
-/// A journal which is being written. If it is dropped, the folder and the log buffer remain as after `kill -9`.
+/// A journal being written. Dropping it leaves the directory and the log buffer as after `kill -9`.
 #[derive(Debug)]
 pub struct JournalBuilder {
     journal: Journal<DirectStorage>,
@@ -189,7 +189,7 @@ impl JournalBuilder {
         (self.tail().timestamp + BATCH_STEP_NS + self.pause_ns).max(BEGIN_NS)
     }
 
-    /// Lets this time pass before the next batch.
+    /// Advances the time before the next batch.
     pub fn pause(&mut self, ns: u64) {
         self.pause_ns += ns;
     }
@@ -216,7 +216,7 @@ impl JournalBuilder {
     ) -> Result<Published, BuildError> {
         self.begin(records.length())?;
         for record in records.each() {
-            // `begin` has checked that there is room for all records.
+            // `begin` has reserved space for all records.
             let fits = self.appender.push(record);
             assert!(fits.is_ok(), "a batch is as long as its records");
         }
@@ -273,19 +273,21 @@ impl JournalBuilder {
         Ok(())
     }
 
-    /// Stops cleanly: writes everything to disk, and stores in the hard state that the log is complete.
+    /// Shuts down cleanly: flushes everything to disk, and records in the hard state that the log
+    /// is complete.
     pub fn stop(mut self) -> Result<StateMachine, BuildError> {
         self.drain()?;
         self.writer.sync()?;
         let stopped = self.journal.stopped(self.committed);
         stopped.map_err(OpenError::from)?;
         let path = self.journal.buffer.path().to_owned();
-        // The segments have everything that is in the log buffer.
+        // Everything in the log buffer is in the segments now.
         let _ = std::fs::remove_file(path);
         Ok(self.machine)
     }
 
-    /// Ends like `kill -9` under the policy `local`: what is not yet written to segments is only in the log buffer.
+    /// Simulates `kill -9` under the policy `local`: batches not yet written to segments remain
+    /// only in the log buffer.
     pub fn kill(self) -> StateMachine {
         self.machine
     }

@@ -31,7 +31,7 @@ pub trait Report: Serialize + Display {
         Vec::new()
     }
 
-    /// An invalid run is invalid whatever its targets say.
+    /// An invalid run is invalid regardless of its targets.
     fn verdict(&self) -> Verdict {
         if !self.invalid_reasons().is_empty() {
             Verdict::Invalid

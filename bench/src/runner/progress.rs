@@ -1,8 +1,8 @@
 //! The progress bar of all benches, on standard error and only if that is a terminal.
 //!
-//! Drawing must not disturb a measurement: it allocates, makes system calls and needs a core. So the bar has its own
-//! thread and no timer. It is redrawn only when a bench reports a step between two timed sections, and the bench waits
-//! until that is done.
+//! Drawing allocates, makes system calls and needs a core, so it must not overlap a measurement.
+//! The bar therefore has its own thread and no timer. It is redrawn only when a bench reports a
+//! step between two timed sections, and the bench waits until that is done.
 
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;

@@ -4,7 +4,7 @@ use super::{ARMS, Arm, Round, SnapshotsArgs, Snapshotter, Stalls};
 use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
 use crate::measure::stats::median;
-use crate::measure::thread::place;
+use crate::measure::thread::describe_core;
 use crate::runner::Report;
 use crate::runner::table::{Table, cells, decimal, list};
 use serde::Serialize;
@@ -26,7 +26,7 @@ pub struct ArmReport {
     pub stalls: Stalls,
 }
 
-/// One quantile: medians over the rounds in ns, and the ratio to the rounds with nothing on the other core.
+/// One quantile: medians over the rounds in ns, and their ratios to the idle rounds.
 #[derive(Clone, Debug, Serialize)]
 pub struct QuantileRow {
     pub quantile: &'static str,
@@ -35,7 +35,7 @@ pub struct QuantileRow {
     pub snapshots_ns: u64,
     pub loop_ratio: f64,
     pub snapshots_ratio: f64,
-    /// Ratio of snapshots to nothing, for each turn of rounds.
+    /// Ratio of the snapshot round to the idle round, for each repetition.
     pub ratios: Vec<f64>,
 }
 
@@ -106,8 +106,8 @@ pub(super) fn report(
 ) -> SnapshotsReport {
     let layout = format!(
         "agents fused on {}, snapshots on {}",
-        place(arguments.core),
-        place(arguments.worker_core)
+        describe_core(arguments.core),
+        describe_core(arguments.worker_core)
     );
     SnapshotsReport {
         setting: Setting::new("none", "local", &layout),
@@ -132,7 +132,7 @@ impl fmt::Display for SnapshotsReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} commands a round, about {} live orders; {} snapshots, the last of {} bytes",
+            "{} commands per round, about {} live orders; {} snapshots, the last of {} bytes",
             self.commands, self.live_orders, self.snapshots, self.snapshot_bytes
         )?;
         let mut quantiles = Table::new([

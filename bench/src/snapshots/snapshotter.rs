@@ -1,4 +1,4 @@
-//! Runs the node's snapshot agent on a thread of its own.
+//! Runs the node's snapshot agent on a separate thread.
 
 use crate::harness::SnapshotParts;
 use anyhow::{Result, bail};
@@ -10,7 +10,7 @@ use lockstep_storage::snapshot::SnapshotAgent;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The snapshot agent, which the bench calls step by step.
+/// The snapshot agent, stepped by the bench.
 pub(super) struct Snapshotter {
     agent: SnapshotAgent<DirectStorage>,
     /// Index of the newest snapshot: as reported by the agent, and as last seen here.
@@ -46,12 +46,14 @@ impl Snapshotter {
         Now { monotonic_ns }
     }
 
-    /// Lets the agent read everything that was written since the last call. In a node it does this all the time.
+    /// Lets the agent read everything that was written since the last call. In a node it does this
+    /// continuously.
     pub fn catch_up(&mut self) -> Result<()> {
-        // The agent looks at the log only from time to time, so it must be idle for at least this long.
-        let looks = Duration::from_millis(120);
+        // The agent polls the log only periodically, so it has caught up once it has been idle for
+        // this long.
+        let idle_min = Duration::from_millis(120);
         let mut idle_since = Instant::now();
-        while idle_since.elapsed() < looks {
+        while idle_since.elapsed() < idle_min {
             let now = self.now();
             if self.agent.do_work(now)? > 0 {
                 idle_since = Instant::now();

@@ -1,4 +1,5 @@
-//! The time that the machine took from the measured thread in a round, according to the kernel.
+//! The time that the measured thread lost to the scheduler and the hypervisor in a round, according
+//! to the kernel.
 
 use serde::Serialize;
 use std::fs;
@@ -6,29 +7,29 @@ use std::fs;
 /// Counts for the calling thread and its core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Stalls {
-    /// Time during which the thread could run but another one used the core, in ns.
+    /// Time spent runnable in the run queue, in ns.
     pub waited_ns: u64,
     pub involuntary_switches: u64,
-    /// Time during which the hypervisor used the core for other work, in ms. 0 if no core was requested.
+    /// Steal time of the core, in ms. 0 if the thread is not pinned.
     pub stolen_ms: u64,
 }
 
 /// The counts at one moment.
 #[derive(Debug)]
-pub(super) struct Look {
+pub(super) struct StallCounter {
     core: Option<usize>,
-    seen: Stalls,
+    initial: Stalls,
 }
 
-impl Look {
+impl StallCounter {
     pub fn begin(core: Option<usize>) -> Self {
-        let seen = look(core);
-        Self { core, seen }
+        let initial = read_stalls(core);
+        Self { core, initial }
     }
 
-    /// Returns what was added since `self`.
+    /// Returns the increase since `self`.
     pub fn end(&self) -> Stalls {
-        let (now, then) = (look(self.core), self.seen);
+        let (now, then) = (read_stalls(self.core), self.initial);
         Stalls {
             waited_ns: now.waited_ns.saturating_sub(then.waited_ns),
             involuntary_switches: now
@@ -39,8 +40,8 @@ impl Look {
     }
 }
 
-/// Reads the counts. What the kernel does not report is 0.
-fn look(core: Option<usize>) -> Stalls {
+/// Reads the counts. Those that the kernel does not report are 0.
+fn read_stalls(core: Option<usize>) -> Stalls {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let schedule = read("/proc/thread-self/schedstat");
     let status = read("/proc/thread-self/status");
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_taken_by_name_and_place() {
+    fn parses_fields_by_name_and_position() {
         let stat = "cpu  1 2 3 4 5 6 7 8 9\ncpu1 10 20 30 40 50 60 70 80 90 100\n";
         assert_eq!(word(line(stat, "cpu1"), 8), 80);
         assert_eq!(word(line(stat, "cpu10"), 8), 0);
@@ -82,17 +83,17 @@ mod tests {
     fn waiting_for_a_core_shows() {
         let core = core_affinity::get_core_ids().and_then(|ids| ids.first().copied());
         let Some(core) = core else {
-            println!("SKIP: the host does not say which cores there are");
+            println!("SKIP: cannot list the host's cores");
             return;
         };
         let spin = move || {
             core_affinity::set_for_current(core);
-            let look = Look::begin(Some(core.id));
+            let counter = StallCounter::begin(Some(core.id));
             let begun = std::time::Instant::now();
             while begun.elapsed().as_millis() < 100 {
                 std::hint::spin_loop();
             }
-            look.end().waited_ns
+            counter.end().waited_ns
         };
         let threads = [std::thread::spawn(spin), std::thread::spawn(spin)];
         let waited: u64 = threads.map(|thread| thread.join().unwrap()).iter().sum();

@@ -1,7 +1,8 @@
-//! `lockstep bench restore`: how long it takes until a venue trades again of which only the cold copy is left.
+//! `bench restore`: measures the time until a venue trades again when only its backup is left
+//! (RTO).
 //!
-//! A log is made, and a venue copies it as `archive.continuous` says. Then the data folder is deleted, and the steps of docs/disaster.md are
-//! timed: restore, verify, start.
+//! A log is generated, and a venue backs it up with `archive.continuous`. The data directory is
+//! then deleted, and the steps in docs/disaster.md are timed: restore, verify, start.
 
 use super::{call, venue};
 use crate::measure::setting::Setting;
@@ -17,7 +18,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const LIVE_COPY: &str = "\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n";
+const BACKUP_CONFIG: &str = "\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n";
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, Args)]
@@ -36,7 +37,7 @@ pub struct RestoreArgs {
 pub struct RestoreReport {
     setting: Setting,
     records: u64,
-    /// Of the copy.
+    /// Size of the backup.
     bytes: u64,
     restore_ms: u64,
     verify_ms: u64,
@@ -66,7 +67,7 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     let folder = venue(path)?;
     let config = folder.config();
     let text = fs::read_to_string(&config).map_err(file_error(&config))?;
-    fs::write(&config, text + LIVE_COPY).map_err(file_error(&config))?;
+    fs::write(&config, text + BACKUP_CONFIG).map_err(file_error(&config))?;
     let applied = copy_all(&binary, &folder)?;
     fs::remove_dir_all(&data).map_err(file_error(&data))?;
 
@@ -106,13 +107,13 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
 }
 
 fn start(binary: &Path, folder: &VenueDir) -> Result<VenueProcess> {
-    // The log's orders are of a past day.
+    // The log's orders are from a past day.
     let mut process = VenueProcess::spawn(binary, folder, &["--accept-clock"])?;
     process.wait_listening()?;
     Ok(process)
 }
 
-/// Runs the venue until its copy has everything. Returns its last record.
+/// Runs the venue until its backup has caught up. Returns its last record.
 fn copy_all(binary: &Path, folder: &VenueDir) -> Result<u64> {
     let mut process = start(binary, folder)?;
     let counter = |id| read_counter(&folder.counters(), id).unwrap_or(0);
@@ -143,7 +144,7 @@ impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} records from a backup of {} MB: restore {} ms, verify {} ms, start {} ms; {} records/s in all",
+            "{} records from a backup of {} MB: restore {} ms, verify {} ms, start {} ms; {} records/s overall",
             self.records,
             self.bytes / 1_000_000,
             self.restore_ms,

@@ -1,5 +1,5 @@
-//! Generates the workload, with the reference book that this needs. The stream is the same, byte for byte, as that of
-//! the original C++ generator for the same seed and length.
+//! Generates the workload with the help of a reference book. For the same seed and length, the
+//! stream is byte-identical to that of the original C++ generator.
 //!
 //! The random numbers come from a 64-bit xorshift in a fixed order, so the order of all draws below is part of the
 //! format. Its two distributions use IEEE doubles with only multiplications and comparisons, which give the same result
@@ -22,7 +22,7 @@ pub struct StreamShape {
     pub path: Path,
 }
 
-/// How the price moves around which orders are entered.
+/// How the reference price for new orders moves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Path {
     /// By a tick in one of 200 operations. Orders are entered so that they do not cross.
@@ -31,8 +31,9 @@ pub enum Path {
     Still,
     /// By 0 to this number of ticks in every operation, up or down.
     Walk(u64),
-    /// Down by this share of the first price within `turn` operations, up again within the next `turn`, and so on.
-    Swing { per_cent: u64, turn: u64 },
+    /// Down by this percentage of the first price over `leg` operations, up again over the next
+    /// `leg`, and so on.
+    Swing { per_cent: u64, leg: u64 },
 }
 
 /// The distance of new orders from the price.
@@ -58,7 +59,7 @@ impl Default for StreamShape {
 /// Maximum number of steps of the geometric distribution.
 const STEPS_MAX: u32 = 400;
 
-/// A generated stream, and the correct result of a book.
+/// A generated stream and the expected results of a book.
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub records: Vec<WorkRecord>,
@@ -157,7 +158,7 @@ struct ReferenceBook {
     asks: BTreeMap<i64, VecDeque<u64>>,
     /// Orders by id. The ids have no gaps.
     orders: Vec<Option<Order>>,
-    /// Ids of the live orders, in the order which the random choices depend on.
+    /// Ids of the live orders. The random choices depend on their order.
     live: Vec<u64>,
     trades: TradeHash,
 }
@@ -187,10 +188,10 @@ impl ReferenceBook {
     }
 
     fn order(&self, id: u64) -> Order {
-        self.orders[id as usize].unwrap_or_else(|| unreachable!("only live ids are asked for"))
+        self.orders[id as usize].unwrap_or_else(|| unreachable!("callers pass only live ids"))
     }
 
-    fn forget(&mut self, id: u64) {
+    fn remove_live(&mut self, id: u64) {
         let at = self.order(id).live_at;
         self.live.swap_remove(at);
         self.orders[id as usize] = None;
@@ -212,10 +213,10 @@ impl ReferenceBook {
                 levels.remove(&price);
             }
         }
-        self.forget(id);
+        self.remove_live(id);
     }
 
-    /// Trades what crosses, and lets the rest rest in the book.
+    /// Matches the marketable quantity and rests the remainder.
     fn add(&mut self, side: Side, id: u64, quantity: u32, price: i64) {
         let mut left = quantity;
         while left > 0
@@ -239,7 +240,8 @@ impl ReferenceBook {
         self.side_mut(side).entry(price).or_default().push_back(id);
     }
 
-    /// Trades with one level until the level or the taker has no shares left. Returns the taker's remaining shares.
+    /// Matches against one level until it or the taker is exhausted. Returns the taker's remaining
+    /// quantity.
     fn trade_level(&mut self, side: Side, taker: u64, quantity: u32, price: i64) -> u32 {
         let mut left = quantity;
         let levels = self.side_mut(side.opposite());
@@ -252,7 +254,7 @@ impl ReferenceBook {
             self.trades.trade(taker, maker, traded, price);
             left -= traded;
             if traded == open {
-                self.forget(maker);
+                self.remove_live(maker);
                 queue.pop_front();
             } else if let Some(order) = self.orders[maker as usize].as_mut() {
                 order.quantity -= traded;
@@ -306,12 +308,12 @@ impl Generator {
     }
 
     pub fn next_record(&mut self) -> WorkRecord {
-        let is_filling = self.written < self.shape.live_orders;
+        let is_prefill = self.written < self.shape.live_orders;
         self.written += 1;
-        if !is_filling {
+        if !is_prefill {
             self.move_price();
         }
-        let operation = if is_filling {
+        let operation = if is_prefill {
             Operation::Add
         } else {
             self.draw_operation()
@@ -337,10 +339,10 @@ impl Generator {
                 let step = self.draws.below(2 * ticks + 1) as i64 - ticks as i64;
                 self.fair = (self.fair + step).clamp(first / 4, first * 4);
             }
-            Path::Swing { per_cent, turn } => {
-                let at = (self.written - self.shape.live_orders) as u64 % (2 * turn);
-                let way = at.min(2 * turn - at);
-                self.fair = first - (first as u64 * per_cent * way / (100 * turn)) as i64;
+            Path::Swing { per_cent, leg } => {
+                let at = (self.written - self.shape.live_orders) as u64 % (2 * leg);
+                let way = at.min(2 * leg - at);
+                self.fair = first - (first as u64 * per_cent * way / (100 * leg)) as i64;
             }
         }
     }
@@ -544,10 +546,10 @@ mod tests {
     fn check(published: Published) {
         let (operations, seed, sha, trades, quantity, hash, live, live_quantity, bid, ask) =
             published;
-        let made = generate(operations, seed);
-        assert_eq!(sha256(&made.records), sha);
+        let generated = generate(operations, seed);
+        assert_eq!(sha256(&generated.records), sha);
         assert_eq!(
-            made.trades,
+            generated.trades,
             TradeHash {
                 trades,
                 quantity,
@@ -555,10 +557,10 @@ mod tests {
             }
         );
         assert_eq!(
-            (made.live_orders, made.live_quantity),
+            (generated.live_orders, generated.live_quantity),
             (live, live_quantity)
         );
-        assert_eq!((made.bid, made.ask), (Some(bid), Some(ask)));
+        assert_eq!((generated.bid, generated.ask), (Some(bid), Some(ask)));
     }
 
     /// Plays a stream through the engine's order book, and compares each result and the final depth with the reference book.

@@ -150,7 +150,8 @@ pub fn read_file(path: &Path) -> Result<Vec<WorkRecord>, WorkloadError> {
     Ok(records)
 }
 
-/// The trades of a run, in order: their number, their shares, and a hash which other engines print, too.
+/// A summary of a run's trades: their number, their quantity, and an order-dependent hash that
+/// other engines also print.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TradeHash {
     pub trades: u64,
@@ -231,7 +232,7 @@ mod tests {
         let path = folder.path().join("w.bin");
         let mut bytes = [RECORD.to_bytes(), RECORD.to_bytes()].concat();
         std::fs::write(&path, &bytes).expect("write");
-        assert_eq!(read_file(&path).expect("sound"), [RECORD, RECORD]);
+        assert_eq!(read_file(&path).expect("valid"), [RECORD, RECORD]);
         bytes[24] = 9;
         std::fs::write(&path, &bytes).expect("write");
         let error = read_file(&path).expect_err("bad operation");

@@ -1,7 +1,7 @@
 //! A small venue for tests: the state machine with a SoupBinTCP server, in the test process.
 //!
-//! Its streams survive the end of the server thread, as with a journal. A test can end that thread while requests are
-//! on their way.
+//! Its streams outlive the server thread, as with a journal. A test can crash that thread with
+//! requests in flight.
 
 use lockstep_bench::local::{LocalLimits, LocalVenue};
 use lockstep_net::{
@@ -29,7 +29,7 @@ pub struct Durable {
     /// The framed messages of each session, from number 1.
     pub streams: Vec<Vec<Vec<u8>>>,
     pub requests: u64,
-    /// The server ends after so many requests.
+    /// The server crashes after this many requests.
     pub dies_after: u64,
 }
 
@@ -43,12 +43,12 @@ impl Durable {
             requests: 0,
             dies_after: u64::MAX,
         };
-        durable.store_answers();
+        durable.store_responses();
         Arc::new(Mutex::new(durable))
     }
 
-    fn store_answers(&mut self) {
-        while let Some((session, payload)) = self.venue.take_answer() {
+    fn store_responses(&mut self) {
+        while let Some((session, payload)) = self.venue.take_response() {
             let mut frame = vec![0; FRAME_HEADER_LENGTH];
             encode_sequenced_header(payload.len(), &mut frame);
             frame.extend_from_slice(&payload);
@@ -66,13 +66,13 @@ pub struct Server {
 impl Server {
     pub fn start(durable: &Arc<Mutex<Durable>>, kind: DriverKind) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (told, listening) = mpsc::channel();
+        let (sender, listening) = mpsc::channel();
         let (durable, stop_too) = (Arc::clone(durable), Arc::clone(&stop));
         let thread = std::thread::spawn(move || {
             let mut driver = AnyDriver::new(kind, &Limits::default()).expect("driver");
             let any = "127.0.0.1:0".parse().expect("address");
             let (_, address) = driver.listen(any, 64).expect("listen");
-            told.send(address).expect("starter waits");
+            sender.send(address).expect("the test is waiting");
             serve(&mut driver, &durable, &stop_too);
         });
         Self {
@@ -105,7 +105,7 @@ struct Connection {
     sent: usize,
 }
 
-struct Gateway<'a> {
+struct OrderEntry<'a> {
     durable: MutexGuard<'a, Durable>,
     connections: &'a mut BTreeMap<ConnectionId, Connection>,
     now_ns: u64,
@@ -115,15 +115,15 @@ fn serve(driver: &mut AnyDriver, durable: &Mutex<Durable>, stop: &AtomicBool) {
     let mut connections = BTreeMap::new();
     let started = Instant::now();
     while !stop.load(Ordering::Relaxed) {
-        let mut gateway = Gateway {
+        let mut order_entry = OrderEntry {
             durable: durable.lock().expect("lock"),
             connections: &mut connections,
             now_ns: started.elapsed().as_nanos() as u64,
         };
-        let work = driver.poll(&mut gateway);
-        gateway.send(driver.connections());
-        let is_dead = gateway.durable.requests >= gateway.durable.dies_after;
-        drop(gateway);
+        let work = driver.poll(&mut order_entry);
+        order_entry.send(driver.connections());
+        let is_dead = order_entry.durable.requests >= order_entry.durable.dies_after;
+        drop(order_entry);
         if is_dead {
             // Returns without flushing, so everything in the driver's buffers is lost, as in a crash.
             return;
@@ -135,7 +135,7 @@ fn serve(driver: &mut AnyDriver, durable: &Mutex<Durable>, stop: &AtomicBool) {
     }
 }
 
-impl Gateway<'_> {
+impl OrderEntry<'_> {
     /// Sends to each connection the new messages of its session's stream.
     fn send(&mut self, out: &mut Connections) {
         for (id, connection) in self.connections.iter_mut() {
@@ -169,7 +169,7 @@ impl Gateway<'_> {
         };
         let next = self.durable.streams[session].len() as u64 + 1;
         let number = if number == 0 { next } else { number };
-        assert!(number <= next, "asked for message {number} of {next}");
+        assert!(number <= next, "requested message {number} of {next}");
         let connection = self.connections.get_mut(&id).expect("live");
         let mut accepted = [0; LOGIN_ACCEPTED_FRAME_LENGTH];
         let first = StreamNumber(number);
@@ -189,7 +189,7 @@ impl Gateway<'_> {
             let taken = connection
                 .soup
                 .handle_bytes(&bytes[consumed..], self.now_ns)
-                .expect("a sound client");
+                .expect("a valid client");
             consumed += taken.consumed;
             match taken.input {
                 Some(Input::Login(login)) => {
@@ -205,8 +205,8 @@ impl Gateway<'_> {
                     self.durable
                         .venue
                         .submit(session, payload)
-                        .expect("sound requests");
-                    self.durable.store_answers();
+                        .expect("valid requests");
+                    self.durable.store_responses();
                 }
                 Some(Input::Logout) => {
                     out.close(id, Close::AfterFlush);
@@ -221,7 +221,7 @@ impl Gateway<'_> {
     }
 }
 
-impl Handler for Gateway<'_> {
+impl Handler for OrderEntry<'_> {
     fn accepted(&mut self, _: &mut Connections, _: ListenerId, id: ConnectionId, _: SocketAddr) {
         let connection = Connection {
             soup: ServerSession::new(self.now_ns, Timing::default()),

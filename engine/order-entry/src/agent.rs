@@ -186,7 +186,7 @@ impl<S: StreamSource> Handler for Callbacks<'_, S> {
         self.order_entry.handle_finished(id, connections);
     }
 
-    fn left(&mut self, connections: &mut Connections, id: ConnectionId) {
+    fn hung_up(&mut self, connections: &mut Connections, id: ConnectionId) {
         self.order_entry.handle_left(id, connections);
     }
 
@@ -225,8 +225,8 @@ impl Out for Connections {
         Connections::resume(self, connection);
     }
 
-    fn await_room(&mut self, connection: ConnectionId) {
-        Connections::await_room(self, connection);
+    fn notify_when_sendable(&mut self, connection: ConnectionId) {
+        Connections::notify_when_sendable(self, connection);
     }
 
     fn close_after_flush(&mut self, connection: ConnectionId) {
@@ -237,15 +237,15 @@ impl Out for Connections {
         self.close(connection, Close::Now);
     }
 
-    fn welcome(&mut self) {
-        Connections::welcome(self);
+    fn refund_accept(&mut self) {
+        Connections::refund_accept(self);
     }
 
-    fn hold_newcomers(&mut self, is_held: bool) {
-        Connections::hold_newcomers(self, is_held);
+    fn suspend_accepts(&mut self, is_held: bool) {
+        Connections::suspend_accepts(self, is_held);
     }
 
-    fn let_bypass(&mut self, connection: ConnectionId, session: SessionId) {
-        Connections::let_bypass(self, connection, session.0);
+    fn allow_bypass(&mut self, connection: ConnectionId, session: SessionId) {
+        Connections::allow_bypass(self, connection, session.0);
     }
 }

@@ -258,7 +258,7 @@ impl<S: StreamSource> OrderEntry<S> {
             // The connection costs nothing until its client reads again, so many such clients do no
             // harm.
             connection.is_send_blocked = true;
-            out.await_room(id);
+            out.notify_when_sendable(id);
             return Ok(Replay::SendBlocked);
         }
         let from = connection.next_to_send;

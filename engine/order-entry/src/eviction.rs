@@ -83,7 +83,7 @@ impl<S: StreamSource> OrderEntry<S> {
             self.drop_connection(id, reason::PEER_CLOSED, false, out);
         };
         self.eviction_due_ns = must_wait.then_some(self.now_ns + RETRY_INTERVAL_NS);
-        out.hold_newcomers(must_wait);
+        out.suspend_accepts(must_wait);
     }
 
     fn admission(&self) -> Admission {

@@ -202,7 +202,7 @@ impl<S: StreamSource> OrderEntry<S> {
             self.log_login(user, session, peer, first.0, Some(cursor.day));
         }
         self.counters.logins_accepted.add(1);
-        out.welcome();
+        out.refund_accept();
         out.send_all(id, &response);
         // From now on read the client's heartbeats and its logout.
         self.resume(id, out);

@@ -64,16 +64,16 @@ pub trait Out {
     /// Resumes reading. Unconsumed bytes are offered again.
     fn resume(&mut self, connection: ConnectionId);
     /// Requests a call of [`OrderEntry::handle_sendable`] when half of the send buffer is free.
-    fn await_room(&mut self, connection: ConnectionId);
+    fn notify_when_sendable(&mut self, connection: ConnectionId);
     /// Closes the connection when everything in the send buffer has been sent.
     fn close_after_flush(&mut self, connection: ConnectionId);
     fn close_now(&mut self, connection: ConnectionId);
     /// Reports a successful login, which exempts the connection from the accept rate limit.
-    fn welcome(&mut self);
+    fn refund_accept(&mut self);
     /// Accepts no new connection while `is_held`. Clients wait in the listen backlog.
-    fn hold_newcomers(&mut self, is_held: bool);
+    fn suspend_accepts(&mut self, is_held: bool);
     /// Allows kernel bypass for a connection of this session. Does nothing if the bypass is off.
-    fn let_bypass(&mut self, connection: ConnectionId, session: SessionId);
+    fn allow_bypass(&mut self, connection: ConnectionId, session: SessionId);
 }
 
 fn slot_of(id: ConnectionId) -> usize {

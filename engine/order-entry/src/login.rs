@@ -205,7 +205,7 @@ impl<S: StreamSource> OrderEntry<S> {
             self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
             return;
         }
-        out.welcome();
+        out.refund_accept();
         connection.session = session;
         connection.epoch = epoch;
         let (peer, login) = (connection.peer, connection.login.take());
@@ -228,7 +228,7 @@ impl<S: StreamSource> OrderEntry<S> {
         self.counters.logins_accepted.add(1);
         out.send_all(id, &response);
         self.resume(id, out);
-        out.let_bypass(id, session);
+        out.allow_bypass(id, session);
     }
 }
 

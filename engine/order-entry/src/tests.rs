@@ -62,7 +62,7 @@ impl Out for FakeOut {
     fn resume(&mut self, c: ConnectionId) {
         self.paused.insert(c.0, false);
     }
-    fn await_room(&mut self, c: ConnectionId) {
+    fn notify_when_sendable(&mut self, c: ConnectionId) {
         self.awaited.push(c);
     }
     fn close_after_flush(&mut self, c: ConnectionId) {
@@ -71,13 +71,13 @@ impl Out for FakeOut {
     fn close_now(&mut self, c: ConnectionId) {
         self.closed.insert(c.0, "now");
     }
-    fn welcome(&mut self) {
+    fn refund_accept(&mut self) {
         self.welcomed += 1;
     }
-    fn hold_newcomers(&mut self, is_held: bool) {
+    fn suspend_accepts(&mut self, is_held: bool) {
         self.holds_newcomers = is_held;
     }
-    fn let_bypass(&mut self, c: ConnectionId, session: SessionId) {
+    fn allow_bypass(&mut self, c: ConnectionId, session: SessionId) {
         self.bypassed.push((c, session));
     }
 }

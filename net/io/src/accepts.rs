@@ -1,21 +1,22 @@
-//! Limits how often a driver accepts connections, because a flood of them would delay everybody.
+//! Rate-limits `accept` with a token bucket, because a connection flood would delay all sessions.
 //!
-//! Accepting a connection, reading its login and closing it costs about ten times as much as an order. So connections
-//! beyond a burst are accepted at a steady rate, and the others wait in the kernel's queue. The rate is high enough for
-//! a thousand clients that give up and try again every second: at a lower rate, each connection would be accepted after
-//! its client had gone, and no client would ever get in.
+//! Accepting a connection, reading its login and closing it costs about ten times as much as an
+//! order. So connections beyond a burst are accepted at a steady rate, and the rest wait in the
+//! listen backlog. The rate suffices for a thousand clients that time out and retry every second:
+//! at a lower rate, each connection would be accepted after its client had gone, and no client
+//! would ever log in.
 //!
-//! A connection that has logged in returns its place in the burst. So a thousand members can connect at once, and again
-//! after the network has failed, while a stranger's burst is soon used up.
+//! A connection that logs in returns its token. So a thousand sessions can connect at once, and
+//! again after a network failure, while unauthenticated clients soon exhaust the burst.
 //!
-//! This is a plain state machine over time. The clock is read only when a connection was accepted or one is waiting.
+//! This is a pure state machine over time. The clock is read only when a connection was accepted or one is waiting.
 
 use std::time::Duration;
 
-/// Invariant: `left` is at most the burst, and the next place becomes free at `counted_at + interval`.
+/// Invariant: `left` is at most the burst, and the next token is added at `counted_at + interval`.
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct Accepts {
-    /// None may be taken, whatever is left.
+    /// True while accepting is suspended, whatever tokens are left.
     is_held: bool,
     burst: u32,
     interval: Duration,
@@ -50,12 +51,12 @@ impl Accepts {
         self.left = self.left.saturating_sub(1);
     }
 
-    /// Returns the place of a connection that has logged in.
-    pub(crate) fn give_back(&mut self) {
+    /// Returns the token of a connection that has logged in.
+    pub(crate) fn refund(&mut self) {
         self.left = (self.left + 1).min(self.burst);
     }
 
-    /// Frees places for the time that has passed.
+    /// Adds tokens for the elapsed time.
     pub(crate) fn refill(&mut self, now: Duration) {
         if self.interval.is_zero() {
             return;
@@ -68,7 +69,7 @@ impl Accepts {
                 self.left += due;
                 self.counted_at += self.interval * due;
             }
-            // All places are free. Time counts again from the next accepted connection.
+            // The bucket is full. Time counts again from the next accepted connection.
             _ => {
                 self.left = self.burst;
                 self.counted_at = now;
@@ -84,7 +85,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn a_burst_and_then_a_steady_pace() {
+    fn allows_burst_then_steady_rate() {
         let start = Duration::from_secs(1);
         let mut accepts = Accepts::new(3, 4 * MS, start);
         let mut taken = Vec::new();
@@ -106,20 +107,21 @@ mod tests {
                 may
             })
             .count();
-        assert_eq!(burst, 3, "rest does not add up beyond the burst");
+        assert_eq!(burst, 3, "idle time adds no tokens beyond the burst");
     }
 
-    /// Story: a thousand members connected, and the network failed. Then four of five had to wait up to three seconds.
+    /// Regression: after a network failure, four of five of a thousand clients waited up to three
+    /// seconds to reconnect.
     #[test]
-    fn wanted_connections_do_not_use_up_the_burst() {
+    fn logins_return_their_tokens() {
         let now = Duration::from_secs(1);
         let mut accepts = Accepts::new(10, 4 * MS, now);
         for _ in 0..1_000 {
             assert!(accepts.may_take());
             accepts.taken(now);
-            accepts.give_back();
+            accepts.refund();
         }
-        accepts.give_back();
+        accepts.refund();
         let burst = (0..20).take_while(|_| {
             let may = accepts.may_take();
             accepts.taken(now);
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn none_is_taken_while_newcomers_are_held() {
+    fn accepts_nothing_while_suspended() {
         for interval in [Duration::ZERO, MS] {
             let mut accepts = Accepts::new(1, interval, MS);
             accepts.hold(true);

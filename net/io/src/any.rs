@@ -1,4 +1,4 @@
-//! Chooses the network driver at the start. Each call then has one predictable branch; everything below it is static.
+//! Chooses the network driver at start-up. Each call then has one predictable branch; everything below it is static.
 
 use std::fmt;
 use std::io;
@@ -47,7 +47,7 @@ impl fmt::Display for DriverKind {
 
 /// The name is not `auto`, `io_uring` or `epoll`.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("there is no driver {0:?}; choose auto, io_uring or epoll")]
+#[error("unknown driver {0:?}; choose auto, io_uring or epoll")]
 pub struct UnknownDriver(pub String);
 
 impl FromStr for DriverKind {
@@ -87,8 +87,8 @@ impl AnyDriver {
         }
     }
 
-    /// Makes [`Driver::wait`] look at the network card for `time` before the thread sleeps, so that a packet does not
-    /// wait for its interrupt. A thread that never waits gains nothing.
+    /// Makes [`Driver::wait`] busy-poll the NIC for `time` before the thread sleeps, so that a
+    /// packet does not wait for its interrupt. A thread that never waits gains nothing.
     ///
     /// # Errors
     /// If the driver is not io_uring, or the kernel is older than 6.9.

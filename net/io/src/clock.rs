@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 pub(crate) enum Clock {
     /// The system's monotonic clock.
     System(Instant),
-    /// A time in nanoseconds which somebody else moves, for a simulated network.
-    Given(Arc<AtomicU64>),
+    /// Simulated time in nanoseconds, which the in-memory network advances.
+    Simulated(Arc<AtomicU64>),
 }
 
 impl Clock {
@@ -21,7 +21,7 @@ impl Clock {
     pub(crate) fn now(&self) -> Duration {
         match self {
             Self::System(start) => start.elapsed(),
-            Self::Given(now_ns) => Duration::from_nanos(now_ns.load(Ordering::Relaxed)),
+            Self::Simulated(now_ns) => Duration::from_nanos(now_ns.load(Ordering::Relaxed)),
         }
     }
 }

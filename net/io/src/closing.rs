@@ -1,6 +1,6 @@
-//! The connections that are being closed in order, oldest first.
+//! The connections that are closing gracefully, oldest first.
 //!
-//! All of them wait for the same time, so the order of insertion is also the order of deadlines. The list is linked
+//! All have the same timeout, so the order of insertion is also the order of deadlines. The list is linked
 //! through the slots, so removing a connection early costs nothing.
 
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl ClosingList {
         self.head == NONE
     }
 
-    /// The oldest connection, if its time is over.
+    /// The oldest connection, if its deadline has passed.
     pub(crate) fn expired(&self, slots: &[Slot], now: Duration) -> Option<u32> {
         let slot = slots.get(self.head as usize)?;
         slot.closes_by
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expires_in_order_whatever_left_early() {
+    fn expires_in_order_despite_early_removals() {
         let start = Duration::from_secs(1);
         let at = |ms| start + Duration::from_millis(ms);
         for removed in [

@@ -1,8 +1,8 @@
 //! The state of all connections of a driver, without their sockets.
 //!
-//! Callbacks may use this half of a driver. It must never make a system call for a message. Instead it keeps two
-//! queues: `attention` has the connections for which the driver must call the kernel (`flush` handles it), and `due`
-//! has those about which the handler must be told (`poll` handles it).
+//! Callbacks may use this half of a driver. It must never make a system call for a message. Instead
+//! it keeps two queues: `dirty` has the connections that need a system call (`flush` handles it),
+//! and `due` has those with a pending callback (`poll` handles it).
 
 use std::io;
 use std::ops::Range;
@@ -16,10 +16,10 @@ use crate::limits::Limits;
 use crate::pool::Pool;
 use crate::slot::{Due, Phase, Slot};
 
-/// Sends up to this length go before longer ones in the same flush. This is the length of about five answers.
+/// Sends up to this length go before longer ones in the same flush. This is the length of about five responses.
 const SHORT_SEND_BYTES_MAX: usize = 512;
 
-/// The next step of an orderly close.
+/// The next step of a graceful close.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(crate) enum Settled {
     /// There is nothing to do now.
@@ -30,16 +30,16 @@ pub(crate) enum Settled {
     BothEnded,
 }
 
-/// Connections that user space carries instead of the driver. Not used without the bypass.
+/// Connections that user space serves instead of the driver. Not used without the bypass.
 #[derive(Debug, Default)]
 struct Lent {
     is_on: bool,
     /// True if user space may take connections before their login.
     is_for_all: bool,
-    /// Like `Connections::attention`, for lent connections.
-    attention: Vec<u32>,
+    /// Like `Connections::dirty`, for lent connections.
+    dirty: Vec<u32>,
     /// Connections that may be lent, with their labels.
-    welcomed: Vec<(u32, u32)>,
+    eligible: Vec<(u32, u32)>,
 }
 
 /// The connections of one driver: send, pause, resume, close. A request for a stale or closing connection does nothing.
@@ -49,7 +49,7 @@ pub struct Connections {
     slots: Box<[Slot]>,
     /// Free slots. The last one that became free is used first, because its memory is most likely in the cache.
     free: Vec<u32>,
-    attention: Vec<u32>,
+    dirty: Vec<u32>,
     due: Vec<u32>,
     out: Pool,
     closing: ClosingList,
@@ -66,7 +66,7 @@ impl Connections {
             limits: *limits,
             slots: (0..count).map(|_| Slot::new()).collect(),
             free: (0..count).rev().collect(),
-            attention: Vec::with_capacity(count as usize),
+            dirty: Vec::with_capacity(count as usize),
             due: Vec::with_capacity(count as usize),
             out: Pool::map(count, limits.send_buffer_bytes as usize)?,
             closing: ClosingList::new(),
@@ -96,7 +96,7 @@ impl Connections {
             .is_some_and(|index| self.slot(index).phase == Phase::Open)
     }
 
-    /// Copies `bytes` into the connection's out buffer. Returns how many fit; 0 if the connection is not open. The next
+    /// Copies `bytes` into the connection's send buffer. Returns how many fit; 0 if the connection is not open. The next
     /// flush passes them to the kernel. If not all fit, the handler gets `sendable` when half of the buffer is free.
     pub fn send(&mut self, connection: ConnectionId, bytes: &[u8]) -> usize {
         let Some(index) = self.find_open(connection) else {
@@ -107,7 +107,7 @@ impl Connections {
         let (first, second) = slot.out.append(capacity, bytes.len());
         let taken = first.len() + second.len();
         if taken < bytes.len() {
-            slot.starved = true;
+            slot.wants_sendable = true;
             self.stats.sends_short += 1;
         }
         if taken > 0 {
@@ -116,7 +116,7 @@ impl Connections {
             if !rest.is_empty() {
                 self.out.bytes_mut(index, second).copy_from_slice(rest);
             }
-            self.attend(index);
+            self.mark_dirty(index);
         }
         taken
     }
@@ -137,16 +137,16 @@ impl Connections {
         })
     }
 
-    /// Asks for a call of `sendable` when half of the out buffer is free, as after a short send.
+    /// Requests a call of `sendable` when half of the send buffer is free, as after a short send.
     ///
     /// Use this only if the buffer is more than half full. Otherwise the call may never come.
-    pub fn await_room(&mut self, connection: ConnectionId) {
+    pub fn notify_when_sendable(&mut self, connection: ConnectionId) {
         if let Some(index) = self.find_open(connection) {
-            self.slot_mut(index).starved = true;
+            self.slot_mut(index).wants_sendable = true;
         }
     }
 
-    /// Stops reading from the connection. At most one more turn of bytes arrives and is kept. Then the kernel's buffer
+    /// Stops reading from the connection. At most one more receive budget arrives and is kept. Then the kernel's buffer
     /// fills, and the peer's TCP window closes. `received` is not called until `resume`.
     pub fn pause(&mut self, connection: ConnectionId) {
         if let Some(index) = self.find_open(connection) {
@@ -158,14 +158,14 @@ impl Connections {
         }
     }
 
-    /// Like `pause`, but [`crate::Handler::left`] is called if the peer shuts down its side in the meantime. For a
-    /// handler that is about to do expensive work for this peer. As many bytes are kept as with `pause`; if more
-    /// arrive, the end cannot be noticed.
+    /// Like `pause`, but [`crate::Handler::hung_up`] is called if the peer shuts down its side in
+    /// the meantime. For a handler that is about to do expensive work for this peer. As many bytes
+    /// are buffered as with `pause`; if more arrive, the FIN cannot be detected.
     pub fn hold(&mut self, connection: ConnectionId) {
         self.pause(connection);
         if let Some(index) = self.find_open(connection) {
             self.slot_mut(index).held = true;
-            self.attend(index);
+            self.mark_dirty(index);
         }
     }
 
@@ -184,23 +184,23 @@ impl Connections {
 
     /// Reports that an accepted connection has logged in, so that it does not count against [`Limits::accept_burst`].
     /// Call it once for each connection.
-    pub fn welcome(&mut self) {
-        self.accepts.give_back();
+    pub fn refund_accept(&mut self) {
+        self.accepts.refund();
     }
 
-    /// Leaves new connections in the kernel's queue while `is_held`. One more for each listener may still come, because
-    /// the driver has already asked for it.
-    pub fn hold_newcomers(&mut self, is_held: bool) {
+    /// Leaves new connections in the listen backlog while `is_held`. One more per listener may
+    /// still arrive, because its accept is already submitted.
+    pub fn suspend_accepts(&mut self, is_held: bool) {
         self.accepts.hold(is_held);
     }
 
-    /// Allows user space to carry the connection, if the bypass is on. `label` is the venue's name for it. Call it once
-    /// for each connection.
-    pub fn let_bypass(&mut self, connection: ConnectionId, label: u32) {
+    /// Makes the connection eligible for kernel bypass, if that is on. `label` identifies it to the
+    /// venue. Call it once for each connection.
+    pub fn allow_bypass(&mut self, connection: ConnectionId, label: u32) {
         if self.lent.is_on
             && let Some(index) = self.find(connection)
         {
-            self.lent.welcomed.push((index, label));
+            self.lent.eligible.push((index, label));
         }
     }
 
@@ -223,7 +223,7 @@ impl Connections {
                 slot.reason = Some(reason);
                 let by = self.clock.now() + self.limits.close_wait_max;
                 self.closing.push(&mut self.slots, index, by);
-                self.attend(index);
+                self.mark_dirty(index);
             }
             (Phase::Connecting, _) | (_, Close::Now) => self.abort(index, reason),
         }
@@ -264,7 +264,7 @@ impl Connections {
     pub(crate) fn admit(&mut self, phase: Phase) -> Option<u32> {
         let index = self.free.pop()?;
         self.slot_mut(index).occupy(phase, phase == Phase::Open);
-        self.attend(index);
+        self.mark_dirty(index);
         Some(index)
     }
 
@@ -286,14 +286,14 @@ impl Connections {
     }
 
     /// Adds the slot to the queue for the next flush, if it is not in it.
-    pub fn attend(&mut self, index: u32) {
+    pub fn mark_dirty(&mut self, index: u32) {
         let slot = &mut self.slots[index as usize];
-        if !slot.attended {
-            slot.attended = true;
+        if !slot.is_dirty {
+            slot.is_dirty = true;
             let list = if slot.lent {
-                &mut self.lent.attention
+                &mut self.lent.dirty
             } else {
-                &mut self.attention
+                &mut self.dirty
             };
             debug_assert!(list.len() < list.capacity());
             list.push(index);
@@ -301,21 +301,21 @@ impl Connections {
     }
 
     /// Exchanges the queue for this flush with `spare`, which must be empty and have the same capacity.
-    pub(crate) fn take_attention(&mut self, spare: &mut Vec<u32>) {
+    pub(crate) fn take_dirty(&mut self, spare: &mut Vec<u32>) {
         debug_assert!(spare.is_empty());
-        std::mem::swap(&mut self.attention, spare);
+        std::mem::swap(&mut self.dirty, spare);
         for &index in spare.iter() {
-            self.slots[index as usize].attended = false;
+            self.slots[index as usize].is_dirty = false;
         }
     }
 
-    /// Returns whether the connection's queued bytes take the kernel a long time.
+    /// Returns whether the connection has more bytes queued than a short send.
     pub(crate) fn sends_long(&self, index: u32) -> bool {
         self.slot(index).out.length() > SHORT_SEND_BYTES_MAX
     }
 
     pub(crate) fn needs_flush(&self) -> bool {
-        !self.attention.is_empty()
+        !self.dirty.is_empty()
     }
 
     /// Adds the slot to the queue for the next delivery, if it is not in it. Call this after setting a flag of `due`.
@@ -339,7 +339,7 @@ impl Connections {
         !self.due.is_empty()
     }
 
-    /// Records that the kernel took `count` bytes from the front of the out buffer.
+    /// Records that the kernel took `count` bytes from the front of the send buffer.
     pub fn sent(&mut self, index: u32, count: usize) {
         self.stats.sends += 1;
         self.stats.bytes_sent += count as u64;
@@ -347,13 +347,13 @@ impl Connections {
         let slot = &mut self.slots[index as usize];
         slot.out.consume(capacity, count);
         let (length, phase) = (slot.out.length(), slot.phase);
-        if slot.starved && length <= capacity / 2 {
-            slot.starved = false;
+        if slot.wants_sendable && length <= capacity / 2 {
+            slot.wants_sendable = false;
             slot.due.sendable = true;
             self.enqueue_due(index);
         }
         if length > 0 || phase != Phase::Open {
-            self.attend(index);
+            self.mark_dirty(index);
         }
     }
 
@@ -367,7 +367,7 @@ impl Connections {
         &self.out
     }
 
-    /// Ends the connection without sending what is queued. The driver resets it at its next turn. The first reason
+    /// Ends the connection without sending what is queued. The driver resets it at its next flush. The first reason
     /// stays.
     pub fn abort(&mut self, index: u32, reason: CloseReason) {
         self.closing.remove(&mut self.slots, index);
@@ -375,17 +375,17 @@ impl Connections {
         debug_assert!(slot.phase != Phase::Free);
         slot.phase = Phase::Aborting;
         slot.reason.get_or_insert(reason);
-        self.attend(index);
+        self.mark_dirty(index);
     }
 
-    /// Records that an outgoing connection could not be made. The handler is told when the slot is free.
+    /// Records that an outgoing connection failed. The handler is notified when the slot is free.
     pub(crate) fn connect_failed(&mut self, index: u32, errno: i32) {
         let kind = io::Error::from_raw_os_error(errno).kind();
         self.slot_mut(index).connect_error = kind;
         self.abort(index, CloseReason::Error(errno));
     }
 
-    /// Continues an orderly close if nothing is in flight. Returns what the driver has to do.
+    /// Continues a graceful close if nothing is in flight. Returns what the driver has to do.
     pub(crate) fn settle(&mut self, index: u32) -> Settled {
         let slot = self.slot_mut(index);
         let all_sent = slot.phase == Phase::Draining && slot.out.length() == 0;
@@ -399,8 +399,8 @@ impl Connections {
         }
     }
 
-    /// Records that the socket is closed and no operation uses the slot. The next delivery frees it and tells the
-    /// handler.
+    /// Records that the socket is closed and no operation uses the slot. The next delivery frees it
+    /// and notifies the handler.
     pub(crate) fn finish(&mut self, index: u32) {
         self.closing.remove(&mut self.slots, index);
         let slot = self.slot_mut(index);
@@ -422,15 +422,15 @@ impl Connections {
         }
     }
 
-    /// Resets connections whose peers did not finish an orderly close in time. Reads the clock only if a connection is
+    /// Resets connections whose peers did not finish a graceful close in time. Reads the clock only if a connection is
     /// closing.
-    pub(crate) fn cut_overdue_closes(&mut self) {
+    pub(crate) fn abort_overdue_closes(&mut self) {
         if self.closing.is_empty() {
             return;
         }
         let now = self.clock.now();
         while let Some(index) = self.closing.expired(&self.slots, now) {
-            self.stats.closes_cut += 1;
+            self.stats.close_timeouts += 1;
             self.abort(index, CloseReason::Local);
         }
     }
@@ -452,15 +452,15 @@ impl Connections {
         self.lent = Lent {
             is_on: true,
             is_for_all,
-            attention: Vec::with_capacity(self.slots.len()),
-            welcomed: Vec::with_capacity(self.slots.len()),
+            dirty: Vec::with_capacity(self.slots.len()),
+            eligible: Vec::with_capacity(self.slots.len()),
         };
     }
 
     /// Records that a connection is open.
     pub(crate) fn opened(&mut self, index: u32) {
         if self.lent.is_for_all {
-            self.lent.welcomed.push((index, u32::MAX));
+            self.lent.eligible.push((index, u32::MAX));
         }
     }
 
@@ -469,22 +469,22 @@ impl Connections {
         self.slot_mut(index).lent = lent;
     }
 
-    /// Like `take_attention`, for lent connections.
-    pub fn take_lent_attention(&mut self, spare: &mut Vec<u32>) {
+    /// Like `take_dirty`, for lent connections.
+    pub fn take_lent_dirty(&mut self, spare: &mut Vec<u32>) {
         debug_assert!(spare.is_empty());
-        std::mem::swap(&mut self.lent.attention, spare);
+        std::mem::swap(&mut self.lent.dirty, spare);
         for &index in spare.iter() {
-            self.slots[index as usize].attended = false;
+            self.slots[index as usize].is_dirty = false;
         }
     }
 
     pub fn needs_lent_flush(&self) -> bool {
-        !self.lent.attention.is_empty()
+        !self.lent.dirty.is_empty()
     }
 
     /// The next connection that may be lent, with its label. Each is returned once.
-    pub fn next_welcomed(&mut self) -> Option<(u32, u32)> {
-        self.lent.welcomed.pop()
+    pub fn next_eligible(&mut self) -> Option<(u32, u32)> {
+        self.lent.eligible.pop()
     }
 
     pub fn out_length(&self, index: u32) -> usize {

@@ -54,7 +54,7 @@ impl<H: Handler> Delivery<'_, H> {
                 let slot = self.connections.slot_mut(index);
                 slot.phase = Phase::Open;
                 slot.announced = true;
-                self.connections.attend(index);
+                self.connections.mark_dirty(index);
                 let id = self.connections.id(index);
                 self.handler.connected(self.connections, id, Ok(()));
             }
@@ -76,7 +76,7 @@ impl<H: Handler> Delivery<'_, H> {
             Phase::Open => self.offer(index),
             _ => self.inboxes.clear(index),
         }
-        self.connections.attend(index);
+        self.connections.mark_dirty(index);
     }
 
     /// Handles that the peer shut down its side.
@@ -84,23 +84,23 @@ impl<H: Handler> Delivery<'_, H> {
         let slot = self.connections.slot_mut(index);
         slot.peer_finished = true;
         let is_held = slot.phase == Phase::Open && slot.held;
-        self.connections.attend(index);
+        self.connections.mark_dirty(index);
         if is_held {
             let id = self.connections.id(index);
-            self.handler.left(self.connections, id);
+            self.handler.hung_up(self.connections, id);
         }
-        self.tell_finish(index);
+        self.report_finish(index);
     }
 
     /// Handles a permanent error in sending or receiving.
     pub fn failed(&mut self, index: u32, errno: i32) {
         match self.connections.phase(index) {
-            Phase::Free | Phase::Aborting => self.connections.attend(index),
+            Phase::Free | Phase::Aborting => self.connections.mark_dirty(index),
             _ => self.connections.abort(index, CloseReason::of_errno(errno)),
         }
     }
 
-    /// Makes the calls that do not follow from a new event: resumed bytes, room in the buffer, ended connections.
+    /// Makes the calls that do not follow from a new event: resumed bytes, free buffer space, ended connections.
     /// Returns their number.
     #[inline]
     pub(crate) fn run_due(&mut self, spare: &mut Vec<u32>) -> usize {
@@ -130,8 +130,8 @@ impl<H: Handler> Delivery<'_, H> {
             if self.inboxes.kept_bytes(index) > 0 {
                 self.offer(index);
             }
-            self.tell_finish(index);
-            self.connections.attend(index);
+            self.report_finish(index);
+            self.connections.mark_dirty(index);
         }
         if due.sendable && self.connections.phase(index) == Phase::Open {
             let id = self.connections.id(index);
@@ -157,17 +157,17 @@ impl<H: Handler> Delivery<'_, H> {
     }
 
     /// Reports once that the peer shut down its side, after all bytes before it were offered.
-    fn tell_finish(&mut self, index: u32) {
+    fn report_finish(&mut self, index: u32) {
         let reading = self.open_and_reading(index);
         let slot = self.connections.slot_mut(index);
-        if reading && slot.peer_finished && !slot.finish_told && !slot.due.offer {
-            slot.finish_told = true;
+        if reading && slot.peer_finished && !slot.finish_reported && !slot.due.offer {
+            slot.finish_reported = true;
             let id = self.connections.id(index);
             self.handler.peer_finished(self.connections, id);
         }
     }
 
-    /// Frees the slot of an ended connection and tells the handler.
+    /// Frees the slot of an ended connection and notifies the handler.
     fn finish(&mut self, index: u32) {
         let id = self.connections.id(index);
         let slot = self.connections.slot(index);

@@ -1,4 +1,4 @@
-//! The common interface of all drivers: ids, callbacks, and the driver's methods. It shows no descriptor, ring or
+//! The common interface of all drivers: ids, callbacks, and the driver's methods. It exposes no descriptor, ring or
 //! memory address.
 
 use std::io;
@@ -46,14 +46,14 @@ pub enum Close {
     /// down its side, because closing with unread bytes would cause a reset, and the peer could lose our last message.
     /// After [`crate::Limits::close_wait_max`] the connection is reset.
     AfterFlush,
-    /// Drops what is queued and resets the connection. For a peer that must get nothing more.
+    /// Discards queued bytes and resets the connection. For a peer that must get nothing more.
     Now,
 }
 
 /// Why a connection ended.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub enum CloseReason {
-    /// The peer shut down its side first, in order.
+    /// The peer shut down its side first (FIN).
     PeerClosed,
     /// The peer, or the network, reset the connection.
     Reset,
@@ -75,7 +75,7 @@ impl CloseReason {
     }
 }
 
-/// Receives what happens on a driver, always from inside [`Driver::poll`].
+/// Receives a driver's events, always from inside [`Driver::poll`].
 ///
 /// Every callback may use `connections` to send, pause, resume or close this or any other connection.
 pub trait Handler {
@@ -113,18 +113,18 @@ pub trait Handler {
     /// The peer has shut down its side, and all its bytes were offered. Our side still works until it is closed.
     ///
     /// By default our side is shut down as well, after the queued bytes. A handler with another implementation must
-    /// close the connection itself at some time, because nothing else may tell it that the peer is gone.
+    /// close the connection itself at some time, because nothing else may signal that the peer is gone.
     fn peer_finished(&mut self, connections: &mut Connections, connection: ConnectionId) {
         connections.close(connection, Close::AfterFlush);
     }
 
     /// The peer has shut down its side while the connection was held ([`Connections::hold`]). Earlier bytes may still
     /// be kept. After [`Connections::resume`] they are offered, and `peer_finished` follows.
-    fn left(&mut self, connections: &mut Connections, connection: ConnectionId) {
+    fn hung_up(&mut self, connections: &mut Connections, connection: ConnectionId) {
         let _ = (connections, connection);
     }
 
-    /// At least half of the out buffer is free again. Called after a [`Connections::send`] that accepted only a part.
+    /// At least half of the send buffer is free again. Called after a [`Connections::send`] that accepted only a part.
     fn sendable(&mut self, connections: &mut Connections, connection: ConnectionId);
 
     /// The connection is gone, and its id is not valid any more. Called exactly once for each accepted or connected
@@ -154,9 +154,9 @@ pub trait Driver {
     /// [`NetError::ConnectionsFull`] or [`NetError::Socket`].
     fn connect(&mut self, address: SocketAddr) -> Result<ConnectionId, NetError>;
 
-    /// Runs one duty cycle: handles what the kernel has and calls `handler`. Never blocks. Returns how much it did; 0 =
-    /// nothing. Each connection gets at most one `received` with new bytes, of which there are at most
-    /// `receive_budget_bytes`.
+    /// Runs one duty cycle: processes the kernel's events and calls `handler`. Never blocks.
+    /// Returns the work count; 0 if idle. Each connection gets at most one `received` with new
+    /// bytes, of which there are at most `receive_budget_bytes`.
     fn poll<H: Handler>(&mut self, handler: &mut H) -> usize;
 
     /// Makes `wait` also end when this waker is called. Use it once for each driver.
@@ -241,6 +241,7 @@ pub struct DriverStats {
     pub pauses: u64,
     /// Number of connections ended by [`CloseReason::TailOverflow`].
     pub tail_overflows: u64,
-    /// Number of orderly closes that were interrupted because the peer did not finish within `close_wait_max`.
-    pub closes_cut: u64,
+    /// Number of graceful closes that ended in a reset because the peer did not finish within
+    /// `close_wait_max`.
+    pub close_timeouts: u64,
 }

@@ -4,13 +4,13 @@
 use std::io;
 use std::net::SocketAddr;
 
-use crate::probe::Lack;
+use crate::probe::Unavailable;
 
-/// An error at the start or in a request. A duty cycle never returns one.
+/// An error at start-up or in a request. A duty cycle never returns one.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NetError {
-    /// A bound of [`crate::Limits`] is out of range.
+    /// A field of [`crate::Limits`] is out of range.
     #[error("{what} is {given}; choose a value from {min} to {max}")]
     Limit {
         /// The field's name.
@@ -35,7 +35,7 @@ pub enum NetError {
     },
     /// io_uring was requested, but the host does not have it or does not allow it.
     #[error("io_uring: {0}")]
-    IoUring(Lack),
+    IoUring(Unavailable),
     /// Kernel bypass could not be set up. The cause is a `lockstep_xdp::BypassError`.
     #[error(transparent)]
     Bypass(Box<dyn std::error::Error + Send + Sync>),
@@ -48,7 +48,7 @@ pub enum NetError {
          (ss -ltnp shows what does)"
     )]
     Listen {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
         /// The system's reason.
         source: io::Error,
@@ -56,17 +56,19 @@ pub enum NetError {
     /// There are already `listeners_max` listeners.
     #[error("all {max} listeners are in use; raise listeners_max")]
     ListenersFull {
-        /// The bound.
+        /// The limit.
         max: u32,
     },
     /// There are already `connections_max` connections.
     #[error("all {max} connections are in use; raise connections_max or close some")]
     ConnectionsFull {
-        /// The bound.
+        /// The limit.
         max: u32,
     },
     /// A socket could not be created.
-    #[error("cannot make a socket to {address} ({source}); check the open files limit (ulimit -n)")]
+    #[error(
+        "cannot create a socket to {address} ({source}); check the open files limit (ulimit -n)"
+    )]
     Socket {
         /// The destination.
         address: SocketAddr,

@@ -1,4 +1,4 @@
-//! Reads properties of the host: kernel release, limits, whether io_uring is allowed. Used only at the start.
+//! Reads properties of the host: kernel release, limits, whether io_uring is allowed. Used only at start-up.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ pub(crate) fn kernel_release() -> String {
     release.map_or_else(|_| "unknown".into(), |text| text.trim().to_owned())
 }
 
-/// The value of `kernel.io_uring_disabled` (Linux 6.6): 0 allowed, 1 only for a group, 2 forbidden.
+/// The value of `kernel.io_uring_disabled` (Linux 6.6): 0 allowed, 1 only for one Unix group, 2 forbidden.
 pub(crate) fn io_uring_disabled() -> Option<u32> {
     fs::read_to_string("/proc/sys/kernel/io_uring_disabled")
         .ok()?

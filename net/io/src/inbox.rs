@@ -15,8 +15,8 @@ struct Kept {
     end: u32,
 }
 
-/// The inboxes of a driver. Each has `receive_tail_max + receive_budget_bytes` bytes: room for one more turn after a full
-/// tail. A paused connection cannot use more than this.
+/// The receive buffers of a driver. Each has `receive_tail_max + receive_budget_bytes` bytes:
+/// enough for one more receive after a full tail. A paused connection cannot use more than this.
 #[derive(Debug)]
 pub struct Inboxes {
     pool: Pool,
@@ -72,8 +72,9 @@ impl Inboxes {
         kept.start = kept.end;
     }
 
-    /// Prepares the next receive: moves the kept bytes to the front, and returns the room for one turn after them.
-    /// `None` if there is no room. No receive may be in progress.
+    /// Prepares the next receive: moves the unconsumed bytes to the front, and returns the free
+    /// range after them, up to one budget. `None` if the buffer is full. No receive may be in
+    /// progress.
     pub fn arm(&mut self, slot: u32) -> Option<Range<usize>> {
         let Kept { start, end } = self.kept[slot as usize];
         let length = (end - start) as usize;
@@ -87,8 +88,8 @@ impl Inboxes {
                 end: length as u32,
             };
         }
-        let room = (self.pool.piece_bytes() - length).min(self.budget_bytes);
-        (room > 0).then_some(length..length + room)
+        let space = (self.pool.piece_bytes() - length).min(self.budget_bytes);
+        (space > 0).then_some(length..length + space)
     }
 
     /// Records that `count` bytes arrived in the range from the last `arm`.
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_stays_contiguous_with_what_follows() {
+    fn tail_stays_contiguous_with_new_bytes() {
         let mut inboxes = inboxes(10, 4);
         let mut expected = Vec::new();
         for (byte, consumed) in [(1, 1), (2, 0), (3, 3), (4, 4), (5, 2)] {
@@ -145,12 +146,12 @@ mod tests {
     }
 
     #[test]
-    fn the_room_ends_at_the_bound() {
+    fn free_space_ends_at_capacity() {
         let mut inboxes = inboxes(3, 4);
-        for expected_room in [4, 3] {
+        for expected_space in [4, 3] {
             let range = inboxes.arm(0).unwrap();
-            assert_eq!(range.len(), expected_room);
-            inboxes.grow(0, expected_room);
+            assert_eq!(range.len(), expected_space);
+            inboxes.grow(0, expected_space);
         }
         assert!(inboxes.tail_overflows(0));
         assert_eq!(inboxes.arm(0), None);

@@ -1,6 +1,6 @@
 //! The interface through which a kernel driver lends connections to a user-space data path (`lockstep-xdp`).
 //!
-//! A lent connection keeps its slot, inbox and send buffer, so the [`crate::Handler`] does not notice the change. The
+//! A lent connection keeps its slot, inbox and send buffer, so the [`crate::Handler`] is unaffected. The
 //! driver does not use its socket until it takes the connection back. Connections are addressed by slot index here; the
 //! methods of [`Connections`] that take one are hidden from its documentation.
 
@@ -16,7 +16,7 @@ use crate::socket::Mode;
 
 /// What the bypass needs from the driver that serves all other connections.
 pub trait Lender: Driver {
-    /// How the driver's sockets wait.
+    /// The blocking mode of the driver's sockets.
     const MODE: Mode;
 
     /// The state of the connections, and their receive buffers.
@@ -25,14 +25,14 @@ pub trait Lender: Driver {
     /// The connection's socket. After replacing it, call [`Lender::take_back`].
     fn socket(&mut self, index: u32) -> &mut Option<TcpStream>;
 
-    /// Returns whether no kernel operation uses the connection any more. If some do, starts to end them.
-    fn lets_go(&mut self, index: u32) -> bool;
+    /// Returns whether no kernel operation uses the connection any more. If some do, cancels them.
+    fn try_release(&mut self, index: u32) -> bool;
 
     /// Returns the connection to the driver. `is_new`: it has a new socket.
     fn take_back(&mut self, index: u32, is_new: bool);
 
     /// Reports that user space has received `count` bytes of the connection, and that there are no more.
-    fn received_elsewhere(&mut self, index: u32, count: usize);
+    fn record_bypassed_receive(&mut self, index: u32, count: usize);
 
     /// Prepares to block on [`Lender::descriptor`]. Returns false if there is work already.
     fn prepare_wait(&mut self) -> bool;

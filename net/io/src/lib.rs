@@ -1,17 +1,17 @@
-//! Network drivers with one common interface: io_uring, epoll for hosts which forbid io_uring, and a network in memory
-//! with faults.
+//! Network drivers with one common interface: io_uring, epoll for hosts that forbid io_uring, and
+//! an in-memory network with fault injection.
 //!
-//! The important types are [`Driver`] (listeners, connections, one duty cycle), [`Handler`] (receives what happens) and
+//! The important types are [`Driver`] (listeners, connections, one duty cycle), [`Handler`] (event callbacks) and
 //! [`Connections`] (requests for a connection, also from inside a callback). All drivers pass the same tests. [`probe()`]
-//! says which of the kernel's drivers this host allows, and why.
+//! reports which of the kernel's drivers this host allows, and why.
 //!
 //! `connections`, `inbox`, `delivery`, `budget` and `accepts` are the same for all drivers and own no socket. `uring`
-//! and `polled` own sockets, and ask those modules what to do next. `polled` works with any `transport`: `epoll` or
+//! and `polled` own sockets, and are driven by those modules. `polled` works with any `transport`: `epoll` or
 //! `memory`. [`lending`] and [`socket`] are public only for the kernel bypass in `lockstep-xdp`.
 //!
-//! This crate must never show a descriptor or a ring in the [`Driver`] interface, know a protocol, block in [`Driver::poll`],
-//! allocate or take a lock after the start, let one connection exceed its budget for a duty cycle, or keep an
-//! unlimited number of bytes for anybody.
+//! This crate must never expose a descriptor or a ring in the [`Driver`] interface, depend on a
+//! protocol, block in [`Driver::poll`], allocate or take a lock after start-up, let one connection
+//! exceed its budget for a duty cycle, or buffer an unbounded number of bytes.
 //!
 //! # One duty cycle
 //! ```text
@@ -97,7 +97,7 @@ pub use error::NetError;
 pub use limits::Limits;
 pub use memory::{Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
 pub use polled::PolledDriver;
-pub use probe::{Lack, ProbeReport, probe};
+pub use probe::{ProbeReport, Unavailable, probe};
 pub use socket::ReservedAddress;
 pub use uring::UringDriver;
 pub use waker::Waker;

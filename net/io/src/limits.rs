@@ -14,7 +14,7 @@ pub struct Limits {
     pub connections_max: u32,
     /// Highest number of listening sockets.
     pub listeners_max: u32,
-    /// Size of a connection's out buffer, in bytes.
+    /// Size of a connection's send buffer, in bytes.
     pub send_buffer_bytes: u32,
     /// Highest number of bytes that one connection passes to the kernel in one duty cycle.
     pub send_budget_bytes: u32,
@@ -23,15 +23,15 @@ pub struct Limits {
     pub receive_tail_max: u32,
     /// Highest number of bytes that one connection may receive in one duty cycle.
     pub receive_budget_bytes: u32,
-    /// A lower limit for a connection that always has more to send, while connections that send little are active. Such
-    /// busy connections then also take turns, one in each duty cycle.
+    /// The reduced receive budget of a saturated connection while light connections are active.
+    /// Saturated connections are then served round-robin, one in each duty cycle.
     pub short_budget_bytes: u32,
-    /// Highest number of kernel events handled in one duty cycle. The others wait in order in the kernel's queue.
+    /// Highest number of kernel events handled in one duty cycle. The rest wait in order in the kernel's queue.
     pub events_per_poll_max: u32,
     /// Number of connections that are accepted at once. After that, one is accepted in each `accept_interval`. A
-    /// connection that has logged in ([`crate::Connections::welcome`]) does not count.
+    /// connection that has logged in ([`crate::Connections::refund_accept`]) does not count.
     pub accept_burst: u32,
-    /// 0 means no limit.
+    /// Time between accepts once the burst is exhausted; 0 means no limit.
     pub accept_interval: Duration,
     /// How long [`crate::Close::AfterFlush`] waits for the peer before it resets the connection.
     pub close_wait_max: Duration,
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_bound_is_checked_and_named() {
+    fn each_limit_is_checked_and_named() {
         assert!(Limits::default().check().is_ok());
         type Case = (&'static str, fn(&mut Limits));
         let cases: [Case; 9] = [
@@ -150,9 +150,9 @@ mod tests {
             ("accept_burst", |l| l.accept_burst = 0),
             ("events_per_poll_max", |l| l.events_per_poll_max = 0),
         ];
-        for (name, spoil) in cases {
+        for (name, mutate) in cases {
             let mut limits = Limits::default();
-            spoil(&mut limits);
+            mutate(&mut limits);
             match limits.check() {
                 Err(NetError::Limit { what, .. }) => assert_eq!(what, name),
                 other => panic!("{name}: {other:?}"),

@@ -1,4 +1,4 @@
-//! Positions in a connection's out buffer: a ring of bytes, which the kernel reads while new bytes are added at the
+//! Positions in a connection's send buffer: a ring of bytes, which the kernel reads while new bytes are added at the
 //! end. It must never offer a byte for writing that may still be in flight.
 
 use std::ops::Range;
@@ -83,7 +83,7 @@ mod tests {
     /// Compares with a queue, with all mixtures of sizes. The same bytes come out as went in, and bytes that are being
     /// written never overlap those in flight.
     #[test]
-    fn behaves_as_a_queue_and_leaves_the_flight_alone() {
+    fn behaves_as_a_queue_and_preserves_bytes_in_flight() {
         const CAPACITY: usize = 13;
         let mut position = OutPosition::default();
         let mut ring = [0u8; CAPACITY];

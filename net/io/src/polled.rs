@@ -1,6 +1,6 @@
-//! A driver for any transport that reports when a socket is ready: epoll, and the network in memory.
+//! A driver for any transport that reports when a socket is ready: epoll, and the in-memory network.
 //!
-//! Every socket is registered once and reports its changes. This driver remembers which sockets are ready. It must
+//! Every socket is registered once and reports its changes. This driver tracks which sockets are ready. It must
 //! never read a paused connection, nor read one connection twice in a poll.
 
 use std::io;
@@ -24,13 +24,13 @@ use crate::socket::{self, Mode};
 use crate::transport::{Event, Transport};
 use crate::waker::Waker;
 
-/// What the events so far say about a slot's socket.
+/// The readiness of a slot's socket, accumulated from its events.
 #[derive(Copy, Clone, Default, Debug)]
 struct Readiness {
     registered: bool,
     readable: bool,
     writable: bool,
-    /// True if an end or an error is pending. Then a short read does not mean that the socket is empty.
+    /// True if a FIN or an error is pending. Then a short read does not mean that the socket is empty.
     ended: bool,
     /// True if it is in the queue of sockets to read in the next poll.
     queued: bool,
@@ -73,9 +73,9 @@ pub struct PolledDriver<T: Transport> {
     listeners: Vec<Listener<T::Listener>>,
     /// Sockets to read in the next poll, each once.
     ready: Vec<u32>,
-    /// Empty between calls. Exchanged with `ready`, `attention` and `due` while these are handled.
+    /// Empty between calls. Exchanged with `ready`, `dirty` and `due` while these are handled.
     spare_ready: Vec<u32>,
-    attention: Vec<u32>,
+    dirty: Vec<u32>,
     due: Vec<u32>,
     polls_to_housekeeping: u32,
     waker: Option<Waker>,
@@ -98,7 +98,7 @@ impl<T: Transport> PolledDriver<T> {
             listeners: Vec::with_capacity(limits.listeners_max as usize),
             ready: Vec::with_capacity(count),
             spare_ready: Vec::with_capacity(count),
-            attention: Vec::with_capacity(count),
+            dirty: Vec::with_capacity(count),
             due: Vec::with_capacity(count),
             polls_to_housekeeping: HOUSEKEEPING_POLLS,
             waker: None,
@@ -107,7 +107,7 @@ impl<T: Transport> PolledDriver<T> {
     }
 
     /// Records an event, unless its connection is gone.
-    fn note<H: Handler>(&mut self, handler: &mut H, event: Event) {
+    fn record_event<H: Handler>(&mut self, handler: &mut H, event: Event) {
         if event.token >> 32 == 0 {
             self.listeners[event.token as usize].readable = true;
             return;
@@ -121,7 +121,7 @@ impl<T: Transport> PolledDriver<T> {
         readiness.writable |= event.writable;
         readiness.readable |= event.readable;
         if event.writable {
-            self.connections.attend(index);
+            self.connections.mark_dirty(index);
         }
         if self.connections.phase(index) == Phase::Connecting && event.writable {
             self.finish_connecting(handler, index);
@@ -155,7 +155,7 @@ impl<T: Transport> PolledDriver<T> {
         }
     }
 
-    /// Accepts at most one connection from each listener, so that a flood costs the others only one accept in each
+    /// Accepts at most one connection from each listener, so that a flood costs only one accept per
     /// poll.
     fn accept<H: Handler>(&mut self, handler: &mut H) -> usize {
         let mut work = 0;
@@ -193,7 +193,7 @@ impl<T: Transport> PolledDriver<T> {
         work
     }
 
-    /// Gives one turn to each readable socket.
+    /// Reads each readable socket once.
     fn read_ready<H: Handler>(&mut self, handler: &mut H) -> usize {
         self.budgets.begin_cycle();
         let mut count = 0;
@@ -217,7 +217,7 @@ impl<T: Transport> PolledDriver<T> {
         if !slot.wants_bytes() || !self.readiness[index as usize].readable {
             return;
         }
-        let budget = self.budgets.ask(index);
+        let budget = self.budgets.acquire(index);
         if budget == Budget::Later {
             return;
         }
@@ -229,7 +229,7 @@ impl<T: Transport> PolledDriver<T> {
             let short = connections.limits().short_budget_bytes as usize;
             range.end = range.end.min(range.start + short);
         }
-        let room = range.len();
+        let space = range.len();
         let result = self.transport.receive(socket, inboxes.armed(index, range));
         let mut delivery = Delivery {
             connections,
@@ -243,8 +243,8 @@ impl<T: Transport> PolledDriver<T> {
                 delivery.peer_finished(index);
             }
             Ok(count) => {
-                readiness.readable = count == room || readiness.ended;
-                self.budgets.received(index, count, count < room);
+                readiness.readable = count == space || readiness.ended;
+                self.budgets.received(index, count, count < space);
                 delivery.received(index, count);
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => readiness.readable = false,
@@ -259,7 +259,7 @@ impl<T: Transport> PolledDriver<T> {
     /// Does what the slot needs next.
     fn drive(&mut self, index: u32) {
         if self.connections.slot(index).lent {
-            return self.connections.attend(index);
+            return self.connections.mark_dirty(index);
         }
         match self.connections.phase(index) {
             Phase::Free => {}
@@ -302,7 +302,7 @@ impl<T: Transport> PolledDriver<T> {
         ) else {
             return;
         };
-        // The first event after registering says whether it is open, at once or later.
+        // The first event after registering signals the result, whether it is immediate or not.
         match self.transport.connect(socket, address) {
             Ok(()) => drop(self.register(index)),
             Err(error) => self.connections.connect_failed(index, errno_of(&error)),
@@ -321,7 +321,7 @@ impl<T: Transport> PolledDriver<T> {
         }
         let readiness = &mut self.readiness[index as usize];
         readiness.registered = true;
-        // An accepted socket has room, so try to send without waiting for the first event.
+        // An accepted socket is writable, so try to send without waiting for the first event.
         readiness.writable = self.connections.phase(index) == Phase::Open;
         true
     }
@@ -349,7 +349,7 @@ impl<T: Transport> PolledDriver<T> {
     fn send_failed(&mut self, index: u32, error: &io::Error) {
         match error.kind() {
             io::ErrorKind::WouldBlock => self.readiness[index as usize].writable = false,
-            io::ErrorKind::Interrupted => self.connections.attend(index),
+            io::ErrorKind::Interrupted => self.connections.mark_dirty(index),
             _ => self
                 .connections
                 .abort(index, CloseReason::of_errno(errno_of(error))),
@@ -366,10 +366,10 @@ impl<T: Transport> PolledDriver<T> {
         self.connections.finish(index);
     }
 
-    /// Work that can wait: deadlines of orderly closes, and listeners that had no descriptors.
+    /// Work that can wait: deadlines of graceful closes, and listeners that had no descriptors.
     fn housekeeping(&mut self) {
         self.polls_to_housekeeping = HOUSEKEEPING_POLLS;
-        self.connections.cut_overdue_closes();
+        self.connections.abort_overdue_closes();
         self.connections.refill_accepts();
         for listener in &mut self.listeners {
             listener.stalled = false;
@@ -428,7 +428,7 @@ impl<T: Transport> Driver for PolledDriver<T> {
     fn poll<H: Handler>(&mut self, handler: &mut H) -> usize {
         self.connections.stats.enters += self.transport.fetch();
         while let Some(event) = self.transport.next_event() {
-            self.note(handler, event);
+            self.record_event(handler, event);
         }
         let mut work = self.read_ready(handler) + self.accept(handler);
         let (connections, inboxes) = (&mut self.connections, &mut self.inboxes);
@@ -462,20 +462,20 @@ impl<T: Transport> Driver for PolledDriver<T> {
         if !self.connections.needs_flush() {
             return;
         }
-        let mut attention = std::mem::take(&mut self.attention);
-        self.connections.take_attention(&mut attention);
+        let mut dirty = std::mem::take(&mut self.dirty);
+        self.connections.take_dirty(&mut dirty);
         // As in the io_uring driver, a connection with little to send does not wait for one with much.
-        attention.retain(|&index| {
+        dirty.retain(|&index| {
             let is_long = self.connections.sends_long(index);
             if !is_long {
                 self.drive(index);
             }
             is_long
         });
-        for index in attention.drain(..) {
+        for index in dirty.drain(..) {
             self.drive(index);
         }
-        self.attention = attention;
+        self.dirty = dirty;
     }
 
     fn name(&self) -> &'static str {
@@ -503,7 +503,7 @@ impl Lender for EpollDriver {
     }
 
     /// Between two calls the kernel uses nothing of the connection.
-    fn lets_go(&mut self, _: u32) -> bool {
+    fn try_release(&mut self, _: u32) -> bool {
         true
     }
 
@@ -513,10 +513,10 @@ impl Lender for EpollDriver {
         readiness.registered &= !is_new;
         readiness.readable = true;
         readiness.writable = true;
-        self.connections.attend(index);
+        self.connections.mark_dirty(index);
     }
 
-    fn received_elsewhere(&mut self, index: u32, count: usize) {
+    fn record_bypassed_receive(&mut self, index: u32, count: usize) {
         self.budgets.received(index, count, true);
     }
 

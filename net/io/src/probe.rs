@@ -1,4 +1,5 @@
-//! Finds out which driver this host allows. If io_uring does not work, it says what is missing and what to do.
+//! Detects which driver this host allows. If io_uring is unavailable, it reports the cause and the
+//! remedy.
 
 use std::fmt;
 use std::io;
@@ -9,12 +10,12 @@ use crate::uring::{Ring, SetupError};
 
 /// Why io_uring cannot be used, and what to do about it.
 #[derive(Clone, Eq, PartialEq, Debug)]
-pub struct Lack {
+pub struct Unavailable {
     what: String,
     remedy: String,
 }
 
-impl Lack {
+impl Unavailable {
     fn new(what: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
             what: what.into(),
@@ -35,7 +36,7 @@ impl Lack {
     }
 }
 
-impl fmt::Display for Lack {
+impl fmt::Display for Unavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}; {}", self.what, self.remedy)
     }
@@ -47,12 +48,12 @@ pub struct ProbeReport {
     /// The running kernel's release.
     pub kernel: String,
     /// `Ok` if the io_uring driver works here.
-    pub io_uring: Result<(), Lack>,
+    pub io_uring: Result<(), Unavailable>,
     open_files: ResourceLimit,
     memory_lock: ResourceLimit,
 }
 
-/// Tries to create a ring, and reports the result. It is cheap; used at the start and by `doctor`.
+/// Tries to create a ring, and reports the result. It is cheap; used at start-up and by `doctor`.
 #[must_use]
 pub fn probe() -> ProbeReport {
     ProbeReport {
@@ -85,16 +86,16 @@ impl ProbeReport {
 impl fmt::Display for ProbeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "driver {} (Linux {})", self.chosen(), self.kernel)?;
-        if let Err(lack) = &self.io_uring {
+        if let Err(cause) = &self.io_uring {
             write!(
                 f,
                 "\n  io_uring is not used: {}\n  to use it: {}",
-                lack.what, lack.remedy
+                cause.what, cause.remedy
             )?;
         }
         write!(
             f,
-            "\n  open files: {} (room for {} connections; ulimit -n raises it to at most {})",
+            "\n  open files: {} (enough for {} connections; ulimit -n raises it to at most {})",
             show(self.open_files.soft),
             show(self.connections_possible()),
             show(self.open_files.hard)
@@ -116,9 +117,9 @@ fn show(limit: u64) -> String {
 }
 
 /// Explains why a ring could not be created on this host.
-pub(crate) fn explain(error: &SetupError) -> Lack {
+pub(crate) fn explain(error: &SetupError) -> Unavailable {
     match error {
-        SetupError::Lacks(what) => Lack::new(
+        SetupError::Missing(what) => Unavailable::new(
             format!("the kernel's io_uring lacks {what}"),
             "use Linux 6.1 or later, or the epoll driver",
         ),
@@ -136,44 +137,44 @@ fn explain_errno(
     disabled: Option<u32>,
     seccomp: bool,
     memory_lock: ResourceLimit,
-) -> Lack {
+) -> Unavailable {
     match (error.raw_os_error(), disabled) {
-        (Some(libc::EPERM | libc::EACCES), Some(2)) => Lack::new(
+        (Some(libc::EPERM | libc::EACCES), Some(2)) => Unavailable::new(
             "the sysctl kernel.io_uring_disabled is 2: forbidden for every process",
             "sysctl -w kernel.io_uring_disabled=0",
         ),
-        (Some(libc::EPERM | libc::EACCES), Some(1)) => Lack::new(
-            "the sysctl kernel.io_uring_disabled is 1: only for the group kernel.io_uring_group",
+        (Some(libc::EPERM | libc::EACCES), Some(1)) => Unavailable::new(
+            "the sysctl kernel.io_uring_disabled is 1: only for the Unix group kernel.io_uring_group",
             "sysctl -w kernel.io_uring_disabled=0, or run in that group or with CAP_SYS_ADMIN",
         ),
-        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if seccomp => Lack::new(
+        (Some(libc::EPERM | libc::EACCES | libc::ENOSYS), _) if seccomp => Unavailable::new(
             "a seccomp filter forbids io_uring_setup (containers do by default)",
             "allow io_uring_setup, io_uring_enter and io_uring_register in the container's profile",
         ),
-        (Some(libc::EPERM | libc::EACCES), _) => Lack::new(
+        (Some(libc::EPERM | libc::EACCES), _) => Unavailable::new(
             "io_uring_setup is not permitted (a security module?)",
-            "look for a denial in the kernel's audit log",
+            "check the kernel's audit log for a denial",
         ),
-        (Some(libc::ENOSYS), _) => Lack::new(
+        (Some(libc::ENOSYS), _) => Unavailable::new(
             "the kernel has no io_uring",
             "use Linux 6.1 or later with CONFIG_IO_URING",
         ),
-        (Some(libc::EINVAL), _) => Lack::new(
+        (Some(libc::EINVAL), _) => Unavailable::new(
             "the kernel refuses SINGLE_ISSUER, DEFER_TASKRUN or SUBMIT_ALL",
             "use Linux 6.1 or later",
         ),
-        (Some(libc::ENOMEM), _) => Lack::new(
+        (Some(libc::ENOMEM), _) => Unavailable::new(
             format!(
                 "no memory for the ring (locked memory limit: {})",
                 show(memory_lock.soft)
             ),
             "raise RLIMIT_MEMLOCK (ulimit -l) or free memory",
         ),
-        (Some(libc::EMFILE | libc::ENFILE), _) => Lack::new(
+        (Some(libc::EMFILE | libc::ENFILE), _) => Unavailable::new(
             "no file descriptor is left for the ring",
             "raise RLIMIT_NOFILE (ulimit -n)",
         ),
-        _ => Lack::new(
+        _ => Unavailable::new(
             format!("io_uring_setup failed: {error}"),
             "use the epoll driver",
         ),
@@ -217,26 +218,26 @@ mod tests {
         ];
         for (errno, disabled, seccomp, what, remedy) in cases {
             let error = io::Error::from_raw_os_error(errno);
-            let lack = explain_errno(&error, disabled, seccomp, LOCK);
-            assert!(lack.what().contains(what), "{errno}: {lack}");
-            assert!(lack.remedy().contains(remedy), "{errno}: {lack}");
+            let cause = explain_errno(&error, disabled, seccomp, LOCK);
+            assert!(cause.what().contains(what), "{errno}: {cause}");
+            assert!(cause.remedy().contains(remedy), "{errno}: {cause}");
         }
-        let lack = explain(&SetupError::Lacks("RECV"));
+        let cause = explain(&SetupError::Missing("RECV"));
         assert!(
-            lack.to_string().contains("RECV") && lack.to_string().contains("6.1"),
-            "{lack}"
+            cause.to_string().contains("RECV") && cause.to_string().contains("6.1"),
+            "{cause}"
         );
     }
 
     #[test]
-    fn the_report_names_driver_and_lack() {
+    fn report_names_driver_and_cause() {
         let mut report = probe();
         report.io_uring = Ok(());
         assert!(
             report.to_string().starts_with("driver io_uring (Linux "),
             "{report}"
         );
-        report.io_uring = Err(Lack::new("a seccomp filter", "allow it"));
+        report.io_uring = Err(Unavailable::new("a seccomp filter", "allow it"));
         let text = report.to_string();
         assert!(text.starts_with("driver epoll (Linux "), "{text}");
         assert!(

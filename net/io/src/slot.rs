@@ -16,7 +16,7 @@ pub enum Phase {
     Connecting,
     /// In use.
     Open,
-    /// Closing in order: queued bytes are still sent, received bytes are discarded.
+    /// Closing gracefully: queued bytes are still sent, received bytes are discarded.
     Draining,
     /// Our side is shut down. Received bytes are discarded until the peer shuts down its side.
     Lingering,
@@ -24,7 +24,7 @@ pub enum Phase {
     Aborting,
 }
 
-/// What the next poll must tell the handler.
+/// The callbacks that the next poll must make.
 #[derive(Copy, Clone, Default, Debug)]
 pub(crate) struct Due {
     pub(crate) offer: bool,
@@ -39,25 +39,25 @@ pub(crate) struct Slot {
     pub(crate) phase: Phase,
     pub(crate) out: OutPosition,
     pub(crate) paused: bool,
-    /// True if it is paused, but bytes that fit into the inbox are still received, so that the peer's end is noticed.
+    /// True if it is paused, but bytes that fit into the inbox are still received, so that the peer's FIN is detected.
     pub(crate) held: bool,
-    /// True if a send accepted only a part. The handler must be told when there is room.
-    pub(crate) starved: bool,
+    /// True after a short send. The handler must get `sendable` when space is free.
+    pub(crate) wants_sendable: bool,
     /// True if the peer has shut down its side, so that no more bytes come.
     pub(crate) peer_finished: bool,
-    /// True if the handler was told of this.
-    pub(crate) finish_told: bool,
-    /// True if the handler knows this connection, so that it must get a `closed`.
+    /// True if the handler was notified of the peer's FIN.
+    pub(crate) finish_reported: bool,
+    /// True if the handler was notified of this connection, so that it must get a `closed`.
     pub(crate) announced: bool,
     /// True if it is in the queue for the next flush.
-    pub(crate) attended: bool,
+    pub(crate) is_dirty: bool,
     pub(crate) due: Due,
     /// True if it is in the queue of the next poll.
     pub(crate) due_queued: bool,
     pub(crate) reason: Option<CloseReason>,
     /// Why an outgoing connection could not be made.
     pub(crate) connect_error: io::ErrorKind,
-    /// True if user space carries the connection or is about to take it. The driver then does not use its socket.
+    /// True if user space serves the connection or is about to take it. The driver then does not use its socket.
     pub(crate) lent: bool,
     pub(crate) closes_by: Option<Duration>,
     pub(crate) closing_previous: u32,
@@ -74,11 +74,11 @@ impl Slot {
             out: OutPosition::default(),
             paused: false,
             held: false,
-            starved: false,
+            wants_sendable: false,
             peer_finished: false,
-            finish_told: false,
+            finish_reported: false,
             announced: false,
-            attended: false,
+            is_dirty: false,
             due: Due::default(),
             due_queued: false,
             reason: None,
@@ -97,9 +97,9 @@ impl Slot {
         self.out = OutPosition::default();
         self.paused = false;
         self.held = false;
-        self.starved = false;
+        self.wants_sendable = false;
         self.peer_finished = false;
-        self.finish_told = false;
+        self.finish_reported = false;
         self.announced = announced;
         self.reason = None;
         self.connect_error = io::ErrorKind::ConnectionAborted;

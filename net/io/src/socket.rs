@@ -42,23 +42,19 @@ fn open(address: SocketAddr, mode: Mode) -> io::Result<OwnedFd> {
     )?)
 }
 
-/// How long the kernel waits at least for an acknowledgement before it sends a segment again. With its own value, 200
-/// ms, a lost answer is very late.
+/// Minimum retransmission timeout (RTO). With the kernel's default of 200 ms, a lost response
+/// arrives very late.
 ///
-/// A client without anything to send acknowledges up to 44 ms late. So it may get the last answer before a pause twice.
-/// That answer is short, and the kernel waits longer when it has seen such delays.
-const RETRANSMIT_AFTER_US_MIN: u32 = 10_000;
+/// An idle client delays its ACK by up to 44 ms, so the last response before a pause may be
+/// retransmitted spuriously. That response is short, and the kernel raises the RTO after it has
+/// measured such delays.
+const RTO_MIN_US: u32 = 10_000;
 /// From Linux 6.15 on.
 const TCP_RTO_MIN_US: libc::c_int = 45;
 
-fn retransmit_soon(socket: &OwnedFd) {
-    // An older kernel does not know the option, and keeps its default.
-    let _ = sockopt::set(
-        socket,
-        libc::IPPROTO_TCP,
-        TCP_RTO_MIN_US,
-        &[RETRANSMIT_AFTER_US_MIN],
-    );
+fn set_min_rto(socket: &OwnedFd) {
+    // An older kernel does not support the option, and keeps its default.
+    let _ = sockopt::set(socket, libc::IPPROTO_TCP, TCP_RTO_MIN_US, &[RTO_MIN_US]);
 }
 
 /// Creates a listening socket. Returns it with its address. Accepted sockets inherit its options, which saves calls for
@@ -71,7 +67,7 @@ pub(crate) fn listen(
     let listener = open(address, mode)?;
     set_socket_reuseaddr(&listener, true)?;
     set_tcp_nodelay(&listener, true)?;
-    retransmit_soon(&listener);
+    set_min_rto(&listener);
     rustix::net::bind(&listener, &address)?;
     rustix::net::listen(&listener, i32::try_from(backlog).unwrap_or(i32::MAX))?;
     let listener = std::net::TcpListener::from(listener);
@@ -118,7 +114,7 @@ impl ReservedAddress {
 pub fn stream(address: SocketAddr, mode: Mode) -> io::Result<TcpStream> {
     let socket = open(address, mode)?;
     set_tcp_nodelay(&socket, true)?;
-    retransmit_soon(&socket);
+    set_min_rto(&socket);
     Ok(socket.into())
 }
 
@@ -138,8 +134,8 @@ pub(crate) fn accept(listener: &OwnedFd) -> io::Result<TcpStream> {
     Ok(rustix::net::accept_with(listener, Mode::NonBlocking.flags())?.into())
 }
 
-/// Makes the next close a reset: unsent bytes are dropped, the peer knows at once, and the kernel keeps nothing. If
-/// this fails, the close is an orderly one, which does no harm.
+/// Makes the next close a reset: unsent bytes are dropped, the peer gets an RST at once, and the
+/// kernel keeps no state. If this fails, the close is graceful, which is harmless.
 pub(crate) fn reset_on_close(stream: &TcpStream) {
     let _ = set_socket_linger(stream, Some(Duration::ZERO));
 }
@@ -151,7 +147,7 @@ pub(crate) fn finish_sending(stream: &TcpStream) {
 
 /// Returns whether an operation with this error can simply be repeated.
 pub(crate) fn is_transient(errno: i32) -> bool {
-    // ECANCELED: the bypass asked the driver to release the connection.
+    // ECANCELED: the bypass made the driver release the connection.
     matches!(errno, libc::EINTR | libc::EAGAIN | libc::ECANCELED)
 }
 
@@ -169,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accepted_and_outgoing_sockets_do_not_wait_to_fill_a_segment() {
+    fn accepted_and_outgoing_sockets_have_nodelay() {
         let any = "127.0.0.1:0".parse().unwrap();
         let (listener, address) = listen(any, 4, Mode::NonBlocking).unwrap();
         let outgoing = stream(address, Mode::Blocking).unwrap();
@@ -182,9 +178,10 @@ mod tests {
         );
     }
 
-    /// Story: a client that missed one answer got it 207 ms later, because the kernel waited for its default time.
+    /// Regression: a lost response was retransmitted after 207 ms, because of the kernel's default
+    /// minimum RTO.
     #[test]
-    fn accepted_sockets_send_a_lost_segment_again_soon() {
+    fn accepted_sockets_have_a_short_minimum_rto() {
         let any = "127.0.0.1:0".parse().unwrap();
         let (listener, address) = listen(any, 4, Mode::NonBlocking).unwrap();
         let _client = TcpStream::connect(address).unwrap();
@@ -196,7 +193,7 @@ mod tests {
         assert!((10_000..=20_000).contains(&value), "{value}");
     }
 
-    /// Story: a start right after `kill -9` failed, because the listening socket outlived its process by some milliseconds.
+    /// Regression: a start right after `kill -9` failed, because the listening socket outlived its process by some milliseconds.
     #[test]
     fn an_address_is_reserved_once_its_listener_has_closed() {
         let (held, address) = listen("127.0.0.1:0".parse().unwrap(), 4, Mode::Blocking).unwrap();

@@ -1,7 +1,7 @@
 //! The interface below a [`crate::PolledDriver`]: sockets that report when they are ready, from the kernel or in
 //! memory.
 //!
-//! Every call returns at once. Errors are those of the system: `WouldBlock`, or an errno that says what happened.
+//! Every call returns at once. Errors are those of the system: `WouldBlock`, or another errno.
 
 use std::fmt::Debug;
 use std::io;
@@ -15,15 +15,15 @@ use crate::waker::Waker;
 pub struct Event {
     /// The number that the socket was registered with.
     pub token: u64,
-    /// Bytes, an end or an error can be read. For a listener: a connection waits.
+    /// Bytes, EOF or an error can be read. For a listener: a connection is pending.
     pub readable: bool,
-    /// There may be room to send again. For an outgoing connection: its result is known.
+    /// The send buffer may have space again. For an outgoing connection: its result is available.
     pub writable: bool,
-    /// The peer shut down its side, or an error is pending. Read until this shows.
+    /// The peer shut down its side, or an error is pending. Read until EOF or the error.
     pub ended: bool,
 }
 
-/// Listens, connects and carries bytes. Dropping a socket or a listener closes it.
+/// Listens, connects and transfers bytes. Dropping a socket or a listener closes it.
 pub trait Transport: Debug {
     /// One end of a connection.
     type Socket: Debug;
@@ -47,13 +47,13 @@ pub trait Transport: Debug {
     /// Creates a socket that can be connected to `address`.
     fn socket(&mut self, address: SocketAddr) -> io::Result<Self::Socket>;
 
-    /// Starts to connect. The first event after `register` says that the result is known.
+    /// Starts to connect. The first event after `register` signals the result.
     fn connect(&mut self, socket: &Self::Socket, address: SocketAddr) -> io::Result<()>;
 
     /// The result of the connect, when the socket is writable.
     fn outcome(&mut self, socket: &Self::Socket) -> io::Result<()>;
 
-    /// Reports the socket's present state, and each change until it is closed.
+    /// Reports the socket's current state, and each change until it is closed.
     fn register(&mut self, socket: &Self::Socket, token: u64) -> io::Result<()>;
 
     /// Fetches new events for `next_event`. Returns the number of system calls.
@@ -74,7 +74,7 @@ pub trait Transport: Debug {
     /// Closes with a reset. Bytes that the peer has not received are dropped.
     fn reset(&mut self, socket: Self::Socket);
 
-    /// Blocks until there may be an event, the waker is called, or `timeout` has passed. If the caller moves the
+    /// Blocks until there may be an event, the waker is called, or `timeout` has passed. If the caller advances the
     /// transport's time, it returns at once.
     fn wait(&mut self, waker: Option<&Waker>, timeout: Duration);
 }

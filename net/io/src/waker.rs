@@ -1,4 +1,4 @@
-//! Wakes a waiting driver from another thread: an eventfd, and a flag that saves the system call when nobody waits.
+//! Wakes a waiting driver from another thread: an eventfd, and a flag that saves the system call when no thread waits.
 //!
 //! The waiting side sets the flag, checks once more for work, then waits. The other side makes its work visible, then
 //! checks the flag. Each side has a fence between its two steps, so at least one of them sees the other.
@@ -38,18 +38,18 @@ impl Waker {
         })
     }
 
-    /// Wakes the waiter, if it waits. Call this after the work was made visible. If nobody waits, it costs only a fence
-    /// and a load.
+    /// Wakes the waiter, if it waits. Call this after the work was made visible. Otherwise it costs
+    /// only a fence and a load.
     #[inline]
     pub fn wake(&self) {
         fence(Ordering::SeqCst);
         if self.shared.waiting.load(Ordering::Relaxed) {
-            self.ring();
+            self.signal();
         }
     }
 
     #[cold]
-    fn ring(&self) {
+    fn signal(&self) {
         if !self.shared.waiting.swap(false, Ordering::AcqRel) {
             return;
         }
@@ -63,7 +63,7 @@ impl Waker {
         fence(Ordering::SeqCst);
     }
 
-    /// Called by the waiter after its wait. Earlier wake-ups are forgotten.
+    /// Called by the waiter after its wait. Earlier wake-ups are discarded.
     pub fn retract(&self) {
         self.shared.waiting.store(false, Ordering::Relaxed);
         // EAGAIN means that there was no wake-up.

@@ -1,8 +1,8 @@
 //! Tests that a driver allocates nothing after its start: not for bytes, split frames or full buffers, nor for
 //! connections that come and go.
 //!
-//! An allocator counts for the whole process. Therefore this is a program with one thread and without the test harness,
-//! whose own thread would count as well.
+//! The allocator counts for the whole process. Therefore this is a single-threaded binary without
+//! the test harness, whose own thread would count as well.
 
 #[path = "common/wire.rs"]
 mod wire;
@@ -19,9 +19,9 @@ use lockstep_net::{
 use lockstep_testkit_alloc::process_allocations;
 use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 
-/// Echoes whole 16-byte frames. Pauses when the out buffer is full.
+/// Echoes whole 16-byte frames. Pauses when the send buffer is full.
 ///
-/// If only a part of a frame fits, its rest is sent later. Story: once this rest was taken for the beginning of a
+/// If only a part of a frame fits, its rest is sent later. Regression: once this rest was taken for the beginning of a
 /// frame. A run whose last frame was split like this waited for ever (one run in six).
 #[derive(Default)]
 struct Frames {
@@ -129,7 +129,7 @@ fn open_and_close(driver: &mut HostDriver, frames: &mut Frames, address: SocketA
     }
 }
 
-/// Small messages with kernel bypass, with changes of the carrier in between.
+/// Small messages with kernel bypass, with handovers in between.
 fn changes_of_data_path(limits: &Limits, kind: DriverKind) {
     const ROUNDS: usize = 20_000;
     const CHANGES: usize = 40;
@@ -172,8 +172,8 @@ fn main() {
         ..Limits::default()
     };
     for kind in [DriverKind::Epoll, DriverKind::IoUring] {
-        if let (DriverKind::IoUring, Err(lack)) = (kind, probe().io_uring) {
-            eprintln!("SKIP: no io_uring here: {lack}");
+        if let (DriverKind::IoUring, Err(cause)) = (kind, probe().io_uring) {
+            eprintln!("SKIP: no io_uring here: {cause}");
             continue;
         }
         let mut driver = HostDriver::new(kind, &limits).unwrap();
@@ -187,8 +187,11 @@ fn main() {
         }
         let count = process_allocations() - before;
         assert_eq!(count, 0, "{kind} allocates");
-        // The run must have tested something: the out buffer was full at times, and the counter works.
-        assert!(frames.sendable > 0, "{kind}: the out buffer never ran full");
+        // The run must have tested something: the send buffer was full at times, and the counter works.
+        assert!(
+            frames.sendable > 0,
+            "{kind}: the send buffer was never full"
+        );
         assert_eq!(frames.closed, 800);
         assert!(driver.stats().bytes_received > 4_000_000);
         drop(std::hint::black_box(Box::new(1u64)));

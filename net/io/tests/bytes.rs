@@ -7,21 +7,21 @@ use std::collections::HashMap;
 use std::io::{Read, Write};
 use std::time::Duration;
 
-use common::{Kind, Random, Told, World, pattern, small_limits};
+use common::{Callback, Kind, Random, World, pattern, small_limits};
 use lockstep_net::{CloseReason, Connections, Driver, Limits};
 
 on_every_driver!(
     echo_of_random_sizes_on_many_connections,
     split_frames_are_offered_contiguously,
     nothing_is_consumed_until_all_is_there,
-    a_tail_beyond_the_bound_ends_that_connection_alone,
-    a_tail_at_the_bound_is_kept,
+    tail_overflow_closes_only_that_connection,
+    tail_at_the_limit_is_kept,
     pause_stops_the_peer_and_resume_loses_nothing,
     resume_offers_what_was_kept_without_new_bytes,
-    a_peer_that_never_reads_costs_the_others_nothing,
-    a_flood_gets_one_turn_a_poll,
-    floods_make_way_for_who_sends_little,
-    the_smallest_bounds_work,
+    stalled_peer_does_not_delay_other_connections,
+    flood_gets_one_budget_per_poll,
+    floods_yield_to_a_light_connection,
+    smallest_limits_work,
 );
 
 /// Both ends are on one driver: outgoing connections send random amounts, accepted ones echo them.
@@ -38,7 +38,7 @@ fn echo_of_random_sizes_on_many_connections(kind: Kind) {
             if clients.contains(&connection) {
                 return bytes.len();
             }
-            // An echo without room stops reading until it can continue.
+            // An echo whose send buffer is full stops reading until it can continue.
             let sent = connections.send(connection, bytes);
             if sent < bytes.len() {
                 connections.pause(connection);
@@ -124,25 +124,28 @@ fn nothing_is_consumed_until_all_is_there(kind: Kind) {
     assert!(world.recorder.bytes_of(connection) == pattern(0, 3 * FRAME));
 }
 
-fn a_tail_beyond_the_bound_ends_that_connection_alone(kind: Kind) {
+fn tail_overflow_closes_only_that_connection(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let tail_max = world.driver.connections().limits().receive_tail_max as usize;
-    let (mut stubborn, stubborn_id) = world.peer();
+    let (mut overflowing, overflowing_id) = world.peer();
     let (mut other, other_id) = world.peer();
     world.recorder.consume =
-        Box::new(move |_, id, bytes| if id == stubborn_id { 0 } else { bytes.len() });
-    world.write(&mut stubborn, &pattern(0, tail_max + 1));
-    assert_eq!(world.until_closed(stubborn_id), CloseReason::TailOverflow);
+        Box::new(move |_, id, bytes| if id == overflowing_id { 0 } else { bytes.len() });
+    world.write(&mut overflowing, &pattern(0, tail_max + 1));
+    assert_eq!(
+        world.until_closed(overflowing_id),
+        CloseReason::TailOverflow
+    );
     assert_eq!(world.driver.stats().tail_overflows, 1);
     world.write(&mut other, b"still here");
     world.until("the other", |world| {
         world.recorder.bytes_of(other_id) == b"still here"
     });
-    let read = world.read_some(&mut stubborn, 8);
+    let read = world.read_some(&mut overflowing, 8);
     assert!(read.is_err(), "the peer sees a reset");
 }
 
-fn a_tail_at_the_bound_is_kept(kind: Kind) {
+fn tail_at_the_limit_is_kept(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let tail_max = world.driver.connections().limits().receive_tail_max as usize;
     let (mut peer, connection) = world.peer();
@@ -181,12 +184,12 @@ fn pause_stops_the_peer_and_resume_loses_nothing(kind: Kind) {
         0
     });
     let part = pattern(0, 251 * 200);
-    let (mut written, mut still) = (0, world.place.now());
+    let (mut written, mut still) = (0, world.topology.now());
     world.until("the peer stalls", |world| {
         if let Ok(count) = peer.write(&part[written % part.len()..]) {
-            (written, still) = (written + count, world.place.now());
+            (written, still) = (written + count, world.topology.now());
         }
-        written > 0 && world.place.now() - still > Duration::from_millis(300)
+        written > 0 && world.topology.now() - still > Duration::from_millis(300)
     });
     assert!(written < BYTES, "the peer was never stopped");
     let stats = *world.driver.stats();
@@ -218,7 +221,7 @@ fn resume_offers_what_was_kept_without_new_bytes(kind: Kind) {
         assert_eq!(
             world.recorder.bytes_of(connection).len(),
             expected,
-            "told while paused"
+            "offered while paused"
         );
         world.driver.resume(connection);
         world.driver.resume(connection);
@@ -226,41 +229,43 @@ fn resume_offers_what_was_kept_without_new_bytes(kind: Kind) {
     assert_eq!(world.recorder.bytes_of(connection), b"0123456789");
 }
 
-fn a_peer_that_never_reads_costs_the_others_nothing(kind: Kind) {
+fn stalled_peer_does_not_delay_other_connections(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let capacity = world.driver.connections().limits().send_buffer_bytes as usize;
-    let (mut deaf, deaf_id) = world.peer();
+    let (mut stalled, stalled_id) = world.peer();
     let (mut other, other_id) = world.peer();
-    let sent = world.fill(deaf_id);
-    assert_eq!(world.driver.send_capacity(deaf_id), 0);
-    assert_eq!(world.driver.send_pending(deaf_id), capacity);
+    let sent = world.fill(stalled_id);
+    assert_eq!(world.driver.send_capacity(stalled_id), 0);
+    assert_eq!(world.driver.send_pending(stalled_id), capacity);
     assert!(world.driver.stats().sends_short > 0);
     world.settle();
     world
         .recorder
-        .told
-        .retain(|told| *told != Told::Sendable(deaf_id));
+        .callbacks
+        .retain(|callback| *callback != Callback::Sendable(stalled_id));
     for _ in 0..20 {
         world.driver.send(other_id, b"ping");
         assert_eq!(world.read(&mut other, 4), b"ping");
     }
-    assert!(!world.was_told(Told::Sendable(deaf_id)));
-    assert!(world.read(&mut deaf, sent) == pattern(0, sent));
-    world.until("room again", |world| {
-        world.was_told(Told::Sendable(deaf_id)) && world.driver.send_pending(deaf_id) == 0
+    assert!(!world.has_callback(Callback::Sendable(stalled_id)));
+    assert!(world.read(&mut stalled, sent) == pattern(0, sent));
+    world.until("free buffer space", |world| {
+        world.has_callback(Callback::Sendable(stalled_id))
+            && world.driver.send_pending(stalled_id) == 0
     });
-    let told = world
+    let matching = world
         .recorder
-        .told
+        .callbacks
         .iter()
-        .filter(|told| **told == Told::Sendable(deaf_id));
-    assert_eq!(told.count(), 1, "once per short send");
+        .filter(|callback| **callback == Callback::Sendable(stalled_id));
+    assert_eq!(matching.count(), 1, "once per short send");
 }
 
-/// In each poll, a connection at line rate may receive one turn of bytes, and the others theirs.
-fn a_flood_gets_one_turn_a_poll(kind: Kind) {
+/// In each poll, a connection at line rate receives at most one budget, like every other
+/// connection.
+fn flood_gets_one_budget_per_poll(kind: Kind) {
     let mut world = World::new(kind, small_limits());
-    let poll_once = world.driver.connections().limits().receive_budget_bytes as usize;
+    let budget = world.driver.connections().limits().receive_budget_bytes as usize;
     let (mut flood, flood_id) = world.peer();
     let (mut victim, victim_id) = world.peer();
     let bytes = vec![1; 1 << 16];
@@ -268,9 +273,9 @@ fn a_flood_gets_one_turn_a_poll(kind: Kind) {
     let mut keep_full = move || while flood.write(&bytes).is_ok() {};
     world.until("the flood runs", |world| {
         keep_full();
-        world.recorder.offers.contains(&(flood_id, poll_once))
+        world.recorder.offers.contains(&(flood_id, budget))
     });
-    let mut full_turns = 0;
+    let mut full_budgets = 0;
     for round in 0..200 {
         world.write(&mut victim, &[round as u8]);
         let expected = round + 1;
@@ -282,26 +287,26 @@ fn a_flood_gets_one_turn_a_poll(kind: Kind) {
             let mut bytes_of: HashMap<_, usize> = HashMap::new();
             for &(id, length) in &world.recorder.offers {
                 *bytes_of.entry(id).or_default() += length;
-                full_turns += usize::from(id == flood_id && length == poll_once);
+                full_budgets += usize::from(id == flood_id && length == budget);
             }
             assert!(
-                bytes_of.values().all(|&bytes| bytes <= poll_once),
+                bytes_of.values().all(|&bytes| bytes <= budget),
                 "{bytes_of:?}"
             );
             assert!(polls < 1_000_000, "the victim starves");
         }
     }
     assert!(
-        full_turns > 100,
-        "there was no flood: {full_turns} full turns"
+        full_budgets > 100,
+        "there was no flood: {full_budgets} full budgets"
     );
 }
 
-/// Story: next to one session at line rate, the answers of another took seven times as long, because each duty cycle
-/// had a whole turn of the first. Now connections with much data make way for one that sends a request and waits.
-/// However many there are, at most four short turns pass before its bytes are delivered: two in each of two duty
-/// cycles.
-fn floods_make_way_for_who_sends_little(kind: Kind) {
+/// Regression: next to one session at line rate, the responses of another took seven times as long,
+/// because each duty cycle spent a full budget on the first. Now heavy connections yield to one
+/// that sends a request and waits. However many there are, at most four short budgets pass before
+/// its bytes are delivered: two in each of two duty cycles.
+fn floods_yield_to_a_light_connection(kind: Kind) {
     const FLOODS: usize = 3;
     let mut world = World::new(kind, small_limits());
     let short = world.driver.connections().limits().short_budget_bytes as usize;
@@ -309,7 +314,7 @@ fn floods_make_way_for_who_sends_little(kind: Kind) {
     let mut floods: Vec<_> = (0..FLOODS).map(|_| world.peer()).collect();
     for round in 1..=300_usize {
         world.write(&mut light, &[1; 50]);
-        world.place.await_arrival();
+        world.topology.await_arrival();
         let mut beside = Vec::new();
         world.until("the light one's bytes", |world| {
             let offers = world.recorder.offers.iter();
@@ -320,7 +325,7 @@ fn floods_make_way_for_who_sends_little(kind: Kind) {
             );
             world.recorder.bytes_of(light_id).len() == 50 * round
         });
-        // By then the driver knows which connections are light and which are heavy.
+        // By then the driver has classified the connections as light or heavy.
         if round > 20 {
             assert!(
                 beside.len() <= 4 && beside.iter().all(|length| *length <= short),
@@ -339,11 +344,11 @@ fn floods_make_way_for_who_sends_little(kind: Kind) {
     let (least, most) = (brought.iter().min(), brought.iter().max());
     assert!(
         *least.unwrap() > 20 * short && *most.unwrap() <= 2 * least.unwrap(),
-        "they take turns: {brought:?}"
+        "unfair shares: {brought:?}"
     );
 }
 
-fn the_smallest_bounds_work(kind: Kind) {
+fn smallest_limits_work(kind: Kind) {
     let limits = Limits {
         connections_max: 2,
         listeners_max: 1,

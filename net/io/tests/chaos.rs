@@ -1,5 +1,5 @@
 //! Connects random peers with a random handler and compares with a model: bytes arrive in order and unchanged, none
-//! while the connection is paused, all of them before an orderly end, and everything is freed at the end.
+//! while the connection is paused, all of them before a graceful close, and everything is freed at the end.
 
 mod common;
 
@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::{Kind, Place, Random, TestDriver, pattern};
+use common::{Kind, Random, TestDriver, Topology, pattern};
 use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, Link, ListenerId,
 };
@@ -59,10 +59,10 @@ impl Model {
 
     fn send(&mut self, connections: &mut Connections, id: ConnectionId) {
         let length = 1 + self.random.below(3_000);
-        let room = connections.send_capacity(id);
+        let space = connections.send_capacity(id);
         let side = self.side(id);
         let taken = connections.send(id, &pattern(side.sent, length));
-        assert_eq!(taken, length.min(room));
+        assert_eq!(taken, length.min(space));
         assert!(!side.closing || taken == 0);
         side.sent += taken;
     }
@@ -145,7 +145,7 @@ struct Peer {
     sent: usize,
     received: usize,
     ended: bool,
-    /// Set when no more bytes can come: by an orderly end (true) or an error (false).
+    /// Set when no more bytes can come: by a FIN (true) or an error (false).
     over: Option<bool>,
 }
 
@@ -169,7 +169,7 @@ impl Peer {
         match self.stream.write(&pattern(self.sent, length)) {
             Ok(count) => self.sent += count,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            // A reset is reported once, here or by a read. Later reads return an end.
+            // A reset is reported once, here or by a read. Later reads return EOF.
             Err(_) => self.over = Some(false),
         }
     }
@@ -196,19 +196,19 @@ impl Peer {
 }
 
 struct Run {
-    place: Place,
+    topology: Topology,
     driver: TestDriver,
     model: Model,
     random: Random,
     address: SocketAddr,
     peers: Vec<Peer>,
-    orderly_ends: usize,
+    graceful_closes: usize,
 }
 
 impl Run {
     fn new(kind: Kind, seed: u64) -> Self {
         let limits = Limits {
-            // A paused connection does not notice when its peer has gone, so there are more connections than peers.
+            // A paused connection does not detect that its peer has gone, so there are more connections than peers.
             connections_max: 200,
             listeners_max: 1,
             send_buffer_bytes: 8_000,
@@ -221,8 +221,8 @@ impl Run {
             accept_interval: Duration::ZERO,
             close_wait_max: Duration::from_secs(30),
         };
-        let place = Place::new(kind);
-        if let Place::Memory(network) = &place {
+        let topology = Topology::new(kind);
+        if let Topology::Memory(network) = &topology {
             // Bytes arrive slowly, late and in pieces, but none is lost.
             network.set_default_link(Link {
                 jitter: Duration::from_micros(seed * 7),
@@ -231,8 +231,10 @@ impl Run {
                 ..Link::default()
             });
         }
-        let mut driver = place.driver(&limits).unwrap();
-        let (_, address) = driver.listen(SocketAddr::new(place.host(), 0), 64).unwrap();
+        let mut driver = topology.driver(&limits).unwrap();
+        let (_, address) = driver
+            .listen(SocketAddr::new(topology.host(), 0), 64)
+            .unwrap();
         let model = Model {
             random: Random::new(seed * 31 + 7),
             sides: HashMap::new(),
@@ -240,25 +242,26 @@ impl Run {
         };
         let random = Random::new(seed);
         Self {
-            place,
+            topology,
             driver,
             model,
             random,
             address,
             peers: Vec::new(),
-            orderly_ends: 0,
+            graceful_closes: 0,
         }
     }
 
     fn poll_once(&mut self) {
-        self.place.step();
+        self.topology.step();
         self.driver.poll(&mut self.model);
         self.driver.flush();
     }
 
     fn step(&mut self) {
         if self.peers.len() < PEERS {
-            self.peers.push(Peer::new(self.place.connect(self.address)));
+            self.peers
+                .push(Peer::new(self.topology.connect(self.address)));
         }
         let index = self.random.below(self.peers.len());
         let length = 1 + self.random.below(2_500);
@@ -269,7 +272,7 @@ impl Run {
             25..45 => peer.read(length),
             45 => peer.end(),
             46 if length < 500 => drop(self.peers.swap_remove(index)),
-            47..60 => self.ask(index, choice),
+            47..60 => self.request(index, choice),
             60..62 => self.driver.wait(Duration::from_micros(50)),
             _ => self.poll_once(),
         }
@@ -277,7 +280,7 @@ impl Run {
     }
 
     /// Makes a random request for the connection from outside the callbacks.
-    fn ask(&mut self, index: usize, choice: usize) {
+    fn request(&mut self, index: usize, choice: usize) {
         let Some(&id) = self.model.by_peer.get(&self.peers[index].address) else {
             return;
         };
@@ -302,7 +305,7 @@ impl Run {
         }
     }
 
-    /// Checks what an orderly end guarantees: the peer has every byte that we accepted, and we have every byte of a
+    /// Checks what a graceful close guarantees: the peer has every byte that we accepted, and we have every byte of a
     /// peer that shut down its side, except for an incomplete frame.
     fn check_end(&mut self, peer: &Peer) {
         let Some(id) = self.model.by_peer.get(&peer.address) else {
@@ -310,8 +313,8 @@ impl Run {
         };
         let side = &self.model.sides[id];
         if peer.over == Some(true) {
-            self.orderly_ends += 1;
-            assert!(side.closing, "an end that nobody asked for");
+            self.graceful_closes += 1;
+            assert!(side.closing, "an unrequested close");
             assert_eq!(peer.received, side.sent);
         }
         if side.finished {
@@ -319,7 +322,7 @@ impl Run {
         }
     }
 
-    /// Ends every connection in order and waits until all are gone.
+    /// Closes every connection gracefully and waits until all are gone.
     fn finish(mut self) -> usize {
         let start = Instant::now();
         while !self.peers.is_empty() || self.driver.connections().live() > 0 {
@@ -342,25 +345,25 @@ impl Run {
         let stats = self.driver.stats();
         assert_eq!(stats.accepted, stats.closed);
         assert_eq!(
-            stats.closes_cut + stats.tail_overflows + stats.refused_full,
+            stats.close_timeouts + stats.tail_overflows + stats.refused_full,
             0
         );
         assert!(self.model.sides.values().all(|side| side.closed.is_some()));
-        self.orderly_ends
+        self.graceful_closes
     }
 }
 
 fn random_life(kind: Kind) {
-    let mut orderly_ends = 0;
+    let mut graceful_closes = 0;
     for seed in 1..=SEEDS {
         let mut run = Run::new(kind, seed);
         for _ in 0..STEPS {
             run.step();
         }
-        orderly_ends += run.finish();
+        graceful_closes += run.finish();
     }
     assert!(
-        orderly_ends > 10 * SEEDS as usize,
-        "only {orderly_ends} orderly ends"
+        graceful_closes > 10 * SEEDS as usize,
+        "only {graceful_closes} graceful closes"
     );
 }

@@ -1,4 +1,4 @@
-//! Tests how connections end: half-close, reset, orderly and abrupt close, from all places. At the end of each test no
+//! Tests how connections end: half-close, reset, graceful and abortive close, from every callback. At the end of each test no
 //! slot is in use.
 
 mod common;
@@ -6,17 +6,17 @@ mod common;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use common::{Kind, Told, World, pattern, small_limits};
+use common::{Callback, Kind, World, pattern, small_limits};
 use lockstep_net::{Close, CloseReason, Driver, Limits};
 
 on_every_driver!(
     half_close_delivers_the_rest_and_still_sends,
     half_close_while_paused_waits_for_the_bytes,
-    a_held_connection_tells_that_its_peer_has_left,
-    a_reset_is_told_as_such,
+    held_connection_reports_hang_up,
+    reports_reset,
     close_after_flush_delivers_everything,
     close_after_flush_survives_what_the_peer_still_sends,
-    close_after_flush_is_cut_off_in_time,
+    close_after_flush_times_out,
     close_while_lingering_is_at_once,
     close_now_resets_and_drops,
     close_from_every_callback,
@@ -37,29 +37,32 @@ fn half_close_delivers_the_rest_and_still_sends(kind: Kind) {
     let (mut stream, id) = world.peer();
     world.write(&mut stream, &pattern(0, BYTES));
     stream.finish_sending();
-    world.until("the end", |world| world.was_told(Told::PeerFinished(id)));
+    world.until("the end", |world| {
+        world.has_callback(Callback::PeerFinished(id))
+    });
     assert!(world.recorder.bytes_of(id) == pattern(0, BYTES));
     assert!(world.driver.connections().is_open(id));
-    let (mut sent, mut answer) = (0, Vec::new());
+    let (mut sent, mut response) = (0, Vec::new());
     while sent < BYTES {
         sent += world.driver.send(id, &pattern(sent, BYTES - sent));
-        answer.extend(world.read_some(&mut stream, 10_000).unwrap());
+        response.extend(world.read_some(&mut stream, 10_000).unwrap());
     }
     world.driver.close(id, Close::AfterFlush);
-    answer.extend(world.read_to_end(&mut stream).unwrap());
+    response.extend(world.read_to_end(&mut stream).unwrap());
     assert_eq!(world.until_closed(id), CloseReason::PeerClosed);
-    assert!(answer == pattern(0, BYTES));
+    assert!(response == pattern(0, BYTES));
     let ends = world
         .recorder
-        .told
+        .callbacks
         .iter()
-        .filter(|told| **told == Told::PeerFinished(id));
+        .filter(|callback| **callback == Callback::PeerFinished(id));
     assert_eq!(ends.count(), 1);
     finish(&mut world);
 }
 
-/// Story: nobody noticed a client that gave up while its password was verified, because its connection was not read.
-fn a_held_connection_tells_that_its_peer_has_left(kind: Kind) {
+/// Regression: a client that disconnected during password verification went undetected, because its
+/// connection was not read.
+fn held_connection_reports_hang_up(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     world.recorder.consume = Box::new(|connections, id, _| {
         connections.hold(id);
@@ -69,11 +72,14 @@ fn a_held_connection_tells_that_its_peer_has_left(kind: Kind) {
     world.write(&mut stream, b"a login");
     world.until("it is held", |world| world.driver.stats().pauses == 1);
     world.settle();
-    assert!(!world.was_told(Told::Left(id)));
+    assert!(!world.has_callback(Callback::HungUp(id)));
     world.write(&mut stream, b" and more");
     drop(stream);
-    world.until("its end", |world| world.was_told(Told::Left(id)));
-    assert!(!world.was_told(Told::PeerFinished(id)), "it is not read");
+    world.until("its end", |world| world.has_callback(Callback::HungUp(id)));
+    assert!(
+        !world.has_callback(Callback::PeerFinished(id)),
+        "it is not read"
+    );
     // Nothing is lost: all bytes are offered, and then the end.
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
     world.driver.resume(id);
@@ -95,17 +101,17 @@ fn half_close_while_paused_waits_for_the_bytes(kind: Kind) {
         world.driver.stats().bytes_received == 10
     });
     world.settle();
-    assert!(!world.was_told(Told::PeerFinished(id)));
+    assert!(!world.has_callback(Callback::PeerFinished(id)));
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
     world.driver.resume(id);
     assert_eq!(world.until_closed(id), CloseReason::PeerClosed);
     assert_eq!(world.recorder.bytes_of(id), b"last words");
-    assert!(world.was_told(Told::PeerFinished(id)));
+    assert!(world.has_callback(Callback::PeerFinished(id)));
     finish(&mut world);
 }
 
 /// If a peer closes with unread bytes, its kernel resets the connection.
-fn a_reset_is_told_as_such(kind: Kind) {
+fn reports_reset(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let (stream, id) = world.peer();
     let (_other, other_id) = world.peer();
@@ -129,7 +135,7 @@ fn close_after_flush_delivers_everything(kind: Kind) {
     assert!(world.read_to_end(&mut stream).unwrap() == pattern(0, capacity));
     drop(stream);
     assert_eq!(world.until_closed(id), CloseReason::Local);
-    assert_eq!(world.driver.stats().closes_cut, 0);
+    assert_eq!(world.driver.stats().close_timeouts, 0);
     finish(&mut world);
 }
 
@@ -153,17 +159,17 @@ fn close_after_flush_survives_what_the_peer_still_sends(kind: Kind) {
     assert_eq!(world.read_to_end(&mut stream).unwrap(), b"rejected");
     drop(stream);
     assert_eq!(world.until_closed(id), CloseReason::Local);
-    let told = world
+    let matching = world
         .recorder
-        .told
+        .callbacks
         .iter()
-        .filter(|told| matches!(told, Told::PeerFinished(_)));
-    assert_eq!(told.count(), 0, "nothing more of a closing connection");
+        .filter(|callback| matches!(callback, Callback::PeerFinished(_)));
+    assert_eq!(matching.count(), 0, "nothing more of a closing connection");
     assert_eq!(world.driver.stats().bytes_received, 50_000);
     finish(&mut world);
 }
 
-fn close_after_flush_is_cut_off_in_time(kind: Kind) {
+fn close_after_flush_times_out(kind: Kind) {
     let wait = Duration::from_millis(150);
     let mut world = World::new(
         kind,
@@ -173,18 +179,18 @@ fn close_after_flush_is_cut_off_in_time(kind: Kind) {
         },
     );
     // One peer never reads what it is sent, the other reads but never shuts down its side.
-    let (_deaf, deaf_id) = world.peer();
+    let (_deaf, stalled_id) = world.peer();
     let (mut silent, silent_id) = world.peer();
-    world.fill(deaf_id);
+    world.fill(stalled_id);
     world.driver.send(silent_id, b"bye");
-    let start = world.place.now();
-    world.driver.close(deaf_id, Close::AfterFlush);
+    let start = world.topology.now();
+    world.driver.close(stalled_id, Close::AfterFlush);
     world.driver.close(silent_id, Close::AfterFlush);
     let bye = world.read(&mut silent, 3);
-    assert_eq!(world.until_closed(deaf_id), CloseReason::Local);
+    assert_eq!(world.until_closed(stalled_id), CloseReason::Local);
     assert_eq!(world.until_closed(silent_id), CloseReason::Local);
-    assert!(world.place.now() - start >= wait);
-    assert_eq!(world.driver.stats().closes_cut, 2);
+    assert!(world.topology.now() - start >= wait);
+    assert_eq!(world.driver.stats().close_timeouts, 2);
     assert_eq!(bye, b"bye");
     finish(&mut world);
 }
@@ -199,7 +205,7 @@ fn close_while_lingering_is_at_once(kind: Kind) {
     world.driver.close(id, Close::Now);
     world.driver.close(id, Close::Now);
     assert_eq!(world.until_closed(id), CloseReason::Local);
-    assert_eq!(world.driver.stats().closes_cut, 0);
+    assert_eq!(world.driver.stats().close_timeouts, 0);
     finish(&mut world);
 }
 
@@ -259,7 +265,7 @@ fn close_while_connecting(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let before_flush = world.driver.connect(world.address).unwrap();
     world.driver.close(before_flush, Close::Now);
-    // No host in TEST-NET-1 answers, so the attempt is still in progress when it is given up.
+    // No host in TEST-NET-1 responds, so the attempt is still in progress when it is cancelled.
     let in_flight = world
         .driver
         .connect("192.0.2.1:9".parse().unwrap())
@@ -270,11 +276,16 @@ fn close_while_connecting(kind: Kind) {
         world.until("the outcome", |world| {
             world
                 .recorder
-                .told
+                .callbacks
                 .iter()
-                .any(|told| matches!(told, Told::Connected(told_id, Err(_)) if *told_id == id))
+                .any(|callback| matches!(callback, Callback::Connected(event_id, Err(_)) if *event_id == id))
         });
     }
-    assert_eq!(world.recorder.told.len(), 2, "{:?}", world.recorder.told);
+    assert_eq!(
+        world.recorder.callbacks.len(),
+        2,
+        "{:?}",
+        world.recorder.callbacks
+    );
     finish(&mut world);
 }

@@ -64,7 +64,7 @@ fn one_enter_sends_for_all(kind: Kind) {
     assert_eq!(
         world.driver.stats().sends,
         500,
-        "one send carries all of a turn"
+        "one send per connection and flush"
     );
 }
 
@@ -102,7 +102,7 @@ fn wait_ends_in_time(kind: Kind) {
     }
 }
 
-/// Work that is already there must end the wait: kept bytes after a resume, more bytes after a short turn, a close that
+/// Work that is already there must end the wait: kept bytes after a resume, more bytes after a short budget, a close that
 /// must only be reported.
 fn wait_does_not_sleep_on_work(kind: Kind) {
     let mut world = World::new(
@@ -141,7 +141,7 @@ fn wait_flushes(kind: Kind) {
     let mut bytes = [0; 6];
     // The driver is not polled here, because `wait` has sent the bytes.
     while stream.read(&mut bytes).is_err() {
-        world.place.step();
+        world.topology.step();
         assert!(start.elapsed() < Duration::from_secs(5));
     }
     assert_eq!(&bytes, b"queued");

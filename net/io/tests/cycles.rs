@@ -62,11 +62,11 @@ fn cycle(world: &mut World, random: &mut Random) {
             drop(stream);
         }
     }
-    // A paused connection does not notice when its peer has gone, so read again.
+    // A paused connection does not detect that its peer has gone, so read again.
     world.driver.resume(id);
     world.until_closed(id);
     world.recorder.received.clear();
-    world.recorder.told.clear();
+    world.recorder.callbacks.clear();
 }
 
 #[test]

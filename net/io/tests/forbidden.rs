@@ -1,5 +1,5 @@
 //! Tests a host that forbids io_uring, with a real seccomp filter on this process, as containers have it. It is a
-//! program without the test harness, because a filter cannot be removed.
+//! binary without the test harness, because a filter cannot be removed.
 #![allow(unsafe_code)]
 
 use lockstep_net::{AnyDriver, Driver, DriverKind, Limits, NetError, probe};

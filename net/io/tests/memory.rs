@@ -1,4 +1,4 @@
-//! Tests the network in memory: its faults, that a run can be repeated, and that it never changes a byte.
+//! Tests the in-memory network: its faults, that a run can be repeated, and that it never changes a byte.
 
 mod common;
 
@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use common::{Random, Recorder, Told, pattern, small_limits};
+use common::{Callback, Random, Recorder, pattern, small_limits};
 use lockstep_net::{
     Close, CloseReason, Driver, Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream,
 };
@@ -64,7 +64,7 @@ fn bytes_take_the_time_of_the_link() {
     assert_eq!(read(&mut server).unwrap(), [1; 500]);
     advance(&network, 500 * MS);
     assert_eq!(read(&mut server).unwrap(), [2; 500]);
-    // The way back has its own link.
+    // The reverse direction has its own link.
     server.write_all(b"quick").unwrap();
     advance(&network, MS);
     assert_eq!(read(&mut client).unwrap(), b"quick");
@@ -108,15 +108,15 @@ fn a_cut_is_silence_in_one_direction_until_it_heals() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, _listener) = pair(&network);
     network.cut(host(1), host(2));
-    client.write_all(b"question").unwrap();
-    server.write_all(b"news").unwrap();
+    client.write_all(b"request").unwrap();
+    server.write_all(b"fill").unwrap();
     advance(&network, 60 * SECOND);
-    assert_eq!(read(&mut client).unwrap(), b"news");
+    assert_eq!(read(&mut client).unwrap(), b"fill");
     assert_eq!(kind_of(read(&mut server)), ErrorKind::WouldBlock);
     network.heal(host(1), host(2));
     client.write_all(b" again").unwrap();
     advance(&network, MS);
-    assert_eq!(read(&mut server).unwrap(), b"question again");
+    assert_eq!(read(&mut server).unwrap(), b"request again");
 }
 
 #[test]
@@ -141,27 +141,30 @@ fn a_partition_holds_connections_and_attempts_until_it_heals() {
 }
 
 #[test]
-fn a_long_silence_ends_connections_that_wait_for_an_answer() {
+fn unacknowledged_data_and_connects_time_out() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, listener) = pair(&network);
-    network.forget_connections(host(2), host(1));
+    network.black_hole_connections(host(2), host(1));
     client.write_all(b"into the void").unwrap();
     let nowhere = network.connect(host(1), "192.0.2.1:9".parse().unwrap());
     advance(&network, 100 * SECOND);
     assert!(!nowhere.is_connected().unwrap());
-    let newcomer = network.connect(host(1), listener.local_addr());
+    let new_connection = network.connect(host(1), listener.local_addr());
     advance(&network, 100 * SECOND);
-    assert!(newcomer.is_connected().unwrap(), "new connections work");
+    assert!(
+        new_connection.is_connected().unwrap(),
+        "new connections work"
+    );
     assert_eq!(kind_of(nowhere.is_connected()), ErrorKind::TimedOut);
     assert_eq!(kind_of(read(&mut client)), ErrorKind::WouldBlock);
     advance(&network, 1_000 * SECOND);
     assert_eq!(kind_of(read(&mut client)), ErrorKind::TimedOut);
-    // The server does not wait for anything, so nothing tells it.
+    // The server has no unacknowledged bytes, so it gets no error.
     assert_eq!(kind_of(read(&mut server)), ErrorKind::WouldBlock);
 }
 
 #[test]
-fn a_host_without_power_is_silent_and_forgets_its_connections() {
+fn powered_off_host_is_silent_and_loses_its_connections() {
     let network = MemoryNetwork::new(1);
     let (mut client, server, listener) = pair(&network);
     let address = listener.local_addr();
@@ -179,11 +182,11 @@ fn a_host_without_power_is_silent_and_forgets_its_connections() {
 }
 
 #[test]
-fn connections_are_refused_without_a_listener_and_by_plan() {
+fn connections_are_refused_without_a_listener_and_by_fault_injection() {
     let network = MemoryNetwork::new(1);
     let (_client, _server, listener) = pair(&network);
-    let nobody = SocketAddr::new(host(2), 1);
-    let refused = network.connect(host(1), nobody);
+    let unused_address = SocketAddr::new(host(2), 1);
+    let refused = network.connect(host(1), unused_address);
     network.set_link(
         host(3),
         host(2),
@@ -205,7 +208,7 @@ fn connections_are_refused_without_a_listener_and_by_plan() {
 }
 
 #[test]
-fn a_full_queue_of_a_listener_makes_clients_wait() {
+fn a_full_backlog_makes_clients_wait() {
     let network = MemoryNetwork::new(1);
     let listener = network.listen(SocketAddr::new(host(2), 0), 2).unwrap();
     let clients: Vec<_> = (0..3)
@@ -228,11 +231,11 @@ fn ends_and_resets_are_distinguished() {
     assert_eq!(kind_of(client.write(b"more")), ErrorKind::BrokenPipe);
     advance(&network, MS);
     assert_eq!(read(&mut server).unwrap(), b"last words");
-    assert_eq!(read(&mut server).unwrap(), b"", "an end");
-    server.write_all(b"answer").unwrap();
+    assert_eq!(read(&mut server).unwrap(), b"", "EOF");
+    server.write_all(b"reply").unwrap();
     drop(server);
     advance(&network, MS);
-    assert_eq!(read(&mut client).unwrap(), b"answer");
+    assert_eq!(read(&mut client).unwrap(), b"reply");
     assert_eq!(read(&mut client).unwrap(), b"");
     // Closing with unread bytes is a reset, and so is an explicit reset.
     for reads_first in [false, true] {
@@ -266,11 +269,11 @@ fn a_driver_sees_faults_as_reasons() {
         advance(&network, by);
         driver.poll(&mut recorder);
         driver.flush();
-        recorder.told.last().copied()
+        recorder.callbacks.last().copied()
     };
     let client = network.connect(host(1), address);
     poll_once(&mut driver, MS);
-    let Some(Told::Accepted(_, id, peer)) = poll_once(&mut driver, MS) else {
+    let Some(Callback::Accepted(_, id, peer)) = poll_once(&mut driver, MS) else {
         panic!("not accepted");
     };
     assert_eq!(peer, client.local_addr());
@@ -280,7 +283,10 @@ fn a_driver_sees_faults_as_reasons() {
     poll_once(&mut driver, 2_000 * SECOND);
     poll_once(&mut driver, MS);
     let reason = CloseReason::Error(libc::ETIMEDOUT);
-    assert_eq!(poll_once(&mut driver, MS), Some(Told::Closed(id, reason)));
+    assert_eq!(
+        poll_once(&mut driver, MS),
+        Some(Callback::Closed(id, reason))
+    );
 }
 
 /// One end of a connection in `bytes_arrive_in_order_whatever_happens`.
@@ -336,7 +342,7 @@ fn random_link(random: &mut Random) -> Link {
         segment_bytes_max: [1, 10, 1_460, u32::MAX][random.below(4)],
         buffer_bytes: 1 + random.below(2_000) as u32,
         resets_per_million: [0, 0, 500][random.below(3)],
-        vanishes_per_million: [0, 0, 500][random.below(3)],
+        black_holes_per_million: [0, 0, 500][random.below(3)],
         refusals_per_million: [0, 100_000][random.below(2)],
     }
 }
@@ -363,7 +369,7 @@ fn random_life(seed: u64) -> (Vec<(Duration, usize)>, usize) {
             8 => network.partition(&[from], &[host(9)]),
             9..15 => network.heal_all(),
             15 if step % 5 == 0 => network.power_off(from),
-            16 if step % 5 == 0 => network.forget_connections(from, host(9)),
+            16 if step % 5 == 0 => network.black_hole_connections(from, host(9)),
             _ => advance(&network, MS / 10 * random.below(10) as u32),
         }
         while let Ok(server) = listener.accept() {
@@ -379,7 +385,7 @@ fn random_life(seed: u64) -> (Vec<(Duration, usize)>, usize) {
             trace.push((network.now(), side.received));
         }
     }
-    // When nothing is cut and the links are fast again, living connections get everything.
+    // When nothing is cut and the links are fast again, live connections get everything.
     network.heal_all();
     for one in 1..4 {
         network.set_link(host(one), host(9), Link::default());
@@ -433,7 +439,7 @@ fn a_driver_waits_in_simulated_time() {
         driver.poll(&mut recorder);
         driver.flush();
     }
-    let Some(Told::Accepted(_, id, _)) = recorder.told.first().copied() else {
+    let Some(Callback::Accepted(_, id, _)) = recorder.callbacks.first().copied() else {
         panic!("not accepted");
     };
     driver.close(id, Close::AfterFlush);
@@ -443,7 +449,7 @@ fn a_driver_waits_in_simulated_time() {
             driver.poll(&mut recorder);
             driver.flush();
         }
-        driver.stats().closes_cut
+        driver.stats().close_timeouts
     };
     let start = network.now();
     let wait = small_limits().close_wait_max;

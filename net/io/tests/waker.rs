@@ -82,8 +82,8 @@ fn work_is_noticed(mut driver: HostDriver) {
     assert!(begun.elapsed() < NEVER, "a wait was left to its timeout");
 }
 
-/// A wake-up while nobody waits must not end a later wait.
-fn an_old_ring_is_forgotten(kind: Kind) {
+/// A wake-up without a waiter must not end a later wait.
+fn stale_wake_up_is_discarded(kind: Kind) {
     let waker = Waker::new().expect("an eventfd");
     let mut driver = driver(kind);
     driver.set_waker(&waker);
@@ -100,19 +100,19 @@ fn an_old_ring_is_forgotten(kind: Kind) {
     waker.retract();
     assert!(
         begun.elapsed() >= Duration::from_millis(10),
-        "it was woken by nothing"
+        "a spurious wake-up"
     );
 }
 
 on_kernel_drivers!(
     work_from_another_thread_ends_the_wait,
-    an_old_ring_is_forgotten
+    stale_wake_up_is_discarded
 );
 
 /// With kernel bypass, the driver waits for its NIC, too.
 fn work_from_another_thread_ends_the_wait_for_a_nic(kind: Kind) {
-    let place = Place::new(kind);
-    let TestDriver::Kernel(driver) = place.driver(&small_limits()).unwrap() else {
+    let topology = Topology::new(kind);
+    let TestDriver::Kernel(driver) = topology.driver(&small_limits()).unwrap() else {
         unreachable!("it uses a card");
     };
     work_is_noticed(driver);

@@ -2,7 +2,7 @@
 //! to the kernel.
 //!
 //! It must never lose a frame that it has read, except damaged and forged ones, and must keep those of one connection in
-//! order. So a frame that has to wait makes the later ones of its connection wait, too, but nobody else's.
+//! order. So a frame that has to wait makes the later ones of its connection wait, too, but not those of other connections.
 
 use crate::data_path::{DataPath, Entry, State};
 use crate::frame::{self, FallbackReason, Tuple, Unusual};
@@ -13,14 +13,14 @@ use lockstep_net::lending::{self, Delivery, Lender};
 /// Highest number of frames taken from one queue in a duty cycle.
 const FRAMES_PER_POLL_MAX: usize = 64;
 /// How long the driver may take to release a connection.
-const LETTING_GO_US: u64 = 2_000;
+const RELEASE_TIMEOUT_US: u64 = 2_000;
 /// A connection with more waiting frames is too busy for user space.
 const WAITING_MAX: u32 = 32;
-/// A connection that brings this much at once is not taken. Requests of a quick session are much shorter, and the
-/// packets of a busy one would delay those of others in the ring.
+/// A connection whose segment has this many bytes is not bypassed. Requests of a latency-sensitive
+/// session are much shorter, and the packets of a heavy one would delay other sessions in the ring.
 pub(crate) const LIGHT_BYTES_MAX: usize = 1_024;
 
-/// A frame of a listed connection.
+/// A frame of a registered connection.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) index: u32,
@@ -59,8 +59,8 @@ impl DataPath {
                     let length = self.queues[queue].bytes(&received).len();
                     if let Some(flow) = &mut self.entries[index as usize].flow {
                         flow.count_frame(length, self.now);
-                        // Even a frame that changes nothing else can make it too many.
-                        driver.parts().0.attend(index);
+                        // Even a frame that changes nothing else can exceed the rate limit.
+                        driver.parts().0.mark_dirty(index);
                     }
                     let held = Held {
                         index,
@@ -95,28 +95,29 @@ impl DataPath {
         }
         match self.entries[index as usize].state {
             State::Kernel => self.inject(queue, held.received),
-            State::Listed => match self.payload_bytes(&held) {
+            State::Registered => match self.payload_bytes(&held) {
                 0 => {
                     self.inject(queue, held.received);
-                    self.passed(index);
+                    self.count_pure_ack(index);
                 }
                 LIGHT_BYTES_MAX.. => {
                     self.inject(queue, held.received);
                     self.fall_back_one(driver, index, FallbackReason::Heavy);
                 }
                 _ => {
-                    self.start_leaving(driver, index);
-                    self.leave(driver, held);
+                    self.start_takeover(driver, index);
+                    self.try_takeover(driver, held);
                 }
             },
-            State::Leaving => self.leave(driver, held),
+            State::TakingOver => self.try_takeover(driver, held),
             State::Bypassed => self.take_frame(driver, held),
         }
     }
 
     /// Keeps a frame for the next duty cycle.
     fn hold<D: Lender>(&mut self, driver: &mut D, held: Held) {
-        // Then it counts as lost, and the peer sends it again. The NIC needs the memory for others.
+        // The frame counts as lost, and the peer retransmits it. The NIC needs the memory for other
+        // frames.
         if self.held.len() >= self.held_max {
             return self.queues[held.queue].recycle(held.received);
         }
@@ -125,38 +126,38 @@ impl DataPath {
         if entry.waiting > WAITING_MAX
             && let Some(flow) = &mut entry.flow
         {
-            flow.is_too_much();
-            driver.parts().0.attend(held.index);
+            flow.mark_heavy();
+            driver.parts().0.mark_dirty(held.index);
         }
         self.held.push(held);
     }
 
-    fn start_leaving<D: Lender>(&mut self, driver: &mut D, index: u32) {
+    fn start_takeover<D: Lender>(&mut self, driver: &mut D, index: u32) {
         if self.is_gone(driver, index) {
-            return self.unlist(index);
+            return self.unregister(index);
         }
         let entry = &mut self.entries[index as usize];
-        entry.state = State::Leaving;
-        entry.let_go_by = self.now + LETTING_GO_US;
+        entry.state = State::TakingOver;
+        entry.release_by = self.now + RELEASE_TIMEOUT_US;
         driver.parts().0.lend(index, true);
     }
 
     /// Takes the connection of this frame as soon as the driver has released it.
-    fn leave<D: Lender>(&mut self, driver: &mut D, held: Held) {
+    fn try_takeover<D: Lender>(&mut self, driver: &mut D, held: Held) {
         let index = held.index;
         let entry = &self.entries[index as usize];
-        if entry.state != State::Leaving {
+        if entry.state != State::TakingOver {
             return self.inject(held.queue, held.received);
         }
-        let is_patient = self.now <= entry.let_go_by;
-        if self.changes_left == 0 || !driver.lets_go(index) && is_patient {
+        let is_before_deadline = self.now <= entry.release_by;
+        if self.handovers_left == 0 || !driver.try_release(index) && is_before_deadline {
             return self.hold(driver, held);
         }
-        self.changes_left -= 1;
-        match self.take(driver, &held) {
+        self.handovers_left -= 1;
+        match self.take_over(driver, &held) {
             Ok(()) => self.take_frame(driver, held),
             Err(reason) => {
-                self.stay(driver, index, reason);
+                self.cancel_takeover(driver, index, reason);
                 self.inject(held.queue, held.received);
             }
         }
@@ -169,20 +170,21 @@ impl DataPath {
         Some(received)
     }
 
-    /// Number of bytes that a plain frame brings. If there are some, it is a good moment to take its connection.
+    /// Payload length of a fast-path frame. A frame with payload triggers the takeover of its
+    /// connection.
     fn payload_bytes(&self, held: &Held) -> usize {
         let bytes = self.queues[held.queue].bytes(&held.received);
-        frame::read(bytes, self.is_unfinished_allowed).map_or(0, |segment| segment.payload.len())
+        frame::read(bytes, self.allows_partial_checksum).map_or(0, |segment| segment.payload.len())
     }
 
     pub(crate) fn inject(&mut self, queue: usize, received: Received) {
         self.stats.frames_returned += 1;
         let queue = &mut self.queues[queue];
         let bytes = queue.bytes_mut(&received);
-        if self.is_unfinished_allowed {
+        if self.allows_partial_checksum {
             frame::finish_checksum(bytes);
         }
-        // If the kernel does not accept the frame, it counts as lost, and the peer sends it again.
+        // If the kernel does not accept the frame, it counts as lost, and the peer retransmits it.
         let _ = self.returned.inject(bytes);
         queue.recycle(received);
     }
@@ -193,13 +195,15 @@ impl DataPath {
         match self.accept(driver, &held) {
             Ok(()) => {
                 self.stats.frames_received += 1;
-                self.watch_time(index);
-                driver.parts().0.attend(index);
+                self.arm_timer(index);
+                driver.parts().0.mark_dirty(index);
             }
             Err(Refused::Forged) => {}
             Err(Refused::Later) => return self.hold(driver, held),
-            // A later duty cycle has time for the change.
-            Err(Refused::ForKernel(_)) if self.changes_left == 0 => return self.hold(driver, held),
+            // A later duty cycle has budget for the handover.
+            Err(Refused::ForKernel(_)) if self.handovers_left == 0 => {
+                return self.hold(driver, held);
+            }
             Err(Refused::ForKernel(reason)) => {
                 if self.fall_back(driver, index, reason) {
                     return self.inject(held.queue, held.received);
@@ -220,9 +224,12 @@ impl DataPath {
     fn accept<D: Lender>(&mut self, driver: &mut D, held: &Held) -> Result<(), Refused> {
         let index = held.index;
         let entry = &mut self.entries[index as usize];
-        let flow = entry.flow.as_mut().expect("a carried connection has one");
+        let flow = entry
+            .flow
+            .as_mut()
+            .expect("a bypassed connection has a flow");
         let bytes = self.queues[held.queue].bytes(&held.received);
-        let segment = frame::read(bytes, self.is_unfinished_allowed).map_err(|error| {
+        let segment = frame::read(bytes, self.allows_partial_checksum).map_err(|error| {
             let is_near = || frame::sequence(bytes).is_some_and(|it| flow.is_near(it));
             match error {
                 Unusual::ForKernel(reason) if is_near() => Refused::ForKernel(reason),
@@ -236,17 +243,17 @@ impl DataPath {
         if entry.stored > 0 && entry.stored + length > budget {
             return Err(Refused::Later);
         }
-        let room = inboxes.arm(index).unwrap_or(0..0);
+        let space = inboxes.arm(index).unwrap_or(0..0);
         let arrival = flow
-            .handle_segment(&segment, room.len(), self.now)
+            .handle_segment(&segment, space.len(), self.now)
             .map_err(Refused::ForKernel)?;
         if arrival.acknowledged > 0 {
-            self.is_heard = true;
+            self.has_seen_ack = true;
             connections.sent(index, arrival.acknowledged as usize);
         }
         if arrival.has_payload {
             inboxes
-                .armed(index, room.start..room.start + length)
+                .armed(index, space.start..space.start + length)
                 .copy_from_slice(segment.payload);
             lending::store(connections, inboxes, index, length);
             self.mark_fresh(index).stored += length;
@@ -259,18 +266,18 @@ impl DataPath {
     fn accept_fin<D: Lender>(&mut self, driver: &mut D, held: &Held) {
         let index = held.index;
         let bytes = self.queues[held.queue].bytes(&held.received);
-        let segment = frame::read(bytes, self.is_unfinished_allowed);
+        let segment = frame::read(bytes, self.allows_partial_checksum);
         let (Ok(segment), Some(flow)) = (segment, &mut self.entries[index as usize].flow) else {
             return;
         };
         let (connections, inboxes) = driver.parts();
-        let room = inboxes.arm(index).unwrap_or(0..0);
-        let Some(new) = flow.handle_fin(&segment, room.len(), self.now) else {
+        let space = inboxes.arm(index).unwrap_or(0..0);
+        let Some(new) = flow.handle_fin(&segment, space.len(), self.now) else {
             return;
         };
         let length = new.len();
         if length > 0 {
-            let inbox = inboxes.armed(index, room.start..room.start + length);
+            let inbox = inboxes.armed(index, space.start..space.start + length);
             inbox.copy_from_slice(new);
             lending::store(connections, inboxes, index, length);
         }
@@ -303,7 +310,7 @@ impl DataPath {
                 delivery.offer_new(index);
             }
             match entry.peer_end.take() {
-                None => driver.received_elsewhere(index, stored),
+                None => driver.record_bypassed_receive(index, stored),
                 Some(PeerEnd::Fin) => delivery.peer_finished(index),
                 Some(PeerEnd::Reset) => delivery.failed(index, libc::ECONNRESET),
             }

@@ -1,7 +1,6 @@
-//! Decides when user space may take a connection: not soon after it returned to the kernel, and later each time it
-//! returns quickly.
+//! Decides when a connection may be bypassed again after a fallback, with exponential backoff.
 //!
-//! A plain rule over time (microseconds). It can only keep a session out of user space, never out of the kernel.
+//! A pure function of time (microseconds). It can only keep a session out of user space, never out of the kernel.
 
 use crate::frame::FallbackReason;
 
@@ -9,110 +8,111 @@ use crate::frame::FallbackReason;
 const NEVER: u64 = u64::MAX;
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
-/// After staying in user space for this time, a connection starts again without a record.
-const GOOD_STAY: u64 = 10 * SECOND;
-/// After this number of stays in which no answer reached the peer, the connection stays with the kernel.
+/// A connection that was bypassed for this long starts again from the shortest backoff.
+const STABLE_PERIOD: u64 = 10 * SECOND;
+/// After this number of consecutive takeovers without any ACK from the peer, the connection stays
+/// with the kernel.
 const UNREACHED_MAX: u32 = 3;
-/// How often the wait can double: from a second to a minute.
+/// How often the backoff can double: from a second to a minute.
 const STRIKES_MAX: u32 = 6;
 
-/// The record of a connection's changes between kernel and user space.
+/// The backoff state of one connection.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
 pub(crate) struct Backoff {
     /// When user space may take it next.
-    may_leave_at: u64,
+    retry_at: u64,
     /// When user space took it. `None` while the kernel has it.
-    left_at: Option<u64>,
+    taken_at: Option<u64>,
     strikes: u32,
-    /// How often in a row user space had it and no answer reached the peer.
+    /// Number of consecutive takeovers without any ACK from the peer.
     unreached: u32,
 }
 
 impl Backoff {
-    pub(crate) fn may_leave(&self, now: u64) -> bool {
-        now >= self.may_leave_at
+    pub(crate) fn may_take_over(&self, now: u64) -> bool {
+        now >= self.retry_at
     }
 
-    /// Clears the record.
-    pub(crate) fn forgive(&mut self) {
+    /// Resets the backoff.
+    pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
     /// User space has taken the connection.
-    pub(crate) fn left(&mut self, now: u64) {
-        self.left_at = Some(now);
+    pub(crate) fn record_takeover(&mut self, now: u64) {
+        self.taken_at = Some(now);
     }
 
-    /// The connection has returned to the kernel, or could not be taken.
-    pub(crate) fn came_back(&mut self, reason: FallbackReason, now: u64) {
-        // Only a stay in user space says something about the path. A refused listing does not.
-        if let Some(left_at) = self.left_at.take() {
-            if now - left_at > GOOD_STAY {
+    /// Records a fallback, or a failed takeover.
+    pub(crate) fn record_fallback(&mut self, reason: FallbackReason, now: u64) {
+        // Only time in user space is evidence about the path. A failed registration is not.
+        if let Some(taken_at) = self.taken_at.take() {
+            if now - taken_at > STABLE_PERIOD {
                 self.strikes = 0;
             }
-            let is_unreached = reason == FallbackReason::Unreached;
+            let is_unreached = reason == FallbackReason::Unreachable;
             self.unreached = if is_unreached { self.unreached + 1 } else { 0 };
         }
         let first = match reason {
-            FallbackReason::Unreached if self.unreached == UNREACHED_MAX => {
-                self.may_leave_at = NEVER;
+            FallbackReason::Unreachable if self.unreached == UNREACHED_MAX => {
+                self.retry_at = NEVER;
                 return;
             }
-            FallbackReason::Asked
+            FallbackReason::Requested
             | FallbackReason::Closing
-            | FallbackReason::Elsewhere
+            | FallbackReason::OtherNic
             | FallbackReason::Ipv6
             | FallbackReason::Ecn
             | FallbackReason::MicrosecondTimestamps
             | FallbackReason::Repair
             | FallbackReason::Mtu
             | FallbackReason::Nat => {
-                self.may_leave_at = NEVER;
+                self.retry_at = NEVER;
                 return;
             }
-            // This says nothing about the connection, so the wait does not become longer.
+            // The connection is not the cause, so the backoff does not grow.
             FallbackReason::Full => {
-                self.may_leave_at = now + SECOND;
+                self.retry_at = now + SECOND;
                 return;
             }
-            // The peer's next frame is a good moment to take it again.
+            // The peer's next frame may trigger a takeover at once.
             FallbackReason::Idle | FallbackReason::NextHop => {
-                self.may_leave_at = now;
+                self.retry_at = now;
                 return;
             }
             FallbackReason::Busy => 10 * MS,
             FallbackReason::Gap | FallbackReason::Paused | FallbackReason::ZeroWindow => 100 * MS,
             _ => SECOND,
         };
-        self.may_leave_at = now + (first << self.strikes);
+        self.retry_at = now + (first << self.strikes);
         self.strikes = (self.strikes + 1).min(STRIKES_MAX);
     }
 }
 
-/// Limits the number of changes, because each delays everybody on this thread by about 50 microseconds.
+/// Rate-limits handovers, because each blocks this thread for about 50 µs.
 #[derive(Copy, Clone, Debug)]
 pub(crate) struct HandoverLimiter {
     left: u32,
     counted_at: u64,
 }
 
-/// With this limit, changes take at most 1 % of the time.
-const CHANGES_PER_SECOND: u64 = 200;
-const CHANGES_AT_ONCE: u32 = 50;
+/// With this limit, handovers take at most 1 % of the time.
+const HANDOVERS_PER_SECOND: u64 = 200;
+const HANDOVER_BURST: u32 = 50;
 
 impl HandoverLimiter {
     pub(crate) fn new() -> Self {
         Self {
-            left: CHANGES_AT_ONCE,
+            left: HANDOVER_BURST,
             counted_at: 0,
         }
     }
 
     /// Returns whether a connection may be taken now, and counts it.
     pub(crate) fn take(&mut self, now: u64) -> bool {
-        let due = (now - self.counted_at) * CHANGES_PER_SECOND / SECOND;
+        let due = (now - self.counted_at) * HANDOVERS_PER_SECOND / SECOND;
         if due > 0 {
-            self.left = (u64::from(self.left) + due).min(CHANGES_AT_ONCE.into()) as u32;
+            self.left = (u64::from(self.left) + due).min(HANDOVER_BURST.into()) as u32;
             self.counted_at = now;
         }
         let may = self.left > 0;
@@ -126,65 +126,66 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_return_soon_after_leaving_makes_the_wait_longer_and_a_good_stay_forgives() {
+    fn backoff_doubles_and_resets_after_a_stable_period() {
         let (mut backoff, mut now) = (Backoff::default(), 5);
         let mut waits = Vec::new();
         for _ in 0..9 {
-            assert!(backoff.may_leave(now));
-            backoff.left(now);
-            backoff.came_back(FallbackReason::Loss, now);
+            assert!(backoff.may_take_over(now));
+            backoff.record_takeover(now);
+            backoff.record_fallback(FallbackReason::Loss, now);
             let came = now;
-            now = backoff.may_leave_at;
+            now = backoff.retry_at;
             waits.push((now - came) / SECOND);
         }
         assert_eq!(waits, [1, 2, 4, 8, 16, 32, 64, 64, 64]);
-        backoff.left(now);
-        now += GOOD_STAY + 1;
-        backoff.came_back(FallbackReason::Loss, now);
-        assert!(!backoff.may_leave(now) && backoff.may_leave(now + SECOND));
+        backoff.record_takeover(now);
+        now += STABLE_PERIOD + 1;
+        backoff.record_fallback(FallbackReason::Loss, now);
+        assert!(!backoff.may_take_over(now) && backoff.may_take_over(now + SECOND));
     }
 
-    /// Story: refused listings counted as good stays in user space. So a connection on a bad path was tried again every
-    /// 16 seconds for the whole day.
+    /// Regression: failed registrations reset the backoff, so a connection on a bad path was
+    /// retried every 16 seconds all day.
     #[test]
-    fn a_refused_listing_is_no_good_stay() {
+    fn failed_registration_does_not_reset_backoff() {
         let (mut backoff, mut now) = (Backoff::default(), 0);
         for _ in 0..STRIKES_MAX {
-            backoff.left(now);
-            backoff.came_back(FallbackReason::Silence, now);
-            now = backoff.may_leave_at + GOOD_STAY;
-            backoff.came_back(FallbackReason::Busy, now);
-            now = backoff.may_leave_at;
+            backoff.record_takeover(now);
+            backoff.record_fallback(FallbackReason::RetransmissionTimeout, now);
+            now = backoff.retry_at + STABLE_PERIOD;
+            backoff.record_fallback(FallbackReason::Busy, now);
+            now = backoff.retry_at;
         }
-        backoff.left(now);
-        backoff.came_back(FallbackReason::Silence, now);
-        assert_eq!(backoff.may_leave_at - now, SECOND << STRIKES_MAX);
+        backoff.record_takeover(now);
+        backoff.record_fallback(FallbackReason::RetransmissionTimeout, now);
+        assert_eq!(backoff.retry_at - now, SECOND << STRIKES_MAX);
     }
 
-    /// Story: answers left to a router that dropped them. Each attempt cost a client more than a second.
+    /// Regression: responses went to a router that dropped them. Each attempt cost a client more
+    /// than a second.
     #[test]
-    fn a_connection_whose_answers_never_arrive_is_left_alone() {
+    fn unreachable_peer_stays_with_the_kernel() {
         let (mut backoff, mut now) = (Backoff::default(), 0);
         for _ in 0..UNREACHED_MAX {
-            assert!(backoff.may_leave(now));
-            backoff.left(now);
-            backoff.came_back(FallbackReason::Unreached, now);
+            assert!(backoff.may_take_over(now));
+            backoff.record_takeover(now);
+            backoff.record_fallback(FallbackReason::Unreachable, now);
             now += 1_000 * SECOND;
         }
-        assert!(!backoff.may_leave(now));
+        assert!(!backoff.may_take_over(now));
     }
 
     #[test]
-    fn what_an_operator_asked_for_lasts() {
+    fn operator_fallback_is_permanent() {
         let mut backoff = Backoff::default();
-        backoff.came_back(FallbackReason::Asked, 1);
-        assert!(!backoff.may_leave(u64::MAX - 1));
+        backoff.record_fallback(FallbackReason::Requested, 1);
+        assert!(!backoff.may_take_over(u64::MAX - 1));
     }
 
     #[test]
-    fn changes_have_a_burst_and_a_pace() {
-        let mut changes = HandoverLimiter::new();
-        let mut taken = |now| (0..1_000).filter(|_| changes.take(now)).count();
+    fn handovers_are_rate_limited() {
+        let mut limiter = HandoverLimiter::new();
+        let mut taken = |now| (0..1_000).filter(|_| limiter.take(now)).count();
         assert_eq!(taken(1), 50);
         assert_eq!(taken(4_000), 0);
         assert_eq!(taken(10 * MS), 2);

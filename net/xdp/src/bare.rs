@@ -22,12 +22,12 @@ pub struct BareNic {
 }
 
 impl BareNic {
-    /// Attaches to `NIC` and takes the frames from `peer` to `own` (both IPv4). Needs the same rights as the bypass.
+    /// Attaches to `nic` and takes the frames from `peer` to `own` (both IPv4). Needs the same rights as the bypass.
     ///
     /// # Errors
     /// The error of the system.
     pub fn new(nic: &str, own: SocketAddr, peer: SocketAddr) -> io::Result<Self> {
-        const EVERYBODY: [u8; 6] = [0xff; 6];
+        const BROADCAST: [u8; 6] = [0xff; 6];
         let nic = Nic::named(nic)?;
         let tuple = Tuple::of(peer, own).ok_or(io::ErrorKind::InvalidInput)?;
         let bypassed = Map::new(MapKind::Hash, program::KEY_BYTES, 1)?;
@@ -40,8 +40,8 @@ impl BareNic {
         Ok(Self {
             queue,
             route: Route {
-                own_mac: EVERYBODY,
-                peer_mac: EVERYBODY,
+                own_mac: BROADCAST,
+                peer_mac: BROADCAST,
                 tuple,
             },
             _maps: [bypassed, sockets],
@@ -54,7 +54,7 @@ impl BareNic {
         let header = Header {
             sequence: 0,
             acknowledgement: 0,
-            flags: frame::ACKNOWLEDGE,
+            flags: frame::ACK,
             window: 0,
             timestamps: None,
         };
@@ -63,7 +63,7 @@ impl BareNic {
         self.queue.kick();
     }
 
-    /// Returns whether a frame has arrived. Its bytes are not looked at.
+    /// Returns whether a frame has arrived. Its bytes are not inspected.
     pub fn receive(&mut self) -> bool {
         let frame = self.queue.next();
         let has_come = frame.is_some();

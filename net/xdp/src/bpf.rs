@@ -64,7 +64,7 @@ unsafe fn bpf<T>(command: c_int, attributes: &mut T) -> io::Result<c_int> {
 unsafe fn bpf_descriptor<T>(command: c_int, attributes: &mut T) -> io::Result<OwnedFd> {
     // SAFETY: the caller's promise.
     let descriptor = unsafe { bpf(command, attributes)? };
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: a new descriptor without another owner.
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
 }
 
@@ -142,7 +142,7 @@ impl Map {
     }
 }
 
-/// The kind of a program, which says what it decides about.
+/// The BPF program type.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(crate) enum ProgramKind {
     /// Frames as a NIC receives them.
@@ -269,7 +269,7 @@ impl Program {
     }
 }
 
-/// Name of the program with this number. Needs `CAP_SYS_ADMIN`.
+/// Name of the program with this id. Needs `CAP_SYS_ADMIN`.
 pub(crate) fn program_name(id: u32) -> io::Result<String> {
     /// Offset and length of the name in the kernel's `bpf_prog_info`.
     const NAME: std::ops::Range<usize> = 64..80;
@@ -292,14 +292,14 @@ pub(crate) fn program_name(id: u32) -> io::Result<String> {
     };
     // SAFETY: numbers only.
     let program = unsafe { bpf_descriptor(PROGRAM_BY_ID, &mut by_id)? };
-    let mut answer = [0u8; NAME.end];
+    let mut response = [0u8; NAME.end];
     let mut information = Information {
         descriptor: program.as_raw_fd() as u32,
-        length: answer.len() as u32,
-        address: answer.as_mut_ptr() as u64,
+        length: response.len() as u32,
+        address: response.as_mut_ptr() as u64,
     };
-    // SAFETY: the kernel writes at most `length` bytes to `answer`, which lives through the call.
+    // SAFETY: the kernel writes at most `length` bytes to `response`, which lives through the call.
     unsafe { bpf(INFORMATION, &mut information)? };
-    let name = answer[NAME].split(|&byte| byte == 0).next();
+    let name = response[NAME].split(|&byte| byte == 0).next();
     Ok(String::from_utf8_lossy(name.unwrap_or_default()).into_owned())
 }

@@ -13,8 +13,8 @@ use crate::queue;
 
 /// Memory for the packets between two requests.
 pub(crate) const CAPTURE_BYTES: usize = 1024 * 1024;
-/// A capture ends by itself if nobody asks for its packets for this long.
-const PATIENCE_US: u64 = 5_000_000;
+/// A capture stops if its packets are not fetched for this long.
+const TIMEOUT_US: u64 = 5_000_000;
 
 /// The first bytes of a pcap file, before its records.
 #[must_use]
@@ -76,13 +76,13 @@ impl Capture {
     }
 
     /// Continues for some seconds with the memory of `records`, which must be empty. Leaves the packets since the last
-    /// request there, and returns how many others had no room.
+    /// request there, and returns how many were dropped because the buffer was full.
     pub(crate) fn exchange(&mut self, records: &mut Vec<u8>, now: u64) -> u64 {
         if now >= self.until {
             self.records.clear();
             self.missed = 0;
         }
-        self.until = now + PATIENCE_US;
+        self.until = now + TIMEOUT_US;
         std::mem::swap(&mut self.records, records);
         std::mem::take(&mut self.missed)
     }
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_are_copied_while_somebody_asks_and_what_has_no_room_is_counted() {
+    fn captures_until_timeout_and_counts_dropped_packets() {
         let mut capture = Capture::new();
         capture.started_at = 7_000_000;
         capture.add(b"before", 1);
@@ -101,14 +101,14 @@ mod tests {
         assert_eq!(capture.exchange(&mut records, 2), 0);
         assert!(records.is_empty());
         capture.add(b"first", 3);
-        capture.add(b"no room for this", 4);
+        capture.add(b"exceeds a buffer", 4);
         let mut next = Vec::with_capacity(40);
         assert_eq!(capture.exchange(&mut next, 5), 1);
         let header = [7, 0, 0, 0, 3, 0, 0, 0, 5, 0, 0, 0, 5, 0, 0, 0];
         assert_eq!(next, [&header[..], b"first"].concat());
         capture.add(b"old", 6);
-        let much_later = 6 + PATIENCE_US;
-        capture.add(b"nobody asks", much_later);
+        let much_later = 6 + TIMEOUT_US;
+        capture.add(b"not fetched", much_later);
         let mut new = Vec::with_capacity(40);
         assert_eq!(capture.exchange(&mut new, much_later), 0);
         assert!(new.is_empty(), "a new capture starts empty");

@@ -1,15 +1,16 @@
-//! Knows whether the kernel or user space carries each connection, and handles the frames of those in user space.
+//! Tracks whether the kernel or user space serves each connection, and runs the duty cycle of the
+//! bypass.
 //!
 //! ```text
-//! kernel ──list──▶ listed ──a plain frame comes──▶ leaving ──the driver holds nothing──▶ carried
-//!    ▲               │ any other frame                │ not quiet                           │ any `FallbackReason`
-//!    └───────────────┴────────────────────────────────┴─────────────────────────────────────┘
+//! kernel ──register──▶ registered ──a data segment──▶ taking over ──driver released it──▶ bypassed
+//!    ▲                    │ any other frame              │ not quiescent                     │ any `FallbackReason`
+//!    └────────────────────┴──────────────────────────────┴───────────────────────────────────┘
 //! ```
-//! While a connection is listed, the kernel still serves it. User space takes it only when one of its frames has
+//! While a connection is registered, the kernel still serves it. User space takes it only when one of its frames has
 //! arrived in our ring, because this proves that NIC, queue and next hop are right. If its frames arrive another way,
 //! the connection simply stays with the kernel. Every frame that user space does not handle is passed to the kernel.
 //!
-//! This module must never leave a connection without a carrier.
+//! Either the kernel or user space must serve a connection at all times.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -37,14 +38,14 @@ use crate::watcher::{ResetWatcher, Sequences};
 use lockstep_net::lending::{Lender, Phase};
 use lockstep_net::{CloseReason, Handler};
 
-/// Where a connection is on its way between kernel and user space.
+/// The handover state of a connection.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
 pub(crate) enum State {
     #[default]
     Kernel,
-    Listed,
+    Registered,
     /// User space will take it. Its frames wait in `held`.
-    Leaving,
+    TakingOver,
     Bypassed,
 }
 
@@ -70,22 +71,22 @@ pub(crate) struct Entry {
     pub(crate) peer_end: Option<PeerEnd>,
     /// Number of its frames in `held`.
     pub(crate) waiting: u32,
-    /// Why it should return to the kernel, which has not been possible yet, and when to try next.
-    pub(crate) returning: Option<FallbackReason>,
-    pub(crate) return_at: u64,
-    /// How long the driver may take to release it.
-    pub(crate) let_go_by: u64,
+    /// The reason for a pending fallback, and when to try it next.
+    pub(crate) pending_fallback: Option<FallbackReason>,
+    pub(crate) fallback_at: u64,
+    /// The deadline for the driver to release it.
+    pub(crate) release_by: u64,
     /// True if it is in `timed`.
     is_timed: bool,
-    /// Number of frames without bytes since it was listed.
+    /// Number of frames without payload since it was registered.
     pub(crate) passed: u32,
-    /// The venue's name for it.
+    /// The venue's label for it.
     pub(crate) label: u32,
     /// Number of segments that the kernel had received out of order at the last check.
     pub(crate) out_of_order: u32,
-    /// Number of segments with bytes that the kernel had received when the connection was listed or taken.
+    /// Number of segments with payload that the kernel had received when the connection was registered or taken.
     pub(crate) data_segments: u32,
-    /// When the kernel was last asked whether requests arrive there.
+    /// When `TCP_INFO` was last checked for requests that reached the kernel.
     pub(crate) checked_at: u64,
     /// Where the kernel sends its frames.
     pub(crate) next_hop: [u8; 6],
@@ -108,9 +109,9 @@ impl Entry {
             stored: 0,
             peer_end: None,
             waiting: 0,
-            returning: None,
-            return_at: 0,
-            let_go_by: 0,
+            pending_fallback: None,
+            fallback_at: 0,
+            release_by: 0,
             is_timed: false,
             passed: 0,
             label: u32::MAX,
@@ -127,17 +128,17 @@ impl Entry {
         let Some(flow) = &self.flow else {
             return u64::MAX;
         };
-        let return_at = self.returning.map_or(u64::MAX, |_| self.return_at);
-        flow.next_deadline().min(return_at)
+        let fallback_at = self.pending_fallback.map_or(u64::MAX, |_| self.fallback_at);
+        flow.next_deadline().min(fallback_at)
     }
 }
 
-/// Which side carries a connection.
+/// Which side serves a connection.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub struct PathStatus {
     /// True: user space. False: the kernel.
     pub is_bypassed: bool,
-    /// The last reason why it returned to the kernel, or why user space could not take it.
+    /// The reason for the last fallback or failed takeover.
     pub reason: Option<FallbackReason>,
 }
 
@@ -152,7 +153,7 @@ pub struct BypassReport {
     pub native_refused: Option<String>,
     /// True if the NIC itself reads and writes our frames (zero copy).
     pub is_zero_copy: bool,
-    /// Number of received frames that were lost because the venue was slow or had no room.
+    /// Number of received frames that were dropped because the venue was slow or a ring was full.
     pub lost: u64,
 }
 
@@ -169,9 +170,9 @@ impl fmt::Display for BypassReport {
             XdpMode::Generic => "generic",
         };
         let copy = if self.is_zero_copy {
-            "without copies"
+            "zero copy"
         } else {
-            "with a copy of each frame"
+            "copy mode"
         };
         write!(
             f,
@@ -184,7 +185,7 @@ impl fmt::Display for BypassReport {
 #[derive(Copy, Clone, Default, Eq, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct BypassStats {
-    /// Number of connections that user space carries now.
+    /// Number of connections that are bypassed now.
     pub bypassed: u64,
     /// How often user space took a connection.
     pub taken: u64,
@@ -204,15 +205,14 @@ pub struct BypassStats {
 
 /// Highest number of segments that one connection sends in a duty cycle.
 const SEGMENTS_PER_FLUSH_MAX: usize = 12;
-/// The clock takes longer than a look into the rings, so it is read again only after this number of the processor's ticks:
-/// 10 to 25 µs.
+/// Reading the clock costs more than polling the rings, so it is read again only after this many
+/// TSC ticks: 10 to 25 µs.
 const CLOCK_TICKS: u64 = 50_000;
-/// Time between two checks of the lists. Each check looks only at a part of them.
-const REVIEW_US: u64 = 1_000;
-pub(crate) const REVIEWED: usize = 16;
-/// Highest number of connections that leave the kernel or return to it in one duty cycle. Each takes about 50 microseconds, in which
-/// nobody is served.
-const CHANGES_PER_POLL_MAX: u32 = 4;
+/// Time between two scans of the logged-in connections. Each scan covers only some of them.
+const SCAN_INTERVAL_US: u64 = 1_000;
+pub(crate) const SCAN_BATCH: usize = 16;
+/// Highest number of handovers in one duty cycle. Each blocks the thread for about 50 µs.
+const HANDOVERS_PER_POLL_MAX: u32 = 4;
 /// With a longer round trip, the bypass is not worth the effort.
 pub(crate) const ROUND_TRIP_US_MAX: u32 = 2_000;
 
@@ -225,13 +225,13 @@ pub(crate) struct DataPath {
     _attached: OwnedFd,
     pub(crate) returned: Injector,
     pub(crate) routes: Routes,
-    pub(crate) is_unfinished_allowed: bool,
+    pub(crate) allows_partial_checksum: bool,
     mode: XdpMode,
     native_refused: Option<String>,
     pub(crate) nic: Nic,
     pub(crate) bypasses_all: bool,
     pub(crate) bypassed_max: u64,
-    /// True if an operator has returned all connections. Then new ones stay with the kernel, too.
+    /// True if an operator has disabled the bypass for all connections, including new ones.
     pub(crate) is_off: bool,
     requests: BypassRequests,
     pub(crate) watcher: ResetWatcher,
@@ -245,26 +245,25 @@ pub(crate) struct DataPath {
     pub(crate) spare_held: Vec<Held>,
     /// Connections with bytes or a `peer_end` that arrived in this duty cycle, each once.
     pub(crate) fresh: Vec<u32>,
-    /// Connections that are logged in, each once. They are checked in turn.
+    /// Connections that are logged in, each once. They are checked round-robin.
     pub(crate) logged_in: Vec<u32>,
-    /// Connections that wait for a point in time.
+    /// Connections with a pending timer.
     timed: Vec<u32>,
     next_deadline: u64,
-    attention: Vec<u32>,
-    reviewed_at: u64,
-    pub(crate) review_next: usize,
-    pub(crate) changes: HandoverLimiter,
+    dirty: Vec<u32>,
+    scanned_at: u64,
+    pub(crate) scan_next: usize,
+    pub(crate) limiter: HandoverLimiter,
     started: Instant,
-    /// Time of the last look at the clock, some 20 µs ago at most.
+    /// The cached clock, at most about 20 µs old.
     pub(crate) now: u64,
-    /// The processor's counter at that time.
+    /// The TSC at that time.
     now_ticks: u64,
-    /// Number of connections that may still change their carrier in this duty cycle, or for which the kernel may be asked
-    /// for the way.
-    pub(crate) changes_left: u32,
+    /// Number of handovers or route lookups that this duty cycle may still make.
+    pub(crate) handovers_left: u32,
     /// True if any peer has acknowledged bytes that user space sent, so that the NIC sends our frames.
-    pub(crate) is_heard: bool,
-    /// True if the driver ends, so that nothing can be tried again later.
+    pub(crate) has_seen_ack: bool,
+    /// True during shutdown, when nothing can be retried.
     pub(crate) is_ending: bool,
     pub(crate) stats: BypassStats,
 }
@@ -280,14 +279,14 @@ impl DataPath {
                 source,
             }
         };
-        let nic = Nic::named(&setup.nic).map_err(failed("find the network card"))?;
+        let nic = Nic::named(&setup.nic).map_err(failed("find the NIC"))?;
         let returned = Injector::new().map_err(failed("open a raw socket"))?;
-        let routes = Routes::new().map_err(failed("ask for routes"))?;
+        let routes = Routes::new().map_err(failed("query routes"))?;
         let settings = NicSettings::of(&setup.nic).unwrap_or_default();
         let bypassed = Map::new(MapKind::Hash, program::KEY_BYTES, connections_max)
-            .map_err(failed("make a BPF map"))?;
+            .map_err(failed("create a BPF map"))?;
         let sockets =
-            Map::new(MapKind::Sockets, 4, nic.queues).map_err(failed("make a BPF map"))?;
+            Map::new(MapKind::Sockets, 4, nic.queues).map_err(failed("create a BPF map"))?;
         let chooser = program::choose_by_connection(bypassed.raw(), sockets.raw());
         let program =
             Program::load(ProgramKind::Xdp, &chooser).map_err(failed("load the XDP program"))?;
@@ -326,7 +325,7 @@ impl DataPath {
             _attached: attached,
             returned,
             routes,
-            is_unfinished_allowed: nic.driver == "veth",
+            allows_partial_checksum: nic.driver == "veth",
             mode,
             native_refused,
             nic,
@@ -345,15 +344,15 @@ impl DataPath {
             logged_in: Vec::with_capacity(count),
             timed: Vec::with_capacity(count),
             next_deadline: u64::MAX,
-            attention: Vec::with_capacity(count),
-            reviewed_at: 0,
-            review_next: 0,
-            changes: HandoverLimiter::new(),
+            dirty: Vec::with_capacity(count),
+            scanned_at: 0,
+            scan_next: 0,
+            limiter: HandoverLimiter::new(),
             started: Instant::now(),
             now: 0,
             now_ticks: 0,
-            changes_left: 0,
-            is_heard: false,
+            handovers_left: 0,
+            has_seen_ack: false,
             is_ending: false,
             stats: BypassStats::default(),
         })
@@ -371,7 +370,7 @@ impl DataPath {
 
     /// Runs one duty cycle, with at most one `received` for each connection.
     pub(crate) fn poll<D: Lender, H: Handler>(&mut self, driver: &mut D, handler: &mut H) -> usize {
-        self.changes_left = CHANGES_PER_POLL_MAX;
+        self.handovers_left = HANDOVERS_PER_POLL_MAX;
         let ticks = queue::ticks();
         let has_time = ticks.wrapping_sub(self.now_ticks) >= CLOCK_TICKS;
         if has_time {
@@ -388,26 +387,26 @@ impl DataPath {
             work += self.poll_queue(driver, queue);
         }
         self.offer_fresh(driver, handler);
-        // Nothing of the following changes before the next look at the clock, or it can wait for this.
+        // The remaining work can wait until the clock is next read.
         if !has_time {
             return work;
         }
         if self.now >= self.next_deadline {
             self.handle_time(driver);
         }
-        if self.requests.is_asked() {
+        if self.requests.is_pending() {
             let requests = self.requests.clone();
             requests.serve(|command, view| self.execute(driver, command, view));
         }
-        if self.now >= self.reviewed_at + REVIEW_US {
-            self.reviewed_at = self.now;
-            self.review(driver);
+        if self.now >= self.scanned_at + SCAN_INTERVAL_US {
+            self.scanned_at = self.now;
+            self.scan(driver);
         }
         work
     }
 
-    /// Adds the connection to those that wait for a point in time.
-    pub(crate) fn watch_time(&mut self, index: u32) {
+    /// Adds the connection to those with a pending timer.
+    pub(crate) fn arm_timer(&mut self, index: u32) {
         let entry = &mut self.entries[index as usize];
         let deadline = entry.deadline();
         self.next_deadline = self.next_deadline.min(deadline);
@@ -430,42 +429,42 @@ impl DataPath {
             }
             at += 1;
             if deadline <= self.now {
-                self.act_in_time(driver, index);
+                self.handle_timer(driver, index);
             }
             let next = self.entries[index as usize].deadline();
             self.next_deadline = self.next_deadline.min(next);
         }
     }
 
-    fn act_in_time<D: Lender>(&mut self, driver: &mut D, index: u32) {
+    fn handle_timer<D: Lender>(&mut self, driver: &mut D, index: u32) {
         let entry = &mut self.entries[index as usize];
         let flow = entry.flow.as_mut().expect("it has a deadline");
         let silent = flow.handle_time(self.now).err();
-        let (is_in_doubt, is_due) = (flow.is_in_doubt(), entry.return_at <= self.now);
+        let (is_route_suspect, is_due) = (flow.is_route_suspect(), entry.fallback_at <= self.now);
         // The flush sends what is due, and sets the next time.
-        driver.parts().0.attend(index);
-        if let Some(reason) = silent.or(entry.returning.filter(|_| is_due)) {
+        driver.parts().0.mark_dirty(index);
+        if let Some(reason) = silent.or(entry.pending_fallback.filter(|_| is_due)) {
             self.fall_back_soon(driver, index, reason);
-        } else if is_in_doubt && self.changes_left > 0 {
-            self.changes_left -= 1;
+        } else if is_route_suspect && self.handovers_left > 0 {
+            self.handovers_left -= 1;
             self.refresh_route(driver, index);
         }
     }
 
     /// Sends the waiting bytes of connections in user space.
     pub(crate) fn flush<D: Lender>(&mut self, driver: &mut D) {
-        let mut attention = std::mem::take(&mut self.attention);
-        driver.parts().0.take_lent_attention(&mut attention);
-        for index in attention.drain(..) {
+        let mut dirty = std::mem::take(&mut self.dirty);
+        driver.parts().0.take_lent_dirty(&mut dirty);
+        for index in dirty.drain(..) {
             match self.entries[index as usize].state {
                 State::Bypassed => self.send(driver, index),
                 // It waits until the driver has released the connection, unless the connection ends.
-                State::Leaving if driver.parts().0.phase(index) == Phase::Open => {}
-                State::Leaving => self.stay(driver, index, FallbackReason::Closing),
-                State::Kernel | State::Listed => driver.parts().0.attend(index),
+                State::TakingOver if driver.parts().0.phase(index) == Phase::Open => {}
+                State::TakingOver => self.cancel_takeover(driver, index, FallbackReason::Closing),
+                State::Kernel | State::Registered => driver.parts().0.mark_dirty(index),
             }
         }
-        self.attention = attention;
+        self.dirty = dirty;
         for queue in &mut self.queues {
             queue.kick();
         }
@@ -476,11 +475,11 @@ impl DataPath {
         self.queues.iter().any(Queue::is_stuck)
     }
 
-    /// Blocks until a frame arrives, `ready` or `bell` is readable, or a connection's time or `timeout` has passed.
+    /// Blocks until a frame arrives, `ready` or `waker_fd` is readable, or a connection's timer or `timeout` has passed.
     pub(crate) fn wait(
         &mut self,
         ready: BorrowedFd<'_>,
-        bell: Option<BorrowedFd<'_>>,
+        waker_fd: Option<BorrowedFd<'_>>,
         timeout: Duration,
     ) {
         if !self.held.is_empty() || self.queues.iter().any(Queue::is_sending) {
@@ -489,8 +488,12 @@ impl DataPath {
         let now = self.started.elapsed().as_micros() as u64;
         let timer = Duration::from_micros(self.next_deadline.saturating_sub(now));
         let sockets = self.queues.iter().map(Queue::descriptor);
-        queue::wait_for_any(ready, bell.into_iter().chain(sockets), timeout.min(timer));
-        // Answers may be sent before the next `poll`. Their deadlines must not start before this wait.
+        queue::wait_for_any(
+            ready,
+            waker_fd.into_iter().chain(sockets),
+            timeout.min(timer),
+        );
+        // Responses may be sent before the next `poll`. Their deadlines must not start before this wait.
         self.now = self.started.elapsed().as_micros() as u64;
     }
 
@@ -498,13 +501,13 @@ impl DataPath {
         let connections = driver.parts().0;
         let queued = connections.out_length(index);
         let flow = self.entries[index as usize].flow.as_ref();
-        let flow = flow.expect("a carried connection has one");
+        let flow = flow.expect("a bypassed connection has a flow");
         let reason = if connections.phase(index) != Phase::Open {
             Some(FallbackReason::Closing)
         } else if queued > QUEUED_BYTES_MAX {
             Some(FallbackReason::Heavy)
         } else {
-            flow.wants_to_leave(self.now)
+            flow.due_fallback(self.now)
         };
         if let Some(reason) = reason
             && self.fall_back_soon(driver, index, reason)
@@ -514,24 +517,24 @@ impl DataPath {
         let connections = driver.parts().0;
         let entry = &mut self.entries[index as usize];
         match connections.phase(index) {
-            // This duty cycle's budget of changes is spent.
-            Phase::Aborting => return connections.attend(index),
-            // The kernel cannot close it in order. The peer has acknowledged every byte, so an RST loses nothing.
-            Phase::Draining if queued == 0 && entry.return_at > self.now => {
+            // This duty cycle's budget of handovers is spent.
+            Phase::Aborting => return connections.mark_dirty(index),
+            // The kernel cannot close it gracefully. The peer has acknowledged every byte, so an RST loses nothing.
+            Phase::Draining if queued == 0 && entry.fallback_at > self.now => {
                 return connections.abort(index, CloseReason::Local);
             }
             _ => {}
         }
-        let flow = entry.flow.as_mut().expect("it was not returned");
+        let flow = entry.flow.as_mut().expect("it has not fallen back");
         let queue = &mut self.queues[entry.queue];
         let flushed = flow.sequences().next;
         for _ in 0..SEGMENTS_PER_FLUSH_MAX {
             if !queue.can_send() {
-                connections.attend(index);
+                connections.mark_dirty(index);
                 break;
             }
             let Some(segment) = flow.poll_segment(queued, self.now) else {
-                return self.watch_time(index);
+                return self.arm_timer(index);
             };
             let sequences = Sequences {
                 flushed,
@@ -547,10 +550,10 @@ impl DataPath {
             });
             self.stats.frames_sent += 1;
             if flow.has_sent(queued) {
-                return self.watch_time(index);
+                return self.arm_timer(index);
             }
         }
-        connections.attend(index);
-        self.watch_time(index);
+        connections.mark_dirty(index);
+        self.arm_timer(index);
     }
 }

@@ -11,7 +11,7 @@ use lockstep_net::{
     ConnectionId, Connections, Driver, DriverStats, Handler, ListenerId, NetError, Waker,
 };
 
-/// Serves connections with `D`, and the quick ones in user space.
+/// Serves connections with `D`, and the latency-sensitive ones in user space.
 #[derive(Debug)]
 pub struct BypassDriver<D: Lender> {
     driver: D,
@@ -34,23 +34,23 @@ impl<D: Lender> BypassDriver<D> {
         match connection {
             None => self
                 .data_path
-                .fall_back_all(&mut self.driver, FallbackReason::Asked),
+                .fall_back_all(&mut self.driver, FallbackReason::Requested),
             Some(id) if self.is_live(id) => {
                 let index = id.slot();
                 self.data_path
-                    .fall_back_one(&mut self.driver, index, FallbackReason::Asked);
+                    .fall_back_one(&mut self.driver, index, FallbackReason::Requested);
             }
             Some(_) => {}
         }
     }
 
-    /// Allows user space to carry one connection, or all of them, again.
+    /// Makes one connection, or all of them, eligible for bypass again.
     pub fn enable_bypass(&mut self, connection: Option<ConnectionId>) {
         self.data_path
             .enable_bypass(connection.map(ConnectionId::slot));
     }
 
-    /// Who carries a connection, and why the kernel does. `None` if the bypass does not know it.
+    /// The connection's data path and last fallback reason. `None` if the id is stale.
     pub fn path_status(&mut self, connection: ConnectionId) -> Option<PathStatus> {
         let is_live = self.is_live(connection);
         is_live.then(|| self.data_path.path_status(connection.slot()))
@@ -106,12 +106,13 @@ impl<D: Lender> Driver for BypassDriver<D> {
         if !self.driver.prepare_wait() {
             return;
         }
-        // Bytes wait for free frames, or for a change of carrier.
+        // Bytes wait for free frames, or for a handover.
         if self.driver.connections().needs_lent_flush() && !self.data_path.is_stuck() {
             return;
         }
-        let bell = self.waker.as_ref().map(Waker::as_fd);
-        self.data_path.wait(self.driver.descriptor(), bell, timeout);
+        let waker_fd = self.waker.as_ref().map(Waker::as_fd);
+        self.data_path
+            .wait(self.driver.descriptor(), waker_fd, timeout);
     }
 
     fn flush(&mut self) {

@@ -16,12 +16,12 @@ pub enum BypassError {
         address: Option<IpAddr>,
     },
     /// The preflight check failed.
-    #[error("kernel bypass on {nic} is not possible: {lacks}")]
+    #[error("kernel bypass on {nic} is not possible: {failures}")]
     Impossible {
         /// The name of the NIC.
         nic: String,
         /// Every failed check, with its remedy.
-        lacks: String,
+        failures: String,
     },
     /// The preflight check passed, but the data path could not be attached.
     #[error("kernel bypass: cannot {what} on {nic}: {source}")]
@@ -47,8 +47,6 @@ fn no_nic(address: Option<IpAddr>) -> &'static str {
         Some(IpAddr::V6(ip)) if !ip.is_unspecified() => {
             "clients over IPv6 stay with the kernel; give network.listen an IPv4 address"
         }
-        _ => {
-            "no network card has the address of network.listen alone; name the card in network.interface"
-        }
+        _ => "no single NIC has the address of network.listen; name the NIC in network.interface",
     }
 }

@@ -1,8 +1,8 @@
 //! One connection in user space: TCP for the normal case, as a state machine over segments and time.
 //!
 //! ```text
-//! handle_segment(segment, room)  what the peer sent: bytes to take, bytes that it has now
-//! handle_fin(segment, room)      the peer's FIN, if the kernel cannot take the connection
+//! handle_segment(segment, space) a received segment: new payload, acknowledged bytes
+//! handle_fin(segment, space)     the peer's FIN, if the kernel cannot take the connection
 //! poll_segment(queued)           what to send next, until there is nothing
 //! handle_time()                  after `next_deadline`
 //! save()                         for the kernel, at any moment
@@ -12,27 +12,28 @@
 //! accept one twice.
 
 use crate::frame::{self, FallbackReason, Header, Route, Segment};
-use crate::repair::{Agreed, Saved};
+use crate::repair::{Negotiated, Saved};
 use crate::watcher::Sequences;
 
-/// How long a sent segment waits for its acknowledgement before it is sent again. A peer that sends nothing itself
-/// acknowledges late, so the first repetition is often unnecessary, but it is short.
-pub(crate) const ANSWER_WAIT_US: u64 = 5_000;
-/// Each repetition waits twice as long as the one before: 5, 10, 20, 40, 80 ms. Then one follows every 80 ms.
+/// The initial retransmission timeout (RTO). An idle peer delays its ACK, so the first
+/// retransmission is often spurious, but it is short.
+pub(crate) const RTO_US: u64 = 5_000;
+/// The RTO doubles with each retransmission: 5, 10, 20, 40, 80 ms. It then stays at 80 ms.
 const DOUBLINGS_MAX: u32 = 4;
-/// Number of repetitions, in about two seconds. After them the kernel takes over. It would repeat a segment only after
-/// one to three seconds, because it has not measured the round trip of a connection that returns.
+/// Number of retransmissions, in about two seconds, before the fallback. The kernel would
+/// retransmit only after one to three seconds, because a restored socket has no RTT sample.
 const TRIES_MAX: u32 = 27;
 /// The same for a peer that has never acknowledged anything from user space. Perhaps our frames do not reach it.
 const FIRST_TRIES_MAX: u32 = 4;
-/// How long an acknowledgement may wait for an answer with which it can be sent.
-const ACKNOWLEDGE_WAIT_US: u64 = 1_000;
+/// How long an ACK may be delayed to piggyback on a response.
+const DELAYED_ACK_US: u64 = 1_000;
 /// Highest number of bytes that are unacknowledged or waiting.
 pub(crate) const QUEUED_BYTES_MAX: usize = 64 * 1024;
-/// A quick session sends something every second. After a longer silence the route may have changed.
-const SILENCE_US: u64 = 10_000_000;
-/// Shortest time between two answers to segments that cannot come from the peer.
-const STRANGER_PAUSE_US: u64 = 500_000;
+/// A session sends at least a heartbeat every second. After a longer idle time the route may have
+/// changed.
+const IDLE_TIMEOUT_US: u64 = 10_000_000;
+/// Minimum time between two challenge ACKs (RFC 5961).
+const CHALLENGE_ACK_INTERVAL_US: u64 = 500_000;
 /// After a loss, a connection waits this long for a moment in which nothing is in flight.
 const LOSS_WAIT_US: u64 = 100_000;
 /// Highest payload of a retransmission: the default MSS of 536 (RFC 9293) less timestamps. User space does not see ICMP
@@ -40,23 +41,24 @@ const LOSS_WAIT_US: u64 = 100_000;
 const RETRANSMISSION_BYTES_MAX: usize = 524;
 const NEVER: u64 = u64::MAX;
 
-/// Highest amount that a quick session may transfer: a burst, and this much in each millisecond. With more data the
-/// kernel is as good. The packets of others wait behind a burst in the NIC's ring, so it must be short.
+/// The token bucket of a bypassed session: a burst, and a rate per millisecond. At higher
+/// throughput the kernel is as fast. Other sessions' packets wait behind a burst in the NIC's ring,
+/// so it must be short.
 const BURST_BYTES: u64 = 32 * 1024;
 const BYTES_PER_MS: u64 = 64 * 1024;
-/// A shorter frame of the peer counts as this many bytes, because each one takes a place in the NIC's ring.
+/// A shorter frame of the peer counts as this many bytes, because each one takes a slot in the NIC's ring.
 const FRAME_BYTES_MIN: usize = 128;
 
 /// The result of a received segment.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
 pub(crate) struct Arrival {
-    /// Number of bytes at the front of the out buffer which the peer has acknowledged.
+    /// Number of bytes at the front of the send buffer which the peer has acknowledged.
     pub(crate) acknowledged: u32,
     /// True if the payload is new and must be taken. False if it was received before.
     pub(crate) has_payload: bool,
 }
 
-/// A segment to send: `length` bytes from `offset` in the out buffer.
+/// A segment to send: `length` bytes from `offset` in the send buffer.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(crate) struct Outgoing {
     pub(crate) header: Header,
@@ -66,23 +68,23 @@ pub(crate) struct Outgoing {
 
 /// A connection in user space.
 ///
-/// Invariant: `send_first <= send_first + cursor <= send_next`, and the out buffer starts at `send_first`.
+/// Invariant: `send_first <= send_first + cursor <= send_next`, and the send buffer starts at `send_first`.
 #[derive(Clone, Debug)]
 pub(crate) struct Flow {
     pub(crate) route: Route,
     /// Where the peer's frames come from.
     source_mac: [u8; 6],
-    agreed: Agreed,
+    negotiated: Negotiated,
     /// Highest number of bytes in one of our segments.
     payload_bytes_max: usize,
-    /// The next byte that the peer will send.
+    /// `RCV.NXT`: the next byte that the peer will send.
     receive_next: u32,
-    /// The first byte that the peer has not acknowledged.
+    /// `SND.UNA`: the first byte that the peer has not acknowledged.
     send_first: u32,
-    /// The byte after the last one that was ever sent.
+    /// `SND.NXT`: the byte after the last one that was ever sent.
     send_next: u32,
-    /// Number of bytes after `send_first` that need not be sent now. While bytes are sent again, it is lower than what
-    /// was sent.
+    /// Number of bytes after `send_first` that need not be sent now. During a retransmission, it is
+    /// less than the bytes in flight.
     cursor: u32,
     peer_window: u32,
     /// `MAX.SND.WND` of RFC 5961: the largest window that the peer has advertised to user space.
@@ -95,24 +97,25 @@ pub(crate) struct Flow {
     /// Our clock for timestamps is this value plus the milliseconds since `started`.
     clock: u32,
     started: u64,
-    /// Number of segments with bytes since our last acknowledgement.
-    unanswered: u32,
+    /// Number of data segments received since our last ACK.
+    unacked_segments: u32,
     acknowledge_by: u64,
-    answer_by: u64,
-    /// How often the first bytes in flight were sent again, and our clock at the first time.
+    retransmit_at: u64,
+    /// How often the oldest bytes in flight were retransmitted, and our timestamp of the first
+    /// retransmission.
     tries: u32,
-    again_clock: u32,
+    retransmit_clock: u32,
     /// True if this or another peer has acknowledged bytes that user space sent.
-    pub(crate) is_heard: bool,
-    /// When the next segment of a stranger may be answered.
-    answer_stranger_at: u64,
-    heard_at: u64,
+    pub(crate) has_seen_ack: bool,
+    /// When the next challenge ACK may be sent.
+    challenge_ack_at: u64,
+    received_at: u64,
     /// Number of bytes that it may still transfer, and when this was calculated.
     allowance: u64,
     allowance_at: u64,
-    leaving: Option<FallbackReason>,
-    /// When it leaves although something is in flight.
-    leave_by: u64,
+    deferred_fallback: Option<FallbackReason>,
+    /// When it falls back even with bytes in flight.
+    fall_back_by: u64,
 }
 
 /// Returns whether `a` comes after `b`, modulo 2^32.
@@ -122,18 +125,22 @@ fn is_after(a: u32, b: u32) -> bool {
 
 /// The path may be narrower than both ends, for example through a tunnel.
 fn payload_bytes_max(saved: &Saved) -> usize {
-    let options = if saved.agreed.has_timestamps { 12 } else { 0 };
+    let options = if saved.negotiated.has_timestamps {
+        12
+    } else {
+        0
+    };
     let on_the_wire = super::queue::SEND_BYTES_MAX - frame::HEADERS_BYTES_MAX;
-    (saved.agreed.mss.saturating_sub(options))
+    (saved.negotiated.mss.saturating_sub(options))
         .min(saved.payload_bytes_max)
         .clamp(1, on_the_wire as u32) as usize
 }
 
 impl Flow {
     /// Takes a connection over from the kernel, which had the state `saved`. `first` is the next segment, which the
-    /// kernel has not seen. It must continue the connection, and nothing may be on its way to the peer. Afterwards pass
+    /// kernel has not seen. It must continue the connection, and nothing may be in flight to the peer. Afterwards pass
     /// `first` to [`Flow::handle_segment`].
-    pub(crate) fn take(
+    pub(crate) fn take_over(
         saved: &Saved,
         route: Route,
         first: &Segment<'_>,
@@ -145,7 +152,7 @@ impl Flow {
         Ok(Self {
             route,
             source_mac: first.source_mac,
-            agreed: saved.agreed,
+            negotiated: saved.negotiated,
             payload_bytes_max: payload_bytes_max(saved),
             receive_next: saved.receive_next,
             send_first: saved.send_next,
@@ -159,22 +166,22 @@ impl Flow {
             // The kernel shows its clock rounded down to two milliseconds, and our clock must never go back.
             clock: saved.clock.wrapping_add(2),
             started: now,
-            unanswered: 0,
+            unacked_segments: 0,
             acknowledge_by: NEVER,
-            answer_by: NEVER,
+            retransmit_at: NEVER,
             tries: 0,
-            again_clock: 0,
-            is_heard: false,
-            answer_stranger_at: 0,
-            heard_at: now,
+            retransmit_clock: 0,
+            has_seen_ack: false,
+            challenge_ack_at: 0,
+            received_at: now,
             allowance: BURST_BYTES,
             allowance_at: now,
-            leaving: None,
-            leave_by: NEVER,
+            deferred_fallback: None,
+            fall_back_by: NEVER,
         })
     }
 
-    /// The state with which the kernel can continue. The bytes from the front of the out buffer up to
+    /// The state with which the kernel can continue. The bytes from the front of the send buffer up to
     /// [`Flow::in_flight`] are sent and not acknowledged.
     pub(crate) fn save(&self, now: u64) -> Saved {
         Saved {
@@ -184,7 +191,7 @@ impl Flow {
             own_window: self.own_window,
             clock: self.clock_at(now),
             payload_bytes_max: self.payload_bytes_max as u32,
-            agreed: self.agreed,
+            negotiated: self.negotiated,
         }
     }
 
@@ -206,40 +213,40 @@ impl Flow {
         self.clock.wrapping_add(passed as u32)
     }
 
-    /// Handles a segment of the peer. `room` is the number of bytes that the venue can take now.
+    /// Handles a segment of the peer. `space` is the number of bytes that the venue can take now.
     ///
     /// [`FallbackReason::Reset`] is returned only for a valid RST. After [`FallbackReason::Finish`], [`Flow::handle_fin`] may follow.
     pub(crate) fn handle_segment(
         &mut self,
         segment: &Segment<'_>,
-        room: usize,
+        space: usize,
         now: u64,
     ) -> Result<Arrival, FallbackReason> {
         if !self.is_acceptable(segment) {
             // Send a challenge ACK, except for an RST outside the window. A peer that has really lost its state responds
             // with a valid RST.
-            let is_challenged = segment.flags & frame::RESET == 0 || self.is_near(segment.sequence);
-            if is_challenged && now >= self.answer_stranger_at {
-                self.answer_stranger_at = now + STRANGER_PAUSE_US;
-                self.owe_acknowledgement(now);
+            let is_challenged = segment.flags & frame::RST == 0 || self.is_near(segment.sequence);
+            if is_challenged && now >= self.challenge_ack_at {
+                self.challenge_ack_at = now + CHALLENGE_ACK_INTERVAL_US;
+                self.schedule_ack(now);
             }
             return Ok(Arrival::default());
         }
-        self.check_plain(segment)?;
+        self.check_fast_path(segment)?;
         if segment.sequence != self.receive_next {
-            return self.handle_other_place(segment, now);
+            return self.handle_out_of_order(segment, now);
         }
-        if segment.payload.len() > room {
+        if segment.payload.len() > space {
             return Err(FallbackReason::Paused);
         }
         let acknowledged = segment.acknowledgement.wrapping_sub(self.send_first);
         let is_old = is_after(self.send_first, segment.acknowledgement);
-        let scale = self.agreed.window_scale.map_or(0, |scale| scale.peer);
+        let scale = self.negotiated.window_scale.map_or(0, |scale| scale.peer);
         let window = u32::from(segment.window) << scale;
         if let Some((clock, _)) = segment.timestamps {
             self.peer_clock = clock;
         }
-        self.heard_at = now;
+        self.received_at = now;
         let acknowledged = if is_old { 0 } else { acknowledged };
         if !is_old {
             self.peer_window = window;
@@ -247,14 +254,15 @@ impl Flow {
             self.handle_acknowledgement(segment, acknowledged, now);
             // Only the kernel sends window probes. The segment is still processed, because the fallback may fail.
             if window == 0 {
-                self.leaving.get_or_insert(FallbackReason::ZeroWindow);
-                self.leave_by = now;
+                self.deferred_fallback
+                    .get_or_insert(FallbackReason::ZeroWindow);
+                self.fall_back_by = now;
             }
         }
         let has_payload = !segment.payload.is_empty();
         if has_payload {
             self.receive_next = self.receive_next.wrapping_add(segment.payload.len() as u32);
-            self.owe_acknowledgement(now + ACKNOWLEDGE_WAIT_US);
+            self.schedule_ack(now + DELAYED_ACK_US);
         }
         Ok(Arrival {
             acknowledged,
@@ -266,17 +274,17 @@ impl Flow {
     /// acknowledgement number (section 5). Also rejects an old FIN and an old timestamp.
     fn is_acceptable(&self, segment: &Segment<'_>) -> bool {
         let has = |flag| segment.flags & flag != 0;
-        if has(frame::RESET) {
+        if has(frame::RST) {
             return segment.sequence == self.receive_next;
         }
         let oldest = self.send_first.wrapping_sub(self.peer_window_max);
         let is_in_range =
             segment.acknowledgement.wrapping_sub(oldest) <= self.send_next.wrapping_sub(oldest);
-        let is_after_fin = self.has_fin && (has(frame::FINISH) || !segment.payload.is_empty());
+        let is_after_fin = self.has_fin && (has(frame::FIN) || !segment.payload.is_empty());
         let end = segment.sequence.wrapping_add(segment.payload.len() as u32);
-        let is_old_fin = has(frame::FINISH) && is_after(self.receive_next, end);
+        let is_old_fin = has(frame::FIN) && is_after(self.receive_next, end);
         self.is_near(segment.sequence)
-            && segment.flags & (frame::SYNCHRONISE | frame::ACKNOWLEDGE) == frame::ACKNOWLEDGE
+            && segment.flags & (frame::SYN | frame::ACK) == frame::ACK
             && is_in_range
             && !is_after_fin
             && !is_old_fin
@@ -285,26 +293,28 @@ impl Flow {
 
     /// PAWS (RFC 7323, section 5).
     fn has_stale_timestamp(&self, segment: &Segment<'_>) -> bool {
-        let timestamps = segment.timestamps.filter(|_| self.agreed.has_timestamps);
+        let timestamps = segment
+            .timestamps
+            .filter(|_| self.negotiated.has_timestamps);
         timestamps.is_some_and(|(clock, _)| is_after(self.peer_clock, clock))
     }
 
     /// Consumes a segment for which [`Flow::handle_segment`] returned [`FallbackReason::Finish`], and returns its new bytes. `None`
-    /// if the FIN is out of order, or its bytes exceed `room`; a real peer then retransmits it.
+    /// if the FIN is out of order, or its bytes exceed `space`; a real peer then retransmits it.
     pub(crate) fn handle_fin<'a>(
         &mut self,
         segment: &Segment<'a>,
-        room: usize,
+        space: usize,
         now: u64,
     ) -> Option<&'a [u8]> {
         let received = self.receive_next.wrapping_sub(segment.sequence);
         let new = segment.payload.get(received as usize..)?;
-        if new.len() > room {
+        if new.len() > space {
             return None;
         }
         self.has_fin = true;
         self.receive_next = self.receive_next.wrapping_add(new.len() as u32 + 1);
-        self.owe_acknowledgement(now);
+        self.schedule_ack(now);
         Some(new)
     }
 
@@ -316,28 +326,28 @@ impl Flow {
         distance.unsigned_abs() <= window
     }
 
-    fn check_plain(&self, segment: &Segment<'_>) -> Result<(), FallbackReason> {
+    fn check_fast_path(&self, segment: &Segment<'_>) -> Result<(), FallbackReason> {
         let has = |flag| segment.flags & flag != 0;
-        if has(frame::RESET) {
+        if has(frame::RST) {
             return Err(FallbackReason::Reset);
         }
-        if has(frame::FINISH) {
+        if has(frame::FIN) {
             return Err(FallbackReason::Finish);
         }
-        if segment.flags & !frame::PUSH != frame::ACKNOWLEDGE {
+        if segment.flags & !frame::PSH != frame::ACK {
             return Err(FallbackReason::OddFlags);
         }
         if segment.source_mac != self.source_mac {
             return Err(FallbackReason::NextHop);
         }
-        if segment.timestamps.is_some() != self.agreed.has_timestamps {
+        if segment.timestamps.is_some() != self.negotiated.has_timestamps {
             return Err(FallbackReason::UnknownOption);
         }
         Ok(())
     }
 
     /// Handles a segment that does not start where the last one ended.
-    fn handle_other_place(
+    fn handle_out_of_order(
         &mut self,
         segment: &Segment<'_>,
         now: u64,
@@ -346,67 +356,64 @@ impl Flow {
         if is_after(end, self.receive_next) || is_after(segment.sequence, self.receive_next) {
             return Err(FallbackReason::Gap);
         }
-        // The peer checks whether we are still there, or has not received our acknowledgement. It gets one at once.
-        self.heard_at = now;
-        self.owe_acknowledgement(now);
+        // A keep-alive probe, or a duplicate because our ACK was lost. Acknowledge it at once.
+        self.received_at = now;
+        self.schedule_ack(now);
         Ok(Arrival::default())
     }
 
-    fn owe_acknowledgement(&mut self, by: u64) {
-        self.unanswered += 1;
+    fn schedule_ack(&mut self, by: u64) {
+        self.unacked_segments += 1;
         self.acknowledge_by = self.acknowledge_by.min(by);
-        if self.unanswered >= 2 {
+        if self.unacked_segments >= 2 {
             self.acknowledge_by = 0;
         }
     }
 
     /// Handles an acknowledgement of `count` more bytes.
     fn handle_acknowledgement(&mut self, segment: &Segment<'_>, count: u32, now: u64) {
-        let reported = segment.selective;
-        let was_there = reported.is_some_and(|(_, end)| !is_after(end, segment.acknowledgement));
+        let reported = segment.sack;
+        let is_dsack = reported.is_some_and(|(_, end)| !is_after(end, segment.acknowledgement));
         if count > 0 {
-            // An earlier clock in the answer belongs to the first copy, which was late but not lost.
+            // An earlier echoed timestamp belongs to the original transmission, which was late but
+            // not lost.
             let was_late = segment
                 .timestamps
-                .is_some_and(|(_, ours)| is_after(self.again_clock, ours));
-            // Without timestamps, an acknowledgement after one repetition may belong to either copy.
+                .is_some_and(|(_, ours)| is_after(self.retransmit_clock, ours));
+            // Without timestamps, an acknowledgement after one retransmission may belong to either copy.
             let tries_min = if segment.timestamps.is_some() { 1 } else { 2 };
-            // The bytes arrived only after they were sent again.
-            if self.tries >= tries_min && !was_there && !was_late && self.agreed.has_sack {
-                self.has_lost(now);
+            // The bytes arrived only after they were retransmitted.
+            if self.tries >= tries_min && !is_dsack && !was_late && self.negotiated.has_sack {
+                self.record_loss(now);
             }
-            self.is_heard = true;
+            self.has_seen_ack = true;
             self.send_first = self.send_first.wrapping_add(count);
             self.cursor = self.cursor.saturating_sub(count);
             self.tries = 0;
             let is_waiting = self.in_flight() > 0;
-            self.answer_by = if is_waiting {
-                now + ANSWER_WAIT_US
-            } else {
-                NEVER
-            };
+            self.retransmit_at = if is_waiting { now + RTO_US } else { NEVER };
         }
-        // The peer has later bytes but not these, so send them again without waiting.
-        if reported.is_some() && !was_there && self.in_flight() > 0 && self.tries == 0 {
-            self.has_lost(now);
-            self.send_again(now);
+        // The peer has later bytes but not these, so retransmit them at once.
+        if reported.is_some() && !is_dsack && self.in_flight() > 0 && self.tries == 0 {
+            self.record_loss(now);
+            self.retransmit(now);
         }
     }
 
-    fn has_lost(&mut self, now: u64) {
-        if self.leaving.is_none() {
-            self.leaving = Some(FallbackReason::Loss);
-            self.leave_by = now + LOSS_WAIT_US;
+    fn record_loss(&mut self, now: u64) {
+        if self.deferred_fallback.is_none() {
+            self.deferred_fallback = Some(FallbackReason::Loss);
+            self.fall_back_by = now + LOSS_WAIT_US;
         }
     }
 
-    fn send_again(&mut self, now: u64) {
+    fn retransmit(&mut self, now: u64) {
         if self.tries == 0 {
-            self.again_clock = self.clock_at(now);
+            self.retransmit_clock = self.clock_at(now);
         }
         self.tries += 1;
         self.cursor = 0;
-        self.answer_by = now + (ANSWER_WAIT_US << self.tries.min(DOUBLINGS_MAX));
+        self.retransmit_at = now + (RTO_US << self.tries.min(DOUBLINGS_MAX));
     }
 
     /// Counts a received frame, whatever it contains, to recognise connections with many packets.
@@ -422,17 +429,18 @@ impl Flow {
         self.allowance_at = now;
         match self.allowance.checked_sub(bytes) {
             Some(left) => self.allowance = left,
-            None => self.is_too_much(),
+            None => self.mark_heavy(),
         }
     }
 
-    /// Records that the peer brings more than a quick session. This replaces another reason to leave, because it does
-    /// not wait until nothing is in flight: a busy connection may always have something.
-    pub(crate) fn is_too_much(&mut self) {
-        self.leaving = Some(FallbackReason::Heavy);
+    /// Records that the connection exceeds its rate limit. This replaces any other fallback reason,
+    /// because it does not wait until nothing is in flight: a heavy connection may always have
+    /// bytes in flight.
+    pub(crate) fn mark_heavy(&mut self) {
+        self.deferred_fallback = Some(FallbackReason::Heavy);
     }
 
-    /// The next segment to send, if there is one. `queued` bytes are in the out buffer.
+    /// The next segment to send, if there is one. `queued` bytes are in the send buffer.
     pub(crate) fn poll_segment(&mut self, queued: usize, now: u64) -> Option<Outgoing> {
         let offset = self.cursor as usize;
         let waiting = queued - offset;
@@ -444,9 +452,9 @@ impl Flow {
         let length = waiting
             .min((self.peer_window as usize).saturating_sub(offset))
             .min(whole);
-        // If the peer's window is nearly full, do not send tiny segments.
-        let is_crumb = length < waiting.min(whole) && offset > 0;
-        if length == 0 || is_crumb {
+        // Avoid the silly window syndrome: send no tiny segments into a nearly full window.
+        let is_tiny = length < waiting.min(whole) && offset > 0;
+        if length == 0 || is_tiny {
             let is_owed = self.acknowledge_by <= now;
             return is_owed.then(|| self.acknowledgement(now));
         }
@@ -455,11 +463,11 @@ impl Flow {
             self.count(self.cursor as usize - self.in_flight(), now);
             self.send_next = self.send_first.wrapping_add(self.cursor);
         }
-        if self.answer_by == NEVER {
-            self.answer_by = now + ANSWER_WAIT_US;
+        if self.retransmit_at == NEVER {
+            self.retransmit_at = now + RTO_US;
         }
         let sequence = self.send_first.wrapping_add(offset as u32);
-        let push = if length == waiting { frame::PUSH } else { 0 };
+        let push = if length == waiting { frame::PSH } else { 0 };
         Some(Outgoing {
             header: self.header(sequence, push, now),
             offset,
@@ -473,19 +481,20 @@ impl Flow {
         self.cursor as usize == queued
     }
 
-    /// The last segment before the kernel takes over: the end of what is in flight once more, or an acknowledgement that
-    /// is due.
+    /// The last segment before a fallback: a retransmission of the tail of the bytes in flight, or
+    /// a pending ACK.
     ///
-    /// The kernel would repeat the end only after a second. If an earlier part was lost, the peer's answer shows it.
-    pub(crate) fn poll_farewell(&mut self, now: u64) -> Option<Outgoing> {
+    /// The kernel would retransmit the tail only after a second. If an earlier part was lost, the
+    /// peer's ACK shows it.
+    pub(crate) fn poll_final_segment(&mut self, now: u64) -> Option<Outgoing> {
         let in_flight = self.in_flight();
         if in_flight == 0 {
-            return (self.unanswered > 0).then(|| self.acknowledgement(now));
+            return (self.unacked_segments > 0).then(|| self.acknowledgement(now));
         }
         let length = in_flight.min(self.retransmission_bytes_max());
         let sequence = self.send_next.wrapping_sub(length as u32);
         Some(Outgoing {
-            header: self.header(sequence, frame::PUSH, now),
+            header: self.header(sequence, frame::PSH, now),
             offset: in_flight - length,
             length,
         })
@@ -498,7 +507,7 @@ impl Flow {
     /// The RST that aborts a connection which the kernel cannot take.
     pub(crate) fn reset(&mut self, now: u64) -> Outgoing {
         let mut segment = self.acknowledgement(now);
-        segment.header.flags |= frame::RESET;
+        segment.header.flags |= frame::RST;
         segment
     }
 
@@ -511,52 +520,51 @@ impl Flow {
     }
 
     fn header(&mut self, sequence: u32, push: u8, now: u64) -> Header {
-        self.unanswered = 0;
+        self.unacked_segments = 0;
         self.acknowledge_by = NEVER;
-        let scale = self.agreed.window_scale.map_or(0, |scale| scale.own);
+        let scale = self.negotiated.window_scale.map_or(0, |scale| scale.own);
         let clocks = (self.clock_at(now), self.peer_clock);
         Header {
             sequence,
             acknowledgement: self.receive_next,
-            flags: frame::ACKNOWLEDGE | push,
+            flags: frame::ACK | push,
             window: (self.own_window >> scale).min(0xffff) as u16,
-            timestamps: self.agreed.has_timestamps.then_some(clocks),
+            timestamps: self.negotiated.has_timestamps.then_some(clocks),
         }
     }
 
     /// When to call [`Flow::handle_time`] at the latest; `u64::MAX` if there is nothing to wait for.
     pub(crate) fn next_deadline(&self) -> u64 {
-        self.answer_by.min(self.acknowledge_by)
+        self.retransmit_at.min(self.acknowledge_by)
     }
 
     /// Handles the passing of time. Afterwards [`Flow::poll_segment`] may return something, also after an error: if the
-    /// kernel cannot take the connection, user space goes on.
+    /// kernel cannot take the connection, user space continues.
     pub(crate) fn handle_time(&mut self, now: u64) -> Result<(), FallbackReason> {
-        if now < self.answer_by {
+        if now < self.retransmit_at {
             return Ok(());
         }
-        self.send_again(now);
-        match self.is_heard {
-            true if self.tries > TRIES_MAX => Err(FallbackReason::Silence),
-            false if self.tries > FIRST_TRIES_MAX => Err(FallbackReason::Unreached),
+        self.retransmit(now);
+        match self.has_seen_ack {
+            true if self.tries > TRIES_MAX => Err(FallbackReason::RetransmissionTimeout),
+            false if self.tries > FIRST_TRIES_MAX => Err(FallbackReason::Unreachable),
             _ => Ok(()),
         }
     }
 
-    /// Returns whether the peer has not answered for so long that our frames may not reach it.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    /// Returns whether the peer has sent no ACK for so long that our frames may not reach it.
+    pub(crate) fn is_route_suspect(&self) -> bool {
         self.tries >= FIRST_TRIES_MAX
     }
 
-    /// Returns a reason to return the connection to the kernel which can wait for a quiet moment. This is such a
-    /// moment.
-    pub(crate) fn wants_to_leave(&self, now: u64) -> Option<FallbackReason> {
-        let is_quiet = self.in_flight() == 0 || now >= self.leave_by;
-        self.leaving
+    /// Returns the reason for a deferred fallback, once that is due.
+    pub(crate) fn due_fallback(&self, now: u64) -> Option<FallbackReason> {
+        let is_quiet = self.in_flight() == 0 || now >= self.fall_back_by;
+        self.deferred_fallback
             .filter(|&reason| is_quiet || reason == FallbackReason::Heavy)
     }
 
     pub(crate) fn is_idle(&self, now: u64) -> bool {
-        now.saturating_sub(self.heard_at) > SILENCE_US
+        now.saturating_sub(self.received_at) > IDLE_TIMEOUT_US
     }
 }

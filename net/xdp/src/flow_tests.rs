@@ -1,20 +1,20 @@
 //! Tests the state machine of a connection in user space against a simulated peer, with seeds. The network loses,
-//! repeats and reorders segments. The connection moves between kernel and user space when the state machine asks for
-//! it, and by chance.
+//! duplicates and reorders segments. The connection moves between kernel and user space when the
+//! state machine requires it, and at random.
 
-use super::flow::{ANSWER_WAIT_US, Arrival, Flow};
-use super::frame::{ACKNOWLEDGE, FINISH, FallbackReason, Header, RESET, Segment};
-use super::repair::{Agreed, Saved, Scale};
+use super::flow::{Arrival, Flow, RTO_US};
+use super::frame::{ACK, FIN, FallbackReason, Header, RST, Segment};
+use super::repair::{Negotiated, Saved, Scale};
 use lockstep_random::Random;
 
-/// A simple TCP end: it accepts segments only in order, and sends everything again when its peer is silent. It stands
+/// A simple TCP end: it accepts segments only in order, and retransmits everything when its peer is silent. It stands
 /// for the client, and for the kernel on our side.
 #[derive(Debug)]
 struct Plain {
     receive_next: u32,
     send_first: u32,
     send_next: u32,
-    answer_by: u64,
+    retransmit_at: u64,
     owes: bool,
 }
 
@@ -28,7 +28,7 @@ fn header(sequence: u32, acknowledgement: u32, now: u64) -> Header {
     Header {
         sequence,
         acknowledgement,
-        flags: ACKNOWLEDGE,
+        flags: ACK,
         window: 500,
         timestamps: Some(((now / 1_000) as u32, 0)),
     }
@@ -40,7 +40,7 @@ impl Plain {
             receive_next: saved.receive_next,
             send_first: saved.send_next.wrapping_sub(in_flight as u32),
             send_next: saved.send_next,
-            answer_by: 0,
+            retransmit_at: 0,
             owes: true,
         }
     }
@@ -61,8 +61,8 @@ impl Plain {
     }
 
     fn send(&mut self, out: &[u8], now: u64) -> Vec<Sent> {
-        if now >= self.answer_by {
-            self.answer_by = now + 20_000;
+        if now >= self.retransmit_at {
+            self.retransmit_at = now + 20_000;
             self.send_next = self.send_first;
         }
         let from = self.send_next.wrapping_sub(self.send_first) as usize;
@@ -95,7 +95,7 @@ fn segment(sent: &Sent) -> Segment<'_> {
         flags: sent.header.flags,
         window: sent.header.window,
         timestamps: sent.header.timestamps,
-        selective: None,
+        sack: None,
         payload: &sent.payload,
     }
 }
@@ -108,7 +108,7 @@ fn saved(send_next: u32, receive_next: u32) -> Saved {
         own_window: 64_000,
         clock: 77,
         payload_bytes_max: 1_448,
-        agreed: Agreed {
+        negotiated: Negotiated {
             has_timestamps: true,
             has_sack: false,
             window_scale: Some(Scale { peer: 7, own: 7 }),
@@ -135,8 +135,8 @@ enum Ours {
 struct Network(Vec<(u64, Sent)>);
 
 impl Network {
-    /// Carries segments. One in fifty is lost, repeated or late.
-    fn carry(&mut self, segments: Vec<Sent>, now: u64, random: &mut Random) {
+    /// Transmits segments. One in fifty is lost, duplicated or delayed.
+    fn forward(&mut self, segments: Vec<Sent>, now: u64, random: &mut Random) {
         for segment in segments {
             match random.below(150) {
                 0 => {}
@@ -191,13 +191,13 @@ fn no_byte_is_lost_doubled_or_reordered() {
                 let count = client.receive(&sent, &mut client_input);
                 client_out.drain(..count);
             }
-            to_venue.carry(client.send(&client_out, now), now + 20, &mut random);
+            to_venue.forward(client.send(&client_out, now), now + 20, &mut random);
             for sent in to_venue.arrived(now) {
                 let segment = segment(&sent);
                 if let Ours::Kernel(kernel) = &mut ours {
                     let state = saved(kernel.send_next, kernel.receive_next);
-                    if let Ok(flow) = Flow::take(&state, route(), &segment, now) {
-                        // What was on its way has arrived now.
+                    if let Ok(flow) = Flow::take_over(&state, route(), &segment, now) {
+                        // What was in flight has arrived now.
                         out.drain(..kernel.send_next.wrapping_sub(kernel.send_first) as usize);
                         ours = Ours::User(Box::new(flow));
                         taken += 1;
@@ -226,7 +226,7 @@ fn no_byte_is_lost_doubled_or_reordered() {
                 Ours::Kernel(kernel) => kernel.send(&out, now),
                 Ours::User(flow) => {
                     let is_late = flow.next_deadline() <= now && flow.handle_time(now).is_err();
-                    if is_late || flow.wants_to_leave(now).is_some() || random.below(500) == 0 {
+                    if is_late || flow.due_fallback(now).is_some() || random.below(500) == 0 {
                         ours = Ours::Kernel(Plain::of(&flow.save(now), flow.in_flight()));
                         returned += 1;
                         continue;
@@ -240,7 +240,7 @@ fn no_byte_is_lost_doubled_or_reordered() {
                         .collect()
                 }
             };
-            to_client.carry(segments, now + 20, &mut random);
+            to_client.forward(segments, now + 20, &mut random);
         }
         assert!(input == client_written, "seed {seed}: the venue's bytes");
         assert!(client_input == written, "seed {seed}: the client's bytes");
@@ -255,25 +255,25 @@ fn bypassed() -> Flow {
         payload: Vec::new(),
     };
     let mut saved = saved(1_000, 5_000);
-    saved.agreed.has_sack = true;
-    Flow::take(&saved, route(), &segment(&first), 0).unwrap()
+    saved.negotiated.has_sack = true;
+    Flow::take_over(&saved, route(), &segment(&first), 0).unwrap()
 }
 
 /// The same, after the client has acknowledged a byte of user space.
-fn heard() -> Flow {
+fn acknowledged_flow() -> Flow {
     let first = Sent {
         header: header(5_000, 999, 0),
         payload: Vec::new(),
     };
     let mut saved = saved(999, 5_000);
-    saved.agreed.has_sack = true;
-    let mut flow = Flow::take(&saved, route(), &segment(&first), 0).unwrap();
+    saved.negotiated.has_sack = true;
+    let mut flow = Flow::take_over(&saved, route(), &segment(&first), 0).unwrap();
     assert!(flow.poll_segment(1, 0).is_some());
-    let answer = Sent {
+    let response = Sent {
         header: header(5_000, 1_000, 0),
         payload: Vec::new(),
     };
-    flow.handle_segment(&segment(&answer), 100, 0).unwrap();
+    flow.handle_segment(&segment(&response), 100, 0).unwrap();
     flow
 }
 
@@ -286,30 +286,34 @@ fn every_reason_to_fall_back_leaves_the_state_as_it_was() {
         payload: vec![1; 50],
     };
     let cases: [(FallbackReason, Change); 6] = [
-        (FallbackReason::Finish, |it| it.flags |= FINISH),
-        (FallbackReason::Reset, |it| it.flags |= RESET),
+        (FallbackReason::Finish, |it| it.flags |= FIN),
+        (FallbackReason::Reset, |it| it.flags |= RST),
         (FallbackReason::OddFlags, |it| it.flags |= 0x20),
         (FallbackReason::NextHop, |it| it.source_mac = [9; 6]),
         (FallbackReason::Gap, |it| it.sequence += 1),
         (FallbackReason::UnknownOption, |it| it.timestamps = None),
     ];
-    for (reason, spoil) in cases {
+    for (reason, mutate) in cases {
         let mut flow = bypassed();
         let before = format!("{flow:?}");
         let mut segment = segment(&plain);
-        spoil(&mut segment);
+        mutate(&mut segment);
         assert_eq!(flow.handle_segment(&segment, 2_000, 1), Err(reason));
         assert_eq!(format!("{flow:?}"), before, "{reason:?}");
     }
     let mut flow = bypassed();
     let full = flow.handle_segment(&segment(&plain), 49, 1);
-    assert_eq!(full, Err(FallbackReason::Paused), "no room");
+    assert_eq!(
+        full,
+        Err(FallbackReason::Paused),
+        "the receive buffer is full"
+    );
 }
 
-/// Story: somebody who could send packets with a client's address returned its session to the kernel with each one, for
-/// up to a minute. The kernel ignores such packets, because their sequence numbers are wrong (RFC 5961).
+/// Regression: each packet with a client's spoofed address made its session fall back, for up to a
+/// minute. The kernel ignores such packets, because their sequence numbers are wrong (RFC 5961).
 #[test]
-fn a_stranger_who_does_not_know_the_sequence_numbers_changes_nothing() {
+fn blind_spoofing_changes_nothing() {
     let mut random = Random(7);
     let mut flow = bypassed();
     for _ in 0..10_000 {
@@ -327,27 +331,30 @@ fn a_stranger_who_does_not_know_the_sequence_numbers_changes_nothing() {
         assert_eq!(arrival, Ok(Arrival::default()), "{forged:?}");
     }
     // A client that has lost its state connects again. This acknowledgement makes it end the old connection.
-    let answer = flow.poll_segment(0, 1).unwrap();
-    assert_eq!((answer.length, answer.header.acknowledgement), (0, 5_000));
-    // A stranger must not get one for each of his packets.
+    let response = flow.poll_segment(0, 1).unwrap();
+    assert_eq!(
+        (response.length, response.header.acknowledgement),
+        (0, 5_000)
+    );
+    // Challenge ACKs are rate-limited.
     let mut forged = Sent {
         header: header(900_000, 0, 0),
         payload: Vec::new(),
     };
     forged.header.timestamps = None;
-    for (now, is_answered) in [(2, false), (499_000, false), (600_000, true)] {
+    for (now, is_challenged) in [(2, false), (499_000, false), (600_000, true)] {
         flow.handle_segment(&segment(&forged), 2_000, now).unwrap();
-        assert_eq!(flow.poll_segment(0, now).is_some(), is_answered);
+        assert_eq!(flow.poll_segment(0, now).is_some(), is_challenged);
     }
-    assert_eq!(flow.wants_to_leave(0), None);
+    assert_eq!(flow.due_fallback(0), None);
 }
 
-/// Story: a switch was away for 160 ms. Every session with an answer on its way returned to the kernel, which repeated the
-/// answer only one to three seconds later, because it had not measured the round trip.
+/// Regression: a switch was down for 160 ms. Every session with a response in flight fell back, and
+/// the kernel retransmitted only one to three seconds later, because it had no RTT sample.
 #[test]
-fn after_an_outage_an_answer_arrives_soon() {
+fn retransmits_soon_after_an_outage() {
     for outage_ms in [1, 20, 160, 300, 1_000, 1_900] {
-        let mut flow = heard();
+        let mut flow = acknowledged_flow();
         let mut sent_at = 0;
         assert!(flow.poll_segment(100, 0).is_some());
         while sent_at < outage_ms * 1_000 {
@@ -361,9 +368,10 @@ fn after_an_outage_an_answer_arrives_soon() {
     }
 }
 
-/// A client that was never heard gets less patience, because perhaps no frame of ours reaches it.
+/// A client that has never sent an ACK gets fewer retransmissions, because our frames may not reach
+/// it.
 #[test]
-fn an_unanswered_segment_is_given_up() {
+fn falls_back_after_retransmission_limit() {
     let times = |mut flow: Flow| {
         assert!(flow.poll_segment(100, 0).is_some());
         loop {
@@ -374,22 +382,26 @@ fn an_unanswered_segment_is_given_up() {
             assert!(flow.poll_segment(100, now).is_some());
         }
     };
-    assert_eq!(times(bypassed()), (FallbackReason::Unreached, 155));
-    assert_eq!(times(heard()), (FallbackReason::Silence, 1_995));
+    assert_eq!(times(bypassed()), (FallbackReason::Unreachable, 155));
+    assert_eq!(
+        times(acknowledged_flow()),
+        (FallbackReason::RetransmissionTimeout, 1_995)
+    );
 }
 
-/// The kernel repeats the last answer of a returned connection only after a second, so user space does it at once.
+/// After a fallback the kernel retransmits the last response only after a second, so user space
+/// does it at once.
 #[test]
-fn the_end_of_what_is_in_flight_is_sent_once_more_before_the_kernel_takes_over() {
+fn retransmits_tail_before_fallback() {
     let mut flow = bypassed();
     while flow.poll_segment(3_000, 0).is_some() {}
-    let last = flow.poll_farewell(1).unwrap();
+    let last = flow.poll_final_segment(1).unwrap();
     assert_eq!((last.offset, last.length), (3_000 - 524, 524));
     assert_eq!(last.header.sequence, 1_000 + 3_000 - 524);
     assert_eq!(flow.save(1).send_next, 4_000);
 }
 
-/// Story: a client was behind a tunnel, and accepted longer segments than the tunnel. Each long answer was lost.
+/// Regression: a client was behind a tunnel, and accepted longer segments than the tunnel. Each long response was lost.
 #[test]
 fn segments_fit_the_path_and_not_only_both_ends() {
     let mut narrow = saved(1_000, 5_000);
@@ -398,23 +410,23 @@ fn segments_fit_the_path_and_not_only_both_ends() {
         header: header(5_000, 1_000, 0),
         payload: Vec::new(),
     };
-    let mut flow = Flow::take(&narrow, route(), &segment(&first), 0).unwrap();
+    let mut flow = Flow::take_over(&narrow, route(), &segment(&first), 0).unwrap();
     assert_eq!(flow.poll_segment(5_000, 0).unwrap().length, 1_348);
     assert_eq!(
-        flow.save(0).agreed.mss,
+        flow.save(0).negotiated.mss,
         1_460,
         "the kernel finds the path's length again"
     );
 }
 
-/// Story: a session lost a segment and then had data in flight all the time. It waited for a quiet moment to return to
-/// the kernel, and sent up to 64 KiB again after each further loss.
+/// Regression: a session lost a segment and then had data in flight all the time. It waited for a quiet moment to return to
+/// the kernel, and retransmitted up to 64 KiB after each further loss.
 #[test]
 fn a_busy_connection_does_not_wait_for_a_quiet_moment() {
-    let mut flow = heard();
+    let mut flow = acknowledged_flow();
     assert!(flow.poll_segment(200, 0).is_some());
-    flow.handle_time(ANSWER_WAIT_US).unwrap();
-    flow.handle_time(3 * ANSWER_WAIT_US).unwrap();
+    flow.handle_time(RTO_US).unwrap();
+    flow.handle_time(3 * RTO_US).unwrap();
     let again = flow.poll_segment(200, 20_000).unwrap();
     let mut late = Sent {
         header: header(5_000, 1_200, 20_000),
@@ -422,38 +434,38 @@ fn a_busy_connection_does_not_wait_for_a_quiet_moment() {
     };
     late.header.timestamps = again.header.timestamps.map(|(ours, _)| (20, ours));
     flow.handle_segment(&segment(&late), 100, 20_000).unwrap();
-    assert_eq!(flow.wants_to_leave(0), Some(FallbackReason::Loss));
+    assert_eq!(flow.due_fallback(0), Some(FallbackReason::Loss));
     // From now on, something is always in flight.
     let mut queued = 1_000;
     assert!(flow.poll_segment(queued, 20_000).is_some());
-    assert_eq!(flow.wants_to_leave(120_000), Some(FallbackReason::Loss));
-    while flow.wants_to_leave(0) != Some(FallbackReason::Heavy) {
+    assert_eq!(flow.due_fallback(120_000), Some(FallbackReason::Loss));
+    while flow.due_fallback(0) != Some(FallbackReason::Heavy) {
         queued += 1_000;
         assert!(queued < 49_000, "it stays in user space");
         assert!(flow.poll_segment(queued, 20_000).is_some());
-        assert_ne!(flow.wants_to_leave(0), Some(FallbackReason::Loss));
+        assert_ne!(flow.due_fallback(0), Some(FallbackReason::Loss));
     }
 }
 
-/// Stories: a client sent a hundred orders as a hundred packets, again and again. They were few bytes, so it did not count
+/// Regressions: a client sent a hundred orders as a hundred packets, again and again. They were few bytes, so it did not count
 /// as busy, but its packets filled the NIC's ring. Another one did the same with packets without any bytes.
 #[test]
-fn many_short_frames_are_too_much_for_a_quick_session() {
+fn many_short_frames_exceed_the_rate_limit() {
     for frame_bytes in [54, 67] {
         let (mut flow, mut count) = (bypassed(), 0);
-        while flow.wants_to_leave(0).is_none() {
+        while flow.due_fallback(0).is_none() {
             flow.count_frame(frame_bytes, 0);
             count += 1;
-            assert!(count < 1_000, "the ring has room for so many");
+            assert!(count < 1_000, "this many frames would fill the ring");
         }
-        assert_eq!(flow.wants_to_leave(0), Some(FallbackReason::Heavy));
+        assert_eq!(flow.due_fallback(0), Some(FallbackReason::Heavy));
     }
 }
 
-/// Story: a client sent one order after each answer. The quicker kernel bypass answered, the more orders it sent, until it
-/// counted as busy and returned to the kernel.
+/// Regression: a client sent one order after each response. The faster the bypass responded, the
+/// more orders it sent, until it counted as heavy and fell back.
 #[test]
-fn one_order_after_each_answer_is_never_too_much() {
+fn ping_pong_never_exceeds_the_rate_limit() {
     /// No virtual network is quicker.
     const ROUND_US: u64 = 3;
     const ORDER: usize = 60;
@@ -469,35 +481,35 @@ fn one_order_after_each_answer_is_never_too_much() {
         };
         next.header.timestamps = Some(((now / 1_000) as u32, (now / 1_000) as u32));
         flow.handle_segment(&segment(&next), 100, now).unwrap();
-        assert_eq!(flow.wants_to_leave(now), None, "after {round} orders");
+        assert_eq!(flow.due_fallback(now), None, "after {round} orders");
     }
 }
 
-/// Story: on a busy host, an acknowledgement came after 20 ms, when the segment had already been sent again. The
+/// Regression: on a busy host, an acknowledgement came after 20 ms, when the segment had already been retransmitted. The
 /// connection returned to the kernel as if the network had lost the segment.
 #[test]
 fn a_late_acknowledgement_is_no_loss_and_one_for_the_second_copy_is() {
     for (is_for_the_first, reason) in [(true, None), (false, Some(FallbackReason::Loss))] {
         let mut flow = bypassed();
         let sent = flow.poll_segment(100, 0).unwrap();
-        flow.handle_time(ANSWER_WAIT_US).unwrap();
-        let again = flow.poll_segment(100, ANSWER_WAIT_US).unwrap();
-        let answered = if is_for_the_first { sent } else { again };
-        let (clock, _) = answered.header.timestamps.unwrap();
+        flow.handle_time(RTO_US).unwrap();
+        let again = flow.poll_segment(100, RTO_US).unwrap();
+        let echoed = if is_for_the_first { sent } else { again };
+        let (clock, _) = echoed.header.timestamps.unwrap();
         let mut late = Sent {
             header: header(5_000, 1_100, 20_000),
             payload: Vec::new(),
         };
         late.header.timestamps = Some((20, clock));
         flow.handle_segment(&segment(&late), 100, 20_000).unwrap();
-        assert_eq!(flow.wants_to_leave(0), reason);
+        assert_eq!(flow.due_fallback(0), reason);
     }
 }
 
-/// Story: in other systems, a window of 0 stalled a connection for ever, and a window that was nearly full got single
+/// Regression: in other systems, a window of 0 stalled a connection for ever, and a window that was nearly full got single
 /// bytes.
 #[test]
-fn the_peers_window_is_kept_and_not_filled_with_crumbs() {
+fn respects_peer_window_and_avoids_tiny_segments() {
     let mut flow = bypassed();
     let mut sent = 0;
     while let Some(outgoing) = flow.poll_segment(60_000, 0) {
@@ -507,33 +519,34 @@ fn the_peers_window_is_kept_and_not_filled_with_crumbs() {
     assert!((48_000..=50_000).contains(&sent), "{sent}");
 }
 
-/// Story: the first answer after a quiet moment was sent twice, and the acknowledgement of the first copy counted as a
+/// Regression: the first response after an idle period was sent twice, and the acknowledgement of the first copy counted as a
 /// loss. Windows uses no timestamps, so its sessions returned to the kernel.
 #[test]
-fn without_timestamps_one_repetition_proves_no_loss() {
-    for (repetitions, reason) in [(1, None), (2, Some(FallbackReason::Loss))] {
+fn without_timestamps_one_retransmission_proves_no_loss() {
+    for (retransmissions, reason) in [(1, None), (2, Some(FallbackReason::Loss))] {
         let mut saved = saved(1_000, 5_000);
-        saved.agreed.has_sack = true;
-        saved.agreed.has_timestamps = false;
-        let mut answer = Sent {
+        saved.negotiated.has_sack = true;
+        saved.negotiated.has_timestamps = false;
+        let mut response = Sent {
             header: header(5_000, 1_000, 0),
             payload: Vec::new(),
         };
-        answer.header.timestamps = None;
-        let mut flow = Flow::take(&saved, route(), &segment(&answer), 0).unwrap();
+        response.header.timestamps = None;
+        let mut flow = Flow::take_over(&saved, route(), &segment(&response), 0).unwrap();
         assert!(flow.poll_segment(100, 0).is_some());
-        for _ in 0..repetitions {
+        for _ in 0..retransmissions {
             let now = flow.next_deadline();
             flow.handle_time(now).unwrap();
             assert!(flow.poll_segment(100, now).is_some());
         }
-        answer.header.acknowledgement = 1_100;
-        flow.handle_segment(&segment(&answer), 100, 50_000).unwrap();
-        assert_eq!(flow.wants_to_leave(0), reason);
+        response.header.acknowledgement = 1_100;
+        flow.handle_segment(&segment(&response), 100, 50_000)
+            .unwrap();
+        assert_eq!(flow.due_fallback(0), reason);
     }
 }
 
-/// Story: a forged order whose acknowledgement number was 2^30 too low got into the book. The kernel drops such a
+/// Regression: a forged order whose acknowledgement number was 2^30 too low got into the book. The kernel drops such a
 /// segment (RFC 5961, section 5).
 #[test]
 fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
@@ -547,9 +560,9 @@ fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
         |it| it.acknowledgement = OLDEST - 1,
         |it| it.acknowledgement = OLDEST - (1 << 30),
         |it| it.acknowledgement += 1,
-        |it| (it.flags, it.acknowledgement) = (it.flags | FINISH, OLDEST - 1),
-        |it| (it.flags, it.sequence) = (RESET, it.sequence + 1),
-        |it| it.flags = super::frame::SYNCHRONISE,
+        |it| (it.flags, it.acknowledgement) = (it.flags | FIN, OLDEST - 1),
+        |it| (it.flags, it.sequence) = (RST, it.sequence + 1),
+        |it| it.flags = super::frame::SYN,
     ];
     for (case, forge) in cases.into_iter().enumerate() {
         let (mut flow, mut forged) = (bypassed(), segment(&order));
@@ -571,8 +584,8 @@ fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
 
 #[test]
 fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
-    // Sequence number, room, and the number of new bytes if the FIN is valid.
-    for (sequence, room, new) in [
+    // Sequence number, free space, and the number of new bytes if the FIN is valid.
+    for (sequence, space, new) in [
         (5_000, 50, Some(50)),
         (4_980, 30, Some(30)),
         (4_950, 0, Some(0)),
@@ -583,14 +596,14 @@ fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
             header: header(sequence, 1_000, 0),
             payload: (0..50).collect(),
         };
-        sent.header.flags |= FINISH;
+        sent.header.flags |= FIN;
         let (mut flow, fin) = (bypassed(), segment(&sent));
         assert_eq!(
-            flow.handle_segment(&fin, room, 1),
+            flow.handle_segment(&fin, space, 1),
             Err(FallbackReason::Finish)
         );
         let expected = new.map(|new| &sent.payload[50 - new..]);
-        assert_eq!(flow.handle_fin(&fin, room, 1), expected, "{sequence}");
+        assert_eq!(flow.handle_fin(&fin, space, 1), expected, "{sequence}");
         let consumed = new.map_or(0, |new| new as u32 + 1);
         assert_eq!(flow.save(1).receive_next, 5_000 + consumed, "{sequence}");
         let order = Sent {
@@ -602,7 +615,7 @@ fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
     }
 }
 
-/// Story: a client stopped reading while the fallback failed. Its segments advertised a zero window and were dropped, so
+/// Regression: a client stopped reading while the fallback failed. Its segments advertised a zero window and were dropped, so
 /// its FIN never came in order, and cancel-on-disconnect waited for the heartbeat timeout.
 #[test]
 fn a_segment_with_a_zero_window_is_processed_before_the_fallback() {
@@ -615,7 +628,7 @@ fn a_segment_with_a_zero_window_is_processed_before_the_fallback() {
     order.header.window = 0;
     let arrival = flow.handle_segment(&segment(&order), 50, 1).unwrap();
     assert_eq!((arrival.acknowledged, arrival.has_payload), (60, true));
-    assert_eq!(flow.wants_to_leave(1), Some(FallbackReason::ZeroWindow));
+    assert_eq!(flow.due_fallback(1), Some(FallbackReason::ZeroWindow));
     assert_eq!(flow.save(1).peer_window, 0);
     let ack = flow.poll_segment(500, 2_000).unwrap();
     assert_eq!((ack.length, ack.header.acknowledgement), (0, 5_050));
@@ -634,10 +647,10 @@ fn assert_only_acknowledged(sent: &Sent) {
         (ack.acknowledgement, ack.timestamps),
         (5_000, Some((79, 0)))
     );
-    assert_eq!(flow.wants_to_leave(1), None);
+    assert_eq!(flow.due_fallback(1), None);
 }
 
-/// Story: a segment with an old timestamp caused a fallback. The restored socket knew no timestamp yet, and accepted it.
+/// Regression: a segment with an old timestamp caused a fallback. The restored socket had no timestamp yet, and accepted it.
 #[test]
 fn a_segment_that_paws_rejects_changes_nothing() {
     let stale = |flags| Sent {
@@ -648,9 +661,9 @@ fn a_segment_that_paws_rejects_changes_nothing() {
         },
         payload: vec![1; 50],
     };
-    assert_only_acknowledged(&stale(ACKNOWLEDGE));
-    assert_only_acknowledged(&stale(ACKNOWLEDGE | FINISH));
-    let reset = bypassed().handle_segment(&segment(&stale(RESET)), 0, 1);
+    assert_only_acknowledged(&stale(ACK));
+    assert_only_acknowledged(&stale(ACK | FIN));
+    let reset = bypassed().handle_segment(&segment(&stale(RST)), 0, 1);
     assert_eq!(
         reset,
         Err(FallbackReason::Reset),
@@ -658,7 +671,7 @@ fn a_segment_that_paws_rejects_changes_nothing() {
     );
 }
 
-/// Story: a FIN below the next sequence number caused a fallback, with the reason that the client ends the connection.
+/// Regression: a FIN below the next sequence number caused a fallback, with the reason that the client ends the connection.
 #[test]
 fn an_old_fin_changes_nothing() {
     for (sequence, length) in [(4_999, 0), (4_800, 0), (4_949, 50)] {
@@ -666,7 +679,7 @@ fn an_old_fin_changes_nothing() {
             header: header(sequence, 1_000, 0),
             payload: vec![1; length],
         };
-        fin.header.flags |= FINISH;
+        fin.header.flags |= FIN;
         assert_only_acknowledged(&fin);
     }
 }

@@ -1,21 +1,21 @@
 //! Reads and writes frames as they are on the wire: Ethernet, IPv4, TCP.
 //!
-//! It reads only the usual frames, and says why another frame is unusual. It must never panic, whatever a frame
-//! contains.
+//! It parses only fast-path frames, and reports why any other frame is not one. It must never
+//! panic, whatever a frame contains.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
-/// Why a connection returns to the kernel, or was not taken.
+/// Why a connection falls back to the kernel, or was not taken over.
 #[derive(Copy, Clone, Eq, PartialEq, Ord, PartialOrd, Hash, Debug)]
 #[non_exhaustive]
 pub enum FallbackReason {
-    /// The frame is cut, has IP options, or a wrong checksum.
+    /// The frame is truncated, has IP options, or a wrong checksum.
     OddFrame,
-    /// The frame is a part of an IP packet.
+    /// The frame is an IP fragment.
     Fragment,
     /// A segment lacks timestamps although they were negotiated, or the reverse.
     UnknownOption,
-    /// The peer ends its side.
+    /// The peer sent a FIN.
     Finish,
     /// The peer resets the connection.
     Reset,
@@ -29,24 +29,24 @@ pub enum FallbackReason {
     NextHop,
     /// Bytes were lost on their way to the peer.
     Loss,
-    /// The peer did not answer bytes that were sent several times.
-    Silence,
-    /// Nothing came for a long time.
+    /// The peer did not acknowledge several retransmissions.
+    RetransmissionTimeout,
+    /// Nothing was received for a long time.
     Idle,
-    /// More bytes wait, or are transferred, than a quick session has.
+    /// The queued bytes or the throughput exceed the limits of a bypassed session.
     Heavy,
     /// The venue does not read from the connection for now.
     Paused,
     /// The connection is being closed.
     Closing,
-    /// An operator asked for it.
-    Asked,
+    /// An operator requested the fallback.
+    Requested,
     /// Frames no longer reach the rings of user space, or the BPF map cannot be changed.
     Ring,
-    /// The kernel itself had bytes on their way.
+    /// The kernel had bytes in flight.
     Busy,
     /// The round trip takes too long for the bypass to help.
-    Far,
+    LongRoundTrip,
     /// The two ends negotiated explicit congestion notification.
     Ecn,
     /// The connection has TCP timestamps in microseconds.
@@ -58,13 +58,13 @@ pub enum FallbackReason {
     /// This host rewrites the connection's destination, so its packets do not match the XDP program's map.
     Nat,
     /// The connection uses another NIC.
-    Elsewhere,
+    OtherNic,
     /// The connection uses IPv6.
     Ipv6,
-    /// User space carries as many connections as it may.
+    /// The limit of bypassed connections is reached.
     Full,
     /// The peer acknowledged nothing that user space sent.
-    Unreached,
+    Unreachable,
 }
 
 impl FallbackReason {
@@ -72,25 +72,25 @@ impl FallbackReason {
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
-            Self::OddFrame => "an odd frame",
-            Self::Fragment => "a fragment",
+            Self::OddFrame => "a malformed frame or IP options",
+            Self::Fragment => "an IP fragment",
             Self::UnknownOption => "TCP timestamps differ from the handshake",
-            Self::Finish => "the client ends the connection",
-            Self::Reset => "the client resets the connection",
+            Self::Finish => "the client closed the connection",
+            Self::Reset => "the client reset the connection",
             Self::OddFlags => "urgent data or a congestion signal",
             Self::Gap => "a segment is missing",
-            Self::ZeroWindow => "the client takes no more bytes",
+            Self::ZeroWindow => "the client advertised a zero window",
             Self::NextHop => "the next hop changed",
             Self::Loss => "frames were lost",
-            Self::Silence => "the client does not answer",
-            Self::Idle => "nothing came for a long time",
-            Self::Heavy => "too busy for a quick session",
-            Self::Paused => "the venue does not read it for now",
-            Self::Closing => "the venue ends the connection",
-            Self::Asked => "an operator asked",
+            Self::RetransmissionTimeout => "retransmissions timed out",
+            Self::Idle => "the connection was idle",
+            Self::Heavy => "its throughput is too high for the bypass",
+            Self::Paused => "the venue paused reading from it",
+            Self::Closing => "the venue is closing the connection",
+            Self::Requested => "an operator requested it",
             Self::Ring => "its packets no longer reach user space",
-            Self::Busy => "the kernel had bytes on their way",
-            Self::Far => "the client is far away",
+            Self::Busy => "the kernel had bytes in flight",
+            Self::LongRoundTrip => "the round-trip time is too long",
             Self::Ecn => "it negotiated ECN; set net.ipv4.tcp_ecn=0 on this host",
             Self::MicrosecondTimestamps => {
                 "it has microsecond timestamps; remove the feature tcp_usec_ts from its route"
@@ -98,19 +98,19 @@ impl FallbackReason {
             Self::Repair => "TCP_REPAIR failed; it needs CAP_NET_ADMIN",
             Self::Mtu => "it connected while the MTU was above 1500; set the NIC's MTU to 1500",
             Self::Nat => "this host redirects it (DNAT); connect to the listen address directly",
-            Self::Elsewhere => "it uses another network card",
+            Self::OtherNic => "it uses another NIC",
             Self::Ipv6 => "it uses IPv6",
-            Self::Full => "as many sessions as allowed have kernel bypass",
-            Self::Unreached => "no answer reached the client",
+            Self::Full => "network.bypass_sessions_max is reached",
+            Self::Unreachable => "no response reached the client",
         }
     }
 }
 
-pub(crate) const FINISH: u8 = 0x01;
-pub(crate) const SYNCHRONISE: u8 = 0x02;
-pub(crate) const RESET: u8 = 0x04;
-pub(crate) const PUSH: u8 = 0x08;
-pub(crate) const ACKNOWLEDGE: u8 = 0x10;
+pub(crate) const FIN: u8 = 0x01;
+pub(crate) const SYN: u8 = 0x02;
+pub(crate) const RST: u8 = 0x04;
+pub(crate) const PSH: u8 = 0x08;
+pub(crate) const ACK: u8 = 0x10;
 
 const ETHERNET_BYTES: usize = 14;
 const IP_BYTES: usize = 20;
@@ -181,7 +181,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
-/// A usual segment. Everything in it has been checked.
+/// A validated fast-path segment.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(crate) struct Segment<'a> {
     pub(crate) source_mac: [u8; 6],
@@ -191,25 +191,26 @@ pub(crate) struct Segment<'a> {
     pub(crate) flags: u8,
     /// The window as in the segment, not scaled.
     pub(crate) window: u16,
-    /// The peer's clock, and our clock as the peer last saw it.
+    /// `TSval` and `TSecr` (RFC 7323).
     pub(crate) timestamps: Option<(u32, u32)>,
     /// The first range in the peer's selective acknowledgement.
-    pub(crate) selective: Option<(u32, u32)>,
+    pub(crate) sack: Option<(u32, u32)>,
     pub(crate) payload: &'a [u8],
 }
 
-/// Why a frame could not be read as a usual segment.
+/// Why a frame could not be read as a fast-path segment.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(crate) enum Unusual {
-    /// It was damaged on its way, or forged. The kernel would drop it, too.
+    /// It was corrupted in transit, or forged. The kernel would drop it, too.
     Damaged,
     /// Only the kernel can handle it.
     ForKernel(FallbackReason),
 }
 
-/// Reads a usual frame. `is_unfinished_allowed`: on this NIC, a frame which was never on a real wire may have a
-/// checksum of only the addresses. (Virtual NICs leave the rest to hardware which they do not have.)
-pub(crate) fn read(frame: &[u8], is_unfinished_allowed: bool) -> Result<Segment<'_>, Unusual> {
+/// Parses a fast-path frame. `allows_partial_checksum`: on this NIC, a frame that was never on a
+/// physical wire may have a checksum of only the pseudo-header. (Virtual NICs offload the rest to
+/// hardware that they do not have.)
+pub(crate) fn read(frame: &[u8], allows_partial_checksum: bool) -> Result<Segment<'_>, Unusual> {
     let ip = frame.get(ETHERNET_BYTES..).ok_or(Unusual::Damaged)?;
     if ip.len() < IP_BYTES + TCP_BYTES {
         return Err(Unusual::Damaged);
@@ -229,16 +230,16 @@ pub(crate) fn read(frame: &[u8], is_unfinished_allowed: bool) -> Result<Segment<
     }
     let addresses = pseudo_sum(&ip[12..20], tcp.len());
     let is_finished = fold(sum(addresses, tcp)) == 0xffff;
-    let is_unfinished = is_unfinished_allowed && u16_at(tcp, 16) == fold(addresses);
+    let is_partial = allows_partial_checksum && u16_at(tcp, 16) == fold(addresses);
     let header = usize::from(tcp[12] >> 4) * 4;
-    let (Some(options), true) = (tcp.get(TCP_BYTES..header), is_finished || is_unfinished) else {
+    let (Some(options), true) = (tcp.get(TCP_BYTES..header), is_finished || is_partial) else {
         return Err(Unusual::Damaged);
     };
     if ip[1] & 3 == 3 {
         return Err(Unusual::ForKernel(FallbackReason::OddFlags));
     }
     // IP options are for the kernel, but the end of a connection must not depend on the fallback.
-    if ip_bytes > IP_BYTES && tcp[13] & (FINISH | RESET | SYNCHRONISE) == 0 {
+    if ip_bytes > IP_BYTES && tcp[13] & (FIN | RST | SYN) == 0 {
         return Err(Unusual::ForKernel(FallbackReason::OddFrame));
     }
     let options = read_options(options).map_err(Unusual::ForKernel)?;
@@ -250,7 +251,7 @@ pub(crate) fn read(frame: &[u8], is_unfinished_allowed: bool) -> Result<Segment<
         flags: tcp[13],
         window: u16_at(tcp, 14),
         timestamps: options.timestamps,
-        selective: options.selective,
+        sack: options.sack,
         payload: &tcp[header..],
     })
 }
@@ -271,7 +272,7 @@ fn mac_at(frame: &[u8], at: usize) -> [u8; 6] {
 #[derive(Default)]
 struct Options {
     timestamps: Option<(u32, u32)>,
-    selective: Option<(u32, u32)>,
+    sack: Option<(u32, u32)>,
 }
 
 fn read_options(mut rest: &[u8]) -> Result<Options, FallbackReason> {
@@ -287,7 +288,7 @@ fn read_options(mut rest: &[u8]) -> Result<Options, FallbackReason> {
         }
         match (kind, length) {
             (8, 10) => found.timestamps = Some((u32_at(rest, 2), u32_at(rest, 6))),
-            (5, 10 | 18 | 26 | 34) => found.selective = Some((u32_at(rest, 2), u32_at(rest, 6))),
+            (5, 10 | 18 | 26 | 34) => found.sack = Some((u32_at(rest, 2), u32_at(rest, 6))),
             // Padding, options of a SYN, and unknown options, which RFC 9293 (section 3.1) says to ignore.
             _ => {}
         }
@@ -315,7 +316,7 @@ pub(crate) struct Header {
     pub(crate) timestamps: Option<(u32, u32)>,
 }
 
-/// Writes a frame with `payload` (in two parts) to the start of `out` and returns its length. `out` must have room for
+/// Writes a frame with `payload` (in two parts) to the start of `out` and returns its length. `out` must be large enough for
 /// the payload and [`HEADERS_BYTES_MAX`].
 pub(crate) fn write(out: &mut [u8], route: &Route, header: &Header, payload: [&[u8]; 2]) -> usize {
     let options = if header.timestamps.is_some() {
@@ -372,7 +373,7 @@ fn write_ip(ip: &mut [u8], route: &Route, length: usize) {
     ip[10..12].copy_from_slice(&checksum.to_be_bytes());
 }
 
-/// Completes a checksum that a virtual NIC left unfinished, so that the kernel accepts the frame.
+/// Completes a partial checksum from a virtual NIC, so that the kernel accepts the frame.
 pub(crate) fn finish_checksum(frame: &mut [u8]) {
     let Some(ip) = frame.get_mut(ETHERNET_BYTES..) else {
         return;
@@ -393,7 +394,8 @@ pub(crate) fn finish_checksum(frame: &mut [u8]) {
     }
 }
 
-/// Gives a frame the right checksum of IP, and an unfinished one of TCP. Returns false if it is too short for them.
+/// Gives a frame a correct IP checksum and a partial TCP checksum. Returns false if it is too short
+/// for them.
 pub(crate) fn correct_checksums(frame: &mut [u8]) -> bool {
     let Some(ip) = frame.get_mut(ETHERNET_BYTES..) else {
         return false;
@@ -410,14 +412,14 @@ pub(crate) fn correct_checksums(frame: &mut [u8]) -> bool {
     true
 }
 
-/// The part of TCP's checksum that is not in the segment: both addresses, the protocol and the length.
+/// The sum of TCP's pseudo-header: both addresses, the protocol and the length.
 fn pseudo_sum(addresses: &[u8], length: usize) -> u64 {
     sum(6 + length as u64, addresses)
 }
 
 /// Adds `bytes` as big-endian words of 16 bits, without folding the last carries.
 ///
-/// The bytes are added in the order of this machine, and only the result is swapped, which gives the same (RFC 1071) in
+/// The bytes are added in native byte order, and only the result is swapped, which gives the same (RFC 1071) in
 /// fewer instructions.
 fn sum(start: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<4>();
@@ -457,7 +459,7 @@ pub(crate) mod tests {
     const HEADER: Header = Header {
         sequence: 0xffff_fff0,
         acknowledgement: 7,
-        flags: ACKNOWLEDGE | PUSH,
+        flags: ACK | PSH,
         window: 501,
         timestamps: Some((11, 12)),
     };
@@ -521,7 +523,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn frames_that_are_not_plain_are_for_the_kernel_and_damaged_ones_for_nobody() {
+    fn unusual_frames_go_to_the_kernel_and_corrupt_ones_are_dropped() {
         let order = written(&HEADER, [b"order", b""]);
         type Case = (usize, u8, FallbackReason);
         let cases: [Case; 3] = [
@@ -565,33 +567,33 @@ pub(crate) mod tests {
         frame
     }
 
-    /// Stories: while the fallback failed, a FIN or RST with an unknown option was ignored. A SYN with the usual options
+    /// Regressions: while the fallback failed, a FIN or RST with an unknown option was ignored. A SYN with the usual options
     /// got no challenge ACK, so a client needed seconds to reconnect from the same port.
     #[test]
     fn other_tcp_options_are_ignored() {
         let of_syn = [2, 4, 5, 180, 4, 2, 1, 3, 3, 7, 1, 1];
         for (flags, options) in [
-            (SYNCHRONISE, &of_syn[..]),
-            (FINISH | ACKNOWLEDGE, &[0xfd, 4, 0, 0]),
-            (RESET, &[0xfd, 4, 0, 0]),
-            (ACKNOWLEDGE, &[0xfd, 4, 0, 0]),
+            (SYN, &of_syn[..]),
+            (FIN | ACK, &[0xfd, 4, 0, 0]),
+            (RST, &[0xfd, 4, 0, 0]),
+            (ACK, &[0xfd, 4, 0, 0]),
         ] {
             let plain = with_options(flags, &[], &[]);
             let frame = with_options(flags, &[], options);
             assert_eq!(read(&frame, false), Ok(read(&plain, false).unwrap()));
         }
         for length in [0, 1, 17] {
-            let malformed = with_options(RESET, &[], &[0xfd, length, 1, 1]);
+            let malformed = with_options(RST, &[], &[0xfd, length, 1, 1]);
             let odd = Err(Unusual::ForKernel(FallbackReason::OddFrame));
             assert_eq!(read(&malformed, false), odd, "{length}");
         }
     }
 
-    /// Story: while the fallback failed, a FIN or RST with IP options was ignored.
+    /// Regression: while the fallback failed, a FIN or RST with IP options was ignored.
     #[test]
     fn ip_options_do_not_hide_the_end_of_a_connection() {
         const OPTIONS: [u8; 4] = [1, 1, 1, 0];
-        for flags in [FINISH | ACKNOWLEDGE, RESET, SYNCHRONISE] {
+        for flags in [FIN | ACK, RST, SYN] {
             let plain = with_options(flags, &[], &[]);
             let mut frame = with_options(flags, &OPTIONS, &[]);
             assert_eq!(read(&frame, false), Ok(read(&plain, false).unwrap()));
@@ -601,27 +603,27 @@ pub(crate) mod tests {
             frame[35] = 0;
             assert_eq!(read(&frame, false), Err(Unusual::Damaged));
         }
-        let order = with_options(ACKNOWLEDGE, &OPTIONS, &[]);
+        let order = with_options(ACK, &OPTIONS, &[]);
         assert_eq!(
             read(&order, false),
             Err(Unusual::ForKernel(FallbackReason::OddFrame))
         );
     }
 
-    /// Story: virtual NICs pass on frames whose checksum covers only the addresses. TCP failed while ping worked.
+    /// Regression: virtual NICs pass on frames whose checksum covers only the addresses. TCP failed while ping worked.
     #[test]
-    fn an_unfinished_checksum_is_accepted_where_it_may_be_and_finished_for_the_kernel() {
+    fn partial_checksum_is_accepted_if_allowed_and_completed_for_the_kernel() {
         let mut frame = written(&HEADER, [b"order", b"s"]);
         let whole = frame.clone();
         let length = frame.len() - 34;
-        let unfinished = fold(pseudo_sum(&frame[26..34], length));
-        frame[50..52].copy_from_slice(&unfinished.to_be_bytes());
+        let partial = fold(pseudo_sum(&frame[26..34], length));
+        frame[50..52].copy_from_slice(&partial.to_be_bytes());
         assert_eq!(read(&frame, false), Err(Unusual::Damaged));
         assert_eq!(read(&frame, true).unwrap().payload, b"orders");
         finish_checksum(&mut frame);
         assert_eq!(frame, whole);
         finish_checksum(&mut frame);
-        assert_eq!(frame, whole, "a finished one stays");
+        assert_eq!(frame, whole, "a complete checksum is unchanged");
     }
 
     #[test]

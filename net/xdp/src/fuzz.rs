@@ -6,7 +6,7 @@
 
 use crate::flow::Flow;
 use crate::frame::{self, Header, Route, Segment, Tuple};
-use crate::repair::{Agreed, Saved, Scale};
+use crate::repair::{Negotiated, Saved, Scale};
 
 /// Reads any bytes as a frame. Almost no random input has the right checksums, so they are also corrected.
 pub fn check_frame(data: &[u8]) {
@@ -41,7 +41,7 @@ fn read_and_write(data: &[u8]) {
     let length = frame::write(&mut out, &route, &header, [segment.payload, b""]);
     let again = frame::read(&out[..length], false);
     let expected = Segment {
-        selective: None,
+        sack: None,
         ..segment
     };
     assert_eq!(again, Ok(expected));
@@ -59,7 +59,7 @@ pub fn frames() -> Vec<Vec<u8>> {
         let header = Header {
             sequence: 7,
             acknowledgement: u32::MAX,
-            flags: frame::ACKNOWLEDGE,
+            flags: frame::ACK,
             window: 500,
             timestamps,
         };
@@ -106,7 +106,7 @@ struct Checked {
     /// The next byte from the peer, and the first byte that the peer has not acknowledged.
     receive_next: u32,
     send_first: u32,
-    /// Number of bytes in the out buffer.
+    /// Number of bytes in the send buffer.
     queued: usize,
     has_timestamps: bool,
     now: u64,
@@ -125,7 +125,7 @@ pub fn check_flow(data: &[u8]) {
         own_window: 60_000,
         clock: u32::MAX - 5,
         payload_bytes_max: if options & 16 != 0 { 1_448 } else { 90 },
-        agreed: Agreed {
+        negotiated: Negotiated {
             has_timestamps,
             has_sack: options & 2 != 0,
             window_scale: (options & 4 != 0).then_some(Scale { peer: 7, own: 9 }),
@@ -138,7 +138,7 @@ pub fn check_flow(data: &[u8]) {
         tuple: Tuple([0; 12]),
     };
     let first = plain(theirs, ours, has_timestamps.then_some((0, 0)), b"");
-    let flow = Flow::take(&saved, route, &first, 0).expect("it continues the connection");
+    let flow = Flow::take_over(&saved, route, &first, 0).expect("it continues the connection");
     let mut checked = Checked {
         flow,
         receive_next: theirs,
@@ -176,10 +176,10 @@ fn plain(
         own_mac: MACS[0],
         sequence,
         acknowledgement,
-        flags: frame::ACKNOWLEDGE,
+        flags: frame::ACK,
         window: 500,
         timestamps,
-        selective: None,
+        sack: None,
         payload,
     }
 }
@@ -208,8 +208,8 @@ impl Checked {
             assert!(sent.offset + sent.length <= self.queued);
             assert_eq!(sent.header.acknowledgement, self.receive_next);
             let is_new = sent.length > 0;
-            let place = self.send_first.wrapping_add(sent.offset as u32);
-            assert!(!is_new || sent.header.sequence == place);
+            let expected = self.send_first.wrapping_add(sent.offset as u32);
+            assert!(!is_new || sent.header.sequence == expected);
         }
         panic!("it never stops sending");
     }
@@ -233,13 +233,13 @@ impl Checked {
             2 => segment.timestamps = Some((script.difference(), clock)),
             3 => {
                 let end = acknowledgement.wrapping_add(script.difference());
-                segment.selective = Some((acknowledgement, end));
+                segment.sack = Some((acknowledgement, end));
             }
             _ => {}
         }
         let before = format!("{:?}", self.flow);
-        let room = 200;
-        match self.flow.handle_segment(&segment, room, self.now) {
+        let space = 200;
+        match self.flow.handle_segment(&segment, space, self.now) {
             Err(_) => {
                 assert_eq!(
                     format!("{:?}", self.flow),
@@ -255,7 +255,7 @@ impl Checked {
                 self.send_first = self.send_first.wrapping_add(count);
                 if arrival.has_payload {
                     assert_eq!(segment.sequence, self.receive_next, "once and in order");
-                    assert!(segment.payload.len() <= room);
+                    assert!(segment.payload.len() <= space);
                     let length = segment.payload.len() as u32;
                     self.receive_next = self.receive_next.wrapping_add(length);
                 }

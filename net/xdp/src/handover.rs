@@ -1,7 +1,8 @@
-//! Moves connections between the kernel and user space: lists them, takes them, returns them.
+//! Moves connections between the kernel and user space: registration in the XDP map, takeover and
+//! fallback.
 
 use crate::arrivals::{Held, LIGHT_BYTES_MAX};
-use crate::data_path::{DataPath, Entry, PathStatus, REVIEWED, ROUND_TRIP_US_MAX, State};
+use crate::data_path::{DataPath, Entry, PathStatus, ROUND_TRIP_US_MAX, SCAN_BATCH, State};
 use crate::flow::{Flow, Outgoing};
 use crate::frame::{self, FallbackReason, Header, Route, Segment, Tuple, Unusual};
 use crate::queue::Queue;
@@ -11,22 +12,22 @@ use lockstep_net::lending::{Lender, Phase};
 use lockstep_net::{CloseReason, Connections};
 
 /// If a connection cannot return to the kernel, the next attempt comes after this time.
-const RETURN_AGAIN_US: u64 = 100_000;
+const FALLBACK_RETRY_US: u64 = 100_000;
 /// The MSS for an MTU of 1,500. The kernel drops packets that do not fit into a frame of the receive ring.
 const MSS_MAX: u32 = 1_460;
 
 impl DataPath {
-    /// Checks some members: which may be listed, which are gone, which have been silent for long.
-    pub(crate) fn review<D: Lender>(&mut self, driver: &mut D) {
-        while let Some((index, label)) = driver.parts().0.next_welcomed() {
+    /// Scans some logged-in connections for those that can be registered, have closed, or are idle.
+    pub(crate) fn scan<D: Lender>(&mut self, driver: &mut D) {
+        while let Some((index, label)) = driver.parts().0.next_eligible() {
             self.entries[index as usize].label = label;
-            self.welcome(driver, index);
+            self.add_eligible(driver, index);
         }
-        for _ in 0..REVIEWED.min(self.logged_in.len()) {
-            let position = self.review_next % self.logged_in.len();
+        for _ in 0..SCAN_BATCH.min(self.logged_in.len()) {
+            let position = self.scan_next % self.logged_in.len();
             let index = self.logged_in[position];
             if self.is_gone(driver, index) {
-                self.unlist(index);
+                self.unregister(index);
                 self.entries[index as usize].is_logged_in = false;
                 self.logged_in.swap_remove(position);
                 if self.logged_in.is_empty() {
@@ -34,7 +35,7 @@ impl DataPath {
                 }
                 continue;
             }
-            self.review_next = position + 1;
+            self.scan_next = position + 1;
             self.consider(driver, index);
         }
     }
@@ -44,15 +45,18 @@ impl DataPath {
         let connections = driver.parts().0;
         let is_other = connections.phase(index) == Phase::Free
             || connections.id(index).generation() != entry.generation;
-        debug_assert!(!is_other || entry.flow.is_none(), "its end gives it back");
+        debug_assert!(
+            !is_other || entry.flow.is_none(),
+            "a connection falls back before it closes"
+        );
         is_other
     }
 
-    /// Adds a connection that user space may carry.
-    fn welcome<D: Lender>(&mut self, driver: &mut D, index: u32) {
-        // The last connection of this slot may still be listed.
+    /// Adds a connection that is eligible for bypass.
+    fn add_eligible<D: Lender>(&mut self, driver: &mut D, index: u32) {
+        // The last connection of this slot may still be registered.
         if self.is_gone(driver, index) {
-            self.unlist(index);
+            self.unregister(index);
         }
         let generation = driver.parts().0.id(index).generation();
         let entry = &mut self.entries[index as usize];
@@ -64,7 +68,7 @@ impl DataPath {
             entry.out_of_order = 0;
             entry.round_trip_us = u32::MAX;
             if self.is_off {
-                self.stays(index, FallbackReason::Asked);
+                self.record_fallback_reason(index, FallbackReason::Requested);
             }
         }
         let entry = &mut self.entries[index as usize];
@@ -74,7 +78,7 @@ impl DataPath {
         self.consider(driver, index);
     }
 
-    /// Lists a connection that user space may take, or returns one that has been silent for long.
+    /// Registers an eligible connection, or makes an idle one fall back.
     fn consider<D: Lender>(&mut self, driver: &mut D, index: u32) {
         let now = self.now;
         let entry = &mut self.entries[index as usize];
@@ -84,22 +88,22 @@ impl DataPath {
                 return;
             }
             (State::Bypassed, _) => return self.check_bypassed(driver, index),
-            (State::Listed, _) => return self.check_listed(driver, index),
-            (State::Kernel, _) if entry.backoff.may_leave(now) => {}
+            (State::Registered, _) => return self.check_registered(driver, index),
+            (State::Kernel, _) if entry.backoff.may_take_over(now) => {}
             _ => return,
         }
         if self.is_full() {
-            return self.stays(index, FallbackReason::Full);
+            return self.record_fallback_reason(index, FallbackReason::Full);
         }
         let connections = driver.parts().0;
         if connections.phase(index) != Phase::Open
             || connections.is_paused(index)
-            || !self.changes.take(now)
+            || !self.limiter.take(now)
         {
             return;
         }
-        if let Err(reason) = self.list(driver, index) {
-            self.stays(index, reason);
+        if let Err(reason) = self.register(driver, index) {
+            self.record_fallback_reason(index, reason);
         }
     }
 
@@ -108,13 +112,13 @@ impl DataPath {
     }
 
     /// Records why the kernel keeps the connection.
-    fn stays(&mut self, index: u32, reason: FallbackReason) {
+    fn record_fallback_reason(&mut self, index: u32, reason: FallbackReason) {
         let entry = &mut self.entries[index as usize];
         entry.reason = Some(reason);
-        entry.backoff.came_back(reason, self.now);
+        entry.backoff.record_fallback(reason, self.now);
     }
 
-    fn list<D: Lender>(&mut self, driver: &mut D, index: u32) -> Result<(), FallbackReason> {
+    fn register<D: Lender>(&mut self, driver: &mut D, index: u32) -> Result<(), FallbackReason> {
         let stream = driver
             .socket(index)
             .as_ref()
@@ -144,7 +148,7 @@ impl DataPath {
             .route(own, peer)
             .map_err(|_| FallbackReason::Busy)?;
         if nic != self.nic.index {
-            return Err(FallbackReason::Elsewhere);
+            return Err(FallbackReason::OtherNic);
         }
         let next_hop = self.routes.hardware_address(&self.nic.name, hop);
         entry.next_hop = next_hop.ok_or(FallbackReason::Busy)?;
@@ -155,13 +159,13 @@ impl DataPath {
             .insert(&entry.tuple.0, index)
             .map_err(|_| FallbackReason::Ring)?;
         self.by_tuple.insert(entry.tuple, index);
-        entry.state = State::Listed;
+        entry.state = State::Registered;
         entry.passed = 0;
         Ok(())
     }
 
-    /// Asks the kernel again where it sends the frames of a connection whose peer does not answer. Perhaps another router
-    /// has the next hop's address now.
+    /// Looks up the next hop again for a connection whose peer sends no ACK. Another router may
+    /// have its address now.
     pub(crate) fn refresh_route<D: Lender>(&mut self, driver: &mut D, index: u32) {
         let entry = &mut self.entries[index as usize];
         let (peer, own) = entry.tuple.hosts();
@@ -169,7 +173,7 @@ impl DataPath {
             return;
         };
         if nic != self.nic.index {
-            self.fall_back_soon(driver, index, FallbackReason::Elsewhere);
+            self.fall_back_soon(driver, index, FallbackReason::OtherNic);
             return;
         }
         let next_hop = self.routes.hardware_address(&self.nic.name, hop);
@@ -178,11 +182,11 @@ impl DataPath {
         }
     }
 
-    /// Notices that the requests of a listed connection arrive through another NIC. Otherwise an operator would
-    /// never learn why the kernel has it.
-    fn check_listed<D: Lender>(&mut self, driver: &mut D, index: u32) {
+    /// Detects that the requests of a registered connection arrive through another NIC, so that an
+    /// operator can see why it is not bypassed.
+    fn check_registered<D: Lender>(&mut self, driver: &mut D, index: u32) {
         const CHECK_US: u64 = 1_000_000;
-        /// Some may have been on their way when the connection was listed.
+        /// Some may have been in flight when the connection was registered.
         const SEGMENTS_MAX: u32 = 2;
         let entry = &mut self.entries[index as usize];
         if self.now < entry.checked_at + CHECK_US {
@@ -193,15 +197,15 @@ impl DataPath {
         let Some(Ok(info)) = info else { return };
         let arrived = info.data_segments.wrapping_sub(entry.data_segments);
         if arrived > entry.passed + SEGMENTS_MAX {
-            self.unlist(index);
-            self.stays(index, FallbackReason::Elsewhere);
+            self.unregister(index);
+            self.record_fallback_reason(index, FallbackReason::OtherNic);
         }
     }
 
-    /// Notices that requests of a connection in user space reach the kernel instead: the NIC has more receive queues than
+    /// Detects that requests of a connection in user space reach the kernel instead: the NIC has more receive queues than
     /// at the start, or its driver was loaded again. The kernel's held socket drops them.
     ///
-    /// Also notices that the held socket was closed from outside, as with `ss -K`.
+    /// Also detects that the held socket was closed from outside, as with `ss -K`.
     fn check_bypassed<D: Lender>(&mut self, driver: &mut D, index: u32) {
         const CHECK_US: u64 = 200_000;
         let entry = &mut self.entries[index as usize];
@@ -219,21 +223,21 @@ impl DataPath {
         }
     }
 
-    /// Counts a frame without bytes. Acknowledgements for a listed connection pass through user space. So a connection
-    /// that receives much and sends little should stay with the kernel only.
-    pub(crate) fn passed(&mut self, index: u32) {
+    /// Counts a frame without payload. ACKs for a registered connection pass through user space, so
+    /// a connection that receives much and sends little should stay with the kernel.
+    pub(crate) fn count_pure_ack(&mut self, index: u32) {
         const PASSED_MAX: u32 = 16;
         let entry = &mut self.entries[index as usize];
         entry.passed += 1;
         if entry.passed > PASSED_MAX {
-            self.unlist(index);
-            self.stays(index, FallbackReason::Busy);
+            self.unregister(index);
+            self.record_fallback_reason(index, FallbackReason::Busy);
         }
     }
 
     /// Sends the connection's frames to the kernel from now on. Frames that are already in our ring are passed on when
     /// they are read.
-    pub(crate) fn unlist(&mut self, index: u32) {
+    pub(crate) fn unregister(&mut self, index: u32) {
         let entry = &mut self.entries[index as usize];
         if entry.state == State::Kernel {
             return;
@@ -249,25 +253,25 @@ impl DataPath {
     }
 
     /// Takes the connection from the kernel. `held` is its next frame, which the kernel has not seen.
-    pub(crate) fn take<D: Lender>(
+    pub(crate) fn take_over<D: Lender>(
         &mut self,
         driver: &mut D,
         held: &Held,
     ) -> Result<(), FallbackReason> {
         let index = held.index;
-        // More may be listed, because only some of the sessions send something.
+        // More may be registered, because only some of the sessions send something.
         if self.is_full() {
             return Err(FallbackReason::Full);
         }
         if driver.parts().0.phase(index) != Phase::Open {
             return Err(FallbackReason::Closing);
         }
-        if !driver.lets_go(index) {
+        if !driver.try_release(index) {
             return Err(FallbackReason::Busy);
         }
         let bytes = self.queues[held.queue].bytes(&held.received);
         let segment =
-            frame::read(bytes, self.is_unfinished_allowed).map_err(|error| match error {
+            frame::read(bytes, self.allows_partial_checksum).map_err(|error| match error {
                 Unusual::Damaged => FallbackReason::OddFrame,
                 Unusual::ForKernel(reason) => reason,
             })?;
@@ -285,8 +289,8 @@ impl DataPath {
         let mut info = repair::info(stream).map_err(|_| FallbackReason::Closing)?;
         entry.check(&info)?;
         if info.is_sending {
-            // The client has the last answer, and says so in this frame only. If the kernel did not learn it, its held
-            // socket would repeat this answer for minutes.
+            // Only this frame acknowledges the last response. Unless the kernel gets the ACK, its
+            // held socket would retransmit that response for minutes.
             let (acknowledgement, length) = acknowledgement(&segment, &route);
             let handed_over = self.returned.inject(&acknowledgement[..length]);
             handed_over.map_err(|_| FallbackReason::Busy)?;
@@ -295,16 +299,17 @@ impl DataPath {
                 return Err(FallbackReason::Busy);
             }
         }
-        // The kernel may keep a later segment, and then we could not tell the peer what is missing.
+        // The kernel may hold an out-of-order segment, which user space could not report to the
+        // peer.
         if std::mem::replace(&mut entry.out_of_order, info.out_of_order) != info.out_of_order {
             return Err(FallbackReason::Gap);
         }
         let saved = repair::hold(stream, &info)
             .map_err(|_| FallbackReason::Repair)?
             .ok_or(FallbackReason::Busy)?;
-        match Flow::take(&saved, route, &segment, self.now) {
+        match Flow::take_over(&saved, route, &segment, self.now) {
             Ok(mut flow) => {
-                flow.is_heard = self.is_heard;
+                flow.has_seen_ack = self.has_seen_ack;
                 self.watcher
                     .record(index, self.nic.index, &route, flow.sequences());
                 entry.flow = Some(flow);
@@ -316,42 +321,49 @@ impl DataPath {
         }
         entry.state = State::Bypassed;
         entry.data_segments = info.data_segments;
-        entry.returning = None;
-        entry.return_at = 0;
-        entry.backoff.left(self.now);
+        entry.pending_fallback = None;
+        entry.fallback_at = 0;
+        entry.backoff.record_takeover(self.now);
         self.stats.taken += 1;
         self.stats.bypassed += 1;
         Ok(())
     }
 
     /// Leaves a connection with the kernel that user space was about to take.
-    pub(crate) fn stay<D: Lender>(&mut self, driver: &mut D, index: u32, reason: FallbackReason) {
-        self.unlist(index);
-        self.stays(index, reason);
+    pub(crate) fn cancel_takeover<D: Lender>(
+        &mut self,
+        driver: &mut D,
+        index: u32,
+        reason: FallbackReason,
+    ) {
+        self.unregister(index);
+        self.record_fallback_reason(index, reason);
         driver.parts().0.lend(index, false);
         driver.take_back(index, false);
     }
 
     /// Returns a connection to the kernel in this duty cycle if there is time, otherwise in one of the next. Until then,
-    /// user space goes on. Returns whether the kernel has it.
+    /// user space continues. Returns whether the kernel has it.
     pub(crate) fn fall_back_soon<D: Lender>(
         &mut self,
         driver: &mut D,
         index: u32,
         reason: FallbackReason,
     ) -> bool {
-        if self.changes_left > 0 && self.fall_back(driver, index, reason) {
+        if self.handovers_left > 0 && self.fall_back(driver, index, reason) {
             return true;
         }
-        self.entries[index as usize].returning.get_or_insert(reason);
-        self.watch_time(index);
+        self.entries[index as usize]
+            .pending_fallback
+            .get_or_insert(reason);
+        self.arm_timer(index);
         false
     }
 
     /// Returns a connection to the kernel, which continues it with everything that waited in user space.
     ///
     /// Returns false if the kernel cannot take it, for example because it has no route to the client for a moment. Then
-    /// user space goes on, and the next attempt follows later. The kernel would not end such a connection either.
+    /// user space continues, and the next attempt follows later. The kernel would not end such a connection either.
     /// A connection that is being aborted, or whose driver ends, is reset instead.
     pub(crate) fn fall_back<D: Lender>(
         &mut self,
@@ -364,10 +376,10 @@ impl DataPath {
         let (Some(flow), Some(addresses)) = (&mut entry.flow, entry.addresses) else {
             return true;
         };
-        if self.now < entry.return_at && !is_last_chance {
+        if self.now < entry.fallback_at && !is_last_chance {
             return false;
         }
-        self.changes_left = self.changes_left.saturating_sub(1);
+        self.handovers_left = self.handovers_left.saturating_sub(1);
         let connections = driver.parts().0;
         let mut send = |segment: Outgoing, route: &Route, connections: &Connections| {
             let payload = connections.out_bytes(index, segment.offset, segment.length);
@@ -379,13 +391,13 @@ impl DataPath {
             });
             queue.kick();
         };
-        if let Some(last) = flow.poll_farewell(self.now) {
+        if let Some(last) = flow.poll_final_segment(self.now) {
             send(last, &flow.route, connections);
         }
         // An operator's request must outlast the reasons that arise while the fallback fails.
         let reason = entry
-            .returning
-            .filter(|&it| it == FallbackReason::Asked)
+            .pending_fallback
+            .filter(|&it| it == FallbackReason::Requested)
             .unwrap_or(reason);
         let (saved, sent) = (flow.save(self.now), flow.in_flight());
         let held = driver.socket(index).take();
@@ -409,12 +421,12 @@ impl DataPath {
                 self.stats.fallbacks_failed += 1;
                 self.stats.last_failure = Some((entry.label, error));
                 if !is_last_chance {
-                    entry.returning = Some(reason);
-                    entry.return_at = self.now + RETURN_AGAIN_US;
-                    self.watch_time(index);
+                    entry.pending_fallback = Some(reason);
+                    entry.fallback_at = self.now + FALLBACK_RETRY_US;
+                    self.arm_timer(index);
                     return false;
                 }
-                // The held socket closes silently, so user space must tell the client.
+                // The held socket closes silently, so user space must send the RST.
                 let connections = driver.parts().0;
                 if connections.close_reason(index) != Some(CloseReason::Reset) {
                     send(flow.reset(self.now), &flow.route, connections);
@@ -423,14 +435,14 @@ impl DataPath {
             }
         };
         entry.flow = None;
-        entry.returning = None;
+        entry.pending_fallback = None;
         let connections = driver.parts().0;
         connections.lend(index, false);
         if error.is_none() && sent > 0 {
             connections.sent(index, sent);
         }
-        self.unlist(index);
-        self.stays(index, reason);
+        self.unregister(index);
+        self.record_fallback_reason(index, reason);
         self.stats.bypassed -= 1;
         driver.take_back(index, true);
         if let Some(error) = error {
@@ -442,7 +454,7 @@ impl DataPath {
         true
     }
 
-    /// Returns every connection at once, because the driver ends or its owner asks for it.
+    /// Returns every connection at once, because the driver ends or its owner requests it.
     pub(crate) fn fall_back_all<D: Lender>(&mut self, driver: &mut D, reason: FallbackReason) {
         self.is_ending = reason == FallbackReason::Closing;
         for index in 0..self.entries.len() as u32 {
@@ -462,12 +474,12 @@ impl DataPath {
             State::Bypassed => {
                 self.fall_back(driver, index, reason);
             }
-            State::Leaving => self.stay(driver, index, reason),
-            State::Listed => {
-                self.unlist(index);
-                self.stays(index, reason);
+            State::TakingOver => self.cancel_takeover(driver, index, reason),
+            State::Registered => {
+                self.unregister(index);
+                self.record_fallback_reason(index, reason);
             }
-            State::Kernel => self.stays(index, reason),
+            State::Kernel => self.record_fallback_reason(index, reason),
         }
     }
 }
@@ -479,8 +491,8 @@ impl DataPath {
             None => &mut self.entries[..],
         };
         for entry in chosen {
-            entry.backoff.forgive();
-            entry.returning = None;
+            entry.backoff.reset();
+            entry.pending_fallback = None;
         }
     }
 
@@ -511,12 +523,12 @@ impl DataPath {
             match (command, entry.state) {
                 (BypassCommand::Enable(_), _) => self.enable_bypass(Some(index)),
                 (_, State::Bypassed) => {
-                    self.entries[index as usize].returning = Some(FallbackReason::Asked);
-                    let is_back = self.fall_back_soon(driver, index, FallbackReason::Asked);
-                    // If the kernel cannot take it now, the answer shows this.
-                    is_done &= is_back || self.entries[index as usize].return_at > self.now;
+                    self.entries[index as usize].pending_fallback = Some(FallbackReason::Requested);
+                    let is_back = self.fall_back_soon(driver, index, FallbackReason::Requested);
+                    // If the kernel cannot take it now, the response shows this.
+                    is_done &= is_back || self.entries[index as usize].fallback_at > self.now;
                 }
-                _ => self.fall_back_one(driver, index, FallbackReason::Asked),
+                _ => self.fall_back_one(driver, index, FallbackReason::Requested),
             }
         }
         if is_done {
@@ -528,8 +540,8 @@ impl DataPath {
     fn describe<D: Lender>(&self, driver: &mut D, view: &mut BypassView) {
         view.stats = self.stats;
         view.frames_lost = self.queues.iter().map(Queue::lost).sum();
-        let room = view.sessions.capacity();
-        for &index in self.logged_in.iter().take(room) {
+        let space = view.sessions.capacity();
+        for &index in self.logged_in.iter().take(space) {
             if !self.is_gone(driver, index) {
                 let label = self.entries[index as usize].label;
                 view.sessions.push((label, self.path_status(index)));
@@ -547,7 +559,7 @@ impl DataPath {
 }
 
 impl Entry {
-    /// Checks whether user space can carry this connection, and whether it gains by it.
+    /// Checks whether this connection can be bypassed, and whether it would benefit.
     fn check(&mut self, info: &Info) -> Result<(), FallbackReason> {
         if !info.is_established {
             return Err(FallbackReason::Closing);
@@ -565,7 +577,7 @@ impl Entry {
         // A new socket has measured nothing, and later perhaps only how long a quiet client delays its acknowledgements.
         self.round_trip_us = self.round_trip_us.min(info.round_trip_us);
         if self.round_trip_us > ROUND_TRIP_US_MAX && self.round_trip_us != u32::MAX {
-            return Err(FallbackReason::Far);
+            return Err(FallbackReason::LongRoundTrip);
         }
         Ok(())
     }
@@ -584,7 +596,7 @@ fn acknowledgement(
     let header = Header {
         sequence: segment.sequence,
         acknowledgement: segment.acknowledgement,
-        flags: frame::ACKNOWLEDGE,
+        flags: frame::ACK,
         window: segment.window,
         timestamps: segment.timestamps,
     };
@@ -597,11 +609,11 @@ fn acknowledgement(
 mod tests {
     use super::*;
 
-    /// Story: each return gives a connection a new socket, which has not measured a round trip. The largest possible
-    /// number stood for "not measured", so the client counted as far away. Later the only sample was the time for which
-    /// a quiet client delays its acknowledgements, and its session stayed with the kernel for good.
+    /// Regression: each fallback creates a socket without an RTT sample. `u32::MAX` stood for "not
+    /// measured", so the RTT counted as too long. Later the only sample was an idle client's
+    /// delayed ACK, and its session stayed with the kernel permanently.
     #[test]
-    fn a_near_client_stays_near_when_its_socket_is_new() {
+    fn minimum_rtt_survives_a_new_socket() {
         let (mut near, mut far) = (Entry::new(), Entry::new());
         let measured = |round_trip_us| Info {
             is_established: true,
@@ -611,6 +623,9 @@ mod tests {
         for round_trip_us in [u32::MAX, 80, u32::MAX, 40_000] {
             assert_eq!(near.check(&measured(round_trip_us)), Ok(()));
         }
-        assert_eq!(far.check(&measured(40_000)), Err(FallbackReason::Far));
+        assert_eq!(
+            far.check(&measured(40_000)),
+            Err(FallbackReason::LongRoundTrip)
+        );
     }
 }

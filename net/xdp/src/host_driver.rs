@@ -14,18 +14,18 @@ use crate::driver::BypassDriver;
 use crate::preflight::require_bypass;
 use crate::requests::BypassRequests;
 
-/// Which connections the bypass may carry, and on which NIC.
+/// Which connections may be bypassed, and on which NIC.
 #[derive(Clone, Debug)]
 pub struct BypassSetup {
     /// The NIC, as `ip link` shows it.
     pub nic: String,
     /// Where clients will connect, if it is known. The preflight check tests this address and port.
     pub listen: Option<SocketAddr>,
-    /// True for every connection. Otherwise only those that [`Connections::let_bypass`] names.
+    /// True for every connection. Otherwise only those that [`Connections::allow_bypass`] names.
     pub bypasses_all: bool,
-    /// Highest number of connections that user space carries at the same time.
+    /// Highest number of connections that are bypassed at the same time.
     pub bypassed_max: u32,
-    /// Lets other threads ask about the bypass.
+    /// Lets other threads query and control the bypass.
     pub requests: BypassRequests,
 }
 
@@ -98,7 +98,7 @@ impl HostDriver {
         }
     }
 
-    /// Allows the bypass to carry one connection, or all of them, again.
+    /// Makes one connection, or all of them, eligible for bypass again.
     pub fn enable_bypass(&mut self, connection: Option<ConnectionId>) {
         match self {
             Self::IoUringBypass(driver) => driver.enable_bypass(connection),
@@ -107,7 +107,7 @@ impl HostDriver {
         }
     }
 
-    /// Whether the kernel or the bypass carries the connection. `None` if the bypass is off.
+    /// Whether the kernel or the bypass serves the connection. `None` if the bypass is off.
     pub fn path_status(&mut self, connection: ConnectionId) -> Option<PathStatus> {
         match self {
             Self::IoUringBypass(driver) => driver.path_status(connection),

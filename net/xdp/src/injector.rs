@@ -2,7 +2,7 @@
 //!
 //! A raw socket sends the IP packet, with the peer as its source, to our own address. It returns over the loopback
 //! device, and the kernel's TCP accepts it. Checkpointing tools end connections in the same way. So the kernel handles
-//! everything that user space does not support, without waiting for the peer to send it again.
+//! everything that user space does not support, without waiting for the peer to retransmit it.
 
 use std::io;
 use std::net::SocketAddrV4;

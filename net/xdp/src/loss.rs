@@ -1,4 +1,4 @@
-//! Loses some of the packets of a NIC, to show and test that connections survive it.
+//! Injects packet loss on a NIC, for demos and tests.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,13 +14,13 @@ pub struct PacketLoss {
 }
 
 impl PacketLoss {
-    /// Loses `lost` of 1,000,000 packets of `NIC`. Needs Linux 6.6 and the same rights as the bypass.
+    /// Loses `lost` of 1,000,000 packets of `nic`. Needs Linux 6.6 and the same rights as the bypass.
     ///
     /// # Errors
     /// The error of the system, for example if there is no such NIC.
     pub fn new(nic: &str, lost: u32) -> io::Result<Self> {
         let nic = Nic::named(nic)?;
-        let program = Program::load(ProgramKind::Scheduler, &program::lose_some(lost))?;
+        let program = Program::load(ProgramKind::Scheduler, &program::random_drop(lost))?;
         Ok(Self {
             attached: program.attach_both_ways(nic.index)?.into(),
         })

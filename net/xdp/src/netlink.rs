@@ -1,4 +1,4 @@
-//! Asks the kernel about a NIC over netlink: its kind, the attached XDP program, and what its driver supports.
+//! Queries a NIC over netlink: its kind, the attached XDP program, and what its driver supports.
 //! It never changes a setting.
 //!
 //! ```text
@@ -20,8 +20,8 @@ const GENERIC: Option<Protocol> = Some(rustix::net::netlink::GENERIC);
 const REQUEST: u16 = 1;
 const ERROR: u16 = 2;
 const HEADER_BYTES: usize = 16;
-/// Longest answer. A NIC with many virtual functions describes each of them.
-const ANSWER_BYTES_MAX: usize = 256 * 1024;
+/// Longest response. A NIC with many virtual functions describes each of them.
+const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 
 /// The properties of a NIC that only netlink shows.
 #[derive(Clone, Eq, PartialEq, Debug, Default)]
@@ -30,7 +30,7 @@ pub(crate) struct Link {
     pub(crate) kind: String,
     /// True if the NIC is a part of a bond or a bridge.
     pub(crate) has_master: bool,
-    /// Number of the attached XDP program.
+    /// Id of the attached XDP program.
     pub(crate) program: Option<u32>,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct XdpSupport {
     pub(crate) is_zero_copy: bool,
 }
 
-/// Reads the properties of the NIC with this number.
+/// Reads the properties of the NIC with this index.
 pub(crate) fn link(index: u32) -> io::Result<Link> {
     const GET_LINK: u16 = 18;
     const MASTER: u16 = 10;
@@ -52,9 +52,9 @@ pub(crate) fn link(index: u32) -> io::Result<Link> {
     const FIXED_BYTES: usize = 16;
     let mut fixed = [0; FIXED_BYTES];
     fixed[4..8].copy_from_slice(&index.to_ne_bytes());
-    let answer = ask(ROUTE, GET_LINK, &fixed, None)?;
+    let response = query(ROUTE, GET_LINK, &fixed, None)?;
     let mut link = Link::default();
-    for (kind, value) in Attributes(answer.get(FIXED_BYTES..).unwrap_or_default()) {
+    for (kind, value) in Attributes(response.get(FIXED_BYTES..).unwrap_or_default()) {
         match kind {
             MASTER => link.has_master = true,
             LINK_INFO => {
@@ -70,7 +70,8 @@ pub(crate) fn link(index: u32) -> io::Result<Link> {
     Ok(link)
 }
 
-/// Asks what the driver of the NIC with this number supports. `None` before Linux 6.3, which cannot say it.
+/// Queries the XDP features of the NIC with this index. `None` before Linux 6.3, which does not
+/// report them.
 pub(crate) fn xdp_support(index: u32) -> io::Result<Option<XdpSupport>> {
     const CONTROL: u16 = 16;
     const GET_FAMILY: u8 = 3;
@@ -84,7 +85,7 @@ pub(crate) fn xdp_support(index: u32) -> io::Result<Option<XdpSupport>> {
     const ZERO_COPY: u8 = 8;
     let fixed = |command| [command, 1, 0, 0];
     let name = Some((FAMILY_NAME, &b"netdev\0"[..]));
-    let family = match ask(GENERIC, CONTROL, &fixed(GET_FAMILY), name) {
+    let family = match query(GENERIC, CONTROL, &fixed(GET_FAMILY), name) {
         Ok(family) => family,
         Err(error) if error.raw_os_error() == Some(libc::ENOENT) => return Ok(None),
         Err(error) => return Err(error),
@@ -96,8 +97,8 @@ pub(crate) fn xdp_support(index: u32) -> io::Result<Option<XdpSupport>> {
     let family = u16::from_ne_bytes([low, high]);
     let index = index.to_ne_bytes();
     let nic = Some((INTERFACE, &index[..]));
-    let answer = ask(GENERIC, family, &fixed(GET_DEVICE), nic)?;
-    let features = find(answer.get(FIXED_BYTES..).unwrap_or_default(), FEATURES);
+    let response = query(GENERIC, family, &fixed(GET_DEVICE), nic)?;
+    let features = find(response.get(FIXED_BYTES..).unwrap_or_default(), FEATURES);
     let Some(features) = features.and_then(|value| value.first()) else {
         return Ok(None);
     };
@@ -107,14 +108,14 @@ pub(crate) fn xdp_support(index: u32) -> io::Result<Option<XdpSupport>> {
     }))
 }
 
-/// Asks where the kernel sends packets to a peer. It keeps its descriptors and memory, because it is used while the venue
-/// trades.
+/// Looks up routes and neighbours. It keeps its descriptors and buffers, because it is used while
+/// the venue trades.
 #[derive(Debug)]
 pub(crate) struct Routes {
     socket: OwnedFd,
     message: [u8; 1_024],
-    /// The table of neighbours. A request for one neighbour would wait, before Linux 6.17, while anybody changes the host's
-    /// network.
+    /// The ARP table. Before Linux 6.17, a netlink request for one neighbour would block during any
+    /// change to the host's network.
     neighbours: File,
     text: [u8; 4_096],
 }
@@ -130,7 +131,7 @@ impl Routes {
         })
     }
 
-    /// Number of the NIC through which the kernel sends packets from `own` to `peer`, and the address of the next
+    /// Index of the NIC through which the kernel sends packets from `own` to `peer`, and the address of the next
     /// hop.
     pub(crate) fn route(&mut self, own: [u8; 4], peer: [u8; 4]) -> io::Result<(u32, [u8; 4])> {
         const GET_ROUTE: u16 = 26;
@@ -142,12 +143,12 @@ impl Routes {
         const WHOLE_ADDRESS: u8 = 32;
         let mut fixed = [0; FIXED_BYTES];
         fixed[..3].copy_from_slice(&[libc::AF_INET as u8, WHOLE_ADDRESS, WHOLE_ADDRESS]);
-        let asked = [(DESTINATION, &peer[..]), (SOURCE, &own[..])];
-        let length = write_request(&mut self.message, GET_ROUTE, &fixed, &asked);
+        let attributes = [(DESTINATION, &peer[..]), (SOURCE, &own[..])];
+        let length = write_request(&mut self.message, GET_ROUTE, &fixed, &attributes);
         send(&self.socket, &self.message[..length])?;
         let length = receive(&self.socket, &mut self.message)?;
-        let answer = answer_in(&self.message[..length])?;
-        let route = answer.get(FIXED_BYTES..).unwrap_or_default();
+        let response = response_in(&self.message[..length])?;
+        let route = response.get(FIXED_BYTES..).unwrap_or_default();
         let nic = find(route, NIC).and_then(word);
         let gateway = find(route, GATEWAY).and_then(|it| it.try_into().ok());
         Ok((
@@ -156,7 +157,7 @@ impl Routes {
         ))
     }
 
-    /// The hardware address of a neighbour on a NIC. `None` if the kernel does not know it at the moment.
+    /// The hardware address of a neighbour on a NIC. `None` if the kernel has no entry for it at the moment.
     pub(crate) fn hardware_address(&mut self, nic: &str, neighbour: [u8; 4]) -> Option<[u8; 6]> {
         let mut offset = 0;
         loop {
@@ -193,7 +194,7 @@ fn address_in(line: &str, nic: &str, neighbour: [u8; 4]) -> Option<[u8; 6]> {
     Some(address)
 }
 
-/// The attributes in a part of a message. It ends at the first one that is cut.
+/// The attributes in a part of a message. It ends at the first one that is truncated.
 struct Attributes<'a>(&'a [u8]);
 
 impl<'a> Iterator for Attributes<'a> {
@@ -221,22 +222,22 @@ fn word(value: &[u8]) -> Option<u32> {
     Some(u32::from_ne_bytes(value.try_into().ok()?))
 }
 
-/// Sends one request. Returns the answer without its first header.
-fn ask(
+/// Sends one request. Returns the response without its first header.
+fn query(
     protocol: Option<Protocol>,
     kind: u16,
     fixed: &[u8],
     attribute: Option<(u16, &[u8])>,
 ) -> io::Result<Vec<u8>> {
-    let mut message = vec![0; ANSWER_BYTES_MAX];
+    let mut message = vec![0; RESPONSE_BYTES_MAX];
     let length = write_request(&mut message, kind, fixed, attribute.as_slice());
     let socket = open(protocol)?;
     send(&socket, &message[..length])?;
     let length = receive(&socket, &mut message)?;
-    answer_in(&message[..length]).map(<[u8]>::to_vec)
+    response_in(&message[..length]).map(<[u8]>::to_vec)
 }
 
-/// Writes a request to the start of `out`, which must have room for it. Returns its length.
+/// Writes a request to the start of `out`, which must be large enough. Returns its length.
 fn write_request(out: &mut [u8], kind: u16, fixed: &[u8], attributes: &[(u16, &[u8])]) -> usize {
     let mut end = HEADER_BYTES;
     let mut add = |bytes: &[u8]| {
@@ -257,18 +258,18 @@ fn write_request(out: &mut [u8], kind: u16, fixed: &[u8], attributes: &[(u16, &[
     end
 }
 
-/// The answer in a message, without its first header, or the error that the message reports.
-fn answer_in(message: &[u8]) -> io::Result<&[u8]> {
+/// The response in a message, without its first header, or the error that the message reports.
+fn response_in(message: &[u8]) -> io::Result<&[u8]> {
     let &[_, _, _, _, low, high, ..] = message else {
         return Err(io::ErrorKind::InvalidData.into());
     };
-    let answer = message.get(HEADER_BYTES..).unwrap_or_default();
+    let response = message.get(HEADER_BYTES..).unwrap_or_default();
     if u16::from_ne_bytes([low, high]) == ERROR {
-        let code = answer.get(..4).and_then(word);
+        let code = response.get(..4).and_then(word);
         let errno = code.map_or(libc::EIO, |code| code.cast_signed().wrapping_neg());
         return Err(io::Error::from_raw_os_error(errno));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn open(protocol: Option<Protocol>) -> io::Result<OwnedFd> {
@@ -286,8 +287,8 @@ fn send(socket: &OwnedFd, request: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-fn receive(socket: &OwnedFd, answer: &mut [u8]) -> io::Result<usize> {
-    Ok(rustix::net::recv(socket, answer, RecvFlags::DONTWAIT)?.0)
+fn receive(socket: &OwnedFd, response: &mut [u8]) -> io::Result<usize> {
+    Ok(rustix::net::recv(socket, response, RecvFlags::DONTWAIT)?.0)
 }
 
 #[cfg(test)]
@@ -299,13 +300,13 @@ mod tests {
         assert_eq!(link(1).unwrap(), Link::default());
         let error = link(u32::MAX / 2).unwrap_err();
         assert_eq!(error.raw_os_error(), Some(libc::ENODEV));
-        // An old kernel cannot say it, and that is no error.
+        // An old kernel does not report it, and that is no error.
         let support = xdp_support(1).unwrap().unwrap_or_default();
         assert!(!support.is_zero_copy);
     }
 
     #[test]
-    fn the_way_to_this_host_is_the_loopback_device() {
+    fn the_route_to_this_host_is_the_loopback_device() {
         let mut routes = Routes::new().unwrap();
         let own = [127, 0, 0, 1];
         for _ in 0..2 {
@@ -324,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_that_are_cut_end_the_list() {
+    fn truncated_attribute_ends_the_list() {
         let whole = [7, 0, 1, 0, 10, 11, 12, 0, 4, 0, 2, 0];
         let all: Vec<_> = Attributes(&whole).collect();
         assert_eq!(all, [(1, &[10, 11, 12][..]), (2, &[][..])]);

@@ -17,7 +17,7 @@ use crate::error::BypassError;
 pub struct Nic {
     /// Its name, as in `ip link`.
     pub name: String,
-    /// The kernel's number of the NIC.
+    /// The interface index.
     pub index: u32,
     /// Name of its driver; empty if it has none.
     pub driver: String,
@@ -50,7 +50,7 @@ pub(crate) fn address_of(name: &str) -> Option<Ipv4Addr> {
 /// The first pair of a NIC's name and one of its addresses that `matches`.
 fn find(matches: impl Fn(&str, Ipv4Addr) -> bool) -> io::Result<Option<(String, Ipv4Addr)>> {
     let mut list = std::ptr::null_mut();
-    // SAFETY: the kernel's answer is stored in `list`, which is freed below.
+    // SAFETY: the result is stored in `list`, which is freed below.
     if unsafe { libc::getifaddrs(&raw mut list) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -79,7 +79,7 @@ fn ipv4_of(address: *const libc::sockaddr) -> Option<Ipv4Addr> {
     if c_int::from(family) != libc::AF_INET {
         return None;
     }
-    // SAFETY: the family says that it is one of these.
+    // SAFETY: the family is `AF_INET`.
     let address = unsafe { &*address.cast::<libc::sockaddr_in>() };
     Some(Ipv4Addr::from(u32::from_be(address.sin_addr.s_addr)))
 }
@@ -106,9 +106,9 @@ impl Nic {
 /// Settings of a network interface. `None` if its driver does not report one.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
 pub struct NicSettings {
-    /// Present and highest number of entries in the receive ring.
+    /// Current and maximum number of entries in the receive ring.
     pub receive_ring: Option<(u32, u32)>,
-    /// Present and highest number of entries in the send ring.
+    /// Current and maximum number of entries in the send ring.
     pub send_ring: Option<(u32, u32)>,
     /// Longest time that a received frame waits for its interrupt, in µs, and whether the driver adapts it.
     pub receive_coalescing_us: Option<(u32, bool)>,
@@ -175,12 +175,12 @@ fn mtu(socket: &OwnedFd, name: &str) -> io::Result<u32> {
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the call above wrote this member.
+    // SAFETY: the call above wrote this field.
     Ok(unsafe { request.ifr_ifru.ifru_mtu } as u32)
 }
 
 const ETHTOOL: c_ulong = 0x8946;
-// Requests in include/uapi/linux/ethtool.h. Each answer is a struct of u32 values, and the first is the number of the
+// Requests in include/uapi/linux/ethtool.h. Each response is a struct of u32 values, and the first is the number of the
 // request.
 const GET_DRIVER: u32 = 0x3;
 const GET_COALESCE: u32 = 0x0e;
@@ -198,16 +198,16 @@ fn ethtool<const WORDS: usize>(
     name: &str,
     command: u32,
 ) -> io::Result<[u32; WORDS]> {
-    let mut answer = [0; WORDS];
-    answer[0] = command;
+    let mut response = [0; WORDS];
+    response[0] = command;
     let mut request = request(name);
-    request.ifr_ifru.ifru_data = answer.as_mut_ptr().cast();
+    request.ifr_ifru.ifru_data = response.as_mut_ptr().cast();
     // SAFETY: the kernel writes only the command's struct, and every caller passes its length as `WORDS`.
     let result = unsafe { libc::ioctl(socket.as_raw_fd(), ETHTOOL as _, &raw mut request) };
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn driver(socket: &OwnedFd, name: &str) -> io::Result<String> {

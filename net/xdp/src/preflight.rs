@@ -1,4 +1,4 @@
-//! Says whether the bypass can work on a NIC of this host, and what would make it faster.
+//! Checks whether the bypass can work on a NIC of this host, and what would make it faster.
 //!
 //! What can be tried without side effects is tried (`self_test`). The NIC's settings are only read: attaching a program
 //! makes some drivers reset their link.
@@ -26,7 +26,7 @@ pub enum PreflightStatus {
     Slow,
     /// The bypass cannot work.
     Impossible,
-    /// The host does not say.
+    /// The host does not report the property.
     Unknown,
 }
 
@@ -61,7 +61,7 @@ impl PreflightFinding {
     }
 }
 
-/// Everything that the checks look at.
+/// The inputs of the checks.
 #[derive(Clone, Debug)]
 struct Facts {
     nic: Nic,
@@ -103,28 +103,28 @@ pub fn run_preflight(name: &str, listen: Option<SocketAddr>) -> Vec<PreflightFin
         link,
         nic,
     };
-    let mut findings = judge(&facts);
+    let mut findings = evaluate(&facts);
     findings.extend(run_self_test(&facts, listen.map_or(0, |it| it.port())));
     findings
 }
 
-/// Returns an error which names everything that makes the bypass impossible on this NIC.
+/// Returns an error that names everything that makes the bypass impossible on this NIC.
 ///
 /// # Errors
 /// [`BypassError::Impossible`].
 pub fn require_bypass(nic: &str, listen: Option<SocketAddr>) -> Result<(), BypassError> {
     await_detach(nic);
     let findings = run_preflight(nic, listen).into_iter();
-    let lacks: Vec<_> = findings
+    let failures: Vec<_> = findings
         .filter(|it| it.status == PreflightStatus::Impossible)
         .map(|it| format!("{}: {} ({})", it.name, it.what, it.remedy))
         .collect();
-    if lacks.is_empty() {
+    if failures.is_empty() {
         return Ok(());
     }
     Err(BypassError::Impossible {
         nic: nic.to_owned(),
-        lacks: lacks.join("; "),
+        failures: failures.join("; "),
     })
 }
 
@@ -141,7 +141,7 @@ fn await_detach(nic: &str) {
     }
 }
 
-fn judge(facts: &Facts) -> Vec<PreflightFinding> {
+fn evaluate(facts: &Facts) -> Vec<PreflightFinding> {
     vec![
         locked_memory(facts),
         kind(facts),
@@ -153,7 +153,7 @@ fn judge(facts: &Facts) -> Vec<PreflightFinding> {
         queues(&facts.nic),
         offloads(facts),
         attaching(&facts.nic),
-        unseen(),
+        capture_notice(),
     ]
 }
 
@@ -251,14 +251,18 @@ fn locked_memory(facts: &Facts) -> PreflightFinding {
 fn kind(facts: &Facts) -> PreflightFinding {
     const NAME: &str = "kind of card";
     let Some(link) = &facts.link else {
-        return PreflightFinding::new(NAME, PreflightStatus::Unknown, "the kernel does not say");
+        return PreflightFinding::new(
+            NAME,
+            PreflightStatus::Unknown,
+            "the kernel does not report it",
+        );
     };
     let impossible = |what: &str, remedy: &str| {
         PreflightFinding::new(NAME, PreflightStatus::Impossible, what).with_remedy(remedy)
     };
     match link.kind.as_str() {
         _ if facts.nic.name == "lo" => impossible(
-            "the loopback device has no packets of a card",
+            "the loopback device is not supported",
             "let clients connect to the address of a card",
         ),
         "vlan" => impossible(
@@ -266,7 +270,7 @@ fn kind(facts: &Facts) -> PreflightFinding {
             "let the switch remove the tag, and give the address to the card itself",
         ),
         "bond" | "team" | "bridge" => impossible(
-            "a virtual card over others: packets arrive at those",
+            "a bond, team or bridge: packets arrive at its ports",
             "give the clients' address to one card alone",
         ),
         _ if link.has_master => impossible(
@@ -280,7 +284,7 @@ fn kind(facts: &Facts) -> PreflightFinding {
     }
 }
 
-/// Requests come through the NIC that has their address, unless somebody routes them differently.
+/// Requests arrive through the NIC that has their address, unless they are routed differently.
 fn address(facts: &Facts) -> PreflightFinding {
     const NAME: &str = "clients' address";
     let own = &facts.nic.name;
@@ -313,7 +317,11 @@ fn address(facts: &Facts) -> PreflightFinding {
 fn other_program(facts: &Facts) -> PreflightFinding {
     const NAME: &str = PreflightFinding::OTHER_PROGRAM;
     let Some(link) = &facts.link else {
-        return PreflightFinding::new(NAME, PreflightStatus::Unknown, "the kernel does not say");
+        return PreflightFinding::new(
+            NAME,
+            PreflightStatus::Unknown,
+            "the kernel does not report it",
+        );
     };
     let Some(number) = link.program else {
         return PreflightFinding::new(NAME, PreflightStatus::Good, "none");
@@ -352,7 +360,7 @@ fn mode(facts: &Facts) -> PreflightFinding {
         None => PreflightFinding::new(
             NAME,
             PreflightStatus::Unknown,
-            "only Linux 6.3 and later say it",
+            "only Linux 6.3 and later report it",
         ),
         Some(support) if support.is_native => PreflightFinding::new(
             NAME,
@@ -373,7 +381,7 @@ fn zero_copy(facts: &Facts) -> PreflightFinding {
         None => PreflightFinding::new(
             NAME,
             PreflightStatus::Unknown,
-            "only Linux 6.3 and later say it",
+            "only Linux 6.3 and later report it",
         ),
         Some(support) if support.is_zero_copy => PreflightFinding::new(
             NAME,
@@ -381,7 +389,7 @@ fn zero_copy(facts: &Facts) -> PreflightFinding {
             "the card writes into the venue's memory",
         ),
         Some(_) => {
-            let what = "the card's driver has none: each packet is copied, each answer needs a system call";
+            let what = "the card's driver has none: each packet is copied, each response needs a system call";
             PreflightFinding::new(NAME, PreflightStatus::Slow, what)
                 .with_remedy("use a card with AF_XDP zero copy (Intel ice, i40e, igc; NVIDIA mlx5)")
         }
@@ -390,18 +398,22 @@ fn zero_copy(facts: &Facts) -> PreflightFinding {
 
 fn queues(nic: &Nic) -> PreflightFinding {
     const NAME: &str = "receive queues";
-    /// With more, looking into each of them in each duty cycle takes longer than a packet.
+    /// With more, polling each of them in each duty cycle takes longer than a packet.
     const QUEUES_MAX: u32 = 8;
     if nic.queues <= QUEUES_MAX {
         return PreflightFinding::new(NAME, PreflightStatus::Good, nic.queues.to_string());
     }
-    let what = format!("{}: the venue looks into each in each cycle", nic.queues);
+    let what = format!(
+        "{}: the venue polls each of them in every duty cycle",
+        nic.queues
+    );
     PreflightFinding::new(NAME, PreflightStatus::Slow, what)
         .with_remedy(format!("ethtool -L {} combined {QUEUES_MAX}", nic.name))
 }
 
 fn offloads(facts: &Facts) -> PreflightFinding {
-    // An old kernel does not say it. Then the start shows whether the NIC's driver accepts the program.
+    // An old kernel does not report it. Then start-up shows whether the NIC's driver accepts the
+    // program.
     let is_native = facts.support.is_none_or(|support| support.is_native);
     merged_packets(&facts.nic, &facts.settings, is_native)
 }
@@ -420,7 +432,7 @@ fn merged_packets(nic: &Nic, settings: &NicSettings, is_native: bool) -> Preflig
         None => PreflightFinding::new(
             NAME,
             PreflightStatus::Unknown,
-            "the card's driver does not say",
+            "the card's driver does not report it",
         ),
         Some(true) if !is_native => {
             let what = "without native XDP, the kernel merges packets (GRO), and merged ones would be lost";
@@ -448,7 +460,7 @@ pub(crate) fn require_whole_packets(
     let (what, remedy) = (finding.what, finding.remedy);
     Err(BypassError::Impossible {
         nic: nic.name.clone(),
-        lacks: format!("the card's driver refuses native XDP ({refused}); {what} ({remedy})"),
+        failures: format!("the card's driver refuses native XDP ({refused}); {what} ({remedy})"),
     })
 }
 
@@ -482,15 +494,16 @@ fn connection_tracking(conntrack: Conntrack, port: u16) -> PreflightFinding {
     }
 }
 
-/// Nobody should learn this when something is wrong and the packets are missing in his tool.
-fn unseen() -> PreflightFinding {
+/// Operators should learn this before an incident, not when packets are missing from a capture.
+fn capture_notice() -> PreflightFinding {
     let what = "do not see the packets of these connections; `lockstep admin capture` does";
     PreflightFinding::new("firewall and tcpdump", PreflightStatus::Good, what)
 }
 
 const ATTACHING: &str = "start of the bypass";
 
-/// Only a try would show whether the NIC's link survives it, and that could interrupt everybody on the NIC.
+/// Only attaching would show whether the link resets, and that could interrupt all traffic on the
+/// NIC.
 fn attaching(nic: &Nic) -> PreflightFinding {
     if nic.driver == "veth" {
         return PreflightFinding::new(
@@ -543,7 +556,11 @@ mod tests {
             ATTACHING => finding.status == PreflightStatus::Unknown,
             _ => finding.status == PreflightStatus::Good,
         };
-        assert!(judge(&good()).iter().all(is_good), "{:?}", judge(&good()));
+        assert!(
+            evaluate(&good()).iter().all(is_good),
+            "{:?}",
+            evaluate(&good())
+        );
         type Case = (&'static str, PreflightStatus, &'static str, fn(&mut Facts));
         let cases: [Case; 14] = [
             (
@@ -590,8 +607,8 @@ mod tests {
                     f.program = Some(bpf::PROGRAM_NAME.into());
                 },
             ),
-            // Story: the NIC of another address was named. The start said that all is well, and no session ever had
-            // kernel bypass.
+            // Regression: the NIC of another address was configured. The preflight check passed,
+            // and no session was ever bypassed.
             (
                 "clients' address",
                 PreflightStatus::Impossible,
@@ -600,8 +617,8 @@ mod tests {
                     f.address.as_mut().unwrap().1 = Some("eth1".into());
                 },
             ),
-            // Story: a venue listened on an IPv6 address. The check said that this may work, and no session ever had kernel
-            // bypass.
+            // Regression: a venue listened on an IPv6 address. The preflight check did not fail,
+            // and no session was ever bypassed.
             (
                 "clients' address",
                 PreflightStatus::Impossible,
@@ -631,7 +648,7 @@ mod tests {
                     f.settings.large_receive_offload = Some(true);
                 },
             ),
-            // Story: a client wrote 30 orders at once, and their merged packet was dropped. The check had only said "slow".
+            // Regression: a client wrote 30 orders at once, and their merged packet was dropped. The check reported only "slow".
             (
                 "merged packets",
                 PreflightStatus::Impossible,
@@ -641,10 +658,10 @@ mod tests {
                 },
             ),
         ];
-        for (name, status, remedy, spoil) in cases {
+        for (name, status, remedy, mutate) in cases {
             let mut facts = good();
-            spoil(&mut facts);
-            let findings = judge(&facts);
+            mutate(&mut facts);
+            let findings = evaluate(&facts);
             let found = findings.iter().find(|finding| finding.name == name);
             let found = found.expect(name);
             assert_eq!(found.status, status, "{found:?}");

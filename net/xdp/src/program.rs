@@ -6,7 +6,7 @@
 //! else                                                  -> the AF_XDP socket of this receive queue;
 //!                                                          without one, the kernel
 //! ```
-//! Frames of a listed connection which user space will not accept (IP options, a first fragment) are also sent there.
+//! Frames of a registered connection that user space will not accept (IP options, a first fragment) are also sent there.
 //! User space passes them to the kernel, in order, when the kernel serves the connection again.
 //!
 //! The program is written as about 40 instructions, so no compiler is needed. The kernel's verifier checks them when
@@ -76,7 +76,7 @@ const TO_KERNEL: i16 = i16::MAX;
 pub(crate) fn choose_by_connection(bypassed: i32, sockets: i32) -> Vec<Instruction> {
     // r6: context.
     let mut program = vec![op(MOVE, 6, 1, 0, 0), op(MOVE_VALUE, 2, 0, 0, TYPE.into())];
-    // Without `CAP_PERFMON`, a helper may get only initialised stack memory.
+    // Without `CAP_PERFMON`, a BPF helper function may get only initialised stack memory.
     program.extend([-32, -24, -16, -8].map(|at| op(STORE_U64_VALUE, 10, 0, at, 0)));
     program.extend(load_bytes(FRAME + TYPE, IP_END - TYPE));
     program.extend([
@@ -126,7 +126,7 @@ fn load_bytes(to: i16, length: i16) -> [Instruction; 6] {
 }
 
 /// A program of kind `Scheduler` that drops packets at random: `lost` of 1,000,000.
-pub(crate) fn lose_some(lost: u32) -> Vec<Instruction> {
+pub(crate) fn random_drop(lost: u32) -> Vec<Instruction> {
     const RANDOM: i32 = 7;
     const DROP: i32 = 2;
     const CONTINUE: i32 = -1;
@@ -173,17 +173,17 @@ mod tests {
 
     /// Runs the program in the kernel, on frames with every length of the IPv4 header.
     #[test]
-    fn only_frames_of_a_listed_connection_bypass_the_kernel() {
+    fn only_frames_of_a_registered_connection_bypass_the_kernel() {
         const XDP_DROP: i32 = 1;
         const TUPLE: [u8; 12] = [10, 0, 0, 2, 10, 0, 0, 1, 1, 2, 3, 4];
-        let listed = match Map::new(MapKind::Hash, KEY_BYTES, 8) {
+        let registered = match Map::new(MapKind::Hash, KEY_BYTES, 8) {
             Err(error) if error.raw_os_error() == Some(libc::EPERM) => {
                 return eprintln!("SKIP: BPF programs need root");
             }
             map => map.unwrap(),
         };
         let sockets = Map::new(MapKind::Sockets, 4, 1).unwrap();
-        let mut instructions = choose_by_connection(listed.raw(), sockets.raw());
+        let mut instructions = choose_by_connection(registered.raw(), sockets.raw());
         // The map has no socket, so the redirect returns its default action. Make that differ from `XDP_PASS`.
         let default = op(MOVE_VALUE, 3, 0, 0, XDP_PASS);
         let default = instructions.iter_mut().find(|it| **it == default);
@@ -196,9 +196,9 @@ mod tests {
             frame[26..].copy_from_slice(&TUPLE[..8]);
             frame.resize(frame.len().max(14 + 4 * usize::from(words)), 0);
             frame.extend(&TUPLE[8..]);
-            listed.remove(&TUPLE).unwrap();
-            assert!(!is_redirected(&frame), "{words} words, not listed");
-            listed.insert(&TUPLE, 0).unwrap();
+            registered.remove(&TUPLE).unwrap();
+            assert!(!is_redirected(&frame), "{words} words, not registered");
+            registered.insert(&TUPLE, 0).unwrap();
             assert_eq!(is_redirected(&frame), words >= 5, "{words} words");
             let last = frame.len() - 1;
             assert!(!is_redirected(&frame[..last]), "{words} words, truncated");

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! fill ring        we put free frames in          the NIC (or the kernel) writes into them
-//! receive ring     the kernel says which          we read them and put them back into the fill ring
+//! receive ring     the kernel lists them           we read them and put them back into the fill ring
 //! transmit ring    we put written frames in       the NIC sends them
-//! completion ring  the kernel says which are sent we may write into them again
+//! completion ring  the kernel lists sent frames   we may write into them again
 //! ```
-//! A frame belongs to exactly one side at a time; its address in a ring hands it over. Each ring has room for all frames
-//! that can be in it, except the receive ring. If that one is full, only frames for user space are lost: the NIC still
-//! has memory for all others.
+//! A frame belongs to exactly one side at a time; its address in a ring hands it over. Each ring
+//! can hold all frames that may be in it, except the receive ring. If that one is full, only frames
+//! for user space are dropped: the NIC still has memory for all other traffic.
 #![allow(unsafe_code)]
 
 use std::ffi::c_int;
@@ -40,7 +40,7 @@ pub(crate) const SEND_BYTES_MAX: usize = 1_514;
 /// Lengths of a queue's rings and the number of its frames.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(crate) struct Sizes {
-    /// Places in the receive ring, in the transmit ring and in the completion ring; a power of two. So this is also the
+    /// Entries in the receive ring, in the transmit ring and in the completion ring; a power of two. So this is also the
     /// number of frames for sending.
     pub(crate) ring: u32,
     /// Number of frames for receiving: for the receive ring, for as many that wait in user space, and for the NIC.
@@ -53,8 +53,8 @@ const RING_MAX: u32 = 1_024;
 const FRAME_MEMORY_MAX: u32 = 128 * 1024 * 1024;
 
 impl Sizes {
-    /// The sizes for each of `queues` queues. `nic_ring` is the number of frames that the NIC itself wants to have. If
-    /// it gets fewer, its driver asks for more in each duty cycle, which costs a system call and an interrupt.
+    /// The sizes for each of `queues` queues. `nic_ring` is the number of frames that the NIC needs for its own ring. If
+    /// it gets fewer, its driver requests more in each duty cycle, which costs a system call and an interrupt.
     pub(crate) fn new(queues: u32, nic_ring: Option<u32>) -> Self {
         let frames_max = FRAME_MEMORY_MAX / FRAME_BYTES as u32 / queues.max(1);
         let ring = 1 << (frames_max / 8).clamp(RING_MIN, RING_MAX).ilog2();
@@ -123,7 +123,7 @@ impl<T: Copy> Ring<T> {
     fn push(&mut self, value: T) {
         debug_assert!(
             self.pending() < self.size,
-            "each frame has room in each ring that it may be in"
+            "a ring holds every frame that may be in it"
         );
         // SAFETY: the entry at our own position is ours until the store below.
         unsafe { self.entry(self.own).write(value) };
@@ -183,21 +183,21 @@ enum Polling {
     Off,
     /// This number of calls in a row has sent nothing.
     On {
-        in_vain: u32,
+        empty_calls: u32,
     },
 }
 
 impl Polling {
     /// Many, because the driver may run on another core at this moment. They take some 0.1 ms, and only once.
-    const IN_VAIN_MAX: u32 = 256;
+    const EMPTY_CALLS_MAX: u32 = 256;
 
     /// Counts a call that should have sent frames. Returns false if polling sends nothing on this NIC.
     fn works(&mut self, has_sent: bool) -> bool {
-        let Self::On { in_vain } = self else {
+        let Self::On { empty_calls } = self else {
             return true;
         };
-        *in_vain = if has_sent { 0 } else { *in_vain + 1 };
-        *in_vain < Self::IN_VAIN_MAX
+        *empty_calls = if has_sent { 0 } else { *empty_calls + 1 };
+        *empty_calls < Self::EMPTY_CALLS_MAX
     }
 }
 
@@ -284,11 +284,12 @@ impl Queue {
             // An older kernel does not have them, and then interrupts do the work.
             let _ = sockopt::set(&self.socket, libc::SOL_SOCKET, name, &[value]);
         }
-        self.polling = Polling::On { in_vain: 0 };
+        self.polling = Polling::On { empty_calls: 0 };
     }
 
-    /// Some NICs have one interrupt for receiving and another one for sending (igb, `virtio_net`). Polling then runs only the
-    /// part that receives, and the kernel does not wake up the other one. So answers would wait for up to two seconds.
+    /// Some NICs have separate RX and TX interrupts (igb, `virtio_net`). Busy polling then runs
+    /// only the RX path, and the kernel does not wake the TX path. So responses would wait for up
+    /// to two seconds.
     #[cold]
     fn stop_polling_nic(&mut self) {
         self.polling = Polling::Off;
@@ -321,7 +322,8 @@ impl Queue {
             .is_ok_and(|options| options.contains(XdpOptionsFlags::XDP_OPTIONS_ZEROCOPY))
     }
 
-    /// Number of received frames that were lost since the socket was opened, because we were slow or had no room.
+    /// Number of received frames that were dropped since the socket was opened, because we were
+    /// slow or a ring was full.
     pub(crate) fn lost(&self) -> u64 {
         xdp::xdp_statistics(&self.socket).map_or(0, |counts| {
             counts.rx_dropped
@@ -339,7 +341,7 @@ impl Queue {
             length: descriptor.len,
         };
         // Another core wrote it. A short request is mostly in two cache lines, and both come at the same time.
-        load_ahead(self.bytes(&frame));
+        prefetch(self.bytes(&frame));
         Some(frame)
     }
 
@@ -375,14 +377,14 @@ impl Queue {
         !self.free.is_empty()
     }
 
-    /// Sends a frame. `write` fills the memory and returns the length. Returns false if all frames are still on their
-    /// way. Nothing is sent before [`Queue::kick`].
+    /// Queues a frame. `write` fills the memory and returns the length. Returns false if all frames
+    /// are still in flight. Nothing is sent before [`Queue::kick`].
     pub(crate) fn send(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> bool {
         self.can_send();
         let Some(address) = self.free.pop() else {
             return false;
         };
-        // SAFETY: a free frame is neither in a ring nor seen by anybody else, and `&mut self` excludes other views.
+        // SAFETY: a free frame is neither in a ring nor otherwise referenced, and `&mut self` excludes other views.
         let bytes = unsafe {
             let start = self.memory.as_mut_ptr().add(address as usize);
             slice::from_raw_parts_mut(start, SEND_BYTES_MAX)
@@ -417,7 +419,7 @@ impl Queue {
         while pending > 0 && self.transmit.needs_wakeup() {
             let result = rustix::net::send(&self.socket, &[], SendFlags::DONTWAIT);
             // EAGAIN means that there are more frames, or that the NIC is busy. Linux 6.1 advances the ring's consumer only
-            // after the last frame, so the ring does not say which. After enough calls, the next duty cycle tries again.
+            // after the last frame, so the ring does not show which. After enough calls, the next duty cycle tries again.
             self.is_stuck = matches!(result, Err(Errno::NETDOWN | Errno::NXIO));
             let before = std::mem::replace(&mut pending, self.transmit.pending());
             if result.is_ok() && !self.polling.works(pending < before) {
@@ -436,9 +438,9 @@ impl Queue {
     }
 }
 
-/// Asks the processor for the second cache line of `bytes`, without waiting for it.
+/// Prefetches the second cache line of `bytes`.
 #[inline]
-fn load_ahead(bytes: &[u8]) {
+fn prefetch(bytes: &[u8]) {
     const LINE_BYTES: usize = 64;
     let Some(second) = bytes.get(LINE_BYTES) else {
         return;
@@ -453,8 +455,8 @@ fn load_ahead(bytes: &[u8]) {
     let _ = second;
 }
 
-/// The processor's counter of time, which costs much less than the clock. Without one, each call returns a very different
-/// number.
+/// The time stamp counter (TSC), which costs much less than the clock. Without one, each call
+/// returns a very different number.
 #[inline]
 pub(crate) fn ticks() -> u64 {
     #[cfg(target_arch = "x86_64")]
@@ -487,7 +489,7 @@ pub(crate) fn wait_for_any<'a>(
     );
 }
 
-/// Asks for memory from the NIC's NUMA node. If the machine has no nodes, or does not allow this, other memory works
+/// Prefers memory from the NIC's NUMA node. If the machine has no nodes, or does not allow this, other memory works
 /// as well.
 fn prefer_node(memory: &MmapRaw, node: Option<u32>) {
     const PREFERRED: c_int = 1;
@@ -514,9 +516,9 @@ mod tests {
     use super::*;
     use crate::{Nic, VirtualWire};
 
-    /// Story: a NIC wanted 2,048 frames and got 1,024. Its driver asked for the others in every duty cycle, each time
-    /// with a system call and an interrupt. And when one client filled the receive ring, the NIC had no memory left
-    /// for anybody.
+    /// Regression: a NIC needed 2,048 frames and got 1,024. Its driver requested the rest in every
+    /// duty cycle, each time with a system call and an interrupt. And when one client filled the
+    /// receive ring, the NIC had no memory left for other traffic.
     #[test]
     fn a_nic_has_its_own_frames_even_if_the_receive_ring_is_full() {
         for (queues, nic_ring) in [
@@ -537,11 +539,11 @@ mod tests {
         }
     }
 
-    /// Story: the first NIC with zero copy, an emulated one, answered after 0.6 s. It has an interrupt for receiving and another
-    /// one for sending, and polling ran only the receiving part.
+    /// Regression: the first zero-copy NIC, an emulated one, responded after 0.6 s. It has separate
+    /// RX and TX interrupts, and busy polling ran only the RX path.
     #[test]
     fn a_nic_that_sends_nothing_when_it_is_polled_is_woken_up_instead() {
-        let mut polling = Polling::On { in_vain: 0 };
+        let mut polling = Polling::On { empty_calls: 0 };
         let busy_for_a_moment = [false, false, true, false, true];
         assert!(
             busy_for_a_moment
@@ -549,12 +551,13 @@ mod tests {
                 .all(|sent| polling.works(sent))
         );
         let calls = (1..).find(|_| !polling.works(false));
-        assert_eq!(calls, Some(Polling::IN_VAIN_MAX));
+        assert_eq!(calls, Some(Polling::EMPTY_CALLS_MAX));
         assert!((0..100).all(|_| Polling::Off.works(false)));
     }
 
-    /// Story: a message went to a thousand sessions. The kernel sends only 32 frames in one call, so a gateway that slept
-    /// between its duty cycles needed many of them, and repeated frames that had not even left.
+    /// Regression: a message went to a thousand sessions. The kernel sends only 32 frames per call,
+    /// so an agent that slept between duty cycles needed many cycles, and retransmitted frames that
+    /// had not even left.
     #[test]
     fn one_call_sends_all_waiting_bypass_frames_on_veth() {
         const COUNT: u32 = 200;

@@ -3,7 +3,7 @@
 //! ```text
 //! socket in use --hold--> held: silent, its state can be read --release--> in use again
 //!                          |
-//!                          +-- dropped: the kernel forgets the connection without telling the peer
+//!                          +-- dropped: the kernel discards the connection without a FIN or RST
 //! held socket and saved state --fall_back--> a new socket in use, which continues the connection
 //! ```
 //! Every fallback needs `CAP_NET_ADMIN` (`TCP_REPAIR`) and `CAP_NET_RAW` (to unbind a socket from an interface).
@@ -55,12 +55,12 @@ const OPTION_WINDOW_SCALE: u32 = 3;
 const OPTION_SACK: u32 = 4;
 const OPTION_TIMESTAMPS: u32 = 8;
 
-/// What both ends agreed on when they connected.
+/// The options negotiated in the handshake.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
-pub(crate) struct Agreed {
+pub(crate) struct Negotiated {
     pub(crate) has_timestamps: bool,
     pub(crate) has_sack: bool,
-    /// Scale of each side's window; `None` if not agreed.
+    /// Scale of each side's window; `None` if not negotiated.
     pub(crate) window_scale: Option<Scale>,
     /// Longest segment without options.
     pub(crate) mss: u32,
@@ -87,7 +87,7 @@ pub(crate) struct Saved {
     pub(crate) clock: u32,
     /// Highest number of bytes in one of our segments on this path.
     pub(crate) payload_bytes_max: u32,
-    pub(crate) agreed: Agreed,
+    pub(crate) negotiated: Negotiated,
 }
 
 /// The fields of `TCP_INFO` that decide whether a connection is taken.
@@ -99,9 +99,9 @@ pub(crate) struct Info {
     /// Shortest round trip of the last minutes, in microseconds. The mean would include the time for which a client
     /// delays its acknowledgements. `u32::MAX` if none was measured yet.
     pub(crate) round_trip_us: u32,
-    /// Number of segments with bytes that arrived.
+    /// Number of data segments received.
     pub(crate) data_segments: u32,
-    /// Highest number of bytes in one of our segments, as the kernel knows the path.
+    /// Highest number of bytes in one of our segments, for the kernel's path MTU.
     pub(crate) payload_bytes_max: u32,
     /// The MSS that we advertised, less the timestamp option.
     pub(crate) advertised_mss: u32,
@@ -109,7 +109,7 @@ pub(crate) struct Info {
     pub(crate) out_of_order: u32,
     /// True if the kernel has bytes that were not sent or not acknowledged yet.
     pub(crate) is_sending: bool,
-    pub(crate) agreed: Agreed,
+    pub(crate) negotiated: Negotiated,
 }
 
 fn set(stream: &TcpStream, name: c_int, value: &[u32]) -> io::Result<()> {
@@ -147,7 +147,7 @@ pub(crate) fn info(stream: &TcpStream) -> io::Result<Info> {
         advertised_mss: words[21],
         out_of_order: words[56],
         is_sending: words[6] != 0 || words[36] != 0,
-        agreed: Agreed {
+        negotiated: Negotiated {
             has_timestamps: has(TIMESTAMPS),
             has_sack: has(SACK),
             window_scale: has(WINDOW_SCALE).then_some(Scale {
@@ -165,7 +165,7 @@ pub(crate) fn original_destination(stream: &TcpStream) -> Option<SocketAddr> {
     ip_original_dst(stream).ok().map(SocketAddr::V4)
 }
 
-/// Number of bytes that the kernel has received and nobody has read.
+/// Number of received bytes that have not been read (`FIONREAD`).
 pub(crate) fn unread(stream: &TcpStream) -> io::Result<u64> {
     Ok(rustix::io::ioctl_fionread(stream)?)
 }
@@ -191,7 +191,7 @@ pub(crate) fn hold(stream: &TcpStream, info: &Info) -> io::Result<Option<Saved>>
     saved
 }
 
-/// `meanwhile` is called after each question to the kernel. Tests let bytes arrive there.
+/// `meanwhile` is called after each query. Tests let bytes arrive there.
 fn read(stream: &TcpStream, info: &Info, mut meanwhile: impl FnMut()) -> io::Result<Option<Saved>> {
     set(stream, libc::TCP_REPAIR_QUEUE, &[SEND_QUEUE])?;
     let send_next = get_word(stream, libc::TCP_QUEUE_SEQ)?;
@@ -199,7 +199,7 @@ fn read(stream: &TcpStream, info: &Info, mut meanwhile: impl FnMut()) -> io::Res
     set(stream, libc::TCP_REPAIR_QUEUE, &[RECEIVE_QUEUE])?;
     let receive_next = get_word(stream, libc::TCP_QUEUE_SEQ)?;
     meanwhile();
-    // A held socket still receives. So this question must come after the sequence number: bytes that arrived before it
+    // A held socket still receives. So this query must come after the sequence number: bytes that arrived before it
     // are unread, and those after it make the number too low for the next frame.
     if unread(stream)? != 0 {
         return Ok(None);
@@ -213,10 +213,10 @@ fn read(stream: &TcpStream, info: &Info, mut meanwhile: impl FnMut()) -> io::Res
         own_window,
         clock: get_word(stream, libc::TCP_TIMESTAMP)?,
         payload_bytes_max: info.payload_bytes_max,
-        agreed: Agreed {
+        negotiated: Negotiated {
             // Of a held socket, the kernel returns the length that the peer offered.
             mss: get_word(stream, libc::TCP_MAXSEG)?,
-            ..info.agreed
+            ..info.negotiated
         },
     }))
 }
@@ -237,11 +237,11 @@ fn bind_to_interface(stream: &TcpStream, interface: u32) -> io::Result<()> {
     )
 }
 
-/// Makes the kernel forget the connection of a held socket, without telling the peer.
+/// Disconnects a held socket without sending a FIN or RST.
 ///
 /// Closing the descriptor is not enough. If another thread is just starting a process, that process has a copy of the
 /// descriptor for a moment. The addresses were then still in use, and the client was reset.
-fn forget(stream: &TcpStream) -> io::Result<()> {
+fn disconnect(stream: &TcpStream) -> io::Result<()> {
     Ok(rustix::net::connect_unspec(stream)?)
 }
 
@@ -252,7 +252,7 @@ fn forget(stream: &TcpStream) -> io::Result<()> {
 ///
 /// A socket for the connection must exist at every moment, or a late segment would make the kernel reset the client.
 /// Two sockets can have the same addresses only while they are bound to different interfaces. Linux 6.12 also accepts
-/// one bound and one unbound socket, but Linux 7.3 answers `EADDRNOTAVAIL`.
+/// one bound and one unbound socket, but Linux 7.3 returns `EADDRNOTAVAIL`.
 pub(crate) fn fall_back(
     held: &TcpStream,
     (own, peer): (SocketAddr, SocketAddr),
@@ -277,7 +277,7 @@ pub(crate) fn fall_back(
         return Err(error);
     }
     // If this fails, closing `held` has the same effect a moment later.
-    let _ = forget(held);
+    let _ = disconnect(held);
     Ok(stream)
 }
 
@@ -296,7 +296,7 @@ fn prepare(stream: &TcpStream, saved: &Saved, waiting: usize) -> io::Result<()> 
     set(
         stream,
         libc::TCP_MAXSEG,
-        &[saved.agreed.mss.clamp(88, 32_767)],
+        &[saved.negotiated.mss.clamp(88, 32_767)],
     )
 }
 
@@ -307,7 +307,7 @@ fn resume(
     unacknowledged: [&[u8]; 2],
 ) -> Result<(), FallbackError> {
     let at = FallbackError::at;
-    set_agreed(stream, &saved.agreed).map_err(at("restore the TCP options"))?;
+    set_negotiated(stream, &saved.negotiated).map_err(at("restore the TCP options"))?;
     // Rounded up, because the kernel uses the lowest bit as a unit, and our clock must never go back.
     let clock = saved.clock.wrapping_add(2) & !1;
     set(stream, libc::TCP_TIMESTAMP, &[clock]).map_err(at("restore the timestamp clock"))?;
@@ -315,15 +315,15 @@ fn resume(
         // The segment with which the window arrived, the window, the largest one, our window, and where ours starts.
         saved.receive_next,
         saved.peer_window,
-        saved.peer_window.max(saved.agreed.mss),
+        saved.peer_window.max(saved.negotiated.mss),
         saved.own_window,
         saved.receive_next,
     ];
     set(stream, libc::TCP_REPAIR_WINDOW, &window).map_err(at("restore the windows"))?;
-    put_back(stream, unacknowledged).map_err(at("restore the send queue"))?;
+    restore_send_queue(stream, unacknowledged).map_err(at("restore the send queue"))?;
     // A bound socket would not follow a route change, nor receive the segments that user space injects over loopback.
     bind_to_interface(stream, UNBOUND).map_err(at("unbind the socket from the interface"))?;
-    // The kernel asks the peer at once how much it has received.
+    // Leaving repair mode sends a window probe at once.
     set(stream, libc::TCP_REPAIR, &[REPAIR_OFF]).map_err(at("leave repair mode"))?;
     // Without this, a restarted venue could not listen while old connections wait for their end.
     let _ = set_socket_reuseaddr(stream, true);
@@ -333,17 +333,17 @@ fn resume(
 /// Stands for the last byte that the peer has acknowledged. Its value does not matter, because the peer ignores bytes that
 /// it has.
 ///
-/// The peer acknowledges it again when the kernel asks, so the kernel measures a round trip. Without one, it would send a
-/// lost segment again only after one to three seconds.
+/// The peer acknowledges it again after the window probe, which gives the kernel an RTT sample.
+/// Without one, it would retransmit a lost segment only after one to three seconds.
 const PROBE: [u8; 1] = [0];
 
-/// Gives the kernel bytes that count as sent, after [`PROBE`]. It waits for the peer's acknowledgement, and sends them
-/// again without one.
-fn put_back(mut stream: &TcpStream, bytes: [&[u8]; 2]) -> io::Result<()> {
-    /// More than user space ever has on its way, plus the kernel's own data about it.
-    const ROOM: usize = 1024 * 1024;
+/// Restores the send queue with bytes that count as sent, after [`PROBE`]. The kernel retransmits
+/// them unless the peer acknowledges them.
+fn restore_send_queue(mut stream: &TcpStream, bytes: [&[u8]; 2]) -> io::Result<()> {
+    /// More than user space ever has in flight, plus the kernel's overhead.
+    const SEND_BUFFER_BYTES: usize = 1024 * 1024;
     if !bytes[0].is_empty() {
-        set_socket_send_buffer_size_force(stream, ROOM)?;
+        set_socket_send_buffer_size_force(stream, SEND_BUFFER_BYTES)?;
     }
     set(stream, libc::TCP_REPAIR_QUEUE, &[SEND_QUEUE])?;
     stream.write_all(&PROBE)?;
@@ -353,18 +353,18 @@ fn put_back(mut stream: &TcpStream, bytes: [&[u8]; 2]) -> io::Result<()> {
     Ok(())
 }
 
-fn set_agreed(stream: &TcpStream, agreed: &Agreed) -> io::Result<()> {
-    // Without an agreement the scale is 0. It must be set explicitly, because the kernel has chosen another one for the
+fn set_negotiated(stream: &TcpStream, negotiated: &Negotiated) -> io::Result<()> {
+    // Unless negotiated, the scale is 0. It must be set explicitly, because the kernel has chosen another one for the
     // new socket. Its peer would then read a window of 64 KiB as one of 64 bytes.
-    let scale = agreed.window_scale.unwrap_or_default();
+    let scale = negotiated.window_scale.unwrap_or_default();
     let both = u32::from(scale.peer) | u32::from(scale.own) << 16;
-    for (is_agreed, option) in [
-        (true, [OPTION_MSS, agreed.mss]),
+    for (is_negotiated, option) in [
+        (true, [OPTION_MSS, negotiated.mss]),
         (true, [OPTION_WINDOW_SCALE, both]),
-        (agreed.has_sack, [OPTION_SACK, 0]),
-        (agreed.has_timestamps, [OPTION_TIMESTAMPS, 0]),
+        (negotiated.has_sack, [OPTION_SACK, 0]),
+        (negotiated.has_timestamps, [OPTION_TIMESTAMPS, 0]),
     ] {
-        if is_agreed {
+        if is_negotiated {
             set(stream, libc::TCP_REPAIR_OPTIONS, &option)?;
         }
     }
@@ -377,12 +377,13 @@ mod tests {
     use std::io::Read;
     use std::net::TcpListener;
 
-    /// Story: a client sent two orders at once. The kernel put the first into the socket just after it was asked for
-    /// unread bytes. User space then continued after this order, which nobody had read: it was lost without a trace.
+    /// Regression: a client sent two orders at once. The kernel queued the first just after the
+    /// check for unread bytes. User space then continued after this unread order, which was
+    /// silently lost.
     #[test]
     fn bytes_that_arrive_while_the_state_is_read_are_noticed() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        for question in 0..3 {
+        for query in 0..3 {
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (mut held, _) = listener.accept().unwrap();
             if let Err(error) = set(&held, libc::TCP_REPAIR, &[REPAIR_ON]) {
@@ -391,20 +392,20 @@ mod tests {
             }
             let info = info(&held).unwrap();
             let before = read(&held, &info, || ()).unwrap().unwrap();
-            let mut asked = 0;
+            let mut queries = 0;
             let saved = read(&held, &info, || {
-                if asked == question {
+                if queries == query {
                     client.write_all(b"order").unwrap();
                     while unread(&held).unwrap() == 0 {}
                 }
-                asked += 1;
+                queries += 1;
             });
             let saved = saved.unwrap();
-            assert!(asked > question || saved.is_none());
+            assert!(queries > query || saved.is_none());
             // The next frame has the number after the order, so it does not fit, and the kernel keeps the connection.
             assert!(
                 saved.is_none_or(|it| it.receive_next == before.receive_next),
-                "question {question}: the order is lost"
+                "query {query}: the order is lost"
             );
             release(&held);
             let mut order = [0; 5];

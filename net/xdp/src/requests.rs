@@ -1,7 +1,7 @@
-//! Passes questions and requests from other threads to the bypass of a running driver.
+//! Passes queries and commands from other threads to the bypass of a running driver.
 //!
-//! Only one is handled at a time. The driver checks one flag in each duty cycle, and writes its answer into memory of
-//! the asking thread.
+//! Only one is handled at a time. The driver checks one flag in each duty cycle, and writes its
+//! response into memory of the requesting thread.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,18 +12,18 @@ use crate::capture::CAPTURE_BYTES;
 use crate::data_path::{BypassReport, BypassStats, PathStatus};
 use crate::watcher::ResetWatcher;
 
-/// The possible requests. A session is the number given to [`lockstep_net::Connections::let_bypass`]; `None` means all,
+/// The possible requests. A session is the number given to [`lockstep_net::Connections::allow_bypass`]; `None` means all,
 /// including those that log in later.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub enum BypassCommand {
-    /// Only asks for the present state.
+    /// Only returns the current state.
     Query,
-    /// The kernel carries it from now on.
+    /// Falls back to the kernel, and stays there.
     FallBack(Option<u32>),
-    /// User space may carry it again.
+    /// Makes the session eligible for bypass again.
     Enable(Option<u32>),
-    /// Returns copies of the packets since the last such request, and copies further ones. This ends by itself if
-    /// nobody asks for five seconds.
+    /// Returns copies of the packets since the last such request, and keeps capturing. The capture
+    /// stops after five seconds without a request.
     Capture,
 }
 
@@ -32,18 +32,18 @@ pub enum BypassCommand {
 pub struct BypassView {
     /// Counters since the start.
     pub stats: BypassStats,
-    /// Number of received frames that were lost because the venue was slow or had no room.
+    /// Number of received frames that were dropped because the venue was slow or a ring was full.
     pub frames_lost: u64,
-    /// The logged-in sessions, and who carries them.
+    /// The logged-in sessions, and their data paths.
     pub sessions: Vec<(u32, PathStatus)>,
     /// For [`BypassCommand::Capture`]: records of a pcap file, which begins with [`crate::pcap_header`].
     pub packets: Vec<u8>,
-    /// Number of packets since the last request for which there was no room.
+    /// Number of packets dropped since the last request because the capture buffer was full.
     pub packets_missed: u64,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct Request {
     command: BypassCommand,
     view: BypassView,
     is_done: bool,
@@ -51,24 +51,25 @@ struct Asked {
 
 #[derive(Debug, Default)]
 struct Shared {
-    is_asked: AtomicBool,
-    asked: Mutex<Option<Asked>>,
+    is_pending: AtomicBool,
+    request: Mutex<Option<Request>>,
     report: OnceLock<BypassReport>,
     watcher: OnceLock<ResetWatcher>,
 }
 
-/// Asks the bypass. Cheap to clone. Create it first, then create the driver with it.
+/// Sends requests to the bypass. Cheap to clone. Create it first, then create the driver with it.
 #[derive(Clone, Debug, Default)]
 pub struct BypassRequests {
     shared: Arc<Shared>,
 }
 
-/// Highest number of sessions in an answer.
+/// Highest number of sessions in a response.
 const SESSIONS_MAX: usize = 10_000;
 const PAUSE: Duration = Duration::from_micros(50);
 
 impl BypassRequests {
-    /// Places a request for the driver. Only one thread may ask at a time: a request replaces the last one.
+    /// Submits a request to the driver. Only one thread may do so at a time: a request replaces the
+    /// last one.
     pub fn put(&self, command: BypassCommand) {
         let mut view = BypassView {
             sessions: Vec::with_capacity(SESSIONS_MAX),
@@ -79,38 +80,38 @@ impl BypassRequests {
             view.packets.resize(CAPTURE_BYTES, u8::MAX);
             view.packets.clear();
         }
-        let asked = Asked {
+        let request = Request {
             command,
             view,
             is_done: false,
         };
-        *self.place() = Some(asked);
-        self.shared.is_asked.store(true, Ordering::Release);
+        *self.slot() = Some(request);
+        self.shared.is_pending.store(true, Ordering::Release);
     }
 
-    /// The answer, if the driver has handled the request.
+    /// The response, if the driver has handled the request.
     #[must_use]
     pub fn take(&self) -> Option<BypassView> {
-        let done = self.place().take_if(|asked| asked.is_done);
-        done.map(|asked| asked.view)
+        let done = self.slot().take_if(|request| request.is_done);
+        done.map(|request| request.view)
     }
 
     /// Withdraws the request. If the driver has not handled it yet, it never will.
     pub fn withdraw(&self) {
-        self.shared.is_asked.store(false, Ordering::Release);
-        *self.place() = None;
+        self.shared.is_pending.store(false, Ordering::Release);
+        *self.slot() = None;
     }
 
-    /// Like [`BypassRequests::put`], and waits for the answer. `None` if it does not come within `timeout`.
+    /// Like [`BypassRequests::put`], and waits for the response. `None` if it does not come within `timeout`.
     #[must_use]
     pub fn ask(&self, command: BypassCommand, timeout: Duration) -> Option<BypassView> {
         self.put(command);
         let start = Instant::now();
         loop {
             std::thread::sleep(PAUSE);
-            let answer = self.take();
-            if answer.is_some() {
-                return answer;
+            let response = self.take();
+            if response.is_some() {
+                return response;
             }
             if start.elapsed() > timeout {
                 self.withdraw();
@@ -147,31 +148,31 @@ impl BypassRequests {
         let _ = self.shared.report.set(report);
     }
 
-    fn place(&self) -> std::sync::MutexGuard<'_, Option<Asked>> {
-        let place = self.shared.asked.lock();
-        place.unwrap_or_else(PoisonError::into_inner)
+    fn slot(&self) -> std::sync::MutexGuard<'_, Option<Request>> {
+        let slot = self.shared.request.lock();
+        slot.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Called by the driver: returns whether a request waits.
     #[inline]
-    pub(crate) fn is_asked(&self) -> bool {
-        self.shared.is_asked.load(Ordering::Relaxed)
+    pub(crate) fn is_pending(&self) -> bool {
+        self.shared.is_pending.load(Ordering::Relaxed)
     }
 
     /// Called by the driver: handles a waiting request. `execute` returns false if it needs another duty cycle.
     #[cold]
     pub(crate) fn serve(&self, execute: impl FnOnce(BypassCommand, &mut BypassView) -> bool) {
-        // The asking thread holds the lock only for a moment. The next duty cycle tries again.
-        let Ok(mut place) = self.shared.asked.try_lock() else {
+        // The requesting thread holds the lock only for a moment. The next duty cycle tries again.
+        let Ok(mut slot) = self.shared.request.try_lock() else {
             return;
         };
-        let asked = place.as_mut().filter(|asked| !asked.is_done);
-        let is_done = asked.is_none_or(|asked| {
-            asked.is_done = execute(asked.command, &mut asked.view);
-            asked.is_done
+        let request = slot.as_mut().filter(|request| !request.is_done);
+        let is_done = request.is_none_or(|request| {
+            request.is_done = execute(request.command, &mut request.view);
+            request.is_done
         });
-        // The asking thread needs the lock for a new request, so none is missed here.
-        self.shared.is_asked.store(!is_done, Ordering::Relaxed);
+        // The requesting thread needs the lock for a new request, so none is missed here.
+        self.shared.is_pending.store(!is_done, Ordering::Relaxed);
     }
 }
 
@@ -187,11 +188,11 @@ mod tests {
         assert_eq!(requests.ask(BypassCommand::Query, timeout), None);
         requests.serve(|_, _| panic!("it was withdrawn"));
         let driver = requests.clone();
-        let asking = std::thread::spawn(move || {
+        let requester = std::thread::spawn(move || {
             requests.ask(BypassCommand::FallBack(Some(3)), Duration::from_secs(20))
         });
         let mut served = 0;
-        while !asking.is_finished() {
+        while !requester.is_finished() {
             driver.serve(|command, view| {
                 assert_eq!(command, BypassCommand::FallBack(Some(3)));
                 view.stats.returned = 7;
@@ -200,7 +201,7 @@ mod tests {
             });
             std::thread::yield_now();
         }
-        assert_eq!(asking.join().unwrap().unwrap().stats.returned, 7);
+        assert_eq!(requester.join().unwrap().unwrap().stats.returned, 7);
         assert_eq!(served, CYCLES);
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the privileged steps of the data path once, so that start-up and `doctor` know that they work on this kernel,
+//! Runs the privileged steps of the data path once, so that start-up and `doctor` verify that they work on this kernel,
 //! with these capabilities and this firewall.
 //!
 //! It must never attach a program to a NIC, because some drivers then reset the link, and never listen on the venue's
@@ -81,7 +81,7 @@ pub(crate) enum Conntrack {
     Untestable,
 }
 
-/// Finds out whether conntrack creates an entry for a connection of `venue`. The sysctls do not say: they exist in
+/// Finds out whether conntrack creates an entry for a connection of `venue`. The sysctls do not show it: they exist in
 /// every network namespace as soon as the module is loaded.
 pub(crate) fn conntrack(venue: SocketAddr) -> Result<Conntrack, StepError> {
     match conntrack_value("tcp_be_liberal") {
@@ -190,7 +190,7 @@ fn inject_fin(
     let header = Header {
         sequence: saved.receive_next.wrapping_add(REQUEST.len() as u32),
         acknowledgement: saved.send_next.wrapping_add(RESPONSE.len() as u32),
-        flags: frame::ACKNOWLEDGE | frame::FINISH,
+        flags: frame::ACK | frame::FIN,
         window: u16::MAX,
         timestamps: None,
     };
@@ -203,7 +203,7 @@ fn inject_fin(
     }
 }
 
-/// Runs `step` on a thread that has only the capabilities which the gateway keeps after start-up.
+/// Runs `step` on a thread that has only the capabilities that order entry keeps after start-up.
 fn with_runtime_capabilities(
     step: impl FnOnce() -> Result<(), StepError> + Send,
 ) -> Result<(), StepError> {

@@ -8,7 +8,7 @@ use crate::frame::Tuple;
 /// Slots by the addresses and ports in the peers' frames.
 pub(crate) type SlotByTuple = HashMap<Tuple, u32, Secret>;
 
-/// A random number of this process, so that nobody can choose ports whose hashes are equal.
+/// A random per-process seed, so that an attacker cannot choose ports whose hashes collide.
 #[derive(Clone, Debug)]
 pub(crate) struct Secret(u64);
 
@@ -61,22 +61,22 @@ impl Hash for Tuple {
 mod tests {
     use super::*;
 
-    /// A table uses the lowest bits for the place and the highest seven to compare, so both must differ among clients of one
+    /// A table uses the lowest bits for the bucket and the highest seven to compare, so both must differ among clients of one
     /// host.
     #[test]
     fn clients_of_one_host_are_spread_over_the_table() {
-        const PLACES: usize = 1 << 10;
+        const BUCKETS: usize = 1 << 10;
         for _ in 0..20 {
             let secret = Secret::default();
-            let (mut places, mut marks) = (vec![0; PLACES], vec![0; 128]);
-            for port in 40_000..40_000 + PLACES as u16 {
+            let (mut buckets, mut marks) = (vec![0; BUCKETS], vec![0; 128]);
+            for port in 40_000..40_000 + BUCKETS as u16 {
                 let [high, low] = port.to_be_bytes();
                 let hash = secret.hash_one(Tuple([10, 0, 0, 2, 10, 0, 0, 1, high, low, 35, 40]));
-                places[hash as usize % PLACES] += 1;
+                buckets[hash as usize % BUCKETS] += 1;
                 marks[(hash >> 57) as usize] += 1;
             }
             // Random numbers would give 6 and 20.
-            assert!(*places.iter().max().unwrap() <= 12, "{secret:?}");
+            assert!(*buckets.iter().max().unwrap() <= 12, "{secret:?}");
             assert!(*marks.iter().max().unwrap() <= 40, "{secret:?}");
         }
     }

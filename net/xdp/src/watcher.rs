@@ -1,16 +1,16 @@
 //! The reset watcher: a small process that resets the bypassed connections when the venue's process dies (decision 0050).
 //!
-//! The kernel cannot do this, because it does not know their sequence numbers, and a client ignores an RST with an old one.
+//! The kernel cannot do this, because it does not have their sequence numbers, and a client ignores an RST with an old one.
 //!
 //! ```text
 //! venue, main thread   locks a robust mutex in shared memory, forks, and never unlocks it
-//! venue, gateway       stores addresses and sequence numbers in shared memory before it sends a segment
+//! venue, order entry    stores addresses and sequence numbers in shared memory before it sends a segment
 //! watcher              blocks on the mutex; on EOWNERDEAD it sends the RSTs and exits
 //! ```
 //! The kernel releases a robust mutex before it frees the owner's memory and closes its files, so the size of the venue does not
 //! matter. The watcher has its own address space, because the OOM killer ends all processes that share the victim's.
 //!
-//! It must never reset a connection of a living venue, nor hold a port, a lock or the XDP link that a restart needs.
+//! It must never reset a connection of a running venue, nor hold a port, a lock or the XDP link that a restart needs.
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, c_int};
@@ -40,7 +40,7 @@ pub(crate) struct Sequences {
     pub(crate) unacknowledged: u32,
 }
 
-/// One connection in shared memory. Only the gateway's thread writes it.
+/// One connection in shared memory. Only the order-entry thread writes it.
 #[derive(Debug)]
 #[repr(C, align(64))]
 struct Record {
@@ -146,7 +146,7 @@ fn watch(alive: *mut libc::pthread_mutex_t, records: &[Record], socket: RawFd) -
     // SAFETY: an initialised mutex that is never unmapped.
     if unsafe { libc::pthread_mutex_lock(alive) } == libc::EOWNERDEAD {
         // Every client gets the likeliest number first. The other passes ascend, so one of them also matches if frames are still
-        // on their way, and the last one replaces a lost RST.
+        // in flight, and the last one replaces a lost RST.
         let passes: [fn(&Record) -> &AtomicU32; 4] = [
             |record| &record.next,
             |record| &record.unacknowledged,
@@ -191,7 +191,7 @@ fn send_reset(socket: RawFd, record: &Record, sequence: &AtomicU32) {
     let header = Header {
         sequence: sequence.load(Ordering::Acquire),
         acknowledgement: 0,
-        flags: frame::RESET,
+        flags: frame::RST,
         window: 0,
         timestamps: None,
     };
@@ -213,7 +213,7 @@ fn send_reset(socket: RawFd, record: &Record, sequence: &AtomicU32) {
 }
 
 /// A socket that sends whole frames and receives nothing. Like the bypassed frames, they do not pass netfilter, whose connection
-/// tracking would not know their sequence numbers.
+/// tracking has not seen their sequence numbers.
 pub(crate) fn packet_socket() -> io::Result<OwnedFd> {
     Ok(rustix::net::socket_with(
         AddressFamily::PACKET,
@@ -271,7 +271,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
 
-    /// Story: a venue dies after it has recorded a segment and before the NIC has sent it. The client still expects the number
+    /// Regression: a venue dies after it has recorded a segment and before the NIC has sent it. The client still expects the number
     /// before that segment, and ignores an RST with the newest one.
     #[test]
     fn a_client_is_reset_whichever_candidate_it_expects_unless_its_record_was_removed() {

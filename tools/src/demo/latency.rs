@@ -104,7 +104,7 @@ pub fn measure(
     Ok(Row {
         policy,
         driver,
-        per_s: report.answered_per_s,
+        per_s: report.completed_per_s,
         summary: report.all,
     })
 }

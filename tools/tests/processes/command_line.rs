@@ -286,7 +286,7 @@ fn rejected_load_exits_with_the_reason() {
     );
     let served = bench(&fixture.folder.plan.symbols[0]);
     let printed = String::from_utf8_lossy(&served.stdout).into_owned();
-    assert!(printed.contains("answered"), "{printed}");
+    assert!(printed.contains("completed"), "{printed}");
     stop_cleanly(venue);
 }
 

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// The share of one core that other processes may use, in per cent.
+/// The share of one core that other processes may use, in percent.
 const OTHER_CPU_PERCENT_MAX: f64 = 5.0;
 
 #[derive(Clone, Debug, Args)]
@@ -46,9 +46,9 @@ enum Scenario {
     BothEnds,
     /// Bypass at both ends against raw frames without TCP
     RawFrames,
-    /// Ten active sessions among 1,000 against one alone
+    /// Ten active sessions among 1,000 against a single session
     ManySessions,
-    /// With and without 10,000 SYNs a second
+    /// With and without 10,000 SYNs per second
     SynFlood,
     /// The time until a lost response is retransmitted
     Loss,
@@ -68,7 +68,7 @@ pub struct TargetsReport {
     /// Round trips in ns, by scenario and side.
     latencies: BTreeMap<String, Summary>,
     notes: Vec<String>,
-    /// In per cent of one core.
+    /// In percent of one core.
     other_cpu_percent: f64,
     #[serde(skip)]
     targets: Vec<Target>,
@@ -112,7 +112,7 @@ pub fn run(args: &TargetsArgs) -> Result<TargetsReport> {
                 Scenario::Loss => run.loss(),
             }?;
         }
-        // A tick is 10 ms, so ticks a second are per cent of a core.
+        // A tick is 10 ms, so ticks per second are percent of a core.
         let ticks = (other_cpu_ticks()? - before).max(0);
         run.report.other_cpu_percent = ticks as f64 / began.elapsed().as_secs_f64();
         Ok(run.report)

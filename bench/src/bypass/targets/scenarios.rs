@@ -191,7 +191,7 @@ impl Run {
         Ok(())
     }
 
-    /// On a venue's host, the kernel handles SYNs on another core than the gateway's. There may be no third core here, so
+    /// On a venue's host, the kernel handles SYNs on a different core from order entry. There may be no third core here, so
     /// the client sends them between two round trips.
     pub fn syn_flood(&mut self) -> Result<()> {
         const PERIOD: Duration = Duration::from_micros(100);
@@ -206,7 +206,7 @@ impl Run {
                 await_bypass(&server, &mut client, |_| ())?;
                 let (began, mut next) = (Instant::now(), Duration::ZERO);
                 while began.elapsed() < Duration::from_millis(500) {
-                    // All that are due, so that a stall of the host does not lower the rate.
+                    // Sends all SYNs that are due, so that a host stall does not lower the rate.
                     while is_flooded && next < began.elapsed() {
                         flood.send();
                         next += PERIOD;
@@ -217,7 +217,7 @@ impl Run {
             server.set_bypass(true)?;
         }
         self.report.notes.push(format!(
-            "syn-flood: {} SYNs a second",
+            "syn-flood: {} SYNs per second",
             2 * flood.sent() / seconds
         ));
         self.add_comparison(
@@ -232,7 +232,7 @@ impl Run {
     pub fn loss(&mut self) -> Result<()> {
         /// A slower round trip counts as a loss: the bypass retransmits after 5 ms.
         const SLOW_NS: u64 = 3_000_000;
-        /// So low that hardly any response is lost twice.
+        /// Low enough that a response is rarely lost twice.
         const LOSS_PPM: u32 = 2_000;
         let server = EchoServer::start(self.server_core, true)?;
         let mut client = self.connect(&server)?;

@@ -367,7 +367,7 @@ fn change_network(world: &mut World, random: &mut Random) {
             "inbound traffic is dropped"
         }
         2 => {
-            world.network.forget_connections(client, node);
+            world.network.black_hole_connections(client, node);
             "its connections go silent"
         }
         3 => {

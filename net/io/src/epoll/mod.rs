@@ -1,8 +1,8 @@
 //! A driver for the kernel's sockets with epoll, for hosts that forbid io_uring.
 //!
-//! Every connection is registered once, edge-triggered, and the driver remembers which sockets are ready. So it needs
-//! only one `epoll_wait` for each poll, one `recv` for each turn, and one `send` for each flush. Unlike with io_uring,
-//! even an idle poll needs this `epoll_wait`.
+//! Every connection is registered once, edge-triggered, and the driver tracks which sockets are
+//! ready. So it needs only one `epoll_wait` per poll, one `recv` per readable socket, and one
+//! `send` per flush. Unlike with io_uring, even an idle poll needs this `epoll_wait`.
 
 mod selector;
 

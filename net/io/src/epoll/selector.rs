@@ -1,4 +1,4 @@
-//! Wraps the epoll descriptor: registers sockets, reads events, waits. It knows no connections.
+//! Wraps the epoll descriptor: registers sockets, reads events, waits. It has no connection state.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -15,7 +15,7 @@ const ENDED: EventFlags = EventFlags::RDHUP.union(FAILED);
 const READABLE: EventFlags = EventFlags::IN.union(ENDED);
 const WRITABLE: EventFlags = EventFlags::OUT.union(FAILED);
 
-/// An epoll descriptor, and room for the events of one call.
+/// An epoll descriptor, and a buffer for the events of one call.
 pub(crate) struct Selector {
     epoll: OwnedFd,
     events: Box<[epoll::Event]>,
@@ -72,7 +72,7 @@ impl Selector {
         )?)
     }
 
-    /// Fetches the present events without waiting. Read them with `next`.
+    /// Fetches the pending events without waiting. Read them with `next`.
     pub(crate) fn fetch(&mut self) {
         self.count = match epoll::wait(&self.epoll, &mut *self.events, Some(&Timespec::default())) {
             Ok(count) => count,
@@ -94,13 +94,13 @@ impl Selector {
         })
     }
 
-    /// Blocks until there are events, `bell` is readable, or `timeout` has passed. The timeout is in nanoseconds, which
+    /// Blocks until there are events, `waker_fd` is readable, or `timeout` has passed. The timeout is in nanoseconds, which
     /// `epoll_wait` does not support.
-    pub(crate) fn wait(&self, bell: Option<BorrowedFd<'_>>, timeout: Duration) {
+    pub(crate) fn wait(&self, waker_fd: Option<BorrowedFd<'_>>, timeout: Duration) {
         let epoll = self.epoll.as_fd();
-        let mut polled =
-            [epoll, bell.unwrap_or(epoll)].map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
-        let count = 1 + usize::from(bell.is_some());
+        let mut polled = [epoll, waker_fd.unwrap_or(epoll)]
+            .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
+        let count = 1 + usize::from(waker_fd.is_some());
         // The next `fetch` finds the events, whatever ended the wait.
         let _ = poll(
             &mut polled[..count],

@@ -1,4 +1,4 @@
-//! The calls of sockets on the network in memory, with the same answers as from a kernel.
+//! Socket calls on the in-memory network, with the same results as a kernel's.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use super::link::happens;
 use super::pipe::Pipe;
-use super::world::{Arrival, CONNECT_WAIT_MAX, End, EndId, Listener, State, World};
+use super::world::{Arrival, CONNECT_TIMEOUT, End, EndId, Listener, State, World};
 
 fn failed<T>(errno: i32) -> io::Result<T> {
     Err(io::Error::from_raw_os_error(errno))
 }
 
-/// Ports that a host chooses itself are above this one.
+/// Ephemeral ports are above this one.
 const FIRST_PORT: u16 = 32_768;
 
 /// Calls that begin and end connections.
@@ -28,7 +28,8 @@ impl World {
         id
     }
 
-    /// The next port on which nobody listens. There must be one: a network in one process does not use all of them.
+    /// The next port without a listener. There must be one: a network in one process does not use
+    /// all of them.
     fn free_port(&mut self, host: IpAddr) -> u16 {
         loop {
             let port = self.ports.entry(host).or_insert(FIRST_PORT);
@@ -41,9 +42,9 @@ impl World {
     }
 
     pub(super) fn connect(&mut self, id: EndId) {
-        self.schedule_travel(id.other(), Arrival::Knock);
-        let give_up = self.now() + CONNECT_WAIT_MAX;
-        self.schedule(give_up, id, Arrival::ConnectTimeout);
+        self.transmit(id.other(), Arrival::Syn);
+        let time_out = self.now() + CONNECT_TIMEOUT;
+        self.schedule(time_out, id, Arrival::ConnectTimeout);
     }
 
     pub(super) fn listen(
@@ -99,14 +100,14 @@ impl World {
         match end.state {
             State::Gone => return,
             State::Dead => {}
-            State::Opening => self.schedule_travel(id.other(), Arrival::Reset),
+            State::Opening => self.transmit(id.other(), Arrival::Reset),
             State::Open if reset || loses_bytes => {
-                self.end_mut(id.other()).inbound.drop_travelling();
-                self.schedule_travel(id.other(), Arrival::Reset);
+                self.end_mut(id.other()).inbound.drop_in_flight();
+                self.transmit(id.other(), Arrival::Reset);
             }
             State::Open => self.finish_sending(id),
         }
-        self.let_go(id);
+        self.release(id);
     }
 }
 
@@ -118,7 +119,7 @@ impl World {
             .map_or_else(|| SocketAddr::from(([0; 4], 0)), |end| end.address)
     }
 
-    /// An error that the owner of the end was not told yet.
+    /// Takes the end's pending error, like `SO_ERROR`.
     fn take_error(&mut self, id: EndId) -> io::Result<()> {
         let error = self.ends.get_mut(&id).and_then(|end| end.error.take());
         error.map_or(Ok(()), failed)
@@ -162,7 +163,7 @@ impl World {
             State::Dead | State::Gone => return Ok(0),
         };
         if count > 0 {
-            self.schedule_travel(id.other(), Arrival::Confirm(count));
+            self.transmit(id.other(), Arrival::Ack(count));
         } else if !end.inbound.ended && !bytes.is_empty() {
             return failed(libc::EAGAIN);
         }
@@ -171,7 +172,7 @@ impl World {
 
     pub(super) fn send(&mut self, id: EndId, bytes: &[u8]) -> io::Result<usize> {
         self.take_error(id)?;
-        let Some((to, from)) = self.way_to(id) else {
+        let Some((to, from)) = self.path_to(id) else {
             return failed(libc::EPIPE);
         };
         let link = self.link(from, to);
@@ -181,10 +182,10 @@ impl World {
             State::Open if !end.sending_ended => {}
             _ => return failed(libc::EPIPE),
         }
-        let room = (link.buffer_bytes as usize).saturating_sub(end.unconfirmed);
-        let count = bytes.len().min(room);
-        end.wants_room = count < bytes.len();
-        end.unconfirmed += count;
+        let space = (link.buffer_bytes as usize).saturating_sub(end.unacknowledged);
+        let count = bytes.len().min(space);
+        end.wants_space = count < bytes.len();
+        end.unacknowledged += count;
         if count == 0 && !bytes.is_empty() {
             return failed(libc::EAGAIN);
         }
@@ -198,15 +199,15 @@ impl World {
             self.fail(id, libc::ECONNRESET);
             self.fail(id.other(), libc::ECONNRESET);
         }
-        if happens(&mut self.random, link.vanishes_per_million) {
-            self.forget_connection(id);
+        if happens(&mut self.random, link.black_holes_per_million) {
+            self.black_hole_connection(id);
         }
         Ok(count)
     }
 
     /// Sends a segment of `length` bytes from `id` to its peer.
     pub(super) fn send_segment(&mut self, id: EndId, length: usize, push: impl FnOnce(&mut Pipe)) {
-        let Some((to, from)) = self.way_to(id) else {
+        let Some((to, from)) = self.path_to(id) else {
             return;
         };
         let link = self.link(from, to);
@@ -215,7 +216,7 @@ impl World {
         push(pipe);
         pipe.busy_until = pipe.busy_until.max(now) + link.transmission(length);
         let leaves = pipe.busy_until;
-        let arrives = leaves + link.travel(&mut self.random);
+        let arrives = leaves + link.latency(&mut self.random);
         self.schedule(arrives, id.other(), Arrival::Segments(1));
     }
 }

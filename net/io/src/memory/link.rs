@@ -9,7 +9,7 @@ use lockstep_random::Random;
 /// Probabilities are per million and apply to each write; 0 means never.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub struct Link {
-    /// Shortest travel time.
+    /// Minimum one-way latency.
     pub delay: Duration,
     /// Highest random time that is added for each segment.
     pub jitter: Duration,
@@ -18,14 +18,14 @@ pub struct Link {
     /// Bytes travel in segments of random length from 1 to this number. With 1, each byte travels alone. With
     /// `u32::MAX`, a write is never split.
     pub segment_bytes_max: u32,
-    /// Highest number of bytes of one connection that were written and not yet read, in the buffers of both ends and on
-    /// the way. If the peer does not read, this stops the writer.
+    /// Highest number of bytes of one connection that were written and not yet read, in the buffers
+    /// of both ends and in flight. If the peer does not read, this blocks the writer.
     pub buffer_bytes: u32,
     /// Probability that the connection is reset at both ends.
     pub resets_per_million: u32,
-    /// Probability that the connection becomes silent for ever, without notice to either end.
-    pub vanishes_per_million: u32,
-    /// Probability that a connection is refused although somebody listens.
+    /// Probability that the connection is black-holed permanently, without an error at either end.
+    pub black_holes_per_million: u32,
+    /// Probability that a connection is refused although a listener exists.
     pub refusals_per_million: u32,
 }
 
@@ -38,15 +38,15 @@ impl Default for Link {
             segment_bytes_max: u32::MAX,
             buffer_bytes: 256 * 1024,
             resets_per_million: 0,
-            vanishes_per_million: 0,
+            black_holes_per_million: 0,
             refusals_per_million: 0,
         }
     }
 }
 
 impl Link {
-    /// Travel time of one segment.
-    pub(super) fn travel(&self, random: &mut Random) -> Duration {
+    /// Latency of one segment.
+    pub(super) fn latency(&self, random: &mut Random) -> Duration {
         let jitter_ns = u64::try_from(self.jitter.as_nanos()).unwrap_or(u64::MAX);
         if jitter_ns == 0 {
             return self.delay;

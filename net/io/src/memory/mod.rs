@@ -1,10 +1,10 @@
-//! A network in memory, for tests and the simulator.
+//! An in-memory network, for tests and the simulator.
 //!
 //! [`MemoryNetwork`] is one value, which all simulated nodes and clients share. It has no thread, no clock and no
-//! random source: the caller moves its time and gives it a seed. The same seed and the same calls give the same bytes
+//! random source: the caller advances its time and gives it a seed. The same seed and the same calls give the same bytes
 //! at the same times. For this, only one thread should make the calls.
 //!
-//! A host is an IP address. A node's gateway gets the [`MemoryDriver`] of its host. Clients, and links between nodes,
+//! A host is an IP address. A node's order entry gets the [`MemoryDriver`] of its host. Clients, and links between nodes,
 //! may also use plain connections ([`MemoryStream`], [`MemoryListener`]).
 //!
 //! ```
@@ -27,7 +27,7 @@
 //! assert_eq!(server.read(&mut [0; 8]).unwrap(), 5);
 //! ```
 //!
-//! It must never lose, repeat or reorder a byte of a living connection, and it must depend only on its seed and the
+//! It must never lose, repeat or reorder a byte of a live connection, and it must depend only on its seed and the
 //! calls.
 
 mod calls;
@@ -48,7 +48,7 @@ pub use stream::{MemoryListener, MemoryStream};
 pub use transport::MemoryDriver;
 use world::World;
 
-/// Hosts, the links between them, and everything on its way. Clones are the same network.
+/// Hosts, the links between them, and everything in flight. Clones are the same network.
 #[derive(Clone, Debug)]
 pub struct MemoryNetwork {
     /// Locked although only one thread uses it, because the parts of a node that hold it may move to other threads.
@@ -82,12 +82,12 @@ impl MemoryNetwork {
         self.lock().now()
     }
 
-    /// Moves the time, and delivers in order what arrives until then. An earlier time than `now` has no effect.
+    /// Advances the time, and delivers in order what arrives until then. An earlier time than `now` has no effect.
     pub fn advance(&self, to: Duration) {
         self.lock().advance(to);
     }
 
-    /// When something arrives next, if nobody makes another call. A simulation may skip the time until then.
+    /// The time of the next event, unless another call is made. A simulation may skip to it.
     #[must_use]
     pub fn next_event(&self) -> Option<Duration> {
         self.world().next_event()
@@ -128,9 +128,10 @@ impl MemoryNetwork {
         self.world().cut(from, to);
     }
 
-    /// Ends a [`MemoryNetwork::cut`]. What waited is sent again and arrives after the link's delay.
+    /// Ends a [`MemoryNetwork::cut`]. Held segments are retransmitted and arrive after the link's
+    /// delay.
     pub fn heal(&self, from: IpAddr, to: IpAddr) {
-        self.world().heal(|way| *way == (from, to));
+        self.world().heal(|path| *path == (from, to));
     }
 
     /// Cuts both directions between every host of one side and every host of the other.
@@ -149,15 +150,15 @@ impl MemoryNetwork {
         self.world().heal(|_| true);
     }
 
-    /// Makes all connections between two hosts silent for ever, without notice to either end, like a firewall that has
-    /// forgotten them. New connections work.
-    pub fn forget_connections(&self, one: IpAddr, other: IpAddr) {
-        self.world().forget(one, other);
+    /// Black-holes all connections between two hosts permanently, without an error at either end,
+    /// like a firewall that has dropped their state. New connections work.
+    pub fn black_hole_connections(&self, one: IpAddr, other: IpAddr) {
+        self.world().black_hole(one, other);
     }
 
-    /// Turns a host's power off. Its connections and listeners are gone, and nobody is told. Drop its driver and
-    /// streams. The host is back when somebody listens, connects or creates a driver there. It then resets connections
-    /// that it does not know.
+    /// Powers a host off. Its connections and listeners vanish without a FIN or RST. Drop its
+    /// driver and streams. The host powers on at the next listen, connect or driver there, and then
+    /// resets its old connections.
     pub fn power_off(&self, host: IpAddr) {
         self.world().power_off(host);
     }

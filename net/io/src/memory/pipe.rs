@@ -1,9 +1,9 @@
-//! One direction of a connection: bytes in order, first those that have arrived, then those on their way.
+//! One direction of a connection: bytes in order, first those that have arrived, then those in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// What travels together.
+/// The unit of delivery.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(super) enum Segment {
     Bytes(usize),
@@ -17,7 +17,7 @@ pub(super) struct Pipe {
     bytes: VecDeque<u8>,
     arrived: usize,
     segments: VecDeque<Segment>,
-    /// The sender's end has arrived, so nothing follows.
+    /// The sender's FIN has arrived, so nothing follows.
     pub(super) ended: bool,
     /// Until then the wire is busy.
     pub(super) busy_until: Duration,
@@ -61,8 +61,8 @@ impl Pipe {
         count
     }
 
-    /// Drops what is on its way.
-    pub(super) fn drop_travelling(&mut self) {
+    /// Drops the bytes in flight.
+    pub(super) fn drop_in_flight(&mut self) {
         self.bytes.truncate(self.arrived);
         self.segments.clear();
     }

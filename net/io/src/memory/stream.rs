@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::MemoryNetwork;
 use super::world::EndId;
 
-/// One end of a connection. Dropping it closes it as a kernel does: with an orderly end after the written bytes, or
+/// One end of a connection. Dropping it closes it as a kernel does: with a FIN after the written bytes, or
 /// with a reset if there are unread bytes.
 #[derive(Debug)]
 pub struct MemoryStream {
@@ -55,7 +55,7 @@ impl MemoryStream {
 }
 
 impl Read for MemoryStream {
-    /// Returns `WouldBlock` if nothing has arrived, and 0 after the peer's end.
+    /// Returns `WouldBlock` if nothing has arrived, and 0 after the peer's FIN.
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         self.network.world().receive(self.end, bytes)
     }

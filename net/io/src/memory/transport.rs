@@ -13,7 +13,7 @@ use crate::polled::PolledDriver;
 use crate::transport::{Event, Transport};
 use crate::waker::Waker;
 
-/// A driver for a [`MemoryNetwork`]. `wait` flushes and returns at once, because the caller moves the time.
+/// A driver for a [`MemoryNetwork`]. `wait` flushes and returns at once, because the caller advances the time.
 pub type MemoryDriver = PolledDriver<Memory>;
 
 /// The sockets of one driver.
@@ -24,7 +24,7 @@ pub struct Memory {
     /// Index of its queue of events.
     queue: usize,
     events_max: usize,
-    /// Number of events that the present poll may still take.
+    /// Number of events that the current poll may still take.
     events_left: usize,
 }
 
@@ -37,7 +37,7 @@ impl MemoryNetwork {
         limits.check()?;
         let mut world = self.world();
         world.power_on(host);
-        let (queue, clock) = (world.new_queue(), Clock::Given(world.clock()));
+        let (queue, clock) = (world.new_queue(), Clock::Simulated(world.clock()));
         drop(world);
         let memory = Memory {
             network: self.clone(),

@@ -1,4 +1,4 @@
-//! Tells drivers about changes of their sockets. All changes since the last event was read become one event, in the
+//! Notifies drivers of changes of their sockets. All changes since the last event was read become one event, in the
 //! order of the first change.
 
 use std::collections::VecDeque;
@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use super::world::{EndId, State, World};
 use crate::transport::Event;
 
-/// Where a driver wants to be told about a socket.
+/// A driver's registration of a socket.
 #[derive(Copy, Clone, Debug)]
 pub(super) struct Watch {
     queue: usize,
@@ -16,7 +16,7 @@ pub(super) struct Watch {
     token: u64,
 }
 
-/// The sockets about which a driver is told.
+/// A socket that a driver can register.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub(super) enum Source {
     End(EndId),

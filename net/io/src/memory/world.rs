@@ -1,8 +1,8 @@
-//! The state of a network: hosts, links, connections, and future events. `calls.rs` has the calls of sockets,
-//! `watch.rs` tells drivers about changes.
+//! The state of a network: hosts, links, connections, and future events. `calls.rs` has the socket
+//! calls, and `watch.rs` notifies drivers of changes.
 //!
-//! Everything that travels is an event. When its time comes it arrives. If the way is cut, it waits until the way is
-//! healed, because a kernel also repeats what was not confirmed.
+//! Everything in flight is a scheduled event. If its path is cut, it is held until the path heals,
+//! because a kernel also retransmits unacknowledged segments.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -16,12 +16,12 @@ use super::link::{Link, happens};
 use super::pipe::{Pipe, Segment};
 use super::watch::{Source, Watch};
 
-/// After this time without an answer a connection attempt fails, as on Linux (`tcp_syn_retries`).
-pub(super) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(127);
-/// After this time without a confirmation a connection fails, as on Linux (`tcp_retries2`).
-const CONFIRM_WAIT_MAX: Duration = Duration::from_secs(924);
-/// A connection attempt that finds the listener's queue full is repeated after this time.
-const KNOCK_AGAIN: Duration = Duration::from_secs(1);
+/// After this time without a response a connection attempt fails, as on Linux (`tcp_syn_retries`).
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);
+/// After this time without an acknowledgement a connection fails, as on Linux (`tcp_retries2`).
+const ACK_TIMEOUT: Duration = Duration::from_secs(924);
+/// A SYN that finds the listen backlog full is retransmitted after this time.
+const SYN_RETRY: Duration = Duration::from_secs(1);
 
 /// Id of one end of a connection; never used again. The end that accepted has an odd number, its peer the even number
 /// below it.
@@ -60,18 +60,18 @@ pub(super) struct End {
     pub(super) state: State,
     /// The direction from the other end to this one.
     pub(super) inbound: Pipe,
-    /// Number of bytes written here whose reading by the peer is not yet confirmed.
-    pub(super) unconfirmed: usize,
-    /// Total number of confirmed bytes.
-    confirmed: u64,
-    /// True if a write found no room.
-    pub(super) wants_room: bool,
+    /// Number of bytes written here that the peer has not yet read and acknowledged.
+    pub(super) unacknowledged: usize,
+    /// Total number of acknowledged bytes.
+    acknowledged: u64,
+    /// True if a write found the buffer full.
+    pub(super) wants_space: bool,
     pub(super) sending_ended: bool,
     /// True if it was ever open.
     pub(super) was_open: bool,
     /// An errno that the owner gets once.
     pub(super) error: Option<i32>,
-    /// True if a `GiveUp` is scheduled.
+    /// True if a `AckTimeout` is scheduled.
     has_timer: bool,
     pub(super) watch: Option<Watch>,
 }
@@ -82,9 +82,9 @@ impl End {
             address,
             state: State::Opening,
             inbound: Pipe::default(),
-            unconfirmed: 0,
-            confirmed: 0,
-            wants_room: false,
+            unacknowledged: 0,
+            acknowledged: 0,
+            wants_space: false,
             sending_ended: false,
             was_open: false,
             error: None,
@@ -106,19 +106,20 @@ pub(super) struct Listener {
 /// Something that arrives at an end.
 #[derive(Copy, Clone, Debug)]
 pub(super) enum Arrival {
-    /// A client asks for a connection to this end's host.
-    Knock,
+    /// A connection request.
+    Syn,
     /// The result of this request, at the client: an errno, or 0.
     Outcome(i32),
     /// This number of the next segments.
     Segments(usize),
     /// The peer has read this number of bytes.
-    Confirm(usize),
+    Ack(usize),
     Reset,
-    /// Not sent by the peer: there was no answer to the request for a connection.
+    /// A local timer: the connection request got no response.
     ConnectTimeout,
-    /// Not sent by the peer: the time is over, unless more than this number of bytes was confirmed.
-    GiveUp(u64),
+    /// A local timer: the connection times out, unless more than this number of bytes was
+    /// acknowledged.
+    AckTimeout(u64),
 }
 
 #[derive(Debug)]
@@ -126,9 +127,9 @@ pub(super) struct World {
     /// Nanoseconds.
     now: Arc<AtomicU64>,
     pub(super) random: Random,
-    /// Hosts which have power.
+    /// Hosts that are powered on.
     hosts: BTreeSet<IpAddr>,
-    /// The last port that each host has chosen itself.
+    /// The last ephemeral port of each host.
     pub(super) ports: BTreeMap<IpAddr, u16>,
     links: BTreeMap<(IpAddr, IpAddr), Link>,
     default_link: Link,
@@ -140,10 +141,10 @@ pub(super) struct World {
     /// Ordered by time, then by when they were scheduled.
     events: BTreeMap<(Duration, u64), (EndId, Arrival)>,
     scheduled: u64,
-    /// Events that found their way cut.
+    /// Events whose path is cut.
     held: BTreeMap<EndId, Vec<Arrival>>,
-    /// Client ends of connections that the network has forgotten.
-    forgotten: BTreeSet<EndId>,
+    /// Client ends of black-holed connections.
+    black_holed: BTreeSet<EndId>,
     /// One queue for each driver.
     pub(super) queues: Vec<VecDeque<Source>>,
 }
@@ -166,7 +167,7 @@ impl World {
             events: BTreeMap::new(),
             scheduled: 0,
             held: BTreeMap::new(),
-            forgotten: BTreeSet::new(),
+            black_holed: BTreeSet::new(),
             queues: Vec::new(),
         }
     }
@@ -228,13 +229,13 @@ impl World {
     }
 
     pub(super) fn heal(&mut self, heals: impl Fn(&(IpAddr, IpAddr)) -> bool) {
-        self.cuts.retain(|way| !heals(way));
-        self.send_held_again();
+        self.cuts.retain(|path| !heals(path));
+        self.retransmit_held();
     }
 
     pub(super) fn power_on(&mut self, host: IpAddr) {
         if self.hosts.insert(host) {
-            self.send_held_again();
+            self.retransmit_held();
         }
     }
 
@@ -251,13 +252,13 @@ impl World {
             .collect();
         for id in lost {
             if let Some(peer) = self.ends.get_mut(&id.other()) {
-                peer.inbound.drop_travelling();
-                self.let_go(id);
+                peer.inbound.drop_in_flight();
+                self.release(id);
             }
         }
     }
 
-    pub(super) fn forget(&mut self, one: IpAddr, other: IpAddr) {
+    pub(super) fn black_hole(&mut self, one: IpAddr, other: IpAddr) {
         let between = |id: &EndId| {
             let hosts = (
                 self.ends[id].address.ip(),
@@ -266,17 +267,17 @@ impl World {
             id.is_client() && (hosts == (one, other) || hosts == (other, one))
         };
         let found: Vec<EndId> = self.ends.keys().copied().filter(between).collect();
-        self.forgotten.extend(found);
+        self.black_holed.extend(found);
     }
 
-    pub(super) fn forget_connection(&mut self, end: EndId) {
-        self.forgotten.insert(end.client());
+    pub(super) fn black_hole_connection(&mut self, end: EndId) {
+        self.black_holed.insert(end.client());
     }
 
-    fn send_held_again(&mut self) {
+    fn retransmit_held(&mut self) {
         for (end, arrivals) in std::mem::take(&mut self.held) {
             for arrival in arrivals {
-                self.schedule_travel(end, arrival);
+                self.transmit(end, arrival);
             }
         }
     }
@@ -290,60 +291,60 @@ impl World {
     }
 
     /// Sends something to `end` from its peer.
-    pub(super) fn schedule_travel(&mut self, end: EndId, arrival: Arrival) {
-        let Some((from, to)) = self.way_to(end) else {
+    pub(super) fn transmit(&mut self, end: EndId, arrival: Arrival) {
+        let Some((from, to)) = self.path_to(end) else {
             return;
         };
         let link = self.link(from, to);
-        let at = self.now() + link.travel(&mut self.random);
+        let at = self.now() + link.latency(&mut self.random);
         self.schedule(at, end, arrival);
     }
 
     /// The hosts of the peer and of `end`, while the connection exists.
-    pub(super) fn way_to(&self, end: EndId) -> Option<(IpAddr, IpAddr)> {
+    pub(super) fn path_to(&self, end: EndId) -> Option<(IpAddr, IpAddr)> {
         let (here, there) = (self.ends.get(&end)?, self.ends.get(&end.other())?);
         Some((there.address.ip(), here.address.ip()))
     }
 
     fn arrive(&mut self, id: EndId, arrival: Arrival) {
-        let Some(way) = self.way_to(id) else {
+        let Some(path) = self.path_to(id) else {
             return;
         };
         match arrival {
-            Arrival::GiveUp(confirmed) => return self.give_up(id, confirmed),
+            Arrival::AckTimeout(acknowledged) => return self.time_out(id, acknowledged),
             Arrival::ConnectTimeout if self.ends[&id].state == State::Opening => {
                 return self.fail(id, libc::ETIMEDOUT);
             }
             Arrival::ConnectTimeout => return,
             _ => {}
         }
-        let is_forgotten = self.forgotten.contains(&id.client());
-        if is_forgotten || self.is_cut(way) {
-            if !is_forgotten {
+        let is_black_holed = self.black_holed.contains(&id.client());
+        if is_black_holed || self.is_cut(path) {
+            if !is_black_holed {
                 self.hold(id, arrival);
             }
-            // The bytes do not arrive, or their confirmation does not.
+            // The bytes do not arrive, or their acknowledgement does not.
             self.start_timer(id);
             return self.start_timer(id.other());
         }
         match arrival {
-            Arrival::Knock => self.knock(id),
+            Arrival::Syn => self.handle_syn(id),
             Arrival::Outcome(errno) => self.connected(id, errno),
             Arrival::Segments(count) => (0..count).for_each(|_| self.segment(id)),
-            Arrival::Confirm(count) => self.confirm(id, count),
+            Arrival::Ack(count) => self.handle_ack(id, count),
             Arrival::Reset => self.fail(id, libc::ECONNRESET),
-            Arrival::ConnectTimeout | Arrival::GiveUp(_) => {}
+            Arrival::ConnectTimeout | Arrival::AckTimeout(_) => {}
         }
     }
 
-    /// Keeps an event that found its way cut. Segments are joined, and so are confirmations, because a kernel also
-    /// repeats them together.
+    /// Holds an event whose path is cut. Segments are coalesced, and so are acknowledgements, as in
+    /// a kernel's retransmission.
     fn hold(&mut self, id: EndId, arrival: Arrival) {
         let held = self.held.entry(id).or_default();
         for earlier in held.iter_mut() {
             match (earlier, arrival) {
                 (Arrival::Segments(sum), Arrival::Segments(count))
-                | (Arrival::Confirm(sum), Arrival::Confirm(count)) => {
+                | (Arrival::Ack(sum), Arrival::Ack(count)) => {
                     *sum += count;
                     return;
                 }
@@ -353,20 +354,20 @@ impl World {
         held.push(arrival);
     }
 
-    fn is_cut(&self, way: (IpAddr, IpAddr)) -> bool {
-        way.0 != way.1 && self.cuts.contains(&way) || !self.hosts.contains(&way.1)
+    fn is_cut(&self, path: (IpAddr, IpAddr)) -> bool {
+        path.0 != path.1 && self.cuts.contains(&path) || !self.hosts.contains(&path.1)
     }
 
     /// Returns whether anything between the two ends cannot arrive.
     fn is_silent(&self, id: EndId) -> bool {
-        let Some((there, here)) = self.way_to(id) else {
+        let Some((there, here)) = self.path_to(id) else {
             return true;
         };
-        let is_forgotten = self.forgotten.contains(&id.client());
-        is_forgotten || self.is_cut((there, here)) || self.is_cut((here, there))
+        let is_black_holed = self.black_holed.contains(&id.client());
+        is_black_holed || self.is_cut((there, here)) || self.is_cut((here, there))
     }
 
-    fn knock(&mut self, id: EndId) {
+    fn handle_syn(&mut self, id: EndId) {
         let client = id.other();
         if self.ends[&client].state == State::Gone {
             return self.remove(id);
@@ -377,8 +378,8 @@ impl World {
         let outcome = match self.listeners.get_mut(&address) {
             Some(listener) if !refuses => {
                 if listener.waiting.len() >= listener.backlog {
-                    let again = self.now() + KNOCK_AGAIN;
-                    return self.schedule(again, id, Arrival::Knock);
+                    let again = self.now() + SYN_RETRY;
+                    return self.schedule(again, id, Arrival::Syn);
                 }
                 listener.waiting.push_back(id);
                 0
@@ -389,7 +390,7 @@ impl World {
             self.end_mut(id).state = State::Open;
             self.signal(Source::Listener(address), true, false, false);
         }
-        self.schedule_travel(client, Arrival::Outcome(outcome));
+        self.transmit(client, Arrival::Outcome(outcome));
     }
 
     fn connected(&mut self, id: EndId, errno: i32) {
@@ -418,20 +419,20 @@ impl World {
                 let ended = segment == Segment::Finish;
                 self.signal(Source::End(id), true, false, ended);
             }
-            // The host does not know this connection.
+            // The host has no such connection.
             (State::Dead | State::Gone, Segment::Bytes(_)) => {
                 end.inbound.drop_arrived();
-                self.schedule_travel(id.other(), Arrival::Reset);
+                self.transmit(id.other(), Arrival::Reset);
             }
             (State::Dead | State::Gone, Segment::Finish) => {}
         }
     }
 
-    fn confirm(&mut self, id: EndId, count: usize) {
+    fn handle_ack(&mut self, id: EndId, count: usize) {
         let end = self.end_mut(id);
-        end.unconfirmed -= count;
-        end.confirmed += count as u64;
-        if std::mem::take(&mut end.wants_room) {
+        end.unacknowledged -= count;
+        end.acknowledged += count as u64;
+        if std::mem::take(&mut end.wants_space) {
             self.signal(Source::End(id), false, true, false);
         }
     }
@@ -448,22 +449,22 @@ impl World {
         self.signal(Source::End(id), true, true, true);
     }
 
-    /// Starts the time limit for the confirmation of what this end sent.
+    /// Starts the timeout for the acknowledgement of this end's sent bytes.
     fn start_timer(&mut self, id: EndId) {
         let now = self.now();
         let end = self.end_mut(id);
-        if !end.has_timer && end.state == State::Open && end.unconfirmed > 0 {
+        if !end.has_timer && end.state == State::Open && end.unacknowledged > 0 {
             end.has_timer = true;
-            let mark = Arrival::GiveUp(end.confirmed);
-            self.schedule(now + CONFIRM_WAIT_MAX, id, mark);
+            let mark = Arrival::AckTimeout(end.acknowledged);
+            self.schedule(now + ACK_TIMEOUT, id, mark);
         }
     }
 
-    fn give_up(&mut self, id: EndId, confirmed: u64) {
+    fn time_out(&mut self, id: EndId, acknowledged: u64) {
         let is_silent = self.is_silent(id);
         let end = self.end_mut(id);
         end.has_timer = false;
-        let is_stuck = end.unconfirmed > 0 && end.confirmed == confirmed;
+        let is_stuck = end.unacknowledged > 0 && end.acknowledged == acknowledged;
         if is_silent && is_stuck {
             self.fail(id, libc::ETIMEDOUT);
         } else if is_silent {
@@ -475,8 +476,9 @@ impl World {
         self.ends.get_mut(&id).expect("ends live in pairs")
     }
 
-    /// Records that nobody owns this end any more. The connection exists until neither end is owned.
-    pub(super) fn let_go(&mut self, id: EndId) {
+    /// Records that this end has no owner any more. The connection exists until neither end is
+    /// owned.
+    pub(super) fn release(&mut self, id: EndId) {
         let end = self.end_mut(id);
         end.state = State::Gone;
         end.watch = None;
@@ -491,7 +493,7 @@ impl World {
     fn remove(&mut self, id: EndId) {
         self.ends.remove(&id);
         self.ends.remove(&id.other());
-        self.forgotten.remove(&id.client());
+        self.black_holed.remove(&id.client());
         self.held.remove(&id);
         self.held.remove(&id.other());
     }

@@ -1,11 +1,11 @@
 //! The network driver that uses io_uring, the Linux queue for asynchronous system calls.
 //!
 //! A connection has at most one receive and one send in progress, and a listener one accept. The kernel reads and writes
-//! the connection's own buffers, so the driver copies nothing. (Decision 0005 compares this with buffers of the kernel.)
+//! the connection's own buffers, so the driver copies nothing. (Decision 0005 compares this with provided buffers.)
 //!
-//! Therefore the work of one poll is limited, whatever a peer does: each connection has one turn in each direction, and
-//! each listener accepts one connection. A paused connection has no receive in progress. Connections with much data let
-//! others go first (`budgets`).
+//! Therefore the work of one poll is bounded, whatever a peer does: each connection has one budget
+//! in each direction, and each listener accepts one connection. A paused connection has no receive
+//! in progress. Heavy connections yield to light ones (`budget`).
 //!
 //! **Invariant:** the memory of a connection is not freed or reused while an operation may use it. So a connection's slot
 //! becomes free only when all its operations have completed.
@@ -79,12 +79,12 @@ pub struct UringDriver {
     outstanding: Box<[Outstanding]>,
     budgets: Budgets,
     listeners: Vec<Listener>,
-    attention: Vec<u32>,
+    dirty: Vec<u32>,
     due: Vec<u32>,
     polls_to_housekeeping: u32,
     waker: Option<Waker>,
     /// True if the kernel watches the waker.
-    bell_armed: bool,
+    waker_armed: bool,
     /// The ring belongs to this thread.
     _not_send: PhantomData<*const ()>,
 }
@@ -115,11 +115,11 @@ impl UringDriver {
             outstanding: vec![Outstanding::default(); count].into_boxed_slice(),
             budgets: Budgets::new(limits.connections_max),
             listeners: Vec::with_capacity(limits.listeners_max as usize),
-            attention: Vec::with_capacity(count),
+            dirty: Vec::with_capacity(count),
             due: Vec::with_capacity(count),
             polls_to_housekeeping: HOUSEKEEPING_POLLS,
             waker: None,
-            bell_armed: false,
+            waker_armed: false,
             _not_send: PhantomData,
         })
     }
@@ -144,7 +144,7 @@ impl UringDriver {
     /// Queues the next operation that the slot needs.
     fn drive(&mut self, index: u32) {
         if self.memory.connections.slot(index).lent {
-            return self.memory.connections.attend(index);
+            return self.memory.connections.mark_dirty(index);
         }
         let outstanding = self.outstanding[index as usize];
         match self.memory.connections.phase(index) {
@@ -195,7 +195,7 @@ impl UringDriver {
         if outstanding.receiving || !self.memory.connections.slot(index).wants_bytes() {
             return;
         }
-        let budget = self.budgets.ask(index);
+        let budget = self.budgets.acquire(index);
         if budget == Budget::Later {
             return;
         }
@@ -257,7 +257,7 @@ impl UringDriver {
         let (user_data, result, flags) = completion;
         let (kind, index) = (Kind::of(user_data), user_data as u32);
         if kind == Kind::Wake {
-            self.bell_armed = false;
+            self.waker_armed = false;
             return;
         }
         let Memory {
@@ -279,7 +279,7 @@ impl UringDriver {
         let phase = delivery.connections.phase(index);
         assert!(
             phase != Phase::Free,
-            "a slot was freed under the kernel's hands"
+            "a slot was freed with an operation in flight"
         );
         let outstanding = &mut self.outstanding[index as usize];
         outstanding.ended(kind);
@@ -304,10 +304,10 @@ impl UringDriver {
         }
     }
 
-    /// Work that can wait: deadlines of orderly closes, and listeners that had no descriptors.
+    /// Work that can wait: deadlines of graceful closes, and listeners that had no descriptors.
     fn housekeeping(&mut self) {
         self.polls_to_housekeeping = HOUSEKEEPING_POLLS;
-        self.memory.connections.cut_overdue_closes();
+        self.memory.connections.abort_overdue_closes();
         self.memory.connections.refill_accepts();
         for listener in &mut self.listeners {
             listener.stalled = false;
@@ -327,7 +327,7 @@ impl UringDriver {
         }
     }
 
-    fn drive_attention(&mut self) {
+    fn drive_dirty(&mut self) {
         self.budgets.begin_cycle();
         while let Some(index) = self.budgets.next() {
             self.drive(index);
@@ -335,20 +335,20 @@ impl UringDriver {
         if !self.memory.connections.needs_flush() {
             return;
         }
-        let mut attention = std::mem::take(&mut self.attention);
-        self.memory.connections.take_attention(&mut attention);
+        let mut dirty = std::mem::take(&mut self.dirty);
+        self.memory.connections.take_dirty(&mut dirty);
         // The kernel sends in this order, so a connection with little to send does not wait for one with much.
-        attention.retain(|&index| {
+        dirty.retain(|&index| {
             let is_long = self.memory.connections.sends_long(index);
             if !is_long {
                 self.drive(index);
             }
             is_long
         });
-        for index in attention.drain(..) {
+        for index in dirty.drain(..) {
             self.drive(index);
         }
-        self.attention = attention;
+        self.dirty = dirty;
     }
 }
 
@@ -373,7 +373,7 @@ fn complete_accept<H: Handler>(
         let socket = unsafe { TcpStream::from_raw_fd(result) };
         delivery.connections.count_accept();
         let Ok(peer) = socket.peer_addr() else {
-            // It was reset in the meantime, so there is nobody to serve.
+            // It was reset in the meantime.
             delivery.connections.stats.accept_errors += 1;
             return;
         };
@@ -390,7 +390,7 @@ fn complete_receive<H: Handler>(delivery: &mut Delivery<'_, H>, index: u32, resu
     match result {
         1.. => delivery.received(index, result as usize),
         0 => delivery.peer_finished(index),
-        _ if socket::is_transient(-result) => delivery.connections.attend(index),
+        _ if socket::is_transient(-result) => delivery.connections.mark_dirty(index),
         _ => delivery.failed(index, -result),
     }
 }
@@ -398,7 +398,7 @@ fn complete_receive<H: Handler>(delivery: &mut Delivery<'_, H>, index: u32, resu
 fn complete_send<H: Handler>(delivery: &mut Delivery<'_, H>, index: u32, result: i32) {
     match result {
         0.. => delivery.connections.sent(index, result as usize),
-        _ if socket::is_transient(-result) => delivery.connections.attend(index),
+        _ if socket::is_transient(-result) => delivery.connections.mark_dirty(index),
         _ => delivery.failed(index, -result),
     }
 }
@@ -479,11 +479,11 @@ impl Driver for UringDriver {
     }
 
     fn wait(&mut self, timeout: Duration) {
-        self.drive_attention();
-        if !self.bell_armed
+        self.drive_dirty();
+        if !self.waker_armed
             && let Some(waker) = &self.waker
         {
-            self.bell_armed = true;
+            self.waker_armed = true;
             self.ring
                 .push_poll(waker.as_raw_fd(), Kind::Wake.tag(u32::MAX));
         }
@@ -494,7 +494,7 @@ impl Driver for UringDriver {
     }
 
     fn flush(&mut self) {
-        self.drive_attention();
+        self.drive_dirty();
         if self.ring.is_urgent() {
             self.ring.enter();
             self.memory.connections.stats.enters = self.ring.enters;
@@ -526,7 +526,7 @@ impl Lender for UringDriver {
         &mut self.sockets[index as usize]
     }
 
-    fn lets_go(&mut self, index: u32) -> bool {
+    fn try_release(&mut self, index: u32) -> bool {
         let outstanding = self.outstanding[index as usize];
         if outstanding.uses_slot() && !outstanding.cancelling {
             let socket = self.socket_of(index);
@@ -538,15 +538,15 @@ impl Lender for UringDriver {
 
     fn take_back(&mut self, index: u32, _: bool) {
         self.outstanding[index as usize].drained = false;
-        self.memory.connections.attend(index);
+        self.memory.connections.mark_dirty(index);
     }
 
-    fn received_elsewhere(&mut self, index: u32, count: usize) {
+    fn record_bypassed_receive(&mut self, index: u32, count: usize) {
         self.budgets.received(index, count, true);
     }
 
     fn prepare_wait(&mut self) -> bool {
-        self.drive_attention();
+        self.drive_dirty();
         self.polls_to_housekeeping = 1;
         if self.ring.should_enter() {
             self.ring.enter();

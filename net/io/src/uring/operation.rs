@@ -28,7 +28,7 @@ impl Kind {
             4 => Self::Send,
             5 => Self::Cancel,
             6 => Self::Wake,
-            _ => unreachable!("only our own tags come back"),
+            _ => unreachable!("a completion has an unknown tag"),
         }
     }
 }
@@ -68,8 +68,8 @@ const OPERATIONS_PER_SLOT_MAX: u32 = 3;
 const SUBMISSIONS_MAX: u32 = 32_768;
 const COMPLETIONS_MAX: u32 = 65_536;
 
-/// Highest number of operations at the same time, including the waker and the final cancel. Both queues have room for
-/// all of them, so neither can overflow, and queueing cannot fail.
+/// Highest number of operations at the same time, including the waker and the final cancel. Both
+/// queues can hold all of them, so neither can overflow, and queueing cannot fail.
 pub(super) const fn operations_max(connections_max: u32, listeners_max: u32) -> u32 {
     connections_max * OPERATIONS_PER_SLOT_MAX + listeners_max + 2
 }

@@ -1,5 +1,5 @@
-//! Wraps the io_uring ring: creates it, queues operations, enters the kernel, reads completions. It knows no
-//! connections.
+//! Wraps the io_uring ring: creates it, queues operations, enters the kernel, reads completions. It
+//! has no connection state.
 //!
 //! Only the thread that created it may use it (SINGLE_ISSUER), so the driver that owns it is not `Send`.
 #![allow(unsafe_code)]
@@ -46,7 +46,7 @@ pub(crate) enum SetupError {
     /// `io_uring_setup` failed.
     Setup(io::Error),
     /// The kernel lacks an operation or feature.
-    Lacks(&'static str),
+    Missing(&'static str),
 }
 
 impl Ring {
@@ -63,10 +63,10 @@ impl Ring {
             .build(submissions)
             .map_err(SetupError::Setup)?;
         if !io.params().is_feature_ext_arg() {
-            return Err(SetupError::Lacks("the feature EXT_ARG (Linux 5.11)"));
+            return Err(SetupError::Missing("the feature EXT_ARG (Linux 5.11)"));
         }
         if !io.params().is_feature_nodrop() {
-            return Err(SetupError::Lacks("the feature NODROP (Linux 5.5)"));
+            return Err(SetupError::Missing("the feature NODROP (Linux 5.5)"));
         }
         let mut probe = Probe::new();
         io.submitter()
@@ -74,7 +74,7 @@ impl Ring {
             .map_err(SetupError::Setup)?;
         for (code, name) in OPERATIONS {
             if !probe.is_supported(code) {
-                return Err(SetupError::Lacks(name));
+                return Err(SetupError::Missing(name));
             }
         }
         Ok(Self {
@@ -84,7 +84,7 @@ impl Ring {
         })
     }
 
-    /// From now on, [`Ring::enter_and_wait`] looks at the sockets' network cards for `time` before it sleeps.
+    /// From now on, [`Ring::enter_and_wait`] busy-polls the sockets' NICs for `time` before it sleeps.
     pub(crate) fn busy_poll(&self, time: Duration) -> io::Result<()> {
         let us = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
         let mut settings = Napi::new().set_busy_poll_timeout(us);
@@ -151,13 +151,13 @@ impl Ring {
             return;
         };
         match error.raw_os_error() {
-            // The time is over, or the wait was interrupted. The caller checks again.
+            // The timeout expired, or the wait was interrupted. The caller checks again.
             Some(libc::ETIME | libc::EINTR) => {}
-            // No memory for requests, or no room for results. The operations stay queued, and the next poll tries again
-            // after it has read results.
+            // No memory for requests, or the completion queue is full. The operations stay queued,
+            // and the next poll retries after it has read completions.
             Some(libc::EAGAIN | libc::EBUSY | libc::ENOMEM) => {}
-            // Any other error is a mistake in this program (a ring of another thread, a bad argument).
-            _ => panic!("io_uring_enter failed in a way that cannot be served on: {error}"),
+            // Any other error is a bug (a ring of another thread, a bad argument).
+            _ => panic!("io_uring_enter failed unrecoverably: {error}"),
         }
     }
 
@@ -171,7 +171,7 @@ impl Ring {
         let pushed = unsafe { self.io.submission().push(entry) };
         assert!(
             pushed.is_ok(),
-            "the queue has room for every operation that may be outstanding"
+            "the submission queue holds every operation that may be outstanding"
         );
     }
 

@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "each test binary uses its part")]
 
-pub mod place;
+pub mod topology;
 pub mod watchdog;
 pub mod wire;
 
@@ -13,15 +13,15 @@ use std::time::{Duration, Instant};
 use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId,
 };
-pub use place::{Kind, Peer, Place, TestDriver};
+pub use topology::{Kind, Peer, TestDriver, Topology};
 
 /// The calls that a handler got, without bytes.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub enum Told {
+pub enum Callback {
     Accepted(ListenerId, ConnectionId, SocketAddr),
     Connected(ConnectionId, Result<(), ErrorKind>),
     PeerFinished(ConnectionId),
-    Left(ConnectionId),
+    HungUp(ConnectionId),
     Sendable(ConnectionId),
     Closed(ConnectionId, CloseReason),
 }
@@ -29,23 +29,24 @@ pub enum Told {
 /// The behaviour of `received`: returns how many bytes to consume.
 pub type Consume = Box<dyn FnMut(&mut Connections, ConnectionId, &[u8]) -> usize>;
 
-/// Records everything, and consumes as told. Checks in every callback what must always hold.
+/// Records every callback, and consumes bytes through `consume`. Checks the invariants in every
+/// callback.
 pub struct Recorder {
-    pub told: Vec<Told>,
+    pub callbacks: Vec<Callback>,
     pub received: Vec<(ConnectionId, Vec<u8>)>,
     pub consume: Consume,
     pub on_peer_finished: fn(&mut Connections, ConnectionId),
     pub on_open: fn(&mut Connections, ConnectionId),
     pub on_sendable: fn(&mut Connections, ConnectionId),
     live: Vec<ConnectionId>,
-    /// The calls of `received` in the present poll.
+    /// The calls of `received` in the current poll.
     pub offers: Vec<(ConnectionId, usize)>,
 }
 
 impl Recorder {
     pub fn new() -> Self {
         Self {
-            told: Vec::new(),
+            callbacks: Vec::new(),
             received: Vec::new(),
             consume: Box::new(|_, _, bytes| bytes.len()),
             on_peer_finished: |connections, connection| {
@@ -83,7 +84,8 @@ impl Handler for Recorder {
         connection: ConnectionId,
         peer: SocketAddr,
     ) {
-        self.told.push(Told::Accepted(listener, connection, peer));
+        self.callbacks
+            .push(Callback::Accepted(listener, connection, peer));
         self.open(connections, connection);
     }
 
@@ -93,7 +95,7 @@ impl Handler for Recorder {
         connection: ConnectionId,
         result: Result<(), ErrorKind>,
     ) {
-        self.told.push(Told::Connected(connection, result));
+        self.callbacks.push(Callback::Connected(connection, result));
         match result {
             Ok(()) => self.open(connections, connection),
             Err(_) => assert!(!connections.is_open(connection)),
@@ -119,19 +121,19 @@ impl Handler for Recorder {
 
     fn peer_finished(&mut self, connections: &mut Connections, connection: ConnectionId) {
         assert!(connections.is_open(connection));
-        self.told.push(Told::PeerFinished(connection));
+        self.callbacks.push(Callback::PeerFinished(connection));
         (self.on_peer_finished)(connections, connection);
     }
 
-    fn left(&mut self, connections: &mut Connections, connection: ConnectionId) {
+    fn hung_up(&mut self, connections: &mut Connections, connection: ConnectionId) {
         assert!(connections.is_open(connection));
-        self.told.push(Told::Left(connection));
+        self.callbacks.push(Callback::HungUp(connection));
     }
 
     fn sendable(&mut self, connections: &mut Connections, connection: ConnectionId) {
         let half = connections.limits().send_buffer_bytes as usize / 2;
         assert!(connections.send_capacity(connection) >= half);
-        self.told.push(Told::Sendable(connection));
+        self.callbacks.push(Callback::Sendable(connection));
         (self.on_sendable)(connections, connection);
     }
 
@@ -145,13 +147,13 @@ impl Handler for Recorder {
         self.live
             .swap_remove(position.expect("closed once, and only what was opened"));
         assert_eq!(connections.send(connection, b"x"), 0, "the id is dead");
-        self.told.push(Told::Closed(connection, why));
+        self.callbacks.push(Callback::Closed(connection, why));
     }
 }
 
 /// A driver with its handler, and one listener.
 pub struct World {
-    pub place: Place,
+    pub topology: Topology,
     pub driver: TestDriver,
     pub recorder: Recorder,
     pub address: SocketAddr,
@@ -179,19 +181,19 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 impl World {
     pub fn new(kind: Kind, limits: Limits) -> Self {
-        Self::at(Place::new(kind), limits)
+        Self::at(Topology::new(kind), limits)
     }
 
-    pub fn at(place: Place, limits: Limits) -> Self {
-        let driver = place.driver(&limits).unwrap();
-        Self::with(place, driver)
+    pub fn at(topology: Topology, limits: Limits) -> Self {
+        let driver = topology.driver(&limits).unwrap();
+        Self::with(topology, driver)
     }
 
-    pub fn with(place: Place, mut driver: TestDriver) -> Self {
-        let any = SocketAddr::new(place.host(), 0);
+    pub fn with(topology: Topology, mut driver: TestDriver) -> Self {
+        let any = SocketAddr::new(topology.host(), 0);
         let (_, address) = driver.listen(any, 1024).unwrap();
         Self {
-            place,
+            topology,
             driver,
             recorder: Recorder::new(),
             address,
@@ -200,7 +202,7 @@ impl World {
 
     pub fn poll_once(&mut self) -> usize {
         self.recorder.offers.clear();
-        self.place.step();
+        self.topology.step();
         let work = self.driver.poll(&mut self.recorder);
         self.driver.flush();
         work
@@ -210,30 +212,30 @@ impl World {
         let start = Instant::now();
         while !holds(self) {
             if self.poll_once() == 0 {
-                self.place.rest();
+                self.topology.rest();
             }
             assert!(
                 start.elapsed() < TIMEOUT,
-                "{what}: not in time; told {:?}; {:?}; {:?}",
-                self.recorder.told,
+                "{what}: timed out; callbacks {:?}; {:?}; {:?}",
+                self.recorder.callbacks,
                 self.driver.stats(),
-                self.place
+                self.topology
             );
         }
     }
 
-    /// Waits long enough for everything on its way to arrive.
+    /// Waits long enough for everything in flight to arrive.
     pub fn settle(&mut self) {
-        let start = self.place.now();
-        while self.place.now() - start < Duration::from_millis(30) {
+        let start = self.topology.now();
+        while self.topology.now() - start < Duration::from_millis(30) {
             self.poll_once();
-            self.place.rest();
+            self.topology.rest();
         }
     }
 
     /// Connects a peer. Returns it with its connection on the driver.
     pub fn peer(&mut self) -> (Peer, ConnectionId) {
-        let peer = self.place.connect(self.address);
+        let peer = self.topology.connect(self.address);
         let id = self.accepted(peer.address());
         (peer, id)
     }
@@ -244,10 +246,14 @@ impl World {
         let plain = |address: SocketAddr| (address.ip().to_canonical(), address.port());
         let mut found = None;
         self.until("accept", |world| {
-            found = world.recorder.told.iter().find_map(|told| match told {
-                Told::Accepted(_, id, from) if plain(*from) == plain(peer) => Some(*id),
-                _ => None,
-            });
+            found = world
+                .recorder
+                .callbacks
+                .iter()
+                .find_map(|callback| match callback {
+                    Callback::Accepted(_, id, from) if plain(*from) == plain(peer) => Some(*id),
+                    _ => None,
+                });
             found.is_some()
         });
         found.unwrap()
@@ -307,16 +313,16 @@ impl World {
 
     /// Sends until the buffers of both sides are full. Returns how many bytes they hold.
     pub fn fill(&mut self, connection: ConnectionId) -> usize {
-        let (mut sent, mut still) = (0, self.place.now());
+        let (mut sent, mut still) = (0, self.topology.now());
         let mut next = pattern(sent, 10_000);
         self.until("its buffers are full", |world| {
             let taken = world.driver.send(connection, &next);
             if taken > 0 {
                 sent += taken;
                 next = pattern(sent, 10_000);
-                still = world.place.now();
+                still = world.topology.now();
             }
-            world.place.now() - still > world.place.calm()
+            world.topology.now() - still > world.topology.quiet_period()
         });
         sent
     }
@@ -324,17 +330,21 @@ impl World {
     pub fn until_closed(&mut self, connection: ConnectionId) -> CloseReason {
         let mut why = None;
         self.until("close", |world| {
-            why = world.recorder.told.iter().find_map(|told| match told {
-                Told::Closed(id, why) if *id == connection => Some(*why),
-                _ => None,
-            });
+            why = world
+                .recorder
+                .callbacks
+                .iter()
+                .find_map(|callback| match callback {
+                    Callback::Closed(id, why) if *id == connection => Some(*why),
+                    _ => None,
+                });
             why.is_some()
         });
         why.unwrap()
     }
 
-    pub fn was_told(&self, told: Told) -> bool {
-        self.recorder.told.contains(&told)
+    pub fn has_callback(&self, callback: Callback) -> bool {
+        self.recorder.callbacks.contains(&callback)
     }
 
     /// Checks that no slot is in use and that `closed` was called for every opened connection.

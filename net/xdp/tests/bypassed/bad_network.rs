@@ -1,4 +1,4 @@
-//! A network between the venue and its clients that repeats, delays and reorders packets.
+//! A network between the venue and its clients that duplicates, delays and reorders packets.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -26,7 +26,7 @@ use super::wire::{CLIENT_NIC, finish_checksums, run};
 pub struct BadNetwork {
     far: File,
     stop: Arc<AtomicBool>,
-    carrier: Option<JoinHandle<u64>>,
+    forwarder: Option<JoinHandle<u64>>,
 }
 
 /// The network namespace of this thread.
@@ -46,9 +46,9 @@ impl BadNetwork {
         let near = here();
         run(&format!("ip address flush dev {CLIENT_NIC}"));
         let far = VirtualWire::new_namespace().unwrap();
-        let place = format!("/proc/{}/fd/{}", std::process::id(), near.as_raw_fd());
+        let netns = format!("/proc/{}/fd/{}", std::process::id(), near.as_raw_fd());
         run(&format!(
-            "ip link add {FAR} type veth peer name {NEAR} netns {place}"
+            "ip link add {FAR} type veth peer name {NEAR} netns {netns}"
         ));
         run(&format!(
             "ip address add {}/24 dev {FAR}",
@@ -63,11 +63,11 @@ impl BadNetwork {
             [nic(CLIENT_NIC), nic(NEAR)],
         );
         let its_stop = Arc::clone(&stop);
-        let carrier = thread::spawn(move || carry(nics, seed, &its_stop));
+        let forwarder = thread::spawn(move || forward(nics, seed, &its_stop));
         Self {
             far,
             stop,
-            carrier: Some(carrier),
+            forwarder: Some(forwarder),
         }
     }
 
@@ -86,7 +86,7 @@ impl BadNetwork {
     /// Ends the network. Returns how many packets were late or came twice.
     pub fn end(mut self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
-        self.carrier.take().unwrap().join().unwrap()
+        self.forwarder.take().unwrap().join().unwrap()
     }
 }
 
@@ -117,8 +117,8 @@ fn nic(name: &str) -> File {
     socket.into()
 }
 
-/// Carries packets between two NICs. One of fifty comes twice, and one of twenty late, after others.
-fn carry(mut nics: [File; 2], seed: u64, stop: &AtomicBool) -> u64 {
+/// Forwards packets between two NICs. One in fifty is duplicated, and one in twenty is reordered.
+fn forward(mut nics: [File; 2], seed: u64, stop: &AtomicBool) -> u64 {
     const PAUSE: Duration = Duration::from_micros(50);
     let (mut random, mut odd) = (Random::new(seed), 0);
     let mut waiting: Vec<(Instant, usize, Vec<u8>)> = Vec::new();

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use lockstep_net::{Close, CloseReason, ConnectionId, Driver};
 use lockstep_xdp::FallbackReason;
 
-use super::common::{Kind, Peer, Place, Told, World, pattern};
-use super::stories::bytes_of;
+use super::common::{Callback, Kind, Peer, Topology, World, pattern};
+use super::regressions::bytes_of;
 use super::wire;
 use super::{driver, echoing, echoing_at, exchange, is_bypassed, until, until_bypassed};
 
@@ -15,7 +15,7 @@ crate::on_bypass!(
     a_fallback_succeeds_and_keeps_the_mss,
     a_fin_ends_the_connection_although_the_fallback_fails,
     a_fallback_that_succeeds_after_the_fin_closes_in_order,
-    a_client_with_a_zero_window_is_heard_while_the_fallback_fails,
+    zero_window_segments_are_processed_while_the_fallback_fails,
     a_reset_ends_the_connection_although_the_fallback_fails,
     forged_segments_end_nothing_while_the_fallback_fails,
     a_client_notices_a_close_or_a_stop_although_the_fallback_fails,
@@ -37,7 +37,7 @@ fn kernel_mss() -> u32 {
     mss.expect("an established connection").parse().unwrap()
 }
 
-/// Stories: on Linux 7.3 every fallback failed with `EADDRNOTAVAIL`, because the new socket was not bound to an
+/// Regressions: on Linux 7.3 every fallback failed with `EADDRNOTAVAIL`, because the new socket was not bound to an
 /// interface. On other kernels it succeeded, but segments had 524 instead of 1,448 bytes from then on.
 fn a_fallback_succeeds_and_keeps_the_mss(kind: Kind) {
     let mut world = echoing(kind);
@@ -75,7 +75,7 @@ fn assert_fallback_failed(world: &mut World) {
     assert_eq!(error.step, "find a route to the client");
 }
 
-/// Story: only the kernel handled a FIN. While the fallback failed, the session lived on until its heartbeat timeout,
+/// Regression: only the kernel handled a FIN. While the fallback failed, the session lived on until its heartbeat timeout,
 /// and an order traded three seconds after its owner had disconnected.
 fn a_fin_ends_the_connection_although_the_fallback_fails(kind: Kind) {
     let (mut world, mut peer, id) = without_fallback(kind);
@@ -83,7 +83,7 @@ fn a_fin_ends_the_connection_although_the_fallback_fails(kind: Kind) {
     peer.finish_sending();
     assert_eq!(world.read(&mut peer, 4), b"last");
     assert_eq!(world.until_closed(id), CloseReason::PeerClosed);
-    assert!(world.was_told(Told::PeerFinished(id)));
+    assert!(world.has_callback(Callback::PeerFinished(id)));
     assert_fallback_failed(&mut world);
     world.assert_all_gone();
 }
@@ -93,28 +93,30 @@ fn a_fallback_that_succeeds_after_the_fin_closes_in_order(kind: Kind) {
     let (mut world, mut peer, id) = without_fallback(kind);
     world.recorder.on_peer_finished = |_, _| {};
     peer.finish_sending();
-    world.until("the FIN", |world| world.was_told(Told::PeerFinished(id)));
+    world.until("the FIN", |world| {
+        world.has_callback(Callback::PeerFinished(id))
+    });
     assert_fallback_failed(&mut world);
     let own = format!("dev {} src {}", wire::NIC, wire::VENUE);
     wire::run(&format!("ip route add 10.77.0.0/24 {own}"));
     until(&mut world, "the fallback", |world, _| {
         !is_bypassed(world, id)
     });
-    world.driver.send(id, b"news");
+    world.driver.send(id, b"fill");
     world.driver.close(id, Close::AfterFlush);
-    assert_eq!(world.read_to_end(&mut peer).unwrap(), b"news");
+    assert_eq!(world.read_to_end(&mut peer).unwrap(), b"fill");
     assert_eq!(world.until_closed(id), CloseReason::PeerClosed);
 }
 
-/// Story: segments that advertised a zero window were left to the kernel, so the FIN behind them was never in order.
-fn a_client_with_a_zero_window_is_heard_while_the_fallback_fails(kind: Kind) {
+/// Regression: segments that advertised a zero window were left to the kernel, so the FIN behind them was never in order.
+fn zero_window_segments_are_processed_while_the_fallback_fails(kind: Kind) {
     let (mut world, mut peer, id) = without_fallback(kind);
     world.recorder.on_peer_finished = |_, _| {};
     let mut sent = 0;
     until(&mut world, "a zero window", |world, _| {
         sent += world.driver.send(id, &[7; 1_000]);
         let closed = || wire::counter("TcpExt", "TCPToZeroWindowAdv");
-        world.place.as_client(closed) > 0
+        world.topology.as_client(closed) > 0
     });
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
     // The data comes alone, because a retransmission could merge it with the FIN.
@@ -122,7 +124,9 @@ fn a_client_with_a_zero_window_is_heard_while_the_fallback_fails(kind: Kind) {
     peer.write_all(b"last").unwrap();
     world.until("the data", |world| bytes_of(world, id) == before + 4);
     peer.finish_sending();
-    world.until("the FIN", |world| world.was_told(Told::PeerFinished(id)));
+    world.until("the FIN", |world| {
+        world.has_callback(Callback::PeerFinished(id))
+    });
     assert_fallback_failed(&mut world);
     // The kernel continues with the zero window.
     let own = format!("dev {} src {}", wire::NIC, wire::VENUE);
@@ -134,7 +138,7 @@ fn a_client_with_a_zero_window_is_heard_while_the_fallback_fails(kind: Kind) {
     assert!(world.read_to_end(&mut peer).unwrap() == vec![7; sent]);
 }
 
-/// Story: as for the FIN. The connection also counted as a successful fallback when it was aborted in the end.
+/// Regression: as for the FIN. The connection also counted as a successful fallback when it was aborted in the end.
 fn a_reset_ends_the_connection_although_the_fallback_fails(kind: Kind) {
     let (mut world, peer, id) = without_fallback(kind);
     wire::reset(peer.into_socket());
@@ -162,9 +166,9 @@ fn forged_segments_end_nothing_while_the_fallback_fails(kind: Kind) {
             expected.wrapping_add_signed(acknowledged),
         );
         world
-            .place
+            .topology
             .as_client(|| wire::forge_at(from, to, numbers, flags, false));
-        world.place.await_arrival();
+        world.topology.await_arrival();
     };
     for (ahead, acknowledged, flags) in [
         (100, 0, RST),
@@ -176,14 +180,17 @@ fn forged_segments_end_nothing_while_the_fallback_fails(kind: Kind) {
     ] {
         forge(&world, &peer, ahead, acknowledged, flags);
         exchange(&mut world, &mut peer);
-        assert!(!world.was_told(Told::PeerFinished(id)), "{flags:#x}");
+        assert!(
+            !world.has_callback(Callback::PeerFinished(id)),
+            "{flags:#x}"
+        );
     }
     assert_fallback_failed(&mut world);
     forge(&world, &peer, 0, 0, RST);
     assert_eq!(world.until_closed(id), CloseReason::Reset);
 }
 
-/// Story: while the fallback failed, a close or a clean stop of the venue sent neither the last bytes nor FIN or RST.
+/// Regression: while the fallback failed, a close or a clean stop of the venue sent neither the last bytes nor FIN or RST.
 fn a_client_notices_a_close_or_a_stop_although_the_fallback_fails(kind: Kind) {
     let (mut world, mut peer, id) = without_fallback(kind);
     world.driver.send(id, b"goodbye");
@@ -192,7 +199,7 @@ fn a_client_notices_a_close_or_a_stop_although_the_fallback_fails(kind: Kind) {
     let error = world.read_some(&mut peer, 1).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     assert_eq!(world.until_closed(id), CloseReason::Local);
-    assert_eq!(world.driver.stats().closes_cut, 0);
+    assert_eq!(world.driver.stats().close_timeouts, 0);
     assert_fallback_failed(&mut world);
 
     let (mut world, peer, id) = without_fallback(kind);
@@ -206,7 +213,7 @@ fn a_client_notices_a_close_or_a_stop_although_the_fallback_fails(kind: Kind) {
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);
 }
 
-/// Story: an operator ended a connection with `ss -K`. That closed only the socket in the kernel, and the session
+/// Regression: an operator ended a connection with `ss -K`. That closed only the socket in the kernel, and the session
 /// traded on.
 fn a_killed_socket_ends_its_connection(kind: Kind) {
     let mut world = echoing(kind);
@@ -223,27 +230,30 @@ fn a_killed_socket_ends_its_connection(kind: Kind) {
     assert!(world.read_some(&mut peer, 1).is_err());
 }
 
-/// Story: the path MTU shrank during a session. User space never sees the ICMP error and retransmitted the same long
+/// Regression: the path MTU shrank during a session. User space never sees the ICMP error and retransmitted the same long
 /// segments, so fills came about a second late. Here the path drops them silently, so the kernel could not help.
 fn responses_stay_prompt_when_the_path_mtu_shrinks(kind: Kind) {
-    const NEWS: usize = 5_000;
+    const RESPONSE_BYTES: usize = 5_000;
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
     until_bypassed(&mut world, &mut peer, id);
     let narrow = format!("ip link set {} mtu 1000", wire::CLIENT_NIC);
-    world.place.as_client(|| wire::run(&narrow));
+    world.topology.as_client(|| wire::run(&narrow));
     // Without a fallback, a stall of this machine cannot leave the bytes to the kernel.
     wire::run(&format!("ip route delete 10.77.0.0/24 dev {}", wire::NIC));
     let before = world
-        .place
+        .topology
         .as_client(|| wire::received_packets(wire::CLIENT_NIC));
-    world.driver.send(id, &pattern(0, NEWS));
-    assert_eq!(world.read(&mut peer, NEWS), pattern(0, NEWS));
+    world.driver.send(id, &pattern(0, RESPONSE_BYTES));
+    assert_eq!(
+        world.read(&mut peer, RESPONSE_BYTES),
+        pattern(0, RESPONSE_BYTES)
+    );
     let after = world
-        .place
+        .topology
         .as_client(|| wire::received_packets(wire::CLIENT_NIC));
     assert!(
-        after - before > (NEWS / 1_000) as u64,
+        after - before > (RESPONSE_BYTES / 1_000) as u64,
         "long segments passed"
     );
 }
@@ -256,31 +266,31 @@ fn reason(world: &mut World, peer: &mut Peer, id: ConnectionId) -> FallbackReaso
         assert!(!is_bypassed(world, id));
         reason = driver(world).path_status(id).unwrap().reason;
         // A loaded machine can make the first round trips long.
-        reason.is_some_and(|reason| reason != FallbackReason::Far)
+        reason.is_some_and(|reason| reason != FallbackReason::LongRoundTrip)
     });
     reason.unwrap()
 }
 
-/// Story: an operator raised the NIC's MTU while the venue ran. New clients sent packets that did not fit into a frame
+/// Regression: an operator raised the NIC's MTU while the venue ran. New clients sent packets that did not fit into a frame
 /// of the receive ring, and their sessions ended after 15 seconds of silence.
 fn a_connection_with_a_raised_mtu_stays_with_the_kernel(kind: Kind) {
     let mut world = echoing(kind);
     let raise = |nic| wire::run(&format!("ip link set {nic} mtu 3000"));
     raise(wire::NIC);
-    world.place.as_client(|| raise(wire::CLIENT_NIC));
+    world.topology.as_client(|| raise(wire::CLIENT_NIC));
     let (mut peer, id) = world.peer();
     assert_eq!(reason(&mut world, &mut peer, id), FallbackReason::Mtu);
     world.write(&mut peer, &pattern(0, 2_500));
     assert_eq!(world.read(&mut peer, 2_500), pattern(0, 2_500));
 }
 
-/// Story: the reason was "it uses what only the kernel does", which named neither ECN nor the remedy.
+/// Regression: the fallback reason was "it uses what only the kernel does", which named neither ECN nor the remedy.
 fn an_ecn_connection_is_reported_as_such(kind: Kind) {
     let set_ecn = |value| std::fs::write("/proc/sys/net/ipv4/tcp_ecn", value).unwrap();
-    let place = Place::new(kind);
-    place.as_client(|| set_ecn("1"));
+    let topology = Topology::new(kind);
+    topology.as_client(|| set_ecn("1"));
     set_ecn("2");
-    let mut world = echoing_at(place);
+    let mut world = echoing_at(topology);
     let (mut peer, id) = world.peer();
     let reason = reason(&mut world, &mut peer, id);
     assert!(reason.text().contains("net.ipv4.tcp_ecn=0"), "{reason:?}");
@@ -289,7 +299,7 @@ fn an_ecn_connection_is_reported_as_such(kind: Kind) {
     until_bypassed(&mut world, &mut peer, id);
 }
 
-/// Story: clients reached the venue through a port redirect on its host. The reason was "it uses another NIC".
+/// Regression: clients reached the venue through a port redirect on its host. The reason was "it uses another NIC".
 fn a_redirected_port_is_reported_as_nat(kind: Kind) {
     let mut world = echoing(kind);
     let rules = format!(
@@ -306,7 +316,9 @@ fn a_redirected_port_is_reported_as_nat(kind: Kind) {
     {
         return eprintln!("SKIP: a port redirect needs `nft` and NAT in the kernel");
     }
-    let mut peer = world.place.connect(SocketAddr::new(world.address.ip(), 9));
+    let mut peer = world
+        .topology
+        .connect(SocketAddr::new(world.address.ip(), 9));
     let id = world.accepted(peer.address());
     assert_eq!(reason(&mut world, &mut peer, id), FallbackReason::Nat);
     let (mut direct, id) = world.peer();

@@ -5,7 +5,7 @@ mod bad_network;
 mod common;
 mod fallback;
 mod operator;
-mod stories;
+mod regressions;
 mod wire;
 
 use std::io::{Read, Write};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use bad_network::BadNetwork;
 use common::wire::Wire;
-use common::{Kind, Peer, Place, Random, TestDriver, World, pattern, small_limits};
+use common::{Kind, Peer, Random, TestDriver, Topology, World, pattern, small_limits};
 use lockstep_net::{ConnectionId, Connections, Driver, Limits};
 use lockstep_xdp::{FallbackReason, HostDriver, PacketLoss};
 
@@ -25,12 +25,12 @@ on_bypass!(
     bytes_stay_whole_while_the_data_path_changes,
     wireshark_finds_no_wrong_packet,
     clients_with_other_options_are_bypassed,
-    a_process_that_starts_resets_nobody,
+    spawning_a_process_resets_no_connection,
     connections_survive_lost_packets,
     connections_survive_a_bad_network,
-    other_programs_on_the_nic_are_served_by_the_kernel,
+    other_traffic_on_the_nic_is_served_by_the_kernel,
     a_connection_with_long_packets_stays_with_the_kernel,
-    nobody_else_can_take_the_nic,
+    nic_attachment_is_exclusive,
     every_receive_queue_is_covered,
 );
 
@@ -44,12 +44,12 @@ fn driver(world: &mut World) -> &mut HostDriver {
 
 /// A test world whose driver echoes everything.
 fn echoing(kind: Kind) -> World {
-    echoing_at(Place::new(kind))
+    echoing_at(Topology::new(kind))
 }
 
-fn echoing_at(place: Place) -> World {
-    let driver = place.driver(&limits()).unwrap();
-    echoing_with(place, driver)
+fn echoing_at(topology: Topology) -> World {
+    let driver = topology.driver(&limits()).unwrap();
+    echoing_with(topology, driver)
 }
 
 fn limits() -> Limits {
@@ -59,8 +59,8 @@ fn limits() -> Limits {
     }
 }
 
-fn echoing_with(place: Place, driver: TestDriver) -> World {
-    let mut world = World::with(place, driver);
+fn echoing_with(topology: Topology, driver: TestDriver) -> World {
+    let mut world = World::with(topology, driver);
     world.recorder.consume = Box::new(|connections, id, bytes| {
         let sent = connections.send(id, bytes);
         if sent < bytes.len() {
@@ -74,7 +74,7 @@ fn echoing_with(place: Place, driver: TestDriver) -> World {
 
 /// Runs a client until `stop` is set. It sends messages of random length, sometimes several at once, and checks every
 /// byte that returns. Returns the number of messages.
-fn talk(peer: Peer, seed: u64, stop: &Arc<AtomicBool>) -> JoinHandle<usize> {
+fn spawn_client(peer: Peer, seed: u64, stop: &Arc<AtomicBool>) -> JoinHandle<usize> {
     let (mut stream, stop) = (peer.into_socket(), Arc::clone(stop));
     thread::spawn(move || {
         let mut random = Random::new(seed);
@@ -91,9 +91,9 @@ fn talk(peer: Peer, seed: u64, stop: &Arc<AtomicBool>) -> JoinHandle<usize> {
                 stream.write_all(&pattern(position, length)).unwrap();
                 position += length;
             }
-            let mut answer = vec![0; position - start];
-            stream.read_exact(&mut answer).unwrap();
-            assert!(answer == pattern(start, answer.len()), "at {start}");
+            let mut response = vec![0; position - start];
+            stream.read_exact(&mut response).unwrap();
+            assert!(response == pattern(start, response.len()), "at {start}");
             messages += several;
         }
         messages
@@ -101,7 +101,7 @@ fn talk(peer: Peer, seed: u64, stop: &Arc<AtomicBool>) -> JoinHandle<usize> {
 }
 
 /// Polls the driver until a condition holds. If there is nothing to do, it waits, because a thread that only yields
-/// gets its turn late on a busy machine.
+/// is scheduled late on a busy machine.
 fn until(world: &mut World, what: &str, mut holds: impl FnMut(&mut World, usize) -> bool) {
     let start = Instant::now();
     loop {
@@ -120,8 +120,8 @@ fn until(world: &mut World, what: &str, mut holds: impl FnMut(&mut World, usize)
     }
 }
 
-/// Returns one of the connections to the kernel after a random number of events, `count` times while user space carried
-/// it, and allows user space to take it again at once.
+/// Forces a fallback of one of the connections after a random number of events, and enables its
+/// bypass again at once, until `count` bypassed connections have fallen back.
 fn change_data_path(world: &mut World, ids: &[ConnectionId], count: usize) {
     change_data_path_after(world, ids, count, 60, 5);
 }
@@ -136,7 +136,7 @@ fn change_data_path_after(
 ) {
     let (mut random, mut changes) = (Random::new(seed), 0);
     let (mut id, mut events) = (ids[0], 100);
-    until(world, "changes of carrier", |world, work| {
+    until(world, "handovers", |world, work| {
         if work < events {
             events -= work;
             return false;
@@ -159,7 +159,7 @@ fn bytes_stay_whole_while_the_data_path_changes(kind: Kind) {
     let stop = Arc::default();
     let clients: Vec<_> = (1..)
         .zip(peers)
-        .map(|(seed, (stream, _))| talk(stream, seed, &stop))
+        .map(|(seed, (stream, _))| spawn_client(stream, seed, &stop))
         .collect();
     // For a longer run, set LOCKSTEP_BYPASS_ROUNDS.
     let rounds = std::env::var("LOCKSTEP_BYPASS_ROUNDS").ok();
@@ -168,18 +168,18 @@ fn bytes_stay_whole_while_the_data_path_changes(kind: Kind) {
     // A busy machine needs minutes for a round, so each part of it has its own patience.
     for part in 0..10 * rounds {
         change_data_path_after(&mut world, &ids, 30, events_max, part);
-        // The clients check every byte, so nobody needs these.
+        // The clients check every byte, so these are not needed.
         for (_, bytes) in &mut world.recorder.received {
             bytes.clear();
         }
     }
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last answers", |_, _| {
+    until(&mut world, "the last responses", |_, _| {
         clients.iter().all(JoinHandle::is_finished)
     });
     let messages: Vec<_> = clients.into_iter().map(|it| it.join().unwrap()).collect();
     let sum: usize = messages.iter().sum();
-    println!("{sum} messages while the carrier changed 300 × {rounds} times");
+    println!("{sum} messages while the data path changed 300 × {rounds} times");
     assert!(messages.iter().all(|&count| count > 100), "{messages:?}");
     let stats = driver(&mut world).bypass_stats().unwrap();
     assert!(stats.frames_received > 1_000, "{stats:?}");
@@ -187,24 +187,24 @@ fn bytes_stay_whole_while_the_data_path_changes(kind: Kind) {
     assert_eq!(wire::counter("Tcp", "InErrs"), 0);
 }
 
-/// Wireshark looks at every packet on the client's NIC while the carrier changes.
+/// Wireshark checks every packet on the client's NIC during handovers.
 fn wireshark_finds_no_wrong_packet(kind: Kind) {
-    /// Wrong checksums, and acknowledgements for bytes that nobody sent. The kernel sometimes writes 0xffff instead of 0,
+    /// Wrong checksums, and acknowledgements for bytes that were never sent. The kernel sometimes writes 0xffff instead of 0,
     /// which is right, but not for Wireshark.
     const WRONG: &str = "ip.checksum.status == 0 || tcp.analysis.ack_lost_segment || \
                          (tcp.checksum.status == 0 && tcp.checksum != 0xffff)";
-    let place = Place::new(kind);
+    let topology = Topology::new(kind);
     wire::finish_checksums(wire::NIC);
-    place.as_client(|| wire::finish_checksums(wire::CLIENT_NIC));
+    topology.as_client(|| wire::finish_checksums(wire::CLIENT_NIC));
     let file = std::env::temp_dir().join(format!("lockstep-{kind:?}-{}.pcap", std::process::id()));
     let path = file.to_str().unwrap();
     let mut capture = std::process::Command::new("tshark");
     capture.args(["-q", "-i", wire::CLIENT_NIC, "-w", path]);
     capture.stderr(std::process::Stdio::null());
-    let Ok(mut capture) = place.as_client(|| capture.spawn()) else {
+    let Ok(mut capture) = topology.as_client(|| capture.spawn()) else {
         return eprintln!("SKIP: there is no tshark");
     };
-    let mut world = echoing_at(place);
+    let mut world = echoing_at(topology);
     // The capture has begun when packets are in the file. Its first connection may lack some.
     let (mut first, _) = world.peer();
     until(&mut world, "the capture begins", |world, _| {
@@ -214,14 +214,14 @@ fn wireshark_finds_no_wrong_packet(kind: Kind) {
     let (peer, id) = world.peer();
     let port = peer.address().port();
     let stop = Arc::default();
-    let client = talk(peer, 6, &stop);
+    let client = spawn_client(peer, 6, &stop);
     change_data_path(&mut world, &[id], 50);
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last answer", |_, _| client.is_finished());
+    until(&mut world, "the last response", |_, _| client.is_finished());
     client.join().unwrap();
     wire::run(&format!("kill -INT {}", capture.id()));
     capture.wait().unwrap();
-    let look = |filter: &str| {
+    let matching_packets = |filter: &str| {
         let checks = [
             "-o",
             "tcp.check_checksum:TRUE",
@@ -232,8 +232,8 @@ fn wireshark_finds_no_wrong_packet(kind: Kind) {
         let output = tool.args(["-r", path, "-Y", filter]).args(checks).output();
         String::from_utf8_lossy(&output.unwrap().stdout).into_owned()
     };
-    let all = look(&format!("tcp.port == {port}"));
-    let wrong = look(&format!("tcp.port == {port} && ({WRONG})"));
+    let all = matching_packets(&format!("tcp.port == {port}"));
+    let wrong = matching_packets(&format!("tcp.port == {port} && ({WRONG})"));
     let _ = std::fs::remove_file(&file);
     assert!(all.lines().count() > 200, "{all}");
     assert!(wrong.is_empty(), "{wrong}");
@@ -253,25 +253,25 @@ fn clients_with_other_options_are_bypassed(kind: Kind) {
                 std::fs::write(format!("/proc/sys/net/ipv4/{name}"), value.to_string()).unwrap();
             }
         };
-        world.place.as_client(|| set(0));
+        world.topology.as_client(|| set(0));
         let (stream, id) = world.peer();
-        world.place.as_client(|| set(1));
+        world.topology.as_client(|| set(1));
         let stop = Arc::default();
-        let client = talk(stream, 9, &stop);
+        let client = spawn_client(stream, 9, &stop);
         change_data_path(&mut world, &[id], 20);
         stop.store(true, Ordering::Relaxed);
-        until(&mut world, "the last answer", |_, _| client.is_finished());
+        until(&mut world, "the last response", |_, _| client.is_finished());
         client.join().unwrap();
     }
 }
 
-/// Story: a process that another thread was starting had copies of all sockets for a moment. A connection that returned
+/// Regression: a process that another thread was starting had copies of all sockets for a moment. A connection that returned
 /// to the kernel at that moment found its addresses in use, and its client was reset.
-fn a_process_that_starts_resets_nobody(kind: Kind) {
+fn spawning_a_process_resets_no_connection(kind: Kind) {
     let mut world = echoing(kind);
     let (peer, id) = world.peer();
     let stop = Arc::default();
-    let client = talk(peer, 3, &stop);
+    let client = spawn_client(peer, 3, &stop);
     let stop_too = Arc::clone(&stop);
     let starter = thread::spawn(move || {
         while !stop_too.load(Ordering::Relaxed) {
@@ -280,7 +280,7 @@ fn a_process_that_starts_resets_nobody(kind: Kind) {
     });
     change_data_path(&mut world, &[id], 100);
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last answer", |_, _| client.is_finished());
+    until(&mut world, "the last response", |_, _| client.is_finished());
     client.join().unwrap();
     starter.join().unwrap();
 }
@@ -290,41 +290,41 @@ fn connections_survive_lost_packets(kind: Kind) {
     let mut world = echoing(kind);
     let (peer, id) = world.peer();
     let loss = world
-        .place
+        .topology
         .as_client(|| PacketLoss::new(wire::CLIENT_NIC, 20_000));
     let loss = match loss {
         Ok(loss) => loss,
         Err(error) => return eprintln!("SKIP: packets can be lost from Linux 6.6 on: {error}"),
     };
     let stop = Arc::default();
-    let client = talk(peer, 5, &stop);
+    let client = spawn_client(peer, 5, &stop);
     change_data_path(&mut world, &[id], 20);
     drop(loss);
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last answer", |_, _| client.is_finished());
+    until(&mut world, "the last response", |_, _| client.is_finished());
     assert!(client.join().unwrap() > 10);
 }
 
-/// Packets come late, twice and in another order, in both directions, while the carrier changes.
+/// Packets are delayed, duplicated and reordered in both directions, during handovers.
 fn connections_survive_a_bad_network(kind: Kind) {
-    let place = Place::new(kind);
+    let topology = Topology::new(kind);
     wire::finish_checksums(wire::NIC);
-    let network = place.as_client(|| BadNetwork::new(3));
-    let mut world = echoing_at(place);
+    let network = topology.as_client(|| BadNetwork::new(3));
+    let mut world = echoing_at(topology);
     let stream = network.connect(world.address);
     let id = world.accepted(stream.local_addr().unwrap());
     let stop = Arc::default();
-    let client = talk(Peer::Kernel(stream), 2, &stop);
+    let client = spawn_client(Peer::Kernel(stream), 2, &stop);
     change_data_path(&mut world, &[id], 50);
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last answer", |_, _| client.is_finished());
+    until(&mut world, "the last response", |_, _| client.is_finished());
     assert!(client.join().unwrap() > 50);
     assert!(network.end() > 20);
     assert_eq!(wire::counter("Tcp", "OutRsts"), 0);
 }
 
-/// Another program on the venue's side, which echoes the bytes of one client.
-fn other_program() -> (SocketAddr, JoinHandle<()>) {
+/// Another server on the venue's side, which echoes the bytes of one client.
+fn other_server() -> (SocketAddr, JoinHandle<()>) {
     let listener = TcpListener::bind((wire::VENUE, 0)).unwrap();
     let address = listener.local_addr().unwrap();
     let program = thread::spawn(move || {
@@ -337,28 +337,28 @@ fn other_program() -> (SocketAddr, JoinHandle<()>) {
     (address, program)
 }
 
-/// Stories: attaching a program to a NIC interrupted the traffic of everybody on it, and a program that was written
-/// for one port got the packets of all. Here another program answers its client before, during and after the bypass,
-/// while strangers flood the venue's port.
-fn other_programs_on_the_nic_are_served_by_the_kernel(kind: Kind) {
-    let place = Place::new(kind);
-    let (address, program) = other_program();
-    let stream = place.as_client(|| TcpStream::connect(address).unwrap());
+/// Regressions: attaching an XDP program to a NIC interrupted all its traffic, and a program that
+/// was written for one port got the packets of all. Here another server responds to its client
+/// before, during and after the bypass, while a SYN flood hits the venue's port.
+fn other_traffic_on_the_nic_is_served_by_the_kernel(kind: Kind) {
+    let topology = Topology::new(kind);
+    let (address, program) = other_server();
+    let stream = topology.as_client(|| TcpStream::connect(address).unwrap());
     let (stop, stop_other) = (Arc::default(), Arc::default());
-    let other = talk(Peer::Kernel(stream), 7, &stop_other);
+    let other = spawn_client(Peer::Kernel(stream), 7, &stop_other);
 
-    let mut world = echoing_at(place);
+    let mut world = echoing_at(topology);
     let (peer, id) = world.peer();
-    let client = talk(peer, 8, &stop);
+    let client = spawn_client(peer, 8, &stop);
     let SocketAddr::V4(venue) = world.address else {
         panic!("the wire has IPv4 addresses");
     };
     let stop_too = Arc::clone(&stop);
     let start = || thread::spawn(move || wire::flood(venue, &stop_too));
-    let flood = world.place.as_client(start);
+    let flood = world.topology.as_client(start);
     change_data_path(&mut world, &[id], 100);
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last answer", |_, _| client.is_finished());
+    until(&mut world, "the last response", |_, _| client.is_finished());
     assert!(client.join().unwrap() > 50);
     assert!(flood.join().unwrap() > 100);
 
@@ -368,7 +368,7 @@ fn other_programs_on_the_nic_are_served_by_the_kernel(kind: Kind) {
     program.join().unwrap();
 }
 
-/// Story: connections with much data moved to user space in a quiet moment. Their long packets then filled the NIC's
+/// Regression: connections with much data moved to user space in a quiet moment. Their long packets then filled the NIC's
 /// ring, and the request of another session waited behind a hundred of them.
 fn a_connection_with_long_packets_stays_with_the_kernel(kind: Kind) {
     let mut world = echoing(kind);
@@ -383,29 +383,33 @@ fn a_connection_with_long_packets_stays_with_the_kernel(kind: Kind) {
     assert_eq!(reason, Some(FallbackReason::Heavy));
 }
 
-/// Stories: another tool removed the program of a running system from the NIC, and its sessions hung. A second process
+/// Regressions: another tool removed the program of a running system from the NIC, and its sessions hung. A second process
 /// took the NIC from the first.
-fn nobody_else_can_take_the_nic(kind: Kind) {
+fn nic_attachment_is_exclusive(kind: Kind) {
     let mut world = echoing(kind);
     let (peer, id) = world.peer();
     let stop = Arc::default();
-    let client = talk(peer, 4, &stop);
+    let client = spawn_client(peer, 4, &stop);
     change_data_path(&mut world, &[id], 5);
     let removed = wire::try_run(&format!("ip link set dev {} xdp off", wire::NIC));
     assert!(removed.is_err(), "the program was removed");
-    let second = world.place.driver(&small_limits()).unwrap_err().to_string();
+    let second = world
+        .topology
+        .driver(&small_limits())
+        .unwrap_err()
+        .to_string();
     assert!(second.contains("only one process can"), "{second}");
     change_data_path(&mut world, &[id], 5);
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last answer", |_, _| client.is_finished());
+    until(&mut world, "the last response", |_, _| client.is_finished());
     client.join().unwrap();
 }
 
-/// Story: a program read only the first receive queue of a NIC, and saw no packets, because the NIC had chosen
+/// Regression: a program read only the first receive queue of a NIC, and saw no packets, because the NIC had chosen
 /// another queue for them.
 fn every_receive_queue_is_covered(kind: Kind) {
-    let place = Place::Wire(kind.of_kernel(), Instant::now(), Wire::with_queues(4));
-    let mut world = echoing_at(place);
+    let topology = Topology::Wire(kind.of_kernel(), Instant::now(), Wire::with_queues(4));
+    let mut world = echoing_at(topology);
     assert_eq!(driver(&mut world).bypass_report().unwrap().nic.queues, 4);
     let stop = Arc::default();
     // Short requests first: a client that saturates its connection may stay with the kernel for a minute, by design.
@@ -417,7 +421,7 @@ fn every_receive_queue_is_covered(kind: Kind) {
     }
     let clients = peers.into_iter().zip(1..);
     let clients: Vec<_> = clients
-        .map(|(peer, seed)| talk(peer, seed, &stop))
+        .map(|(peer, seed)| spawn_client(peer, seed, &stop))
         .collect();
     let mut total = 0;
     until(&mut world, "traffic on all queues at once", |_, work| {
@@ -425,7 +429,7 @@ fn every_receive_queue_is_covered(kind: Kind) {
         total > 2_000
     });
     stop.store(true, Ordering::Relaxed);
-    until(&mut world, "the last answers", |_, _| {
+    until(&mut world, "the last responses", |_, _| {
         clients.iter().all(JoinHandle::is_finished)
     });
     for client in clients {
@@ -437,7 +441,7 @@ fn is_bypassed(world: &mut World, id: ConnectionId) -> bool {
     driver(world).path_status(id).unwrap().is_bypassed
 }
 
-/// Sends messages and reads their echoes until user space carries the connection.
+/// Sends messages and reads their echoes until the connection is bypassed.
 fn until_bypassed(world: &mut World, peer: &mut Peer, id: ConnectionId) {
     let start = Instant::now();
     while !is_bypassed(world, id) {

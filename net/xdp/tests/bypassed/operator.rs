@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use lockstep_net::{Close, ConnectionId, Driver};
 use lockstep_xdp::{BypassSetup, FallbackReason, HostDriver};
 
-use super::common::place::bypass_setup;
-use super::common::{Kind, Peer, Place, Random, TestDriver, Told, World, pattern};
+use super::common::topology::bypass_setup;
+use super::common::{Callback, Kind, Peer, Random, TestDriver, Topology, World, pattern};
 use super::wire;
 use super::{
     driver, echoing, echoing_at, echoing_with, exchange, is_bypassed, limits, until, until_bypassed,
@@ -18,22 +18,21 @@ use super::{
 crate::on_bypass!(
     clients_over_ipv6_stay_with_the_kernel,
     sessions_beyond_the_limit_stay_with_the_kernel,
-    the_kernel_soon_repeats_an_answer_of_a_returned_connection,
+    kernel_has_a_short_rto_after_fallback,
     sessions_survive_a_nic_that_is_off_for_a_moment,
-    a_nic_that_disappears_harms_nobody_else,
-    a_host_that_checks_sources_strictly_still_gets_every_packet,
+    nic_removal_spares_other_connections,
+    strict_rp_filter_drops_no_injected_packet,
     two_thousand_clients_come_and_go_while_the_data_path_changes,
 );
 
 /// Connects to another listener than that of the world.
 fn peer_at(world: &mut World, address: SocketAddr) -> (Peer, ConnectionId) {
-    let peer = world.place.connect(address);
+    let peer = world.topology.connect(address);
     let id = world.accepted(peer.address());
     (peer, id)
 }
 
-/// One listener for both versions of IP. Clients over IPv4 have kernel bypass, and of the others an operator can see why
-/// they have none.
+/// A dual-stack listener. IPv4 clients are bypassed, and IPv6 clients show a fallback reason.
 fn clients_over_ipv6_stay_with_the_kernel(kind: Kind) {
     if !std::path::Path::new("/proc/net/if_inet6").exists() {
         return eprintln!("SKIP: this host has no IPv6");
@@ -43,7 +42,9 @@ fn clients_over_ipv6_stay_with_the_kernel(kind: Kind) {
         wire::run(&format!("ip address add {address}/64 dev {nic} nodad"));
     };
     add("fd77::1", wire::NIC);
-    world.place.as_client(|| add("fd77::2", wire::CLIENT_NIC));
+    world
+        .topology
+        .as_client(|| add("fd77::2", wire::CLIENT_NIC));
     let any = "[::]:0".parse().unwrap();
     let (_, listening) = world.driver.listen(any, 16).unwrap();
     let at = |host: &str| SocketAddr::new(host.parse().unwrap(), listening.port());
@@ -63,13 +64,13 @@ fn clients_over_ipv6_stay_with_the_kernel(kind: Kind) {
 }
 
 fn sessions_beyond_the_limit_stay_with_the_kernel(kind: Kind) {
-    let place = Place::new(kind);
+    let topology = Topology::new(kind);
     let setup = BypassSetup {
         bypassed_max: 1,
         ..bypass_setup()
     };
     let of_one = HostDriver::with_bypass(kind.of_kernel(), &limits(), &setup).unwrap();
-    let mut world = echoing_with(place, TestDriver::Kernel(of_one));
+    let mut world = echoing_with(topology, TestDriver::Kernel(of_one));
     let (mut first, first_id) = world.peer();
     let (mut second, second_id) = world.peer();
     until_bypassed(&mut world, &mut first, first_id);
@@ -82,9 +83,9 @@ fn sessions_beyond_the_limit_stay_with_the_kernel(kind: Kind) {
     until_bypassed(&mut world, &mut second, second_id);
 }
 
-/// Story: the first answer after a return to the kernel was lost. The new socket had not measured a round trip yet, so the
-/// kernel repeated the answer only after one to three seconds.
-fn the_kernel_soon_repeats_an_answer_of_a_returned_connection(kind: Kind) {
+/// Regression: the first response after a fallback was lost. The new socket had no RTT sample yet,
+/// so the kernel retransmitted it only after one to three seconds.
+fn kernel_has_a_short_rto_after_fallback(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
     // A machine that stops at the wrong moment measures a long round trip, but not every time.
@@ -93,7 +94,7 @@ fn the_kernel_soon_repeats_an_answer_of_a_returned_connection(kind: Kind) {
         driver(&mut world).fall_back(Some(id));
         driver(&mut world).enable_bypass(Some(id));
         world.settle();
-        wire::repeats_after(world.address.port()) < Duration::from_millis(500)
+        wire::retransmission_timeout(world.address.port()) < Duration::from_millis(500)
     });
     assert!(is_soon);
 }
@@ -108,18 +109,18 @@ fn sleeps(world: &mut World) -> bool {
     })
 }
 
-/// An operator switches the NIC off and on again while an answer is on its way.
+/// An operator takes the link down and up again while a response is in flight.
 ///
-/// Story: frames waited for the NIC, and because of them the gateway did not sleep any more.
+/// Regression: frames waited for the NIC, and because of them order entry did not sleep any more.
 fn sessions_survive_a_nic_that_is_off_for_a_moment(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
     until_bypassed(&mut world, &mut peer, id);
     wire::run(&format!("ip link set {} down", wire::NIC));
-    world.driver.send(id, b"news");
+    world.driver.send(id, b"fill");
     assert!(sleeps(&mut world));
     wire::run(&format!("ip link set {} up", wire::NIC));
-    assert_eq!(world.read(&mut peer, 4), b"news");
+    assert_eq!(world.read(&mut peer, 4), b"fill");
     exchange(&mut world, &mut peer);
     driver(&mut world).enable_bypass(Some(id));
     until_bypassed(&mut world, &mut peer, id);
@@ -127,7 +128,7 @@ fn sessions_survive_a_nic_that_is_off_for_a_moment(kind: Kind) {
 }
 
 /// The NIC's driver is unloaded, or the network namespace at the other end disappears and takes its virtual NIC with it.
-fn a_nic_that_disappears_harms_nobody_else(kind: Kind) {
+fn nic_removal_spares_other_connections(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
     until_bypassed(&mut world, &mut peer, id);
@@ -139,10 +140,10 @@ fn a_nic_that_disappears_harms_nobody_else(kind: Kind) {
     exchange(&mut world, &mut other);
 
     wire::run(&format!("ip link delete {}", wire::NIC));
-    world.driver.send(id, b"news");
+    world.driver.send(id, b"fill");
     exchange(&mut world, &mut other);
     assert!(sleeps(&mut world));
-    // As the venue does when it has not heard a client for a while.
+    // As the venue does after a heartbeat timeout.
     world.driver.close(id, Close::Now);
     world.until_closed(id);
     exchange(&mut world, &mut other);
@@ -152,13 +153,13 @@ fn a_nic_that_disappears_harms_nobody_else(kind: Kind) {
 
 /// Hardened hosts drop packets whose source is not behind the NIC through which they come. Packets that user space passes
 /// to the kernel come through the loopback device, and must not be dropped.
-fn a_host_that_checks_sources_strictly_still_gets_every_packet(kind: Kind) {
-    let place = Place::new(kind);
+fn strict_rp_filter_drops_no_injected_packet(kind: Kind) {
+    let topology = Topology::new(kind);
     for nic in ["all", "default", "lo", wire::NIC] {
         let path = format!("/proc/sys/net/ipv4/conf/{nic}/rp_filter");
         std::fs::write(path, "1").unwrap();
     }
-    let mut world = echoing_at(place);
+    let mut world = echoing_at(topology);
     let (mut peer, id) = world.peer();
     until_bypassed(&mut world, &mut peer, id);
     let returned = |world: &mut World| driver(world).bypass_stats().unwrap().frames_returned;
@@ -178,13 +179,13 @@ fn visit(address: SocketAddr, random: &mut Random) {
     for _ in 0..random.below(40) {
         let message = pattern(random.below(251), 1 + random.below(200));
         stream.write_all(&message).unwrap();
-        let mut answer = vec![0; message.len()];
-        stream.read_exact(&mut answer).unwrap();
-        assert!(answer == message);
+        let mut response = vec![0; message.len()];
+        stream.read_exact(&mut response).unwrap();
+        assert!(response == message);
     }
     match random.below(4) {
         0 => wire::reset(stream),
-        // An answer is on its way when it leaves.
+        // A response is in flight when it disconnects.
         1 => stream.write_all(b"order").unwrap(),
         2 => {
             stream.write_all(b"order").unwrap();
@@ -212,18 +213,18 @@ fn two_thousand_clients_come_and_go_while_the_data_path_changes(kind: Kind) {
         })
     };
     let clients = || (1..=AT_ONCE).map(start).collect::<Vec<_>>();
-    let clients = world.place.as_client(clients);
+    let clients = world.topology.as_client(clients);
     let mut random = Random::new(9);
     let (mut open, mut seen) = (Vec::new(), 0);
     until(&mut world, "all clients have been there", |world, work| {
-        for told in &world.recorder.told[seen..] {
-            match told {
-                Told::Accepted(_, id, _) => open.push(*id),
-                Told::Closed(id, _) => open.retain(|known| known != id),
+        for callback in &world.recorder.callbacks[seen..] {
+            match callback {
+                Callback::Accepted(_, id, _) => open.push(*id),
+                Callback::Closed(id, _) => open.retain(|known| known != id),
                 _ => {}
             }
         }
-        seen = world.recorder.told.len();
+        seen = world.recorder.callbacks.len();
         if work > 0 && !open.is_empty() && random.below(20) == 0 {
             let id = open[random.below(open.len())];
             driver(world).fall_back(Some(id));

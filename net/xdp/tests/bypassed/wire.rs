@@ -36,10 +36,10 @@ pub fn run(line: &str) {
     }
 }
 
-/// Runs a command. Returns what it says if it fails.
+/// Runs a command. Returns its stderr if it fails.
 pub fn try_run(line: &str) -> Result<(), String> {
     let mut words = line.split_whitespace();
-    let output = Command::new(words.next().expect("a program"))
+    let output = Command::new(words.next().expect("a command"))
         .args(words)
         .output()
         .unwrap_or_else(|error| panic!("{line}: {error}"));
@@ -49,7 +49,7 @@ pub fn try_run(line: &str) -> Result<(), String> {
     }
 }
 
-/// Sends up to 10,000 requests a second to open a connection, until `stop` is set. Returns their number.
+/// Sends up to 10,000 SYNs a second, until `stop` is set. Returns their number.
 pub fn flood(to: SocketAddrV4, stop: &AtomicBool) -> u64 {
     let mut flood = SynFlood::new(to).unwrap();
     while !stop.load(Ordering::Relaxed) {
@@ -97,8 +97,8 @@ pub fn reset(stream: TcpStream) {
     drop(stream);
 }
 
-/// Makes the next acknowledgements wait for bytes with which they can be sent.
-pub fn acknowledge_late(stream: &TcpStream) {
+/// Enables delayed ACKs.
+pub fn delay_acks(stream: &TcpStream) {
     set_tcp_quickack(stream, false).unwrap();
 }
 
@@ -114,22 +114,22 @@ fn open_connection(port: u16) -> Vec<String> {
     found.expect("an open connection")
 }
 
-/// Number of bytes that the kernel would still repeat for the open connection on `port`.
+/// Number of bytes that the kernel would still retransmit for the open connection on `port`.
 pub fn unacknowledged(port: u16) -> u64 {
     let words = open_connection(port);
     let (waiting, _) = words[3].split_once(':').unwrap();
     u64::from_str_radix(waiting, 16).unwrap()
 }
 
-/// After how long the kernel would repeat a lost answer of the open connection on `port`.
-pub fn repeats_after(port: u16) -> Duration {
+/// The kernel's retransmission timeout for the open connection on `port`.
+pub fn retransmission_timeout(port: u16) -> Duration {
     const TICK_MS: u64 = 10;
     let ticks: u64 = open_connection(port)[11].parse().unwrap();
     Duration::from_millis(ticks * TICK_MS)
 }
 
-/// Says whether the kernel merges the packets that a NIC has received.
-pub fn merge_received(nic: &str, is_on: bool) {
+/// Switches generic receive offload (GRO) on or off.
+pub fn set_gro(nic: &str, is_on: bool) {
     const SET_GRO: u32 = 0x2c;
     set_feature(nic, SET_GRO, is_on);
 }
@@ -166,7 +166,7 @@ fn ethtool(nic: &str, words: &mut [u32]) {
     assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
 }
 
-/// Sends a packet with the addresses of a connection that the sender does not know further. With `is_damaged`, its
+/// Sends a blindly spoofed packet with the addresses of a connection. With `is_damaged`, its
 /// checksum is wrong.
 pub fn forge(from: SocketAddrV4, to: SocketAddrV4, flags: u8, is_damaged: bool) {
     forge_at(from, to, (0, 0), flags, is_damaged);

@@ -1,4 +1,4 @@
-//! Faults that were found in the bypass, each with its story.
+//! Regression tests of the bypass.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -10,28 +10,28 @@ use lockstep_xdp::{
     BypassCommand, BypassRequests, BypassSetup, FallbackReason, HostDriver, VirtualWire,
 };
 
-use super::common::place::{bypass_driver, bypass_setup};
+use super::common::topology::{bypass_driver, bypass_setup};
 use super::common::wire::Wire;
-use super::common::{Kind, Peer, Place, TestDriver, Told, World, pattern};
+use super::common::{Callback, Kind, Peer, TestDriver, Topology, World, pattern};
 use super::wire;
 use super::{
     driver, echoing, echoing_at, echoing_with, exchange, is_bypassed, limits, until, until_bypassed,
 };
 
 crate::on_bypass!(
-    a_client_with_many_packets_delays_nobody,
+    packet_burst_delays_no_other_client,
     sessions_live_on_without_a_route,
-    answers_take_the_same_way_as_those_of_the_kernel,
-    packets_of_strangers_change_nothing,
-    answers_follow_a_new_next_hop,
+    responses_follow_the_kernel_route,
+    spoofed_packets_change_nothing,
+    responses_follow_a_new_next_hop,
     sessions_survive_more_queues,
-    connections_whose_answers_leave_through_another_nic_stay_with_the_kernel,
+    route_through_another_nic_prevents_bypass,
     requests_that_come_through_another_nic_are_noticed,
     a_client_connects_again_from_the_same_port,
-    the_kernel_repeats_nothing_of_a_bypassed_connection,
-    an_answer_after_a_long_sleep_is_sent_once,
+    kernel_retransmits_nothing_of_a_bypassed_connection,
+    response_after_a_long_sleep_is_sent_once,
     connections_return_a_few_at_a_time,
-    long_answers_fit_a_narrow_path,
+    long_responses_fit_the_path_mtu,
     a_nic_that_refuses_native_xdp_is_named,
 );
 
@@ -39,9 +39,9 @@ pub(super) fn bytes_of(world: &World, id: ConnectionId) -> usize {
     world.recorder.bytes_of(id).len()
 }
 
-/// Story: user space took one segment of a connection in each duty cycle, and the next one stopped the whole receive
+/// Regression: user space took one segment of a connection in each duty cycle, and the next one stopped the whole receive
 /// queue. A client that sent its orders as single packets delayed all others behind them.
-fn a_client_with_many_packets_delays_nobody(kind: Kind) {
+fn packet_burst_delays_no_other_client(kind: Kind) {
     const PACKETS: usize = 10;
     let mut world = echoing(kind);
     let (mut many, many_id) = world.peer();
@@ -55,7 +55,7 @@ fn a_client_with_many_packets_delays_nobody(kind: Kind) {
             many.write_all(b"order").unwrap();
         }
         one.write_all(b"order").unwrap();
-        world.place.await_arrival();
+        world.topology.await_arrival();
         let (mut count, before_one) = (0, bytes_of(&world, one_id));
         world.until("the order of the other client", |world| {
             count += 1;
@@ -69,8 +69,8 @@ fn a_client_with_many_packets_delays_nobody(kind: Kind) {
     assert!(polls.contains(&2), "{polls:?}");
 }
 
-/// Story: a NIC lost its route for a moment, as with `netplan apply`. Every connection that returned to the kernel then
-/// was ended, and its client was not even told. The kernel itself would have waited for the route.
+/// Regression: a NIC lost its route for a moment, as with `netplan apply`. Every connection that returned to the kernel then
+/// was ended, and its client got neither FIN nor RST. The kernel itself would have waited for the route.
 fn sessions_live_on_without_a_route(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
@@ -88,14 +88,15 @@ fn sessions_live_on_without_a_route(kind: Kind) {
     assert_eq!(wire::counter("Tcp", "OutRsts"), 0);
 }
 
-/// Stories: requests came through one router and answers left through another one. User space sent answers to where the
-/// requests came from, and a firewall there dropped them. Later, user space did not take such connections at all, and so
-/// none behind a pair of routers with a common virtual address.
-fn answers_take_the_same_way_as_those_of_the_kernel(kind: Kind) {
+/// Regressions: requests came through one router and responses left through another. User space
+/// sent responses to where the requests came from, and a firewall there dropped them. Later, user
+/// space did not take such connections at all, and so none behind a pair of routers with a common
+/// virtual address.
+fn responses_follow_the_kernel_route(kind: Kind) {
     const ROUTER: &str = "router0";
     const ADDRESS: &str = "02:00:00:00:00:99";
     let mut world = echoing(kind);
-    world.place.as_client(|| {
+    world.topology.as_client(|| {
         let nic = wire::CLIENT_NIC;
         wire::run(&format!(
             "ip link add link {nic} name {ROUTER} address {ADDRESS} type macvlan mode bridge"
@@ -108,15 +109,15 @@ fn answers_take_the_same_way_as_those_of_the_kernel(kind: Kind) {
     ));
     let (mut peer, id) = world.peer();
     until_bypassed(&mut world, &mut peer, id);
-    let received = |world: &World| world.place.as_client(|| wire::received_packets(ROUTER));
+    let received = |world: &World| world.topology.as_client(|| wire::received_packets(ROUTER));
     let before = received(&world);
     exchange(&mut world, &mut peer);
-    assert!(received(&world) > before, "the answer took another way");
+    assert!(received(&world) > before, "the response took another route");
 }
 
-/// Story: anybody who could send packets with a client's address returned its session to the kernel with each one, also
-/// with damaged ones.
-fn packets_of_strangers_change_nothing(kind: Kind) {
+/// Regression: each packet with a client's spoofed address made its session fall back, even a
+/// corrupt one.
+fn spoofed_packets_change_nothing(kind: Kind) {
     const RESET: u8 = 4;
     const OPEN: u8 = 2;
     const URGENT: u8 = 0x30;
@@ -127,30 +128,31 @@ fn packets_of_strangers_change_nothing(kind: Kind) {
         panic!("the wire has IPv4 addresses");
     };
     let before = driver(&mut world).bypass_stats().unwrap().returned;
-    world.place.as_client(|| {
+    world.topology.as_client(|| {
         for flags in [RESET, OPEN, URGENT] {
             wire::forge(from, to, flags, true);
             wire::forge(from, to, flags, false);
         }
     });
-    world.place.await_arrival();
+    world.topology.await_arrival();
     exchange(&mut world, &mut peer);
     let after = driver(&mut world).bypass_stats().unwrap().returned;
     assert_eq!(after, before, "{:?}", driver(&mut world).path_status(id));
 }
 
-/// Story: another router took over while an answer was on its way. User space sent it to the old one until it gave up.
-fn answers_follow_a_new_next_hop(kind: Kind) {
+/// Regression: another router took over while a response was in flight. User space retransmitted it
+/// to the old one until it timed out.
+fn responses_follow_a_new_next_hop(kind: Kind) {
     const NEW: &str = "02:00:00:00:00:77";
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
     until_bypassed(&mut world, &mut peer, id);
     let change = format!("ip link set {} address {NEW}", wire::CLIENT_NIC);
-    world.place.as_client(|| wire::run(&change));
+    world.topology.as_client(|| wire::run(&change));
     let client = format!("{} dev {}", VirtualWire::CLIENT, wire::NIC);
     wire::run(&format!("ip neighbour replace {client} lladdr {NEW}"));
-    world.driver.send(id, b"news");
-    assert_eq!(world.read(&mut peer, 4), b"news");
+    world.driver.send(id, b"fill");
+    assert_eq!(world.read(&mut peer, 4), b"fill");
     // A late acknowledgement with the new address returns the connection at once, which is right, too.
     let reason = driver(&mut world).path_status(id).unwrap().reason;
     assert!(
@@ -159,19 +161,19 @@ fn answers_follow_a_new_next_hop(kind: Kind) {
     );
 }
 
-/// Story: an operator gave a NIC more queues. Orders that arrived in a new one waited for ten seconds.
+/// Regression: an operator gave a NIC more queues. Orders that arrived in a new one waited for ten seconds.
 fn sessions_survive_more_queues(kind: Kind) {
-    let place = Place::Wire(kind.of_kernel(), Instant::now(), Wire::with_queues(4));
-    place.as_client(|| wire::use_queues(wire::CLIENT_NIC, 1));
+    let topology = Topology::Wire(kind.of_kernel(), Instant::now(), Wire::with_queues(4));
+    topology.as_client(|| wire::use_queues(wire::CLIENT_NIC, 1));
     wire::use_queues(wire::NIC, 1);
-    let mut world = echoing_at(place);
+    let mut world = echoing_at(topology);
     let mut peers: Vec<_> = (0..12).map(|_| world.peer()).collect();
     for (peer, id) in &mut peers {
         until_bypassed(&mut world, peer, *id);
     }
     wire::use_queues(wire::NIC, 4);
     world
-        .place
+        .topology
         .as_client(|| wire::use_queues(wire::CLIENT_NIC, 4));
     for (peer, _) in &mut peers {
         exchange(&mut world, peer);
@@ -187,10 +189,10 @@ fn sessions_survive_more_queues(kind: Kind) {
     );
 }
 
-/// Story: the NIC under a VLAN was named. Packets reached it without their tag, and answers left without one, too.
-fn connections_whose_answers_leave_through_another_nic_stay_with_the_kernel(kind: Kind) {
+/// Regression: the NIC under a VLAN was named. Packets reached it without their tag, and responses left without one, too.
+fn route_through_another_nic_prevents_bypass(kind: Kind) {
     const OTHER: &str = "other0";
-    let place = Place::new(kind);
+    let topology = Topology::new(kind);
     wire::run(&format!("ip link add {OTHER} type veth peer name other1"));
     wire::run(&format!("ip link set {OTHER} up"));
     let setup = BypassSetup {
@@ -198,24 +200,24 @@ fn connections_whose_answers_leave_through_another_nic_stay_with_the_kernel(kind
         ..bypass_setup()
     };
     let other = HostDriver::with_bypass(kind.of_kernel(), &limits(), &setup).unwrap();
-    let mut world = echoing_with(place, TestDriver::Kernel(other));
+    let mut world = echoing_with(topology, TestDriver::Kernel(other));
     let (mut peer, id) = world.peer();
     exchange(&mut world, &mut peer);
     until(&mut world, "the reason is known", |world, _| {
-        driver(world).path_status(id).unwrap().reason == Some(FallbackReason::Elsewhere)
+        driver(world).path_status(id).unwrap().reason == Some(FallbackReason::OtherNic)
     });
 }
 
-/// Story: the clients' packets came through another NIC than the named one. No session ever had kernel bypass, and
-/// nobody could see why.
+/// Regression: the clients' packets came through a NIC other than the configured one. No session
+/// was ever bypassed, and no reason was shown.
 fn requests_that_come_through_another_nic_are_noticed(kind: Kind) {
-    let place = Place::new(kind);
+    let topology = Topology::new(kind);
     // A process that is on the venue's side, so that a NIC can be moved there.
     let mut venue = std::process::Command::new("sleep")
         .arg("60")
         .spawn()
         .unwrap();
-    place.as_client(|| {
+    topology.as_client(|| {
         let other = "ip link add other1 type veth peer name other0 netns";
         wire::run(&format!("{other} {}", venue.id()));
         wire::run("ip address add 10.78.0.2/24 dev other1");
@@ -225,19 +227,19 @@ fn requests_that_come_through_another_nic_are_noticed(kind: Kind) {
     venue.wait().unwrap();
     wire::run("ip address add 10.78.0.1/24 dev other0");
     wire::run("ip link set other0 up");
-    place.as_client(|| {
+    topology.as_client(|| {
         let (to, own) = (wire::VENUE, VirtualWire::CLIENT);
         wire::run(&format!("ip route add {to}/32 dev other1 src {own}"));
     });
-    let mut world = echoing_at(place);
+    let mut world = echoing_at(topology);
     let (mut peer, id) = world.peer();
     until(&mut world, "the other card is noticed", |world, _| {
         exchange(world, &mut peer);
-        driver(world).path_status(id).unwrap().reason == Some(FallbackReason::Elsewhere)
+        driver(world).path_status(id).unwrap().reason == Some(FallbackReason::OtherNic)
     });
 }
 
-/// Story: a trading system always connected from the same port. When its last connection was removed from the list, the
+/// Regression: a trading system always connected from the same port. When its last connection was removed from the list, the
 /// new one was removed with it, and its orders waited for seconds.
 fn a_client_connects_again_from_the_same_port(kind: Kind) {
     let mut world = echoing(kind);
@@ -260,23 +262,27 @@ fn connect_from_one_port(world: &mut World) -> (TcpStream, ConnectionId) {
     let SocketAddr::V4(venue) = world.address else {
         panic!("the wire has IPv4 addresses");
     };
-    world.recorder.told.clear();
+    world.recorder.callbacks.clear();
     let connect = || thread::spawn(move || wire::connect_from(PORT, venue));
-    let client = world.place.as_client(connect);
+    let client = world.topology.as_client(connect);
     let mut accepted = None;
     world.until("accept", |world| {
-        accepted = world.recorder.told.iter().find_map(|told| match told {
-            Told::Accepted(_, id, _) => Some(*id),
-            _ => None,
-        });
+        accepted = world
+            .recorder
+            .callbacks
+            .iter()
+            .find_map(|callback| match callback {
+                Callback::Accepted(_, id, _) => Some(*id),
+                _ => None,
+            });
         accepted.is_some()
     });
     (client.join().unwrap(), accepted.unwrap())
 }
 
-/// Story: a client's order acknowledged the last message of the venue, and user space took the connection with it. The
-/// kernel never saw the acknowledgement, and repeated the message for a quarter of an hour.
-fn the_kernel_repeats_nothing_of_a_bypassed_connection(kind: Kind) {
+/// Regression: a client's order acknowledged the last message of the venue, and user space took the connection with it. The
+/// kernel never saw the acknowledgement, and retransmitted the message for a quarter of an hour.
+fn kernel_retransmits_nothing_of_a_bypassed_connection(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
     let (start, mut bypassed) = (Instant::now(), 0);
@@ -287,9 +293,9 @@ fn the_kernel_repeats_nothing_of_a_bypassed_connection(kind: Kind) {
         let Peer::Kernel(stream) = &peer else {
             unreachable!()
         };
-        wire::acknowledge_late(stream);
-        world.driver.send(id, b"news");
-        assert_eq!(world.read(&mut peer, 4), b"news");
+        wire::delay_acks(stream);
+        world.driver.send(id, b"fill");
+        assert_eq!(world.read(&mut peer, 4), b"fill");
         exchange(&mut world, &mut peer);
         if is_bypassed(&mut world, id) {
             bypassed += 1;
@@ -299,13 +305,13 @@ fn the_kernel_repeats_nothing_of_a_bypassed_connection(kind: Kind) {
     }
 }
 
-/// Story: a gateway slept, woke and sent an answer. The deadline for the client's acknowledgement began before the sleep,
-/// so the answer was sent twice at once.
-fn an_answer_after_a_long_sleep_is_sent_once(kind: Kind) {
+/// Regression: the agent slept, woke and sent a response. The retransmission timer had started
+/// before the sleep, so the response was retransmitted at once.
+fn response_after_a_long_sleep_is_sent_once(kind: Kind) {
     let mut world = echoing(kind);
     let (mut peer, id) = world.peer();
     let sent = |world: &mut World| driver(world).bypass_stats().unwrap().frames_sent;
-    // A machine that stops for some milliseconds repeats the answer rightly, but not in every round.
+    // A machine that stops for some milliseconds rightly retransmits the response, but not in every round.
     let is_sent_once = (0..20).any(|_| {
         until_bypassed(&mut world, &mut peer, id);
         world.settle();
@@ -314,25 +320,25 @@ fn an_answer_after_a_long_sleep_is_sent_once(kind: Kind) {
         let has_slept = slept.elapsed() > Duration::from_millis(10);
         // An acknowledgement that comes at once would hide the wrong deadline.
         if let Peer::Kernel(stream) = &peer {
-            wire::acknowledge_late(stream);
+            wire::delay_acks(stream);
         }
-        world.driver.send(id, b"news");
+        world.driver.send(id, b"fill");
         world.driver.flush();
         world.poll_once();
         let count = sent(&mut world) - before;
-        assert_eq!(world.read(&mut peer, 4), b"news");
+        assert_eq!(world.read(&mut peer, 4), b"fill");
         has_slept && count == 1
     });
     assert!(is_sent_once);
 }
 
-/// Story: an operator returned all sessions to the kernel, and for 50 ms nobody was served.
+/// Regression: an operator returned all sessions to the kernel, and for 50 ms no session was served.
 fn connections_return_a_few_at_a_time(kind: Kind) {
     const COUNT: usize = 20;
     const AT_ONCE_MAX: u64 = 4;
-    let (place, requests) = (Place::new(kind), BypassRequests::default());
-    let driver_of_place = bypass_driver(kind.of_kernel(), &limits(), &requests).unwrap();
-    let mut world = echoing_with(place, driver_of_place);
+    let (topology, requests) = (Topology::new(kind), BypassRequests::default());
+    let bypassing = bypass_driver(kind.of_kernel(), &limits(), &requests).unwrap();
+    let mut world = echoing_with(topology, bypassing);
     let mut peers: Vec<_> = (0..COUNT).map(|_| world.peer()).collect();
     let start = Instant::now();
     while driver(&mut world).bypass_stats().unwrap().bypassed < COUNT as u64 {
@@ -340,7 +346,10 @@ fn connections_return_a_few_at_a_time(kind: Kind) {
             exchange(&mut world, peer);
         }
         world.settle();
-        assert!(start.elapsed() < Duration::from_secs(60), "not all leave");
+        assert!(
+            start.elapsed() < Duration::from_secs(60),
+            "not all are bypassed"
+        );
     }
     let operator = thread::spawn(move || {
         let all = BypassCommand::FallBack(None);
@@ -348,55 +357,63 @@ fn connections_return_a_few_at_a_time(kind: Kind) {
     });
     let returned = |world: &mut World| driver(world).bypass_stats().unwrap().returned;
     let mut last = returned(&mut world);
-    world.until("the operator's answer", |world| {
+    world.until("the operator's response", |world| {
         let now = returned(world);
         assert!(now - last <= AT_ONCE_MAX, "{} at once", now - last);
         last = now;
         operator.is_finished()
     });
-    let view = operator.join().unwrap().expect("an answer");
+    let view = operator.join().unwrap().expect("a response");
     assert_eq!(view.stats.bypassed, 0, "it comes when all have returned");
     for (peer, _) in &mut peers {
         exchange(&mut world, peer);
     }
 }
 
-/// Story: a client was behind a tunnel. Its own NIC took long packets, the tunnel did not, and only the kernel knew.
-fn long_answers_fit_a_narrow_path(kind: Kind) {
-    const NEWS: usize = 10_000;
-    let place = Place::new(kind);
+/// Regression: a client was behind a tunnel with a smaller MTU than its NIC, and only the kernel
+/// had the path MTU.
+fn long_responses_fit_the_path_mtu(kind: Kind) {
+    const RESPONSE_BYTES: usize = 10_000;
+    let topology = Topology::new(kind);
     let narrow = format!("dev {} src {} mtu 1300", wire::NIC, wire::VENUE);
     wire::run(&format!("ip route replace 10.77.0.0/24 {narrow}"));
-    let mut world = echoing_at(place);
+    let mut world = echoing_at(topology);
     let (mut peer, id) = world.peer();
     // Now the client's side drops long packets, although it offered to take them.
     let narrow = format!("ip link set {} mtu 1300", wire::CLIENT_NIC);
-    world.place.as_client(|| wire::run(&narrow));
+    world.topology.as_client(|| wire::run(&narrow));
     until_bypassed(&mut world, &mut peer, id);
-    world.driver.send(id, &pattern(0, NEWS));
-    assert_eq!(world.read(&mut peer, NEWS), pattern(0, NEWS));
+    world.driver.send(id, &pattern(0, RESPONSE_BYTES));
+    assert_eq!(
+        world.read(&mut peer, RESPONSE_BYTES),
+        pattern(0, RESPONSE_BYTES)
+    );
     let reason = driver(&mut world).path_status(id).unwrap().reason;
     assert!(
         !matches!(
             reason,
-            Some(FallbackReason::Unreached | FallbackReason::Silence)
+            Some(FallbackReason::Unreachable | FallbackReason::RetransmissionTimeout)
         ),
         "{reason:?}"
     );
 }
 
-/// Stories: a NIC's driver refused native XDP. Nobody learned why, and the venue was slower than promised. Then a client
+/// Regressions: a NIC's driver refused native XDP. The reason was not reported, and the venue was slower than promised. Then a client
 /// sent 30 orders at once, and the kernel merged their packets into one that was too long.
 fn a_nic_that_refuses_native_xdp_is_named(kind: Kind) {
-    let place = Place::new(kind);
+    let topology = Topology::new(kind);
     // Native XDP on virtual NICs needs short packets on the other side.
     let long = format!("ip link set {} mtu 9000", wire::CLIENT_NIC);
-    place.as_client(|| wire::run(&long));
-    wire::merge_received(wire::NIC, true);
-    let error = place.driver(&limits()).map(drop).unwrap_err().to_string();
+    topology.as_client(|| wire::run(&long));
+    wire::set_gro(wire::NIC, true);
+    let error = topology
+        .driver(&limits())
+        .map(drop)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("ethtool -K venue0 gro off"), "{error}");
-    wire::merge_received(wire::NIC, false);
-    let mut world = echoing_at(place);
+    wire::set_gro(wire::NIC, false);
+    let mut world = echoing_at(topology);
     let report = driver(&mut world).bypass_report().unwrap();
     assert!(report.native_refused.is_some(), "{report:?}");
     let (mut peer, _) = world.peer();

@@ -6,20 +6,20 @@ use std::io::{ErrorKind, Read};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use common::{Kind, Place, Recorder, Told, World, small_limits};
+use common::{Callback, Kind, Recorder, Topology, World, small_limits};
 use lockstep_net::{Close, CloseReason, ConnectionId, Driver, Limits, NetError};
 
 on_every_driver!(
     connect_and_refusal,
-    connections_beyond_the_bound_are_closed_and_counted,
-    held_newcomers_wait_in_the_kernels_queue,
-    outgoing_connections_beyond_the_bound_are_an_error,
-    listeners_are_told_apart_and_bounded,
+    connections_beyond_the_limit_are_closed_and_counted,
+    suspended_accepts_wait_in_the_backlog,
+    outgoing_connections_beyond_the_limit_are_an_error,
+    listeners_are_distinct_and_limited,
     an_address_in_use_is_named,
     a_stale_id_is_a_no_op,
-    a_dropped_driver_lets_its_peers_go,
-    version_six_addresses_work,
-    the_largest_bounds_can_be_made,
+    dropped_driver_closes_its_connections,
+    ipv6_addresses_work,
+    largest_limits_work,
 );
 
 fn finish(world: &mut World) {
@@ -31,17 +31,20 @@ fn finish(world: &mut World) {
 
 fn connect_and_refusal(kind: Kind) {
     let mut world = World::new(kind, small_limits());
-    let nobody = TcpListener::bind("127.0.0.1:0")
+    let unused_address = TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap();
     let good = world.driver.connect(world.address).unwrap();
-    let refused = world.driver.connect(nobody).unwrap();
+    let refused = world.driver.connect(unused_address).unwrap();
     assert_ne!(good, refused);
     assert_eq!(world.driver.send(good, b"early"), 0, "not open yet");
     world.until("both outcomes", |world| {
-        world.was_told(Told::Connected(good, Ok(())))
-            && world.was_told(Told::Connected(refused, Err(ErrorKind::ConnectionRefused)))
+        world.has_callback(Callback::Connected(good, Ok(())))
+            && world.has_callback(Callback::Connected(
+                refused,
+                Err(ErrorKind::ConnectionRefused),
+            ))
     });
     world.driver.close(good, Close::AfterFlush);
     assert_eq!(world.until_closed(good), CloseReason::Local);
@@ -50,7 +53,7 @@ fn connect_and_refusal(kind: Kind) {
     assert_eq!((stats.accepted, stats.connected, stats.closed), (1, 1, 2));
 }
 
-fn connections_beyond_the_bound_are_closed_and_counted(kind: Kind) {
+fn connections_beyond_the_limit_are_closed_and_counted(kind: Kind) {
     let mut world = World::new(
         kind,
         Limits {
@@ -60,7 +63,7 @@ fn connections_beyond_the_bound_are_closed_and_counted(kind: Kind) {
     );
     let mut served: Vec<_> = (0..4).map(|_| world.peer()).collect();
     let mut surplus: Vec<_> = (0..30)
-        .map(|_| world.place.connect(world.address))
+        .map(|_| world.topology.connect(world.address))
         .collect();
     world.until("all refused", |world| {
         world.driver.stats().refused_full == 30
@@ -71,38 +74,40 @@ fn connections_beyond_the_bound_are_closed_and_counted(kind: Kind) {
     }
     for (stream, id) in &mut served {
         world.write(stream, b"hello");
-        world.until("served on", |world| {
+        world.until("still served", |world| {
             world.recorder.bytes_of(*id) == b"hello"
         });
     }
-    // A place that becomes free is used again.
+    // A slot that becomes free is used again.
     let (stream, id) = served.pop().unwrap();
     drop(stream);
     assert_eq!(world.until_closed(id), CloseReason::PeerClosed);
-    let (_stream, newcomer) = world.peer();
-    assert_eq!(newcomer.slot(), id.slot());
-    assert_eq!(newcomer.generation(), id.generation() + 1);
+    let (_stream, new_connection) = world.peer();
+    assert_eq!(new_connection.slot(), id.slot());
+    assert_eq!(new_connection.generation(), id.generation() + 1);
     assert_eq!(world.driver.stats().accepted, 5);
 }
 
-fn held_newcomers_wait_in_the_kernels_queue(kind: Kind) {
+fn suspended_accepts_wait_in_the_backlog(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let (_peer, _) = world.peer();
-    world.driver.connections().hold_newcomers(true);
-    let _peers: Vec<_> = (0..5).map(|_| world.place.connect(world.address)).collect();
+    world.driver.connections().suspend_accepts(true);
+    let _peers: Vec<_> = (0..5)
+        .map(|_| world.topology.connect(world.address))
+        .collect();
     world.settle();
     let taken = world.driver.stats().accepted;
     assert!(taken <= 2, "{taken}: at most one more than before");
-    world.driver.connections().hold_newcomers(false);
+    world.driver.connections().suspend_accepts(false);
     world.until("all are taken", |world| world.driver.stats().accepted == 6);
 }
 
-fn outgoing_connections_beyond_the_bound_are_an_error(kind: Kind) {
+fn outgoing_connections_beyond_the_limit_are_an_error(kind: Kind) {
     let limits = Limits {
         connections_max: 2,
         ..small_limits()
     };
-    let mut driver = Place::new(kind).driver(&limits).unwrap();
+    let mut driver = Topology::new(kind).driver(&limits).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     driver.connect(address).unwrap();
@@ -115,7 +120,7 @@ fn outgoing_connections_beyond_the_bound_are_an_error(kind: Kind) {
     );
 }
 
-fn listeners_are_told_apart_and_bounded(kind: Kind) {
+fn listeners_are_distinct_and_limited(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let any = SocketAddr::new(world.address.ip(), 0);
     let (second, address) = world.driver.listen(any, 8).unwrap();
@@ -127,10 +132,14 @@ fn listeners_are_told_apart_and_bounded(kind: Kind) {
     world.address = address;
     let (_second_peer, second_id) = world.peer();
     let listener_of = |id: ConnectionId| {
-        world.recorder.told.iter().find_map(|told| match told {
-            Told::Accepted(listener, accepted, _) if *accepted == id => Some(*listener),
-            _ => None,
-        })
+        world
+            .recorder
+            .callbacks
+            .iter()
+            .find_map(|callback| match callback {
+                Callback::Accepted(listener, accepted, _) if *accepted == id => Some(*listener),
+                _ => None,
+            })
     };
     assert_eq!(listener_of(second_id), Some(second));
     assert_ne!(listener_of(first_id), Some(second));
@@ -170,7 +179,7 @@ fn a_stale_id_is_a_no_op(kind: Kind) {
         ConnectionId(fresh.0 + (1 << 32)),
     ] {
         world.driver.close(never, Close::Now);
-        assert_eq!(world.driver.send(never, b"for nobody"), 0);
+        assert_eq!(world.driver.send(never, b"never sent"), 0);
         assert!(!world.driver.connections().is_open(never));
     }
     world.write(&mut stream, b"hello");
@@ -180,11 +189,11 @@ fn a_stale_id_is_a_no_op(kind: Kind) {
 }
 
 /// Drops the driver with receives, a blocked send and a connect in progress.
-fn a_dropped_driver_lets_its_peers_go(kind: Kind) {
+fn dropped_driver_closes_its_connections(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let (mut idle, _) = world.peer();
-    let (_deaf, deaf_id) = world.peer();
-    world.fill(deaf_id);
+    let (_deaf, stalled_id) = world.peer();
+    world.fill(stalled_id);
     world
         .driver
         .connect("192.0.2.1:9".parse().unwrap())
@@ -192,7 +201,7 @@ fn a_dropped_driver_lets_its_peers_go(kind: Kind) {
     world.poll_once();
     let start = Instant::now();
     let World {
-        place,
+        topology,
         driver,
         address,
         ..
@@ -200,29 +209,29 @@ fn a_dropped_driver_lets_its_peers_go(kind: Kind) {
     drop(driver);
     assert!(
         start.elapsed() < Duration::from_millis(900),
-        "the kernel did not let go"
+        "the kernel did not release the buffers"
     );
     let until = |what: &str, holds: &mut dyn FnMut() -> bool| {
         let start = Instant::now();
         while !holds() {
-            place.step();
+            topology.step();
             assert!(start.elapsed() < Duration::from_secs(5), "{what}");
         }
     };
     let is_waiting = |error: &std::io::Error| error.kind() == ErrorKind::WouldBlock;
-    until("the peer is told", &mut || {
+    until("the peer sees the close", &mut || {
         let read = idle.read(&mut [0]);
         !read.as_ref().is_err_and(is_waiting) && read.unwrap_or(0) == 0
     });
     // The listener is gone too, with all its descriptors.
-    until("the address is free", &mut || match &place {
-        Place::Kernel(..) | Place::Wire(..) => TcpStream::connect(address).is_err(),
-        Place::Memory(network) => network.listen(address, 1).is_ok(),
+    until("the address is free", &mut || match &topology {
+        Topology::Kernel(..) | Topology::Wire(..) => TcpStream::connect(address).is_err(),
+        Topology::Memory(network) => network.listen(address, 1).is_ok(),
     });
 }
 
-/// Both queues of a ring have room for every possible operation, up to the highest limits.
-fn the_largest_bounds_can_be_made(kind: Kind) {
+/// Both queues of a ring can hold every possible operation, up to the highest limits.
+fn largest_limits_work(kind: Kind) {
     let limits = Limits {
         connections_max: 10_000,
         listeners_max: 64,
@@ -236,16 +245,16 @@ fn the_largest_bounds_can_be_made(kind: Kind) {
         connections_max: 10_001,
         ..limits
     };
-    let error = world.place.driver(&beyond).unwrap_err();
+    let error = world.topology.driver(&beyond).unwrap_err();
     assert!(
         error.to_string().contains("choose a value from 1 to 10000"),
         "{error}"
     );
 }
 
-fn version_six_addresses_work(kind: Kind) {
-    let place = Place::new(kind);
-    let mut driver = place
+fn ipv6_addresses_work(kind: Kind) {
+    let topology = Topology::new(kind);
+    let mut driver = topology
         .driver_at("::1".parse().unwrap(), &small_limits())
         .unwrap();
     let listened = driver.listen("[::1]:0".parse().unwrap(), 8);
@@ -257,17 +266,21 @@ fn version_six_addresses_work(kind: Kind) {
     };
     let id = driver.connect(address).unwrap();
     let mut world = World {
-        place,
+        topology,
         driver,
         recorder: Recorder::new(),
         address,
     };
     world.until("both ends", |world| {
-        world.was_told(Told::Connected(id, Ok(()))) && world.driver.stats().accepted == 1
+        world.has_callback(Callback::Connected(id, Ok(()))) && world.driver.stats().accepted == 1
     });
-    let peer = world.recorder.told.iter().find_map(|told| match told {
-        Told::Accepted(_, _, peer) => Some(*peer),
-        _ => None,
-    });
+    let peer = world
+        .recorder
+        .callbacks
+        .iter()
+        .find_map(|callback| match callback {
+            Callback::Accepted(_, _, peer) => Some(*peer),
+            _ => None,
+        });
     assert!(peer.unwrap().is_ipv6());
 }

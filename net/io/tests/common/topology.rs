@@ -1,4 +1,4 @@
-//! The drivers under test, and the peers of their connections: plain sockets, or ends in the network in memory.
+//! The drivers under test, and the peers of their connections: plain sockets, or ends in the in-memory network.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream};
@@ -26,8 +26,8 @@ pub enum Kind {
 impl Kind {
     /// Returns whether the host allows the driver. If not, prints why.
     pub fn allowed(self) -> bool {
-        if let (Self::IoUring | Self::IoUringBypass, Err(lack)) = (self, probe().io_uring) {
-            eprintln!("SKIP: no io_uring here: {lack}");
+        if let (Self::IoUring | Self::IoUringBypass, Err(cause)) = (self, probe().io_uring) {
+            eprintln!("SKIP: no io_uring here: {cause}");
             return false;
         }
         !self.bypasses() || wire::allowed()
@@ -176,19 +176,19 @@ pub fn bypass_setup() -> BypassSetup {
 
 const VENUE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
-/// How far one poll moves the time in memory.
+/// How far one poll advances simulated time.
 const STEP: Duration = Duration::from_micros(10);
 
-/// Where a test's driver and its peers are.
+/// The network on which a test's driver and its peers run.
 #[derive(Debug)]
-pub enum Place {
+pub enum Topology {
     Kernel(DriverKind, Instant),
     Memory(MemoryNetwork),
     /// Like `Kernel`, with kernel bypass, and with the peers on another virtual NIC.
     Wire(DriverKind, Instant, Wire),
 }
 
-impl Place {
+impl Topology {
     pub fn new(kind: Kind) -> Self {
         match kind {
             Kind::Memory => Self::Memory(MemoryNetwork::new(1)),
@@ -245,9 +245,9 @@ impl Place {
         }
     }
 
-    /// If nothing happens for this time, nothing will happen. With virtual NICs, the kernel asks a peer
-    /// without room again after a while, and may be able to send a little.
-    pub fn calm(&self) -> Duration {
+    /// The idle time after which no more progress is expected. On a veth pair, the kernel probes a
+    /// zero window after a while, and may be able to send a little.
+    pub fn quiet_period(&self) -> Duration {
         Duration::from_millis(if let Self::Wire(..) = self {
             1_000
         } else {
@@ -278,7 +278,7 @@ impl Place {
         }
     }
 
-    /// Moves the time a little, where it does not move by itself.
+    /// Advances simulated time by one step. Does nothing on a real network.
     pub fn step(&self) {
         if let Self::Memory(network) = self {
             network.advance(network.now() + STEP);

@@ -1,6 +1,7 @@
-//! The price levels according to the venue's answers: the acknowledged orders of all sessions.
+//! The price levels reconstructed from the venue's responses: the acknowledged orders of all
+//! sessions.
 //!
-//! It does not use the requests. So the comparison with the file finds a venue which does something else than
+//! Requests are not used, so the comparison with the file detects a venue that does not do what was
 //! requested.
 
 use super::levels::Level;
@@ -8,12 +9,12 @@ use lockstep_client::{Change, Order};
 use lockstep_record::Side;
 use std::collections::BTreeMap;
 
-/// Open shares by symbol and price, for each side.
+/// Open quantity by symbol and price, for each side.
 #[derive(Debug, Default)]
-pub struct AnsweredLevels([BTreeMap<([u8; 8], u64), u64>; 2]);
+pub struct AcknowledgedLevels([BTreeMap<([u8; 8], u64), u64>; 2]);
 
-impl AnsweredLevels {
-    /// Follows a change of an order of any session.
+impl AcknowledgedLevels {
+    /// Applies a change to an order of any session.
     pub fn handle_change(&mut self, change: &Change) {
         match change {
             Change::Opened { order, .. } => self.add(order),
@@ -47,15 +48,15 @@ impl AnsweredLevels {
         }
     }
 
-    fn take(&mut self, order: &Order, shares: u32) {
+    fn take(&mut self, order: &Order, removed: u32) {
         if order.is_immediate {
             return;
         }
         let levels = &mut self.0[order.side as usize];
         let key = (order.symbol, order.price.0);
-        // `Orders` has checked that the order has these shares, so its level has them, too.
+        // `Orders` has checked that the order has this quantity, so its level does too.
         if let Some(quantity) = levels.get_mut(&key) {
-            *quantity = quantity.saturating_sub(u64::from(shares));
+            *quantity = quantity.saturating_sub(u64::from(removed));
             if *quantity == 0 {
                 levels.remove(&key);
             }

@@ -69,7 +69,7 @@ pub struct JournalConfig {
     /// (Docker provides 64MiB), the node halves the size until it fits, down to four batches, and reports that.
     #[serde(with = "Bytes")]
     pub log_buffer_bytes: u64,
-    /// A batch is closed at this number of records, even if more input is waiting.
+    /// A batch is closed at this number of records, 1 to 65,536, even if more input is waiting.
     pub batch_records_max: u32,
     /// A batch is also closed at this size. At least 8KiB; with its header, at most a quarter of the log buffer and of a
     /// segment.
@@ -263,7 +263,7 @@ impl JournalConfig {
                  {max} and a quarter of both log_buffer_bytes and segment_bytes"
             ));
         }
-        validate::nonzero("journal.batch_records_max", self.batch_records_max.into())
+        validate::range("journal.batch_records_max", self.batch_records_max, 1..=65_536)
     }
 }
 

@@ -27,6 +27,11 @@ fn errors_name_the_invalid_entry() {
             "[data]\ndirectory = \"d\"\n[network]\nlisten = \"[::1]:0\"\nbypass = \"required\"",
             "needs an IPv4 address",
         ),
+        // Regression: this passed the check, and then aborted the node with a failed allocation.
+        (
+            &format!("{SMALL}\n[journal]\nbatch_records_max = 4294967295"),
+            "batch_records_max = 4294967295: must be 1 to 65536",
+        ),
         (
             &format!("{SMALL}\n[journal]\nsegment_bytes = 12"),
             "segment_bytes",

@@ -81,7 +81,7 @@ class Operator:
             failures.append(self.outcome(self.spawn(self.group.leader(), words)))
             if failures[-1] is None:
                 break
-            if "hand leadership over first" in failures[-1]:
+            if "transfer leadership first" in failures[-1]:
                 self.outcome(self.spawn(self.group.leader(), ["transfer"]))
             time.sleep(0.2)
         else:

@@ -15,87 +15,87 @@ use lockstep_record::command::ReportMember;
 use lockstep_runtime::task::Steps;
 use std::time::Duration;
 
-/// A question without an answer is given up after this time.
+/// A request is abandoned after this time without a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two looks for the answer.
+/// The interval between polls for the response.
 const PAUSE: Duration = Duration::from_micros(50);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminRequest {
     Status,
-    /// Hand leadership to this node, or to the fittest.
+    /// Transfer leadership to this node, or to the best successor.
     Transfer(Option<NodeId>),
-    /// Take the next step to remove a node from the group.
+    /// Take the next step to remove a node from the cluster.
     Remove(NodeId),
-    /// Acknowledge by this from now on.
+    /// Change the acknowledgement policy.
     SetPolicy(AcknowledgePolicy),
-    /// Answered like [`Self::SetPolicy`], but starts no change.
+    /// Has the response of [`Self::SetPolicy`], but starts no change.
     CheckPolicy(AcknowledgePolicy),
-    /// Take the next step to bring a new node into the group.
+    /// Take the next step to add a node to the cluster.
     Join(JoinRequest),
-    /// Go on with what is left, although too many nodes may have forgotten what they confirmed.
+    /// Accept possible data loss on a quorum, and continue with the longest remaining log.
     AcceptLoss(AcceptedLoss),
     /// Make the standbys the voters, and the voters standbys.
     SwitchSite(SwitchRequest),
-    /// Go on alone, because the group is lost.
+    /// Force-promote this node after quorum is lost.
     Promote(PromotionRequest),
 }
 
 #[derive(Debug)]
 pub enum AdminResponse {
     Status(Box<ClusterStatus>),
-    /// Whether the handover has begun.
+    /// Whether the leadership transfer has begun.
     Transfer(Result<(), TransferRefused>),
     AcceptLoss(Result<(), LossRefused>),
     Remove(Result<ChangeProgress, ChangeRefused>),
-    /// Whether the change has begun. It is complete when the next question is refused with
+    /// Whether the change has begun. It is complete when the same request is refused with
     /// [`ChangeRefused::HasPolicy`].
     SetPolicy(Result<(), ChangeRefused>),
     SwitchSite(Result<SwitchProgress, ChangeRefused>),
-    /// What it means. The node leads a moment later.
+    /// The consequences of the promotion. The node becomes leader shortly afterwards.
     Promote(Result<PromotionPreview, PromotionRefused>),
-    /// The new node, and how far it is.
+    /// The new node and its progress.
     Join(Result<(NodeId, ChangeProgress), ChangeRefused>),
 }
 
-/// The group as this node knows it.
+/// This node's view of the cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterStatus {
     pub consensus: Status,
     pub links: Vec<LinkStatus>,
-    /// What this node's program has.
+    /// This node's capabilities.
     pub report: ReportMember,
     /// Where this node's log ends.
     pub position: LogReport,
-    /// What the others say of themselves.
+    /// What each peer has reported about itself.
     pub peer_reports: Vec<PeerReport>,
     /// What a promotion of this node would lose now.
     pub preview: PromotionPreview,
-    /// What each other member lacks. Only the leader knows.
+    /// The replication lag of each peer. Empty unless this node is the leader.
     pub lags: Vec<(NodeId, Lag)>,
-    /// Nodes that a promotion has cut off, until an operator has brought them back.
+    /// Nodes that a promotion has fenced, until they have rejoined or were removed.
     pub fenced: Vec<FencedNode>,
-    /// Why the group could not move to its standbys now.
+    /// Why a site switch would be refused now.
     pub switch_refused: Option<ChangeRefused>,
     /// The journal was restored for a drill.
     pub is_drill: bool,
     /// The clock of `consensus.peers[].last_contact_ns`.
     pub now_ns: u64,
-    /// A member that is silent for longer does not count as alive.
+    /// A peer that is silent for longer does not count as alive.
     pub silence_ns: u64,
 }
 
 impl ClusterStatus {
-    /// What the members have said of their programs: this one, and those that are connected. A member without a connection may
-    /// have come back with another program, and only the leader of that time knows.
+    /// The capabilities of this node and of its connected peers. A disconnected peer is omitted: it
+    /// may have restarted with another release, which only the leader at that time has seen.
     pub fn reports(&self) -> impl Iterator<Item = ReportMember> {
         let connected = self.links.iter().filter(|link| link.is_up);
         let peer_reports = connected.filter_map(|link| link.report);
         peer_reports.chain([self.report])
     }
 
-    /// The leader that other nodes know, if this one does not reach it.
-    pub fn leader_elsewhere(&self) -> Option<u64> {
+    /// The leader that peers report, for a node that cannot reach it.
+    pub fn reported_leader(&self) -> Option<u64> {
         let positions = self.peer_reports.iter().filter_map(|other| other.position);
         let leading = positions.filter(|p| p.leader != 0 && p.term >= self.consensus.term.0);
         leading
@@ -103,17 +103,18 @@ impl ClusterStatus {
             .map(|position| position.leader)
     }
 
-    /// Whether the group would go on without `node`. Only the leader knows.
+    /// Whether the cluster would keep its quorum without `node`. `None` unless this node is the
+    /// leader.
     pub fn survives_loss_of(&self, node: NodeId) -> Option<bool> {
         let (now_ns, silence_ns) = (self.now_ns, self.silence_ns);
         self.consensus.survives_loss_of(node, now_ns, silence_ns)
     }
 }
 
-/// Where operators ask consensus.
+/// The admin server's end of the mailbox to the replica.
 pub type AdminRequester = Requester<AdminRequest, AdminResponse>;
 
-/// The operator's side.
+/// Sends admin requests to the replica.
 #[derive(Debug)]
 pub struct ReplicaClient {
     requests: AdminRequester,
@@ -121,7 +122,7 @@ pub struct ReplicaClient {
 }
 
 impl ReplicaClient {
-    /// `steps` belongs to the task that asks.
+    /// `steps` belongs to the requesting task.
     pub fn new(requests: AdminRequester, steps: Steps) -> Self {
         Self { requests, steps }
     }
@@ -130,14 +131,14 @@ impl ReplicaClient {
         &self.steps
     }
 
-    /// `None`: consensus does not answer in time.
-    pub async fn ask(&mut self, question: AdminRequest) -> Option<AdminResponse> {
+    /// `None`: the request has timed out.
+    pub async fn ask(&mut self, request: AdminRequest) -> Option<AdminResponse> {
         let until_ns = self.steps.now_ns() + TIMEOUT.as_nanos() as u64;
-        // An earlier question may have been given up. Its answer comes first.
+        // An earlier request may have been abandoned. Its response comes first.
         if self.requests.is_waiting() {
             self.next_response(until_ns).await?;
         }
-        self.requests.send(question);
+        self.requests.send(request);
         self.next_response(until_ns).await
     }
 

@@ -1,12 +1,13 @@
-//! How two nodes of a group recognise each other: with three messages, after which each knows that the other one has
-//! the group's key. This module owns no connection.
+//! Mutual authentication of two nodes: after three messages, each has verified that the other has
+//! the cluster key. This module does no I/O.
 //!
 //! ```text
-//! the node that connects ──hello──▶ ◀──hello, proof── the node that listens
-//!                        ──proof──▶
+//! connecting node ──hello──▶ ◀──hello, MAC── listening node
+//!                 ───MAC───▶
 //! ```
-//! Each hello has a new random number and each proof is an HMAC over both, so an old greeting proves nothing. A node that refuses the
-//! other one sends a hello with nothing but the reason. The layout is normative in `docs/cluster-protocol.md`.
+//! Each hello has a fresh nonce and each MAC is an HMAC over both hellos, so a handshake cannot be
+//! replayed. A node that refuses the other sends a hello with only the reason. The layout is
+//! normative in `docs/cluster-protocol.md`.
 
 use crate::fencing::timeline::TimelineRank;
 use crate::protocol::capabilities::BuildVersion;
@@ -18,7 +19,8 @@ use lockstep_raft::{AcknowledgePolicy, NodeId, NodeSet};
 use thiserror::Error;
 
 const MAGIC: [u8; 8] = *b"LKSGROUP";
-/// The newest version of the protocol that this program speaks, and the oldest. Two nodes speak the newest one that both have.
+/// The newest and the oldest protocol version that this binary supports. Two nodes use the newest
+/// one that both support.
 pub const LINK_VERSION: u8 = 0;
 const LINK_VERSION_OLDEST: u8 = 0;
 pub const HELLO_LENGTH: usize = 216;
@@ -26,18 +28,18 @@ pub const MAC_LENGTH: usize = 32;
 /// Unit for the length of a log buffer.
 const BLOCK_LENGTH: u64 = 4096;
 
-/// Why a node refuses another one. Its number is sent to the other one.
+/// Why a handshake has failed. The reason's number is sent to the other node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum HandshakeError {
-    #[error("it does not speak the protocol between nodes")]
+    #[error("it does not use the cluster protocol")]
     NotANode,
     #[error(
-        "it speaks the versions {oldest} to {newest} of the protocol between nodes, this node {LINK_VERSION_OLDEST} to {LINK_VERSION}"
+        "it supports cluster protocol versions {oldest} to {newest}, this node {LINK_VERSION_OLDEST} to {LINK_VERSION}"
     )]
     Version { newest: u8, oldest: u8 },
     #[error(
-        "it belongs to another cluster: its journal was not made for this group. If one of the two nodes is new, correct its key, \
-         delete its data folder, which is still empty, and format it again (docs/cluster.md)"
+        "it belongs to another cluster: its journal was not formatted for this one. If one of the two nodes is new, correct its key, \
+        delete its data directory, which is still empty, and format it again (docs/cluster.md)"
     )]
     OtherCluster,
     #[error(
@@ -45,50 +47,49 @@ pub enum HandshakeError {
     )]
     SegmentLength { ours: u64, found: u64 },
     #[error(
-        "it says that it is node {0}, which is no member of this group. If it is new, `lockstep cluster add {0}` on the leader gives it a place"
+        "node {0} is not a member of this cluster. If it is new, run `lockstep cluster add {0}` on the leader"
     )]
     NotAMember(NodeId),
     #[error("it is configured as node {0}, like this one")]
     SameNodeId(NodeId),
-    #[error("it wants to reach node {0}, but this is another node")]
+    #[error("it expects node {0} at this address, but this is another node")]
     WrongNode(NodeId),
-    #[error("it has another group key")]
+    #[error("it has another cluster key")]
     OtherKey,
-    #[error("node {0} is already connected: two nodes have the same number")]
+    #[error("node {0} is already connected: two nodes have the same id")]
     DuplicateNodeId(NodeId),
     #[error(
-        "node {0} comes with another journal than it had: bring it in under a new number (`lockstep cluster replace {0}`)"
+        "node {0} has a different journal than before: add it under a new id (`lockstep cluster replace {0}`)"
     )]
     OtherJournal(NodeId),
     #[error(
-        "it has another `acknowledge.policy`: a new group needs the same one in all files; an existing one keeps its own, whatever \
-         the file says"
+        "it has another `acknowledge.policy`: a new cluster needs the same one in all configuration files; an existing one keeps its \
+        stored policy"
     )]
     OtherPolicy,
     #[error(
-        "its group has the nodes {0:?}, and ours has others: a new group needs the same `cluster.nodes` everywhere; an \
-         existing one keeps its members, whatever the file says"
+        "its cluster has the nodes {0:?}, and ours has other members: a new cluster needs the same `cluster.nodes` in all configuration \
+        files; an existing one keeps its stored membership"
     )]
     OtherMembers(NodeSet),
     #[error(
-        "an operator has forced a node to go on alone, and since then its group and ours are two: what one of them lacks, `lockstep \
-         cluster loss` lists (docs/disaster.md)"
+        "it is on another timeline, because an operator has force-promoted a node: `lockstep cluster loss` lists the records that only \
+        one timeline has (docs/disaster.md)"
     )]
     OtherTimeline,
-    /// Its sender lives on, although an operator has said that it was cut off.
+    /// The sender is running, although an operator has declared it fenced.
     #[error(
-        "IT IS ALIVE, and an operator has said that it was cut off: if it serves clients, both sites acknowledge orders. It ends when it \
-         hears of this node; make sure that it does (docs/disaster.md)"
+        "IT IS ALIVE, although an operator has declared it fenced: if it serves clients, both sites acknowledge orders. It exits when \
+        this node's refusal reaches it; make sure that it does (docs/disaster.md)"
     )]
     OlderTimeline,
-    /// A member has proven that the group has gone on without this node.
-    #[error(
-        "the group has gone on without this node, because an operator has forced a node to go on alone"
-    )]
+    /// An authenticated peer has reported a timeline that supersedes this node's.
+    #[error("this node is fenced, because an operator has force-promoted another node")]
     Superseded(TimelineRank),
-    #[error("it refused this node: {}; its log says more", reason(*.0))]
+    #[error("it refused this node: {}; see its log for details", reason(*.0))]
     ByPeer(u8),
-    /// The sender has proven that it belongs to the group. The number is the batch that changed the members last, as it knows.
+    /// An authenticated peer has refused this node as a non-member. The number is the index of that
+    /// peer's membership.
     #[error("it refused this node: {}", reason(5))]
     Removed(u64),
 }
@@ -116,48 +117,48 @@ impl HandshakeError {
     }
 }
 
-/// What the number of a refusal means to the node that was refused.
+/// The text for a reason number, from the view of the refused node.
 fn reason(number: u8) -> &'static str {
     match number {
-        2 => "it speaks another version of the protocol between nodes",
+        2 => "it uses another version of the cluster protocol",
         3 => {
-            "our journal was not made for its group. If this node is new, correct its key, delete its data folder, which is still \
-             empty, and format it again (docs/cluster.md)"
+            "our journal was not formatted for its cluster. If this node is new, correct its key, delete its data directory, which is \
+            still empty, and format it again (docs/cluster.md)"
         }
         4 => "it has another segment length",
         5 => {
-            "this node is no member of the group. If it is new, `lockstep cluster add` on the leader gives it a place; if its place was \
-             taken by another one, that is for ever"
+            "this node is not a member of the cluster. If it is new, run `lockstep cluster add` on the leader; if it was replaced, that \
+            is permanent"
         }
-        6 => "it has the same number as this node",
+        6 => "it has the same id as this node",
         7 => "its address is that of another node",
-        8 => "it has another group key",
-        9 => "a node with our number runs elsewhere; stop this one",
+        8 => "it has another cluster key",
+        9 => "another node with this id is already connected; stop this one",
         11 => "its configuration has another `acknowledge.policy`",
         12 => "its group has other members than our configuration names",
         13 | 14 => {
-            "an operator has forced a node to go on alone, and since then its group and ours are two (docs/disaster.md)"
+            "it is on another timeline, because an operator has force-promoted a node (docs/disaster.md)"
         }
         _ => "unknown reason",
     }
 }
 
-/// What a node says of itself.
+/// What this node presents in a handshake.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub node: NodeId,
     pub cluster_id: ClusterId,
     pub journal_id: JournalId,
     pub segment_data_length: u64,
-    /// Of the log buffer, in bytes.
+    /// The length of the log buffer, in bytes.
     pub ring_length: u64,
-    /// Who belongs to the group, as this node knows it.
+    /// This node's view of the membership.
     pub group: StoredMembership,
-    /// Which history of the group this node has; `None`: it has never been part of a group.
+    /// This node's timeline; `None`: it has never been part of a cluster.
     pub lineage: Option<u64>,
     /// See [`TimelineRank::records_log2`].
     pub records_log2: u8,
-    /// Of this process.
+    /// The incarnation of this process.
     pub start: NodeStart,
     pub key: SealKey,
 }
@@ -170,19 +171,19 @@ pub struct Hello {
     /// Why the sender refuses the receiver; 0 = it does not.
     pub refusal: u8,
     cluster_id: ClusterId,
-    /// Of the sender's copy of the log.
+    /// The id of the sender's journal.
     pub journal_id: JournalId,
     segment_data_length: u64,
     pub version: BuildVersion,
     random: [u8; 16],
     policy: u8,
-    /// Length of the sender's log buffer in blocks; 0 = it does not say.
+    /// Length of the sender's log buffer in blocks; 0 = unspecified.
     ring_blocks: u32,
-    /// The batch that changed the group's members last, and the voters since then.
+    /// The index of the sender's membership, and its voters.
     pub membership_index: u64,
     voters: NodeIds,
     pub start: NodeStart,
-    /// The last start of the receiver on which the sender has relied.
+    /// The last incarnation of the receiver on which the sender has relied.
     pub known_start: NodeStart,
     /// How far the sender has seen the receiver acknowledge the log.
     pub acknowledged: Acknowledged,
@@ -227,7 +228,7 @@ impl Hello {
             u64::from_le_bytes(slot)
         };
         let (newest, oldest) = (bytes[8], bytes[9]);
-        // This program still speaks every version that was ever released.
+        // This binary supports every version that was ever released.
         if oldest > LINK_VERSION {
             return Err(HandshakeError::Version { newest, oldest });
         }
@@ -264,9 +265,9 @@ impl Hello {
     }
 }
 
-/// Tells a node why it is refused. Only a node that is no member also hears which change of the members the sender knows: then
-/// it can tell whether it was removed. A node of an older history hears which one goes on. Nothing else may be in it, because the receiver may
-/// be a stranger.
+/// Encodes a refusal. A non-member also gets the sender's membership index, from which it can
+/// detect that it was removed. A node of an older timeline gets the rank of the newer one. Nothing
+/// else may be included, because the receiver may be unauthenticated.
 pub fn refusal(why: &HandshakeError, identity: &Identity) -> [u8; HELLO_LENGTH] {
     let mut bytes = [0; HELLO_LENGTH];
     bytes[..8].copy_from_slice(&MAGIC);
@@ -289,13 +290,15 @@ pub fn refusal(why: &HandshakeError, identity: &Identity) -> [u8; HELLO_LENGTH] 
     bytes
 }
 
-/// Whether bytes that come in the place of a proof begin a refusal. A proof has the same first bytes once in 2^64 greetings.
+/// Whether bytes received instead of a MAC begin a refusal. A MAC has the same prefix once in 2^64
+/// handshakes.
 pub fn is_refusal(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
 impl Hello {
-    /// Why the sender refuses `ours`. `None`: more bytes are needed, because a node that is no member also gets a proof.
+    /// Why the sender refuses `ours`. `None`: more bytes are needed, because reasons 5 and 13 are
+    /// followed by a MAC.
     pub fn read_refusal(
         &self,
         bytes: &[u8],
@@ -309,7 +312,7 @@ impl Hello {
         let mac = rest.get(..MAC_LENGTH)?;
         let expected = identity.refusal_mac(refusal, ours);
         Some(match are_equal(&expected, mac) {
-            // Both numbers are those of this connection, so both sides come to the same result.
+            // Both ranks are those sent on this connection, so both sides come to the same result.
             true if self.refusal == 13
                 && self.timeline_rank().supersedes(&ours.timeline_rank()) =>
             {
@@ -328,7 +331,7 @@ impl Hello {
         }
     }
 
-    /// How many bytes of uncommitted batches the sender can take; `None`: it does not say.
+    /// How many bytes of uncommitted batches the sender can hold; `None`: unspecified.
     pub fn ring_length(&self) -> Option<u64> {
         (self.ring_blocks != 0).then(|| u64::from(self.ring_blocks) * BLOCK_LENGTH)
     }
@@ -357,7 +360,7 @@ impl Identity {
         }
     }
 
-    /// The history that this node has.
+    /// The rank of this node's timeline.
     pub fn timeline_rank(&self) -> TimelineRank {
         TimelineRank {
             lineage: self.lineage.unwrap_or_default(),
@@ -365,13 +368,15 @@ impl Identity {
         }
     }
 
-    /// Whether the sender of `hello` may belong to this group. Its key is checked by [`Self::verify_mac`].
+    /// Whether the sender of `hello` may belong to this cluster. Its key is checked by
+    /// [`Self::verify_mac`].
     pub fn check(&self, hello: &Hello) -> Result<(), HandshakeError> {
-        self.check_answer(&self.timeline_rank(), hello)
+        self.check_response(&self.timeline_rank(), hello)
     }
 
-    /// The same for the answer to a hello in which this node has named `claimed`.
-    pub fn check_answer(
+    /// Like [`Self::check`], for the response to a hello in which this node sent the rank
+    /// `claimed`.
+    pub fn check_response(
         &self,
         claimed: &TimelineRank,
         hello: &Hello,
@@ -387,10 +392,12 @@ impl Identity {
         } else if let (Some(ours), Some(theirs)) = (self.lineage, hello.lineage)
             && ours != theirs
         {
-            // Before numbers and members are compared: since the group was split, both sides may have used the same ones.
+            // This precedes the checks of ids and members: since the split, both timelines may have
+            // used the same ids.
             match claimed.supersedes(&hello.timeline_rank()) {
                 true => Err(HandshakeError::OlderTimeline),
-                // The other node refuses this one, and must prove that it may. See [`Self::has_timeline_of`].
+                // The other node refuses this one, and must authenticate that refusal. See
+                // [`Self::has_timeline_of`].
                 false => Ok(()),
             }
         } else if hello.from == self.node {
@@ -399,7 +406,8 @@ impl Identity {
             && hello.lineage.is_none()
             && !self.admits(hello.from, hello.membership_index)
         {
-            // A new node comes to a group that has traded, and names itself as a member because its file does.
+            // A new node connects to an established cluster, and lists itself as a member only
+            // because its configuration does.
             Err(HandshakeError::NotAMember(hello.from))
         } else if hello.membership_index == self.group.index && hello.voters != self.group.voters {
             Err(HandshakeError::OtherMembers(members::set(&hello.voters)))
@@ -416,23 +424,24 @@ impl Identity {
         }
     }
 
-    /// Whether both have the same history, or one of them has none yet.
+    /// Whether both nodes have the same timeline, or one of them has none yet.
     pub fn has_timeline_of(&self, hello: &Hello) -> bool {
         let both = self.lineage.zip(hello.lineage);
         both.is_none_or(|(ours, theirs)| ours == theirs)
     }
 
-    /// Whether a node may be a member, although this one does not know it: if it knows of a later change of the members.
+    /// Whether a node is a member, or may be one because it has a later membership than this node.
     pub fn admits(&self, node: NodeId, membership_index: u64) -> bool {
         members::is_member(&self.group, node) || membership_index > self.group.index
     }
 
-    /// Proves that this node has the key. `connecting` and `listening`: the hellos of both sides.
+    /// The MAC that authenticates this node. `connecting` and `listening`: the hellos of both
+    /// sides.
     pub fn mac(&self, side: Side, connecting: &Hello, listening: &Hello) -> [u8; MAC_LENGTH] {
         self.sign(side, &connecting.encode(), &listening.encode())
     }
 
-    /// Proves that a refusal comes from a member. `refused`: the hello that it answers.
+    /// The MAC that authenticates a refusal. `refused`: the hello that is refused.
     pub fn refusal_mac(&self, refusal: &[u8; HELLO_LENGTH], refused: &Hello) -> [u8; MAC_LENGTH] {
         self.sign(Side::Refusing, refusal, &refused.encode())
     }
@@ -474,7 +483,7 @@ impl Identity {
     }
 }
 
-/// Always takes the same time, so that nobody can guess a proof byte by byte.
+/// Compares in constant time, so that an attacker cannot guess a MAC byte by byte.
 pub fn are_equal(expected: &[u8; MAC_LENGTH], mac: &[u8]) -> bool {
     subtle::ConstantTimeEq::ct_eq(&expected[..], mac).into()
 }
@@ -486,7 +495,7 @@ fn policy_number(group: &StoredMembership) -> u8 {
     }
 }
 
-/// The side that made a proof. A proof of one side is not valid for the other.
+/// The role in which a MAC was computed. A MAC of one side is not valid for another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Side {
     Connecting = 1,
@@ -530,10 +539,10 @@ mod tests {
         assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
         assert_eq!(hello.ring_length(), Some(1 << 20));
         assert_eq!(identity(2).check(&hello), Ok(()));
-        // A new node has no history yet.
+        // A new node has no timeline yet.
         let lineage = None;
         assert_eq!(identity(2).check(&Hello { lineage, ..hello }), Ok(()));
-        // After a change of the members, one of two nodes knows it first.
+        // After a membership change, one of two nodes has it first.
         let later = Hello {
             from: NodeId(4),
             membership_index: 7,
@@ -560,14 +569,14 @@ mod tests {
         check(|h| h.refusal = 9, HandshakeError::ByPeer(9));
         check(|h| h.policy = 2, HandshakeError::OtherPolicy);
         check(|h| h.lineage = Some(7), HandshakeError::OlderTimeline);
-        let others = NodeSet::new(&[1, 2, 3, 4, 5].map(NodeId)).unwrap();
-        let refused = HandshakeError::OtherMembers(others);
+        let voters = NodeSet::new(&[1, 2, 3, 4, 5].map(NodeId)).unwrap();
+        let refused = HandshakeError::OtherMembers(voters);
         check(|h| h.voters = [1, 2, 3, 4, 5, 0, 0], refused);
 
         let mut bytes = identity(1)
             .hello(NodeId(2), [5; 16], NodeStart::default())
             .encode();
-        // A newer program that still speaks this version is welcome.
+        // A newer release that still supports this version is accepted.
         bytes[8] = 3;
         assert_eq!(Hello::decode(&bytes).map(|hello| hello.from), Ok(NodeId(1)));
         bytes[9] = 2;
@@ -578,10 +587,10 @@ mod tests {
         assert_eq!(Hello::decode(&bytes), Err(HandshakeError::NotANode));
     }
 
-    /// Story: a lost site had brought in a node 5 of its own. The site that went on also had a node 5, which came to tell the old site that it
-    /// must end. It was refused, because "two nodes have the same number", and both sites traded.
+    /// Regression: a lost site had added a node 5. The promoted site also had a node 5, which
+    /// connected to fence the old site. It was refused as a duplicate id, and both sites traded.
     #[test]
-    fn a_site_that_went_on_is_heard_although_both_have_used_the_same_numbers() {
+    fn newer_timeline_fences_despite_duplicate_ids() {
         let lineage = Some(next_timeline(0, 0, 7));
         let newer = Identity {
             lineage,
@@ -592,12 +601,12 @@ mod tests {
             let hello = newer.hello(to, [5; 16], NodeStart::default());
             assert_eq!(old.check(&hello), Ok(()));
             assert!(!old.has_timeline_of(&hello));
-            let answer = old.hello(NodeId(1), [6; 16], NodeStart::default());
-            assert_eq!(newer.check(&answer), Err(HandshakeError::OlderTimeline));
+            let response = old.hello(NodeId(1), [6; 16], NodeStart::default());
+            assert_eq!(newer.check(&response), Err(HandshakeError::OlderTimeline));
         }
     }
 
-    /// An attacker repeats an earlier greeting. This must fail, because the other side has a new random number.
+    /// A replayed handshake must fail, because the other side has a new nonce.
     #[test]
     fn a_mac_is_valid_for_one_handshake_one_key_and_one_side() {
         let (one, two) = (identity(1), identity(2));
@@ -620,9 +629,10 @@ mod tests {
         assert_eq!(check(Side::Connecting, &listening, &mac), refused);
     }
 
-    /// Story: a stranger said hello, and the refusal named the cluster, the journal and all members.
+    /// Regression: the refusal of an unauthenticated hello disclosed the cluster id, the journal id
+    /// and all members.
     #[test]
-    fn a_refusal_says_only_why_and_a_member_that_was_removed_can_believe_it() {
+    fn refusal_discloses_nothing_and_removal_is_authenticated() {
         let (one, mut two) = (identity(1), identity(2));
         let hello = one.hello(NodeId(2), [5; 16], NodeStart::default());
         two.group.index = 77;
@@ -633,12 +643,12 @@ mod tests {
         }
         let why = HandshakeError::NotAMember(NodeId(1));
         let bytes = refusal(&why, &two);
-        let told = Hello::decode(&bytes).unwrap();
-        let read = |mac: &[u8], ours| told.read_refusal(&[&bytes, mac].concat(), ours, &one);
+        let decoded = Hello::decode(&bytes).unwrap();
+        let read = |mac: &[u8], ours| decoded.read_refusal(&[&bytes, mac].concat(), ours, &one);
         let mac = two.refusal_mac(&bytes, &hello);
         assert_eq!(read(&mac, &hello), Some(HandshakeError::Removed(77)));
         assert_eq!(read(&mac[..31], &hello), None, "more bytes are needed");
-        // Nobody else can end a node with it: not without the key, and not with an old refusal.
+        // A refusal that is forged or replayed cannot make a node exit.
         let unauthenticated = Some(HandshakeError::ByPeer(5));
         assert_eq!(read(&[0; 32], &hello), unauthenticated);
         let later = one.hello(NodeId(2), [6; 16], NodeStart::default());

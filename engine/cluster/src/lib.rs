@@ -7,7 +7,7 @@
 //! | `startup` | derives the replica's initial state from the configuration and the recovered log |
 //! | `state_sync` | copies a peer's snapshot and segments before a new node's first start |
 //! | `replica` | the duty cycle, which drives all modules below |
-//! | `lifecycle` | the state machine that says whether the replica may commit |
+//! | `lifecycle` | the state machine that decides whether the replica may commit |
 //! | `admin` | requests from the admin server, and their responses |
 //! | `membership` | bootstrapping, membership changes, forced recovery and promotion |
 //! | `health` | health checks, state digests, cluster time |

@@ -21,7 +21,7 @@ enum State {
     AwaitingPeers { until_ns: u64 },
     /// Leader, follower or learner, as Raft decides.
     Running,
-    /// An operator has force-promoted this node, and its hard state does not name the new timeline yet. A crash would undo the
+    /// An operator has force-promoted this node, and its hard state does not have the new timeline yet. A crash would undo the
     /// promotion, so no client and no peer may see it.
     Promoting(Promotion),
     /// A newer timeline supersedes this node's. It only passes that on to its peers, and exits at `until_ns`.
@@ -129,7 +129,7 @@ impl Lifecycle {
         }
     }
 
-    /// Whether the present state has a deadline that has passed.
+    /// Whether the current state has a deadline that has passed.
     pub fn has_timed_out(&self, now_ns: u64) -> bool {
         match self.state {
             State::AwaitingPeers { until_ns } | State::Fenced { until_ns, .. } => {

@@ -9,7 +9,7 @@ use std::thread::Thread;
 enum State<Q, A> {
     Empty,
     Pending(Q),
-    /// The helper works on the request.
+    /// The responder is handling the request.
     Taken,
     Done(A),
 }
@@ -17,11 +17,11 @@ enum State<Q, A> {
 #[derive(Debug)]
 struct Slot<Q, A> {
     state: Mutex<State<Q, A>>,
-    /// There is a request to take. Whoever looks often needs no lock.
+    /// Whether a request is pending. It lets the responder poll without the lock.
     has_request: AtomicBool,
     /// Woken when there is a request.
     worker: OnceLock<Thread>,
-    /// Wakes the asking side when there is an answer.
+    /// Wakes the requester when there is a response.
     requester: OnceLock<Waker>,
 }
 
@@ -31,14 +31,14 @@ impl<Q, A> Slot<Q, A> {
     }
 }
 
-/// The side that asks.
+/// The end that sends requests.
 #[derive(Debug)]
 pub struct Requester<Q, A> {
     requests: Arc<Slot<Q, A>>,
     is_waiting: bool,
 }
 
-/// The side that answers.
+/// The end that sends responses.
 #[derive(Debug)]
 pub struct Responder<Q, A>(Arc<Slot<Q, A>>);
 
@@ -57,12 +57,12 @@ pub fn create<Q, A>() -> (Requester<Q, A>, Responder<Q, A>) {
 }
 
 impl<Q, A> Requester<Q, A> {
-    /// Whether there is a request whose answer was not fetched yet.
+    /// Whether a request is outstanding: its response has not been polled yet.
     pub fn is_waiting(&self) -> bool {
         self.is_waiting
     }
 
-    /// The answering side calls `waker` after each answer.
+    /// The responder calls `waker` after each response.
     pub fn set_waker(&self, waker: &Waker) {
         let _ = self.requests.requester.set(waker.clone());
     }
@@ -73,7 +73,8 @@ impl<Q, A> Requester<Q, A> {
         self.is_waiting = true;
         *self.requests.state() = State::Pending(request);
         self.requests.has_request.store(true, Ordering::Release);
-        // Either the helper sees the request before it sleeps for the first time, or it is seen here.
+        // Either the worker sees the request before it first parks, or its thread handle is visible
+        // here.
         fence(Ordering::SeqCst);
         if let Some(worker) = self.requests.worker.get() {
             worker.unpark();
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_request_has_one_answer() {
+    fn each_request_has_one_response() {
         let (mut requester, responder) = create::<u32, u32>();
         for request in 0..3 {
             assert!(responder.take().is_none() && requester.poll().is_none());

@@ -40,7 +40,7 @@ use lockstep_storage::drill::Drill;
 use lockstep_storage::recovery::ReplicaLog;
 use std::sync::Arc;
 
-/// Share of the log buffer's length that the newest batches take again, for other nodes.
+/// The window of recent batches is this fraction (1/n) of the log buffer's length.
 const WINDOW_SHARE: u64 = 4;
 
 /// Shortest content of `cluster.key_file`.
@@ -69,13 +69,13 @@ pub struct LogFiles<S> {
 /// What consensus shares with other parts of the node.
 #[derive(Debug)]
 pub struct SharedParts {
-    /// The engine writes them.
+    /// The state digests, written by the engine.
     pub digests: Arc<DigestHistory>,
-    /// The gateway's helpers write and read them.
+    /// The login cache, which the workers of order entry write and read.
     pub logins: Arc<SharedLogins>,
-    /// What this node's program has.
+    /// This node's capabilities.
     pub report: ReportMember,
-    /// Wakes the operator's helper.
+    /// Wakes the admin server.
     pub operator: Waker,
     pub counters: LinkCounters,
     /// Sets the clock that the whole node uses.
@@ -84,7 +84,7 @@ pub struct SharedParts {
     pub logged_members: Vec<NodeId>,
 }
 
-/// The ends of a member's log.
+/// The committed end and the last end of the recovered log.
 #[derive(Clone, Copy, Debug)]
 pub struct LogEnds {
     pub committed: LogTail,
@@ -102,7 +102,7 @@ pub fn prepare<S: Storage>(
     (platform, key): (SharedPlatform, SealKey),
 ) -> Result<Prepared, Fatal> {
     let Some(this) = config.cluster.this_node() else {
-        unreachable!("the configuration was checked");
+        unreachable!("the configuration was validated");
     };
     let drill = Drill::read(&log.storage).map_err(|e| storage_fatal(&e))?;
     let (cluster_id, key) = match drill.as_ref().map(|drill| drill.key(&key)) {
@@ -277,8 +277,8 @@ fn halves(id: [u8; 16]) -> [u64; 2] {
     [number as u64, (number >> 64) as u64]
 }
 
-/// Who belongs to the group, what it acknowledges by, and the batch that says so. The configuration counts only at the group's
-/// first start. Otherwise two nodes with different files could count two majorities that have no node in common.
+/// Returns the membership and the index of its batch. The configuration applies only at bootstrap.
+/// Otherwise two nodes with different files could count two disjoint quorums.
 fn membership<S: Storage>(
     configured: Membership,
     recovered: &ReplicaLog<S>,
@@ -298,15 +298,15 @@ fn membership<S: Storage>(
         tracing::warn!(
             group = ?membership.policy,
             file = ?configured.policy,
-            "cluster: `acknowledge.policy` differs from what the group acknowledges by. The group's counts; correct the file. \
-             `lockstep cluster policy` changes it"
+            "cluster: `acknowledge.policy` differs from the cluster's stored policy, which takes precedence; correct the file. \
+            `lockstep cluster policy` changes the stored policy"
         );
     }
     if configured.voters != membership.voters {
         tracing::warn!(
             voters = ?membership.voters,
-            "cluster: `cluster.nodes` names other nodes than those that vote. Those that vote count; correct the file. \
-             `lockstep cluster replace` changes them"
+            "cluster: `cluster.nodes` differs from the stored voters, which take precedence; correct the file. \
+            `lockstep cluster replace` changes the voters"
         );
     }
     Ok((index, membership))
@@ -343,33 +343,33 @@ fn last_membership<S: Storage>(
     Ok(last.filter(|_| reader.tail().index == ends.committed.index))
 }
 
-/// The timeline of the last committed batch. A journal that began with a state sync may lack the promotion that started it.
+/// The timeline of the last committed batch. A journal that began with a state sync may not contain the promotion that started it.
 fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, ReadError> {
     let last = committed_from(ends.committed.index, ends, log)?.peek()?;
     let [first, _] = halves(log.meta.lineage.0);
     Ok(last.map_or(0, |header| halves(header.lineage.0)[0] ^ first))
 }
 
-/// All members except this node. A node that joins the group learns its members from the log, and knows only those of its
-/// configuration before.
+/// All members except this node. A joining node also uses the nodes of its configuration, until it
+/// has replicated the membership.
 fn peer_endpoints(config: &Config, membership: &Membership) -> Vec<PeerEndpoint> {
-    let mut others = membership.nodes();
+    let mut nodes = membership.nodes();
     let configured = &config.cluster.nodes;
     if !membership.is_member(NodeId(config.cluster.node)) {
-        others.extend(configured.iter().map(|peer| NodeId(peer.node)));
+        nodes.extend(configured.iter().map(|peer| NodeId(peer.node)));
     }
-    others.sort_unstable();
-    others.dedup();
-    others.retain(|node| node.0 != config.cluster.node);
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes.retain(|node| node.0 != config.cluster.node);
     let address = |node: NodeId| {
         let recovered = configured.iter().find(|peer| peer.node == node.0);
         recovered.map(|peer| peer.address)
     };
-    let others = others.into_iter().map(|node| PeerEndpoint {
+    let nodes = nodes.into_iter().map(|node| PeerEndpoint {
         node,
         address: address(node),
     });
-    others.collect()
+    nodes.collect()
 }
 
 fn membership_of(kind: u8, records: &[u8]) -> Result<Option<Membership>, Fatal> {
@@ -377,23 +377,23 @@ fn membership_of(kind: u8, records: &[u8]) -> Result<Option<Membership>, Fatal> 
     found.map_err(|e| Fatal::new(ExitCode::JournalDamaged, e.to_string()))
 }
 
-/// What recovery has found, in the words of the consensus core.
+/// Converts the result of recovery for the Raft core.
 fn log_state<S: Storage>(
     (changed_at, membership): (u64, Membership),
     recovered: &ReplicaLog<S>,
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<LogState, Fatal> {
-    // Nobody else has what a group of one has confirmed, or relies on it. So it goes on with what is there, like a node alone. Standbys
-    // and learners may have more than the only voter.
-    let is_alone = membership.nodes().len() == 1;
+    // A sole member is never restricted: no peer has its batches or relies on them, so it continues
+    // with what it has, like a single node. Standbys and learners may have more than a sole voter.
+    let has_no_peers = membership.nodes().len() == 1;
     // A truncated batch that a later one calls committed may have been committed without this node, unless this is the only voter.
     let has_lost_data = match recovered.owed_index {
         0 => false,
         OWED_UNKNOWN => true,
         _ => membership.voters.len() == 1,
     };
-    let restriction = if is_alone {
+    let restriction = if has_no_peers {
         None
     } else if has_lost_data {
         Some(Restriction::DataLoss)
@@ -419,8 +419,8 @@ fn log_state<S: Storage>(
     })
 }
 
-/// The last batch before those that this node wrote when it was to go on alone, if a crash came before that was settled. Nobody else
-/// has them, and with them this node would win elections that it must lose.
+/// The last batch before those of a forced promotion that a crash has undone. No other node has
+/// those batches, and with them this node would win elections that it must lose.
 fn truncate_after<S: Storage>(
     changed_at: u64,
     lineage: Lineage,
@@ -435,7 +435,7 @@ fn truncate_after<S: Storage>(
     let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
     while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
         let header = &batch.header;
-        // Older releases did not write the lineage of a group.
+        // Older releases did not write the timeline into a cluster's batches.
         let is_known = header.lineage != Lineage::ZERO;
         if is_known && header.lineage != lineage && header.index > changed_at {
             return Ok(Some(LogIndex(header.index - 1)));
@@ -444,8 +444,8 @@ fn truncate_after<S: Storage>(
     Ok(None)
 }
 
-/// The batches of which only the group knows whether they are committed. `changed_at`: the batch with the present members. What
-/// earlier ones say of the members is outdated.
+/// The batches that are not known to be committed. `changed_at`: the batch with the current
+/// membership. Memberships in earlier batches are obsolete.
 ///
 /// Also returns [`LogState::committed_membership`]. Recovery's commit index can be behind it: the hard state has a membership
 /// before its commit is published, and recovery stops before a poison record.
@@ -486,7 +486,8 @@ fn tail<S: Storage>(
     Ok((tail, LogIndex(committed)))
 }
 
-/// Of the group with this key. So its journals belong together, wherever and whenever they are made.
+/// Derives the cluster id and the first timeline id from the key. So all journals of a cluster
+/// match, wherever they are formatted.
 pub fn ids(key: &SealKey) -> (ClusterId, Lineage) {
     let id = |what: &[u8]| {
         let mut id = [0; 16];
@@ -499,7 +500,7 @@ pub fn ids(key: &SealKey) -> (ClusterId, Lineage) {
     )
 }
 
-/// The key by which the nodes of the group know each other; `None`: this node runs alone.
+/// Reads the cluster key; `None`: this is a single node.
 #[expect(
     clippy::disallowed_methods,
     reason = "the key file is not part of the node's data"
@@ -513,7 +514,7 @@ pub fn read_key(config: &Config) -> Result<Option<SealKey>, Fatal> {
     else {
         return Ok(None);
     };
-    let hint = "make it once (`head -c 32 /dev/urandom > FILE`) and copy it to all nodes";
+    let hint = "create it once (`head -c 32 /dev/urandom > FILE`) and copy it to all nodes";
     let bytes = std::fs::read(path)
         .map(zeroize::Zeroizing::new)
         .map_err(|e| {
@@ -523,11 +524,11 @@ pub fn read_key(config: &Config) -> Result<Option<SealKey>, Fatal> {
                 format!("cluster.key_file: {error}; {hint}"),
             )
         })?;
-    // Who connects, or answers in the place of a node, can try keys against a proof on machines of his own. No one can try all of 32
-    // random bytes.
+    // An attacker who connects, or impersonates a node, can brute-force the key offline against a
+    // MAC. That is infeasible with 32 random bytes.
     if bytes.len() < CLUSTER_KEY_LENGTH_MIN {
         let what = format!(
-            "cluster.key_file: {} has {} bytes, and the key of a group needs {CLUSTER_KEY_LENGTH_MIN}, chosen at random: {hint}",
+            "cluster.key_file: {} has {} bytes, but a cluster key needs {CLUSTER_KEY_LENGTH_MIN} random bytes: {hint}",
             path.display(),
             bytes.len()
         );

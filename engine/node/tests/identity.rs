@@ -234,7 +234,7 @@ fn node_counts_only_after_peers_persist_its_start() {
     let (started, hanging) = ((leader + 1) % 3, (leader + 2) % 3);
     group.stop(started);
     for at in [leader, hanging] {
-        group.nodes[at].hanging_helper = Some("votes");
+        group.nodes[at].hanging_helper = Some("hard-state");
     }
     // Now the quorum depends on the restarted node.
     group.nodes[hanging].hanging = Some(AgentName::Journal);

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
-const HARD_STATE_WRITER: &str = "votes";
+const HARD_STATE_WRITER: &str = "hard-state";
 
 fn host(group: &Group, at: usize) -> IpAddr {
     group.nodes[at].address().ip()

@@ -42,7 +42,7 @@ fn standby_with_wrong_key_is_not_promoted() {
     group.run_for(LONG);
     let reason = promote(group, STANDBY).expect("it was promoted");
     assert!(reason.contains("does not accept this one"), "{reason}");
-    assert!(reason.contains("another group key"), "{reason}");
+    assert!(reason.contains("another cluster key"), "{reason}");
     venue.trade();
 }
 
@@ -69,7 +69,7 @@ fn stray_copy_of_standby_is_not_promoted() {
     let reason = promote(group, STANDBY + 1).expect("it was promoted");
     assert!(reason.contains("does not accept this one"), "{reason}");
     assert!(
-        reason.contains("a node with our number runs elsewhere"),
+        reason.contains("another node with this id is already connected"),
         "{reason}"
     );
     venue.trade();
@@ -183,7 +183,7 @@ fn mistaken_promotion_does_not_fence_live_cluster() {
         group.nodes[mistaken].running.is_none()
     });
     let reason = group.nodes[mistaken].exit.as_ref().unwrap().to_string();
-    assert!(reason.contains("has gone on without"), "{reason}");
+    assert!(reason.contains("is fenced"), "{reason}");
     group.run_for(LONG);
     assert!(serves(group, STANDBY));
     venue.trade();

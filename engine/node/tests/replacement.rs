@@ -245,7 +245,7 @@ fn single_node_grows_into_cluster_in_place() {
 
     // Removing the `[cluster]` section must not turn a replica back into a single node.
     let refused =
-        lockstep_cluster::membership::bootstrap::refuse_to_run_alone(&group.nodes[0].disk)
+        lockstep_cluster::membership::bootstrap::refuse_single_node_start(&group.nodes[0].disk)
             .unwrap_err();
     assert!(refused.message.contains("[cluster]"), "{refused}");
 }
@@ -334,7 +334,7 @@ fn cluster_shrinks_online_without_losing_quorum() {
     // Two voters would remain, and one of them is down.
     let request = remove(&group, fourth);
     let refused = step(&mut group, leader, &request).unwrap_err();
-    assert!(refused.contains("stand still"), "{refused}");
+    assert!(refused.contains("quorum would be lost"), "{refused}");
     let request = Command::AddNode(AddNode::default());
     let by = trade_until(
         &mut group,
@@ -461,8 +461,11 @@ fn replace_refuses_live_node_and_is_idempotent() {
     let cases = [
         (replace(old), "is alive: stop it first"),
         (replace(id(&group, leader)), "transfer"),
-        (replace(9), "never met"),
-        (Command::RemoveNode(RemoveNode { node: 9 }), "never met"),
+        (replace(9), "never connected"),
+        (
+            Command::RemoveNode(RemoveNode { node: 9 }),
+            "never connected",
+        ),
     ];
     for (request, reason) in cases {
         let refused = step(&mut group, leader, &request).unwrap_err();

@@ -321,7 +321,7 @@ fn promotion_is_announced_only_when_durable() {
     (0..2).for_each(|at| venue.group.nodes[at].running = None);
     venue.group.run_for(LONG);
     let standby = &mut venue.group.nodes[STANDBY];
-    standby.hanging_helper = Some("votes");
+    standby.hanging_helper = Some("hard-state");
     let request = Command::PromoteNode(PromoteNode {
         fenced_by: "the peers are powered off".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
@@ -356,10 +356,7 @@ fn empty_node_is_never_promoted() {
     let Outcome::Error(refused) = group.command(2, request) else {
         panic!("it was promoted");
     };
-    assert!(
-        refused.message.contains("still being filled"),
-        "{refused:?}"
-    );
+    assert!(refused.message.contains("still catching up"), "{refused:?}");
 }
 
 /// Regression: a crash interrupted the promotion of a voter. Its log ended with a batch of a later
@@ -561,7 +558,7 @@ fn switchover_requires_ready_standbys_and_status_shows_why() {
     venue.trade();
     venue.group.run_for(LONG);
     let reason = venue.group.view(leader).switch_refused.unwrap();
-    assert!(reason.contains("stand still"), "{reason}");
+    assert!(reason.contains("quorum would be lost"), "{reason}");
     assert!(refused(&mut venue.group, leader).contains(&reason));
     venue.group.nodes[STANDBY].start();
     venue.group.await_convergence();
@@ -613,12 +610,15 @@ fn lagging_standby_reports_loss_before_promotion() {
     venue.group.run_for(LONG);
     venue.lose_site();
     let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::default()).unwrap_err();
-    let lag = refused.split_once("this node lacks ").expect("a number").1;
+    let lag = refused
+        .split_once("this node is missing ")
+        .expect("a number")
+        .1;
     let lag: u64 = lag.split(' ').next().unwrap().parse().unwrap();
     assert!(lag > 0, "{refused}");
     // Regression: a node was only partitioned. It was promoted while its peers traded, because the
     // refusal gave the command to type.
-    let first = "First ask `lockstep cluster status` on the nodes 1, 2, 3";
+    let first = "First run `lockstep cluster status` on the nodes 1, 2, 3";
     assert!(refused.starts_with(first), "{refused}");
     // Story: `--accept-loss N` took the last report of a lost voter for the end of its log, and more than N records were lost.
     let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::Records(lag)).unwrap_err();

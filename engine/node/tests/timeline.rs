@@ -256,7 +256,7 @@ fn a_power_loss_of_a_joining_node_keeps_the_session() {
     group.nodes[STANDBY].config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     group.nodes[STANDBY].start();
     group.run("its term", |group| hard_state(group, STANDBY).term != 0);
-    group.nodes[STANDBY].hanging_helper = Some("votes");
+    group.nodes[STANDBY].hanging_helper = Some("hard-state");
     group.run_for(LONG);
     group.nodes[STANDBY].lose_power();
     group.nodes[STANDBY].hanging_helper = None;
@@ -380,7 +380,7 @@ fn a_promotion_covers_a_loss_term_from_a_later_term() {
     group.nodes.iter_mut().for_each(|node| node.start());
     group.run_for(LONG);
     // No voter can store a vote, so the standby learns no new term.
-    (0..STANDBY).for_each(|at| group.nodes[at].hanging_helper = Some("votes"));
+    (0..STANDBY).for_each(|at| group.nodes[at].hanging_helper = Some("hard-state"));
     accept_loss(&mut group);
     group.run("the loss term", |group| {
         let stored = hard_state(group, STANDBY);

@@ -1,21 +1,22 @@
-//! Reasons why a node should not lead, although it could.
+//! The conditions that keep a node from leading, voting or counting towards a quorum.
 
-/// If all are false, the node is fit to lead. An unfit leader hands leadership to a fit node. An unfit node begins an
-/// election only if no fit one does.
+/// A node is healthy if all fields are false. An unhealthy leader transfers leadership to a healthy
+/// node. An unhealthy node campaigns only if no healthy one does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Health {
-    /// The state machine is far behind the committed end of the log, so its clients would have to wait.
+    /// The state machine lags far behind the commit index, so its clients would have to wait.
     pub engine_lags: bool,
     /// Writes to the disk hang, or the disk is full.
     pub disk_fails: bool,
-    /// The clock jumped, or differs from that of the majority.
+    /// The clock has stepped, or is skewed from that of a quorum.
     pub clock_is_wrong: bool,
-    /// Nothing confirms the node's clock. It votes and counts, but never leads.
+    /// No peer confirms the node's clock. The node votes and counts towards a quorum, but never
+    /// leads.
     pub lacks_cluster_time: bool,
-    /// The node does not yet have the whole log. It never leads, votes or counts.
+    /// The node does not have the whole log yet. It never leads, votes or counts towards a quorum.
     pub is_catching_up: bool,
-    /// The node has never met some of the voters, so it cannot know whether it has lost its journal: it never leads, votes or
-    /// counts.
+    /// The node has never connected to some of the voters, so it cannot detect that it has lost its
+    /// journal. It never leads, votes or counts towards a quorum.
     pub is_bootstrapping: bool,
 }
 
@@ -24,7 +25,7 @@ impl Health {
         *self == Self::default()
     }
 
-    /// Whether others may rely on what the node has and says.
+    /// Whether the node's votes and acknowledgements count towards a quorum.
     pub fn counts(&self) -> bool {
         !self.is_catching_up && !self.is_bootstrapping
     }
@@ -48,4 +49,17 @@ impl Health {
             lacks_cluster_time: bits & 32 != 0,
         })
     }
+}
+
+/// Why a node is restricted (decision 0056), in ascending order of severity.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Restriction {
+    /// Recovery truncated the log. This was probably a torn write that was never acknowledged, but
+    /// corruption of an acknowledged batch is indistinguishable. All nodes can be in this state after a
+    /// power loss.
+    TruncatedTail = 1,
+    /// The node had unsynced acknowledgements at a power loss, or its disk was rolled back. If a quorum
+    /// is in this state, a committed batch may have no copy left, so no election succeeds until an
+    /// operator accepts the loss.
+    DataLoss = 2,
 }

@@ -1,20 +1,20 @@
-//! The consensus core of a group of one to seven nodes: who leads, and what is committed.
+//! The Raft core for a cluster of one to seven voters: leader election and the commit index.
 //!
-//! It is a plain state machine without thread, clock, socket, file or payload. The node tells it what happened and
-//! when, and it answers what to do. A batch of the journal is one entry of the log; here it is only an index, a term
-//! and a position.
+//! It is a state machine without threads, clocks, sockets, files or payloads. The caller passes in
+//! events and the time, and polls for actions. A batch of the journal is one Raft entry; here it is
+//! only an index, a term and a position.
 //!
-//! # What a node does with a [`RaftNode`]
+//! # Driving a [`RaftNode`]
 //!
-//! | the node | calls |
+//! | when | call |
 //! |---|---|
 //! | a millisecond has passed | [`RaftNode::tick`] |
-//! | a peer's message has arrived | [`RaftNode::handle_message`]; it says which of the batches that came along to write |
-//! | a batch is in the log buffer, sealed here or taken from the leader | [`RaftNode::handle_appended`] |
-//! | the disk has more | [`RaftNode::handle_stored`] |
+//! | a peer's message has arrived | [`RaftNode::handle_message`]; it returns which of the message's batches to write |
+//! | a batch is in the log buffer, sealed here or replicated from the leader | [`RaftNode::handle_appended`] |
+//! | more of the log is synced | [`RaftNode::handle_stored`] |
 //! | the connection to a peer was reset | [`RaftNode::handle_link_lost`] |
 //! | in every duty cycle | [`RaftNode::poll_hard_state`], [`RaftNode::poll_truncation`], [`RaftNode::poll_message`], [`RaftNode::poll_commit`] |
-//! | may the sequencer append? | [`RaftNode::poll_leadership`] |
+//! | before the sequencer appends | [`RaftNode::poll_leadership`] |
 //!
 //! The algorithm comes from the crate `raft`, which does not appear in this interface (decision 0033).
 #![forbid(unsafe_code)]
@@ -27,17 +27,18 @@ mod node;
 mod status;
 mod store;
 
-pub use health::Health;
+pub use health::{Health, Restriction};
 pub use lockstep_record::{LogIndex, Term};
-pub use membership::{ChangeRefused, Membership, MembershipChange, NodeSet, VOTERS_MAX};
+pub use membership::{
+    AcknowledgePolicy, ChangeRefused, Membership, MembershipChange, NodeSet, VOTERS_MAX,
+};
 pub use message::{Message, Outgoing};
 pub use node::{
-    AcknowledgePolicy, Batches, Config, HardState, LogState, RaftNode, Refused, Restriction,
-    TailBatch, TransferRefused,
+    Batches, Config, HardState, LogState, RaftNode, Refused, TailBatch, TransferRefused,
 };
 pub use status::{PeerStatus, Role, Status};
 
-/// A node of a group, from 1. A node whose disk was lost comes back under a new number.
+/// A node id, from 1. A node that has lost its disk rejoins under a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct NodeId(pub u64);
 
@@ -55,7 +56,7 @@ pub struct LogEnd {
     pub position: u64,
 }
 
-/// A batch of the log as consensus sees it.
+/// A batch of the log, without its payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogEntry {
     pub index: LogIndex,

@@ -1,4 +1,5 @@
-//! A member's index of its log: the term of each batch, and the ends of the newest batches. It has no payload.
+//! A node's index of its log: the term of each batch, and the end positions of the newest batches.
+//! It has no payload.
 
 use crate::{LogEnd, LogEntry, LogIndex, Term};
 use std::collections::VecDeque;
@@ -18,14 +19,15 @@ pub(crate) struct Log {
     /// The oldest batch whose term is known; 0 if the log is known from its beginning.
     oldest: u64,
     last: u64,
-    /// Ends of the batches `ends_first..=last`, which are all that are not yet both committed and stored.
+    /// End positions of the batches `ends_first..=last`: all that are not yet both committed and
+    /// stored.
     ends: VecDeque<u64>,
     ends_first: u64,
     /// The last batch on stable storage.
     stored: u64,
 }
 
-/// How many ends fit without a new allocation.
+/// The number of end positions that fit without a new allocation.
 const ENDS_CAPACITY: usize = 4096;
 
 impl Log {
@@ -66,12 +68,13 @@ impl Log {
         self.stored
     }
 
-    /// The oldest batch that can be sent. A message also names the batch before it, so this one must be known too.
+    /// The oldest batch that can be sent. An append also carries the term of the preceding batch,
+    /// so that term must be known.
     pub fn first_to_send(&self) -> u64 {
         self.oldest + 1
     }
 
-    /// `None` if the index is outside of what is known.
+    /// `None` if the index is outside the known range.
     #[inline]
     pub fn term(&self, index: u64) -> Option<u64> {
         if index == 0 {
@@ -99,7 +102,7 @@ impl Log {
     /// Adds the next batch, which is in the log buffer.
     pub fn push(&mut self, entry: LogEntry) {
         assert_eq!(entry.index.0, self.last + 1, "a batch is missing");
-        assert!(entry.term.0 >= self.last_term(), "the term went back");
+        assert!(entry.term.0 >= self.last_term(), "the term decreased");
         if entry.term.0 > self.last_term() {
             self.runs.push(Run {
                 first: entry.index.0,
@@ -107,13 +110,13 @@ impl Log {
             });
         }
         if let Some(end) = self.ends.back() {
-            assert!(*end < entry.position, "the log's position went back");
+            assert!(*end < entry.position, "the log position decreased");
         }
         self.last = entry.index.0;
         self.ends.push_back(entry.position);
     }
 
-    /// Drops all batches after `index`.
+    /// Removes all batches after `index`.
     pub fn truncate(&mut self, index: u64) {
         assert!(index + 1 >= self.ends_first && index <= self.last);
         while self.runs.last().is_some_and(|run| run.first > index) {
@@ -124,8 +127,8 @@ impl Log {
         self.stored = self.stored.min(index);
     }
 
-    /// Notes that all bytes before `position` are on stable storage. Returns whether another batch is now complete
-    /// there.
+    /// Records that all bytes before `position` are on stable storage. Returns whether the stored
+    /// index has advanced.
     pub fn store(&mut self, position: u64) -> bool {
         let before = self.stored;
         while self.stored < self.last {
@@ -138,7 +141,8 @@ impl Log {
         self.stored != before
     }
 
-    /// Returns the end of batch `index`, which is now committed. Forgets ends that are no longer needed.
+    /// Returns the end of batch `index`, which is now committed. Discards end positions that are no
+    /// longer needed.
     pub fn commit(&mut self, index: u64) -> LogEnd {
         let end = LogEnd {
             index: LogIndex(index),
@@ -153,9 +157,9 @@ impl Log {
         end
     }
 
-    /// Learns the terms of batches before the oldest known one, because they can be sent after all. `terms`: the first batch of
-    /// each term, ascending, as for [`Self::new`].
-    pub fn learn(&mut self, terms: &[(LogIndex, Term)]) {
+    /// Prepends the terms of older batches, which can be sent from the archive. `terms`: the first
+    /// batch of each term, ascending, as for [`Self::new`].
+    pub fn prepend_terms(&mut self, terms: &[(LogIndex, Term)]) {
         let Some(known) = self.runs.first().copied().filter(|_| self.oldest != 0) else {
             return;
         };
@@ -173,7 +177,8 @@ impl Log {
         self.oldest = if oldest == 1 { 0 } else { oldest };
     }
 
-    /// Notes that batches before `first` can no longer be sent, because their segments are removed.
+    /// Records that batches before `first` can no longer be sent, because their segments were
+    /// removed.
     pub fn trim(&mut self, first: u64) {
         if first <= self.oldest.max(1) || first > self.last {
             return;
@@ -229,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_end_is_not_stored_any_more() {
+    fn truncation_lowers_stored_index() {
         let mut log = log();
         log.store(900);
         log.truncate(7);
@@ -238,8 +243,8 @@ mod tests {
         assert_eq!((log.term(8), log.stored()), (Some(9), 7));
     }
 
-    /// The leader's own disk may be the slowest (D7), so the end of a batch is kept until it is both committed and
-    /// stored.
+    /// The leader's own disk may be the slowest, so the end of a batch is kept until it is both
+    /// committed and stored.
     #[test]
     fn a_batch_may_be_committed_before_it_is_stored() {
         let mut log = log();
@@ -251,14 +256,14 @@ mod tests {
     }
 
     #[test]
-    fn a_log_learns_of_batches_that_were_archived() {
+    fn prepends_terms_of_archived_batches() {
         let whole = log();
         let terms = [(1, 1), (4, 3)].map(|(index, term)| (LogIndex(index), Term(term)));
         for trimmed in 2..=6 {
             let mut log = log();
             log.trim(trimmed);
             assert_eq!(log.first_to_send(), trimmed + 1);
-            log.learn(&terms);
+            log.prepend_terms(&terms);
             assert_eq!(log.first_to_send(), 1, "{trimmed}");
             let terms = |log: &Log| (0..=9).map(|index| log.term(index)).collect::<Vec<_>>();
             assert_eq!(terms(&log), terms(&whole), "{trimmed}");
@@ -266,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trimmed_log_knows_the_term_before_what_it_can_send() {
+    fn trim_keeps_term_of_preceding_batch() {
         let mut log = log();
         log.trim(5);
         assert_eq!(

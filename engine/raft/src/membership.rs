@@ -1,10 +1,22 @@
-//! The members of a group, which of them vote, and what the group acknowledges by.
+//! The membership of a cluster: voters, learners and the acknowledgement policy.
 
-use crate::{AcknowledgePolicy, NodeId};
+use crate::NodeId;
 use thiserror::Error;
 
-/// The most voters of a group, and the most followers without a vote.
+/// The maximum number of voters, and also of learners.
 pub const VOTERS_MAX: usize = 7;
+
+/// When a node's copy of a batch counts towards a quorum. The policy is part of the cluster's
+/// [`Membership`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum AcknowledgePolicy {
+    /// When it is on stable storage.
+    #[default]
+    Durable,
+    /// When it is in the log buffer, which survives a process crash but not a power loss. On a single
+    /// node, this policy is called `local`.
+    Replicated,
+}
 
 /// Up to [`VOTERS_MAX`] nodes in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -19,7 +31,7 @@ impl NodeSet {
         count: 0,
     };
 
-    /// `None` if a node has number 0, or if there are more than [`VOTERS_MAX`]. A node that is named twice counts once.
+    /// `None` if an id is 0, or if there are more than [`VOTERS_MAX`]. Duplicates are ignored.
     pub fn new(nodes: &[NodeId]) -> Option<Self> {
         let mut set = Self::EMPTY;
         nodes.iter().all(|node| set.insert(*node)).then_some(set)
@@ -45,7 +57,7 @@ impl NodeSet {
         self.as_slice().contains(&node)
     }
 
-    /// Returns false if the set is full, or if the node has number 0.
+    /// Returns false if the set is full, or if the id is 0.
     #[must_use]
     pub fn insert(&mut self, node: NodeId) -> bool {
         if self.contains(node) {
@@ -76,25 +88,26 @@ impl std::fmt::Debug for NodeSet {
     }
 }
 
-/// The members of a group. Each change is a batch of the log.
+/// The members of a cluster. Each change is a batch of the log.
 ///
-/// While voters change, the group has two sets of voters, and every decision needs a majority of each. The leader ends
-/// this state with a second batch, which it writes when the first one is committed.
+/// Voters change by joint consensus: there are two sets of voters, and every decision needs a
+/// quorum of each. The leader leaves the joint configuration with a second batch, which it writes
+/// when the first one is committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Membership {
     pub voters: NodeSet,
-    /// The old voters while voters change; otherwise empty.
+    /// The old voters in a joint configuration; otherwise empty.
     pub leaving_voters: NodeSet,
-    /// Nodes which have the log but neither vote nor count: a standby in another place, or a node that still gets old
-    /// batches.
+    /// Nodes that replicate the log, but neither vote nor count towards a quorum: standbys, and
+    /// nodes that are catching up.
     pub learners: NodeSet,
-    /// The learners that stay without a vote: the standbys of another site.
+    /// The learners that are not promoted when they have caught up: the standbys at another site.
     pub standbys: NodeSet,
-    /// Whether the leaving voters become standbys, because the group moves to another site. Otherwise they leave for good.
+    /// Whether the leaving voters become standbys, as in a site switch. Otherwise they are removed.
     pub leaving_stay: bool,
     pub policy: AcknowledgePolicy,
-    /// Which history of the group this is. 0: the first. When an operator forces a node to go on alone, a new one begins, with a
-    /// number of its own. Nodes of different lineages refuse each other.
+    /// The timeline id; 0 for the first timeline. Each forced promotion starts a new one. Nodes of
+    /// different timelines refuse each other.
     pub lineage: u64,
     /// The highest id of any present or former member. A new node needs a higher one: replaying the log under a used id, it would
     /// take the former node's entries for its own.
@@ -105,13 +118,13 @@ pub struct Membership {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MembershipChange {
     AddLearner(NodeId),
-    /// Adds a learner that stays one, or makes a learner stay.
+    /// Adds a standby, or makes a learner a standby.
     AddStandby(NodeId),
     RemoveLearner(NodeId),
     /// Makes a learner a voter.
     Promote(NodeId),
     RemoveVoter(NodeId),
-    /// The learner `new` takes the place of the voter `old`.
+    /// The learner `new` replaces the voter `old`.
     Replace {
         old: NodeId,
         new: NodeId,
@@ -121,53 +134,49 @@ pub enum MembershipChange {
     SetPolicy(AcknowledgePolicy),
 }
 
-/// The reason why a change is refused.
+/// Why a membership change is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ChangeRefused {
-    #[error("this node does not lead the group")]
+    #[error("this node is not the leader")]
     NotLeader,
-    #[error("another change is under way")]
-    UnderWay,
-    #[error("node {0} belongs to the group already")]
+    #[error("another membership change is in progress")]
+    InProgress,
+    #[error("node {0} is already a member")]
     IsMember(NodeId),
-    #[error("node {0} is no voter of the group")]
+    #[error("node {0} is not a voter")]
     NotVoter(NodeId),
-    #[error(
-        "node {0} is no learner of the group; add it as one first, and wait until it is filled"
-    )]
+    #[error("node {0} is not a learner: add it as one first, and wait until it has caught up")]
     NotLearner(NodeId),
-    #[error("node {0} does not have the whole log yet")]
+    #[error("node {0} has not caught up yet")]
     NotCaughtUp(NodeId),
     #[error(
         "node id {node} is taken or was removed, and ids are never reused: a new node needs an id above {highest}"
     )]
     Used { node: NodeId, highest: NodeId },
-    #[error(
-        "too few of the new voters answer, so the group would stand still: start the nodes {0:?}"
-    )]
-    NoMajority(NodeSet),
-    #[error("node {0} leads the group: hand leadership over first (`lockstep cluster transfer`)")]
+    #[error("too few of the new voters respond, so quorum would be lost: start the nodes {0:?}")]
+    NoQuorum(NodeSet),
+    #[error("node {0} is the leader: transfer leadership first (`lockstep cluster transfer`)")]
     Leads(NodeId),
     #[error(
-        "node {0} is alive: stop it first. To exchange a living node, use `lockstep cluster add`, then `lockstep cluster remove {0}`"
+        "node {0} is alive: stop it first. To replace a running node, use `lockstep cluster add`, then `lockstep cluster remove {0}`"
     )]
     Alive(NodeId),
     #[error(
-        "node {0} is no member of the group, and the leader has never met it: `lockstep cluster status` shows the members"
+        "node {0} is not a member, and has never connected to the leader: `lockstep cluster status` shows the members"
     )]
     Unknown(NodeId),
     #[error("this node is a drill, which no other node can join")]
     Drill,
     #[error("no voter would be left")]
     NoVoter,
-    #[error("the group has no standby: `lockstep cluster add --standby` brings one in")]
+    #[error("the cluster has no standby: add one with `lockstep cluster add --standby`")]
     NoStandby,
     #[error(
         "the journal of node {0} is on a file system that loses its data at a power failure, so nothing is durable there"
     )]
     Volatile(NodeId),
     #[error(
-        "node {new} has never reached node {missing}, so its vote would not count, and the group could stand still: check that node \
+        "node {new} has never reached node {missing}, so its vote would not count, and quorum could be lost: check that node \
          {missing} runs, that each of the two has the other's address in `cluster.nodes`, and that no firewall separates them. If node \
          {missing} is lost, remove or replace it first"
     )]
@@ -184,17 +193,17 @@ pub enum ChangeRefused {
         "with one voter, `replicated` would keep acknowledged orders in the memory of one machine: add voters first (`lockstep cluster add`)"
     )]
     QuorumOfOne,
-    #[error("no standby is fit to lead, `lockstep cluster status` says why: correct that first")]
+    #[error("no standby is healthy, and `lockstep cluster status` shows why: correct that first")]
     NoneHealthy,
-    #[error("the group has this policy already")]
+    #[error("the cluster already has this policy")]
     HasPolicy,
     #[error("a group has at most {VOTERS_MAX} voters and as many learners")]
     Full,
 }
 
 impl Membership {
-    /// A group with these voters. `None` if there are none, if there are more than [`VOTERS_MAX`], or if one has number
-    /// 0.
+    /// A membership with these voters. `None` if there are none, if there are more than
+    /// [`VOTERS_MAX`], or if an id is 0.
     pub fn with_voters(voters: &[NodeId]) -> Option<Self> {
         let voters = NodeSet::new(voters).filter(|set| !set.is_empty())?;
         Some(Self {
@@ -225,25 +234,25 @@ impl Membership {
         nodes
     }
 
-    /// Whether a change of voters is in progress.
+    /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         !self.leaving_voters.is_empty()
     }
 
-    /// The membership after a change of voters is complete.
+    /// The membership after leaving the joint configuration.
     pub fn completed(self) -> Self {
         let mut next = self.without_leaving();
         if self.leaving_stay {
             let leaving = self.leaving_voters.iter();
             for node in leaving.filter(|node| !self.voters.contains(*node)) {
-                // There is room: `with` has checked it.
+                // `with` has checked the capacity.
                 let _ = next.learners.insert(node) && next.standbys.insert(node);
             }
         }
         next
     }
 
-    /// The same without the voters that leave.
+    /// This membership without the leaving voters.
     pub(crate) fn without_leaving(self) -> Self {
         Self {
             leaving_voters: NodeSet::EMPTY,
@@ -252,11 +261,11 @@ impl Membership {
         }
     }
 
-    /// The membership of a node that goes on alone, in a new lineage.
+    /// The membership after the forced promotion of `node`, in a new timeline.
     pub fn with_sole_voter(self, node: NodeId, lineage: u64) -> Self {
         let mut voters = NodeSet::EMPTY;
-        let has_room = voters.insert(node);
-        debug_assert!(has_room, "node 0");
+        let fits = voters.insert(node);
+        debug_assert!(fits, "node 0");
         Self {
             voters,
             policy: self.policy,
@@ -266,8 +275,8 @@ impl Membership {
         }
     }
 
-    /// Whether a group can have this membership. Check one that comes from outside.
-    pub fn is_possible(&self) -> bool {
+    /// Whether this membership is consistent. Check each one that comes from a file or a peer.
+    pub fn is_valid(&self) -> bool {
         let is_learner = |node| self.learners.contains(node);
         !self.voters.is_empty()
             && self.standbys.iter().all(is_learner)
@@ -278,9 +287,9 @@ impl Membership {
 
     /// Returns the membership after a change, for the next batch.
     pub fn with(self, change: MembershipChange) -> Result<Self, ChangeRefused> {
-        use ChangeRefused::{Full, IsMember, NoVoter, NotLearner, UnderWay};
+        use ChangeRefused::{Full, InProgress, IsMember, NoVoter, NotLearner};
         if self.is_joint() {
-            return Err(UnderWay);
+            return Err(InProgress);
         }
         let mut next = self;
         match change {
@@ -296,8 +305,8 @@ impl Membership {
                     return Err(IsMember(node));
                 }
                 next.highest_node = self.highest_node.max(node);
-                let has_room = next.learners.insert(node) && next.standbys.insert(node);
-                return has_room.then_some(next).ok_or(Full);
+                let fits = next.learners.insert(node) && next.standbys.insert(node);
+                return fits.then_some(next).ok_or(Full);
             }
             MembershipChange::RemoveLearner(node) => {
                 if !self.learners.contains(node) {
@@ -387,25 +396,25 @@ mod tests {
 
     #[test]
     fn a_node_is_replaced_in_two_steps() {
-        let filled = group()
+        let with_learner = group()
             .with(MembershipChange::AddLearner(NodeId(9)))
             .unwrap();
-        assert!(!filled.is_voter(NodeId(9)));
+        assert!(!with_learner.is_voter(NodeId(9)));
         let replace = MembershipChange::Replace {
             old: NodeId(2),
             new: NodeId(9),
         };
-        let joint = filled.with(replace).unwrap();
+        let joint = with_learner.with(replace).unwrap();
         assert_eq!(joint.voters.as_slice(), nodes(&[1, 3, 9]));
         assert_eq!(joint.leaving_voters.as_slice(), nodes(&[1, 2, 3]));
         assert!(joint.learners.is_empty() && joint.is_voter(NodeId(2)));
-        assert_eq!(joint.with(replace), Err(ChangeRefused::UnderWay));
+        assert_eq!(joint.with(replace), Err(ChangeRefused::InProgress));
         assert!(!joint.completed().is_member(NodeId(2)));
     }
 
-    /// Two sites change their roles, and change them back.
+    /// Two sites swap their roles, and swap them back.
     #[test]
-    fn a_group_moves_to_its_standbys_and_back() {
+    fn site_switch_is_reversible() {
         assert_eq!(
             group().with(MembershipChange::SwitchSite),
             Err(ChangeRefused::NoStandby)
@@ -416,19 +425,19 @@ mod tests {
                 .unwrap()
         });
         let joint = both.with(MembershipChange::SwitchSite).unwrap();
-        assert!(joint.is_possible() && joint.learners.is_empty());
+        assert!(joint.is_valid() && joint.learners.is_empty());
         assert_eq!(joint.leaving_voters.as_slice(), nodes(&[1, 2, 3]));
         let moved = joint.completed();
         assert_eq!(moved.voters.as_slice(), nodes(&[4, 5]));
         assert_eq!(moved.standbys.as_slice(), nodes(&[1, 2, 3]));
-        assert!(moved.is_possible() && moved.standbys == moved.learners);
+        assert!(moved.is_valid() && moved.standbys == moved.learners);
         let back = moved.with(MembershipChange::SwitchSite).unwrap();
         assert_eq!(back.completed(), both);
         let voter = both.with(MembershipChange::Promote(NodeId(4))).unwrap();
         assert_eq!(voter.completed().standbys.as_slice(), nodes(&[5]));
     }
 
-    /// Story: after a switch to a site with one node, `replicated` meant the memory of that node. A power cut lost acknowledged orders.
+    /// Regression: after a switch to a site with one node, `replicated` meant the memory of that node. A power cut lost acknowledged orders.
     #[test]
     fn no_change_leaves_replicated_with_a_quorum_of_one() {
         use MembershipChange::{AddStandby, RemoveVoter, SetPolicy, SwitchSite};
@@ -449,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_changes_are_refused() {
+    fn refuses_invalid_changes() {
         let two = NodeId(2);
         let check = |membership: Membership, change, refused| {
             assert_eq!(membership.with(change), Err(refused));
@@ -475,9 +484,9 @@ mod tests {
             MembershipChange::RemoveVoter(nine),
             ChangeRefused::NotVoter(nine),
         );
-        let alone = Membership::with_voters(&nodes(&[2])).unwrap();
+        let single = Membership::with_voters(&nodes(&[2])).unwrap();
         check(
-            alone,
+            single,
             MembershipChange::RemoveVoter(two),
             ChangeRefused::NoVoter,
         );

@@ -1,30 +1,31 @@
-//! Messages between members, of 64 bytes each.
+//! Raft messages, of 64 bytes each.
 //!
-//! `docs/cluster-protocol.md` defines the layout. The connection authenticates the sender and protects the bytes; this
-//! module only checks whether the values make sense. The batches of an [`Append`] follow it as bytes of the journal,
-//! which never pass through this crate.
+//! `docs/cluster-protocol.md` defines the layout. The connection authenticates the sender and
+//! checksums the bytes; this module only validates the values. The batches of an [`Append`] follow
+//! it in the journal's format, and never pass through this crate.
 
 use crate::{Health, LogIndex, NodeId, Restriction, Term};
 use thiserror::Error;
 
-/// Bytes of every message.
+/// The length of every message, in bytes.
 pub const MESSAGE_LENGTH: usize = 64;
 pub const MESSAGE_VERSION: u16 = 0;
-/// The most batches that one [`Append`] may name.
+/// The maximum number of batches in one [`Append`].
 pub const APPEND_BATCHES_MAX: u64 = 256;
-/// Terms and indices above this are impossible: a group which starts a million batches a second needs 146,000 years.
+/// Terms and indices above this are invalid: at a million batches a second, reaching it takes
+/// 146,000 years.
 pub const NUMBER_MAX: u64 = 1 << 62;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// The sender's term. In a request for a preliminary vote, the term that it would begin.
+    /// The sender's term. In a PreVote request, the term in which it would campaign.
     pub term: Term,
     pub body: Body,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Body {
-    /// Asks whether the receiver would vote for the sender. It changes nothing at the receiver.
+    /// Queries whether the receiver would vote for the sender. It changes no state at the receiver.
     PreVote(VoteRequest),
     PreVoteReply(VoteReply),
     Vote(VoteRequest),
@@ -35,19 +36,19 @@ pub enum Body {
     Mismatch(Mismatch),
     Heartbeat(Heartbeat),
     HeartbeatReply(HeartbeatReply),
-    /// The leader hands over leadership: the receiver becomes a candidate now.
-    TakeOver,
-    /// The leader will hand over leadership to this node in a moment, so the receiver stores its vote in advance. Says it with the
-    /// same message when this is done.
+    /// Leadership transfer: the receiver campaigns immediately.
+    TimeoutNow,
+    /// Announces a leadership transfer to this node, so that the receiver stores its vote in
+    /// advance. The receiver then replies with the same message.
     Successor(NodeId),
     /// Replaces a granting [`Self::PreVoteReply`] or [`Self::VoteReply`]. It counts only if all voters grant their votes.
     RestrictedVote(RestrictedVote),
 }
 
-/// The vote of a node that may have lost batches which it acknowledged.
+/// The vote of a node that may have lost acknowledged batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RestrictedVote {
-    pub is_preliminary: bool,
+    pub is_pre_vote: bool,
     pub restriction: Restriction,
     pub commit: LogIndex,
     pub commit_term: Term,
@@ -60,8 +61,9 @@ pub struct VoteRequest {
     pub last_term: Term,
     pub commit: LogIndex,
     pub commit_term: Term,
-    /// Whether the leader asked for this election. Then the receiver votes even if it still hears the leader.
-    pub handed_over: bool,
+    /// Whether the election is part of a leadership transfer. Then the receiver votes even if it
+    /// has a live leader.
+    pub is_transfer: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,8 +73,8 @@ pub struct VoteReply {
     pub commit_term: Term,
 }
 
-/// Names the batches after `previous` up to `last`, all of one term. If both are equal, there are none: the message
-/// asks whether the receiver has `previous`, and tells it the commit index.
+/// Carries the batches after `previous` up to `last`, all of one term. If both are equal, it is a
+/// probe: it checks whether the receiver has `previous`, and carries the commit index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Append {
     pub previous: LogIndex,
@@ -87,8 +89,9 @@ impl Append {
         self.last.0 - self.previous.0
     }
 
-    /// Splits the message into two that mean the same; the first ends with `index`. A sender needs this if the batches
-    /// are too long for one frame. `index` must be between `previous` and `last`.
+    /// Splits the message into two with the same effect; the first ends with `index`. A sender
+    /// needs this if the batches are too long for one frame. `index` must be between `previous` and
+    /// `last`.
     pub fn split_after(self, index: LogIndex) -> (Self, Self) {
         assert!(self.previous < index && index < self.last);
         let first = Self {
@@ -104,8 +107,7 @@ impl Append {
     }
 }
 
-/// What the sender has of the leader's log. It always names both ends, so a change of the policy needs no other
-/// message.
+/// The sender's match index, both in memory and on disk. So a policy change needs no other message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AppendReply {
     /// All batches up to here are in the log buffer.
@@ -132,56 +134,57 @@ pub struct Heartbeat {
     pub commit: LogIndex,
     /// The end of the leader's log.
     pub last: LogIndex,
-    /// The last [`HeartbeatReply::start`] that the leader got from the receiver; 0 if none.
-    pub start: u64,
+    /// The last [`HeartbeatReply::incarnation`] that the leader received from this follower; 0 if none.
+    pub incarnation: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HeartbeatReply {
     pub commit: LogIndex,
-    /// A random number of the sender's process, never 0. It distinguishes the present start from earlier ones.
-    pub start: u64,
+    /// A random number, never 0, that distinguishes the sender's process from its earlier ones.
+    pub incarnation: u64,
     pub state: NodeState,
 }
 
-/// The state of a member, sent with every answer.
+/// The state of a node, sent with every reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NodeState {
     pub health: Health,
-    /// The member may have forgotten what it confirmed, and does not count until it has caught up.
+    /// The node may have lost acknowledged batches, and does not count towards a quorum until it
+    /// has caught up.
     pub is_recovering: bool,
-    /// The member remembers on stable storage that a power cut may take batches from it. Only then does what it has in its log
-    /// buffer count.
-    pub memory_counts: bool,
-    /// A power cut takes what the member calls stored.
+    /// The node's hard state records that it has unsynced acknowledgements. Only then does its log
+    /// buffer count towards a quorum.
+    pub acks_from_memory: bool,
+    /// The node's storage does not survive a power loss.
     pub is_volatile: bool,
 }
 
-/// The reason why bytes are not a message.
+/// Why a message cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum DecodeError {
     #[error("{found} bytes instead of {MESSAGE_LENGTH}")]
     Length { found: usize },
-    #[error("version {found} of the protocol between nodes; this build uses {MESSAGE_VERSION}")]
+    #[error("unsupported Raft message version {found}: this binary uses {MESSAGE_VERSION}")]
     Version { found: u16 },
-    #[error("unknown kind of message {found}")]
+    #[error("unknown message kind {found}")]
     Kind { found: u8 },
-    #[error("unknown flags or used reserved bytes")]
+    #[error("unknown flags or non-zero reserved bytes")]
     Reserved,
-    #[error("a number that no group can reach")]
+    #[error("a term, index or other number is out of range")]
     Number,
-    #[error("an impossible range of batches")]
+    #[error("inconsistent indices or terms")]
     Range,
 }
 
 const GRANTED: u8 = 1;
-const HANDED_OVER: u8 = 1;
-const PRELIMINARY: u8 = 1;
+const CAMPAIGN_TRANSFER: u8 = 1;
+const PRE_VOTE: u8 = 1;
 const RECOVERING: u8 = 1;
-const MEMORY_COUNTS: u8 = 2;
+const ACKS_FROM_MEMORY: u8 = 2;
 const VOLATILE: u8 = 4;
 /// Flags of the messages that contain a [`NodeState`].
-const STATE_FLAGS: u8 = RECOVERING | MEMORY_COUNTS | VOLATILE;
+const STATE_FLAGS: u8 = RECOVERING | ACKS_FROM_MEMORY | VOLATILE;
 
 /// A message as on the wire, without the version.
 #[derive(Clone, Copy, Default)]
@@ -207,7 +210,7 @@ impl Message {
         bytes
     }
 
-    /// It never panics, whatever the bytes are.
+    /// Never panics, whatever the input.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let bytes: &[u8; MESSAGE_LENGTH] = bytes
             .try_into()
@@ -241,9 +244,9 @@ impl Message {
         Ok(message)
     }
 
-    /// Checks relations between the numbers which hold for every correct member.
+    /// Checks the relations between the fields that hold for every correct sender.
     fn check(&self) -> Result<(), DecodeError> {
-        let possible = match self.body {
+        let is_valid = match self.body {
             Body::Append(append) => {
                 append.previous <= append.last
                     && append.batches() <= APPEND_BATCHES_MAX
@@ -258,14 +261,14 @@ impl Message {
                 request.last_term < self.term && request.commit <= request.last_index
             }
             Body::Heartbeat(heartbeat) => heartbeat.commit <= heartbeat.last,
-            Body::HeartbeatReply(reply) => reply.start != 0,
+            Body::HeartbeatReply(reply) => reply.incarnation != 0,
             Body::Successor(node) => node.0 != 0,
             Body::PreVoteReply(_)
             | Body::VoteReply(_)
             | Body::RestrictedVote(_)
-            | Body::TakeOver => true,
+            | Body::TimeoutNow => true,
         };
-        possible.then_some(()).ok_or(DecodeError::Range)
+        is_valid.then_some(()).ok_or(DecodeError::Range)
     }
 }
 
@@ -277,10 +280,10 @@ impl Body {
             health: 0,
             numbers,
         };
-        let of_member = |kind, state: NodeState, numbers| Raw {
+        let with_state = |kind, state: NodeState, numbers| Raw {
             kind,
             flags: (u8::from(state.is_recovering) * RECOVERING)
-                | (u8::from(state.memory_counts) * MEMORY_COUNTS)
+                | (u8::from(state.acks_from_memory) * ACKS_FROM_MEMORY)
                 | (u8::from(state.is_volatile) * VOLATILE),
             health: state.health.to_bits(),
             numbers,
@@ -302,37 +305,39 @@ impl Body {
                 raw(5, 0, numbers)
             }
             Self::AppendReply(r) => {
-                of_member(6, r.state, [r.buffered.0, r.stored.0, r.commit.0, 0, 0, 0])
+                with_state(6, r.state, [r.buffered.0, r.stored.0, r.commit.0, 0, 0, 0])
             }
             Self::Mismatch(m) => {
                 let numbers = [m.refused.0, m.hint.0, m.hint_term.0, m.commit.0, 0, 0];
-                of_member(7, m.state, numbers)
+                with_state(7, m.state, numbers)
             }
-            Self::Heartbeat(h) => raw(8, 0, [h.commit.0, h.last.0, h.start, 0, 0, 0]),
-            Self::HeartbeatReply(r) => of_member(9, r.state, [r.commit.0, r.start, 0, 0, 0, 0]),
-            Self::TakeOver => raw(10, 0, [0; 6]),
+            Self::Heartbeat(h) => raw(8, 0, [h.commit.0, h.last.0, h.incarnation, 0, 0, 0]),
+            Self::HeartbeatReply(r) => {
+                with_state(9, r.state, [r.commit.0, r.incarnation, 0, 0, 0, 0])
+            }
+            Self::TimeoutNow => raw(10, 0, [0; 6]),
             Self::Successor(node) => raw(11, 0, [node.0, 0, 0, 0, 0, 0]),
             Self::RestrictedVote(v) => {
                 let numbers = [v.commit.0, v.commit_term.0, v.restriction as u64, 0, 0, 0];
-                raw(12, u8::from(v.is_preliminary) * PRELIMINARY, numbers)
+                raw(12, u8::from(v.is_pre_vote) * PRE_VOTE, numbers)
             }
         }
     }
 
     fn from_raw(raw: &Raw) -> Result<Self, DecodeError> {
         let numbers = raw.numbers;
-        // `start` may be any number. It has different places in the two messages that contain it.
-        let start_at = match raw.kind {
+        // `incarnation` may be any number. It has different offsets in the two messages that contain it.
+        let incarnation_at = match raw.kind {
             8 => Some(2),
             9 => Some(1),
             _ => None,
         };
-        let is_possible = |(i, n): (usize, &u64)| Some(i) == start_at || *n <= NUMBER_MAX;
-        if !numbers.iter().enumerate().all(is_possible) {
+        let is_valid = |(i, n): (usize, &u64)| Some(i) == incarnation_at || *n <= NUMBER_MAX;
+        if !numbers.iter().enumerate().all(is_valid) {
             return Err(DecodeError::Number);
         }
-        let (used, flags, is_member) = match raw.kind {
-            1 | 3 => (4, HANDED_OVER, false),
+        let (used, flags, has_state) = match raw.kind {
+            1 | 3 => (4, CAMPAIGN_TRANSFER, false),
             2 | 4 => (2, GRANTED, false),
             5 => (5, 0, false),
             6 => (3, STATE_FLAGS, true),
@@ -341,13 +346,13 @@ impl Body {
             9 => (2, STATE_FLAGS, true),
             10 => (0, 0, false),
             11 => (1, 0, false),
-            12 => (3, PRELIMINARY, false),
+            12 => (3, PRE_VOTE, false),
             found => return Err(DecodeError::Kind { found }),
         };
         let health = Health::from_bits(raw.health).ok_or(DecodeError::Reserved)?;
         let is_clean = raw.flags & !flags == 0
             && numbers[used..].iter().all(|n| *n == 0)
-            && (is_member || raw.health == 0);
+            && (has_state || raw.health == 0);
         if !is_clean {
             return Err(DecodeError::Reserved);
         }
@@ -356,7 +361,7 @@ impl Body {
         let state = NodeState {
             health,
             is_recovering: raw.flags & RECOVERING != 0,
-            memory_counts: raw.flags & MEMORY_COUNTS != 0,
+            acks_from_memory: raw.flags & ACKS_FROM_MEMORY != 0,
             is_volatile: raw.flags & VOLATILE != 0,
         };
         let request = VoteRequest {
@@ -364,7 +369,7 @@ impl Body {
             last_term: term(1),
             commit: index(2),
             commit_term: term(3),
-            handed_over: raw.flags & HANDED_OVER != 0,
+            is_transfer: raw.flags & CAMPAIGN_TRANSFER != 0,
         };
         let reply = VoteReply {
             granted: raw.flags & GRANTED != 0,
@@ -399,16 +404,16 @@ impl Body {
             8 => Self::Heartbeat(Heartbeat {
                 commit: index(0),
                 last: index(1),
-                start: numbers[2],
+                incarnation: numbers[2],
             }),
             9 => Self::HeartbeatReply(HeartbeatReply {
                 commit: index(0),
-                start: numbers[1],
+                incarnation: numbers[1],
                 state,
             }),
-            10 => Self::TakeOver,
+            10 => Self::TimeoutNow,
             12 => Self::RestrictedVote(RestrictedVote {
-                is_preliminary: raw.flags & PRELIMINARY != 0,
+                is_pre_vote: raw.flags & PRE_VOTE != 0,
                 restriction: match numbers[2] {
                     1 => Restriction::TruncatedTail,
                     2 => Restriction::DataLoss,
@@ -424,7 +429,7 @@ impl Body {
 
 impl VoteRequest {
     fn flags(&self) -> u8 {
-        u8::from(self.handed_over) * HANDED_OVER
+        u8::from(self.is_transfer) * CAMPAIGN_TRANSFER
     }
 
     fn numbers(&self) -> [u64; 6] {

@@ -1,8 +1,8 @@
-//! One member of a group. Its node reports events to it, and asks it what to do.
+//! One Raft node. The caller reports events to it, and polls it for actions.
 //!
-//! `elections.rs` has timers and votes, `follower.rs` a follower's log, `leader.rs` what a leader sends and counts,
-//! `round.rs` which members keep up with it, `change.rs` the group's membership, `restriction.rs` elections after a
-//! possible loss of acknowledged batches.
+//! `elections.rs` has timers and votes, `follower.rs` and `leader.rs` the two sides of replication,
+//! `round.rs` the catch-up test, `change.rs` membership changes, and `restriction.rs` elections
+//! after possible data loss.
 
 mod change;
 mod elections;
@@ -14,43 +14,33 @@ mod round;
 use crate::log::Log;
 use crate::message::{Message, NodeState, Outgoing};
 use crate::store::Store;
-use crate::{Health, LogEnd, LogEntry, LogIndex, Membership, NodeId, Term};
-use follower::{Recovery, Taking};
+use crate::{
+    AcknowledgePolicy, Health, LogEnd, LogEntry, LogIndex, Membership, NodeId, Restriction, Term,
+};
+use follower::{IncomingBatches, Recovery};
 use leader::Peer;
 pub use leader::TransferRefused;
 use raft::{Raft, StateRole};
 use restriction::Ballot;
-pub use restriction::Restriction;
 use std::collections::VecDeque;
 use thiserror::Error;
-
-/// When a batch counts as stored by a member. The whole group has the same policy, which is a part of its [`Membership`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum AcknowledgePolicy {
-    /// When it is on stable storage.
-    #[default]
-    Durable,
-    /// When it is in the log buffer, which survives the process but not a power failure. In a group of one, this policy
-    /// is called `local`.
-    Replicated,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Config {
     pub node: NodeId,
-    /// Time between two heartbeats of a leader; at least a millisecond.
+    /// The leader's heartbeat interval; at least a millisecond.
     pub heartbeat_ns: u64,
-    /// A follower that hears nothing from a leader asks for votes after one to two times this time. A leader that
-    /// cannot reach a majority for this time steps down. It must be longer than `heartbeat_ns`; at least three times as
-    /// long is sensible.
+    /// A follower campaigns after one to two times this time without a message from the leader. A
+    /// leader steps down after this time without a quorum (CheckQuorum). It must be longer than
+    /// `heartbeat_ns`, preferably at least three times as long.
     pub election_timeout_ns: u64,
 }
 
-/// The state that must be on stable storage before any message about it is sent.
+/// The state that must be on stable storage before any message that depends on it is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
     pub term: Term,
-    /// The node that got this node's vote in `term`.
+    /// The candidate that this node voted for in `term`.
     pub vote: Option<NodeId>,
 }
 
@@ -64,13 +54,15 @@ pub struct LogState {
     pub committed: LogEnd,
     /// The last membership batch in `tail` that a later header or the hard state proves to be committed; 0 = none.
     pub committed_membership: LogIndex,
-    /// The members of the group after the batch `committed`.
+    /// The membership after the batch `committed`.
     pub membership: Membership,
-    /// The batches after `committed`, in order. The group may still drop those after `committed_membership`.
+    /// The batches after `committed`, in order. Those after `committed_membership` may still be
+    /// truncated.
     pub tail: Vec<TailBatch>,
     /// All bytes before this position are on stable storage.
     pub stored_position: u64,
-    /// Why this node may lack batches that it acknowledged. If there are several reasons, this is the most severe one.
+    /// Why this node may have lost acknowledged batches. If there are several reasons, this is the
+    /// most severe one.
     pub restriction: Option<Restriction>,
 }
 
@@ -81,89 +73,91 @@ pub struct TailBatch {
     pub membership: Option<Membership>,
 }
 
-/// The batches of a message that the node must write at the end of its log. After each one, call
-/// [`RaftNode::handle_appended`]; make no other call before the last one. The leader sends missing batches again, but if
-/// the log buffer is full, it is better to stop reading from the leader's connection.
+/// The batches of a message that the caller must append to its log. After each one, call
+/// [`RaftNode::handle_appended`]; make no other call before the last one. The leader retransmits
+/// missing batches, but if the log buffer is full, it is better to stop reading from the leader's
+/// connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Batches {
     pub first: LogIndex,
     pub last: LogIndex,
 }
 
-/// Why a message of a peer was refused. Each reason shows that a member is broken or wrongly configured, so count and
-/// report it.
+/// Why a peer's message was refused. Each reason shows that a node is faulty or misconfigured, so
+/// count and log it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Refused {
-    #[error("it names this node as its sender")]
+    #[error("the sender has this node's id")]
     FromItself,
-    #[error("its term {found} is impossibly far above ours ({ours})")]
+    #[error("term {found} is too far above this node's ({ours})")]
     TermJump { ours: Term, found: Term },
-    #[error("node {other} leads term {term} already")]
+    #[error("node {other} is already the leader of term {term}")]
     SecondLeader { term: Term, other: NodeId },
     #[error(
-        "batch {index} is committed here with term {ours}, and the leader has it with term {theirs}: the logs of this \
-         group differ"
+        "batch {index} is committed here with term {ours}, but has term {theirs} on the leader: the logs have diverged"
     )]
     ConflictsWithCommitted {
         index: LogIndex,
         ours: Term,
         theirs: Term,
     },
-    #[error("it confirms batch {index}, and the log ends at {last}")]
+    #[error("the peer acknowledges batch {index}, but the log ends at {last}")]
     BeyondLog { index: LogIndex, last: LogIndex },
 }
 
-/// A vote that this node will probably give soon. It is stored in advance, so that an election waits for fewer disks.
+/// A vote that this node will probably grant soon. It is stored in advance, so that the election
+/// waits for fewer disk writes.
 ///
-/// Nobody is told of it. If another vote is due, that one is stored as always, and if none is, the true state comes back.
+/// It is not granted yet. Another vote can still be stored in its place; if none is, the actual
+/// hard state is restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Expected {
+struct EarlyVote {
     state: HardState,
     until_ns: u64,
 }
 
-/// After this number of missing heartbeats, a leader may be lost.
+/// After this many missed heartbeats, the leader is suspected to have failed.
 const SILENT_HEARTBEATS: usize = 3;
-/// The most messages that wait for the node, or until term and vote are stored. Further ones are dropped, as a network
-/// may do.
+/// The maximum number of messages that wait to be polled, or for the hard state to be stored.
+/// Further ones are dropped, as a network may do.
 const OUTBOX_MAX: usize = 1024;
 
-/// One member of a group.
+/// The Raft state machine of one node.
 pub struct RaftNode {
     config: Config,
     raft: Raft<Store>,
     /// Role and term at the last call.
     known: (StateRole, u64),
     membership: Membership,
-    /// Index of the batch that brought this membership; 0 if it is known from the start.
+    /// Index of the batch that set this membership; 0 if it is unchanged since start-up.
     membership_at: u64,
-    /// See [`RaftNode::set_memory_counts`].
-    memory_counts: bool,
-    /// The last batch that others may have counted because this node's log buffer had it.
-    claimed: u64,
+    /// See [`RaftNode::set_acks_from_memory`].
+    acks_from_memory: bool,
+    /// The last batch that this node may have acknowledged from memory.
+    memory_ack_index: u64,
     is_volatile: bool,
     health: Health,
-    /// Distinguishes this start from earlier ones. It is also the seed of the election timeouts.
-    start: u64,
+    /// Distinguishes this process from earlier ones. It is also the seed of the election timeouts.
+    incarnation: u64,
     now_ns: u64,
     ticked_ns: u64,
     hard_state_requested: HardState,
     hard_state_stored: HardState,
-    expected: Option<Expected>,
+    early_vote: Option<EarlyVote>,
     outbox: VecDeque<Outgoing>,
     committed: LogEnd,
     /// The sequencer may append, or has not yet reported that it stopped.
     sequencer_runs: bool,
     is_stopping: bool,
-    /// How many elections this node has left to fitter nodes.
-    passed_over: u32,
-    /// How many quick attempts are left after the leader's connection was reset.
+    /// How many elections this node has left to healthy nodes.
+    skipped_elections: u32,
+    /// How many fast campaign retries are left after the leader's connection was reset.
     quick_attempts: u32,
     ballot: Ballot,
     // Used while following.
     matched: u64,
     leader_commit: u64,
-    taking: Option<Taking>,
+    incoming: Option<IncomingBatches>,
     truncating: Option<u64>,
     truncation_requested: bool,
     reply_due: bool,
@@ -174,17 +168,18 @@ pub struct RaftNode {
     send_due: bool,
     /// Nothing of this term is committed yet.
     awaits_commit: bool,
-    /// The node that takes over, and when it is asked to.
+    /// The transferee, and the time at which the transfer begins.
     successor: Option<(NodeId, u64)>,
-    /// When an unfit leader may try again to hand over leadership.
+    /// When an unhealthy leader may next try to transfer leadership.
     next_attempt_ns: u64,
-    /// Term and [`Self::membership_at`] for which the second batch of a change of voters was requested.
+    /// Term and [`Self::membership_at`] for which the batch that leaves the joint configuration was
+    /// requested.
     completion_requested: (u64, u64),
 }
 
 impl RaftNode {
-    /// `seed` must be different at every start of every node. `now_ns` comes from a monotonic clock, as everywhere
-    /// here.
+    /// `seed` must differ for every start of every node. `now_ns`, like every time in this crate,
+    /// is from a monotonic clock.
     pub fn new(
         config: Config,
         hard_state: HardState,
@@ -193,33 +188,33 @@ impl RaftNode {
         now_ns: u64,
     ) -> Self {
         let raft = elections::new_raft(&config, hard_state, log);
-        let start = seed.max(1);
-        let mut member = Self {
+        let incarnation = seed.max(1);
+        let mut raft_node = Self {
             known: (raft.state, raft.term),
             raft,
             config,
             membership: log.membership,
             membership_at: 0,
-            memory_counts: false,
-            claimed: 0,
+            acks_from_memory: false,
+            memory_ack_index: 0,
             is_volatile: false,
             health: Health::default(),
-            start,
+            incarnation,
             now_ns,
             ticked_ns: now_ns,
             hard_state_requested: hard_state,
             hard_state_stored: hard_state,
-            expected: None,
+            early_vote: None,
             outbox: VecDeque::with_capacity(OUTBOX_MAX),
             committed: log.committed,
             sequencer_runs: false,
             is_stopping: false,
-            passed_over: 0,
+            skipped_elections: 0,
             quick_attempts: 0,
             ballot: Ballot::with_capacity(2 * crate::VOTERS_MAX),
             matched: log.committed.index.0,
             leader_commit: 0,
-            taking: None,
+            incoming: None,
             truncating: None,
             truncation_requested: false,
             reply_due: false,
@@ -235,20 +230,23 @@ impl RaftNode {
         for batch in &log.tail {
             if let Some(membership) = batch.membership {
                 let entry = (batch.entry.index.0, membership);
-                member.store_mut().memberships.push_back(entry);
+                raft_node.store_mut().memberships.push_back(entry);
             }
-            member.log_mut().push(batch.entry);
+            raft_node.log_mut().push(batch.entry);
         }
-        member.log_mut().store(log.stored_position);
-        member.log_changed();
-        member.raft.raft_log.commit_to(log.committed_membership.0);
-        member.list_peers();
-        member.settle();
+        raft_node.log_mut().store(log.stored_position);
+        raft_node.log_changed();
+        raft_node
+            .raft
+            .raft_log
+            .commit_to(log.committed_membership.0);
+        raft_node.update_peers();
+        raft_node.advance();
         if log.membership.voters.as_slice() == [config.node] {
-            // No other node could lead, so the election begins at once.
-            member.raft.election_elapsed = member.raft.randomized_election_timeout();
+            // A sole voter campaigns immediately.
+            raft_node.raft.election_elapsed = raft_node.raft.randomized_election_timeout();
         }
-        member
+        raft_node
     }
 
     /// Returns the term in which the sequencer may append, or `None` if it must not. It must write the first batch of a
@@ -261,7 +259,7 @@ impl RaftNode {
         term
     }
 
-    /// Like [`Self::poll_leadership`], but only for information.
+    /// Like [`Self::poll_leadership`], but without side effects.
     #[inline]
     pub fn leadership(&self) -> Option<Term> {
         let leads = self.raft.state == StateRole::Leader
@@ -270,34 +268,39 @@ impl RaftNode {
         leads.then_some(Term(self.raft.term))
     }
 
-    /// Reports that the sequencer has stopped, and appends only after [`Self::poll_leadership`] allows it again. Until
-    /// this call the node takes no batches of another leader, and does not become leader.
+    /// Reports that the sequencer has stopped, and appends only after [`Self::poll_leadership`]
+    /// allows it again. Until this call the node accepts no batches from another leader, and does
+    /// not become leader.
     pub fn handle_sequencer_stopped(&mut self) {
         if std::mem::take(&mut self.sequencer_runs) {
-            // It may not have written the second batch of a change.
+            // The sequencer may not have written the batch that leaves the joint configuration.
             self.completion_requested = (0, 0);
             self.request_retransmission();
-            self.call_transferee();
-            self.settle();
+            self.notify_transferee();
+            self.advance();
         }
     }
 
-    /// Reports a batch in this node's log buffer. The sequencer sealed it, or the node took it from the leader.
+    /// Reports a batch in this node's log buffer, either sealed by the sequencer or replicated from
+    /// the leader.
     pub fn handle_appended(&mut self, entry: LogEntry) {
         assert!(
             self.truncating.is_none(),
-            "a batch while the end is dropped"
+            "a batch was appended during a truncation"
         );
         self.log_mut().push(entry);
         self.log_changed();
         if self.raft.state == StateRole::Leader {
-            assert_eq!(entry.term.0, self.raft.term, "a batch of another term");
+            assert_eq!(
+                entry.term.0, self.raft.term,
+                "the leader appended a batch of another term"
+            );
             self.send_due = true;
             if self.relies_on_memory() {
                 self.count_own();
             }
         } else {
-            self.note_taken(entry);
+            self.handle_follower_append(entry);
         }
     }
 
@@ -306,7 +309,7 @@ impl RaftNode {
         let carried = (entry.index.0, membership);
         self.store_mut().memberships.push_back(carried);
         self.handle_appended(entry);
-        self.settle();
+        self.advance();
     }
 
     /// Reports that all bytes of the log before `position` are on stable storage.
@@ -319,21 +322,21 @@ impl RaftNode {
                 self.count_own();
             }
         } else {
-            self.note_stored();
+            self.handle_follower_stored();
         }
     }
 
-    /// Returns the end of the committed log. It never goes back.
+    /// Returns the end of the committed log. It never decreases.
     #[inline]
     pub fn poll_commit(&mut self) -> LogEnd {
         let committed = self.raft.raft_log.committed;
         if committed > self.committed.index.0 {
             self.committed = self.log_mut().commit(committed);
             if std::mem::take(&mut self.awaits_commit) && self.is_leader() {
-                // Clients are let in when the others have applied this batch too.
+                // Clients are admitted only when the followers have applied this batch too.
                 self.send_commit();
             }
-            self.settle();
+            self.advance();
         }
         self.committed
     }
@@ -343,8 +346,8 @@ impl RaftNode {
     pub fn poll_hard_state(&mut self) -> Option<HardState> {
         let current = self.hard_state();
         let is_being_written = self.hard_state_requested != self.hard_state_stored;
-        let expected = self.expected.map(|expected| expected.state);
-        let next = expected.filter(|state| state.term > current.term);
+        let early_vote = self.early_vote.map(|early_vote| early_vote.state);
+        let next = early_vote.filter(|state| state.term > current.term);
         let next = next.unwrap_or(current);
         if is_being_written || next == self.hard_state_stored {
             return None;
@@ -353,35 +356,35 @@ impl RaftNode {
         Some(next)
     }
 
-    /// Whether messages may depend on term and vote. If stable storage has a later term, a restart would begin there, so this
-    /// node would not contradict what it says now.
+    /// Whether messages may depend on term and vote. If stable storage has a later term, a restart
+    /// would begin in that term, so this node could not contradict what it sends now.
     #[inline]
     fn is_hard_state_safe(&self) -> bool {
         let current = self.hard_state();
-        // While the disk writes, it may have either state.
+        // During a write, the disk may have either state.
         let states = [self.hard_state_stored, self.hard_state_requested];
         let is_safe = |state: &HardState| current == *state || current.term < state.term;
         states.iter().all(is_safe)
     }
 
     /// Stores a vote in advance.
-    fn expect_vote(&mut self, term: u64, node: NodeId) {
+    fn store_vote_early(&mut self, term: u64, node: NodeId) {
         let state = HardState {
             term: Term(term),
             vote: Some(node),
         };
         let until_ns = self.now_ns + self.config.election_timeout_ns;
-        self.expected = (term > self.raft.term).then_some(Expected { state, until_ns });
+        self.early_vote = (term > self.raft.term).then_some(EarlyVote { state, until_ns });
     }
 
     pub fn handle_hard_state_stored(&mut self, state: HardState) {
         self.hard_state_stored = state;
         self.confirm_successor();
-        self.settle();
+        self.advance();
     }
 
-    /// Returns an index after which all batches must be removed, as the journal's format demands. Then call
-    /// [`Self::handle_truncated`].
+    /// Returns an index after which the log must be truncated, as the journal format requires. Then
+    /// call [`Self::handle_truncated`].
     pub fn poll_truncation(&mut self) -> Option<LogIndex> {
         if std::mem::replace(&mut self.truncation_requested, true) {
             return None;
@@ -402,13 +405,13 @@ impl RaftNode {
         self.outbox.pop_front()
     }
 
-    /// Sets the health of this node. An unfit leader hands leadership to a fit node.
+    /// Sets the health of this node. An unhealthy leader transfers leadership to a healthy node.
     pub fn set_health(&mut self, health: Health) {
         if health != self.health {
             self.health = health;
             self.reply_stale = true;
             self.transfer_if_unhealthy();
-            self.settle();
+            self.advance();
         }
     }
 
@@ -416,8 +419,9 @@ impl RaftNode {
         self.health
     }
 
-    /// What a batch needs now to be committed. A change of the policy is a batch of the log. If it asks for more, it counts as
-    /// soon as it is in the log; if it asks for less, when it is committed. So no batch gets less than it was promised.
+    /// The policy in effect. A policy change is a batch of the log: a stricter policy applies as
+    /// soon as that batch is appended, a weaker one when it is committed. So no batch gets a weaker
+    /// guarantee than was promised.
     pub fn policy(&self) -> AcknowledgePolicy {
         let is_durable = |membership: &Membership| membership.policy == AcknowledgePolicy::Durable;
         let mut coming = self.raft.raft_log.store.memberships.iter();
@@ -427,22 +431,24 @@ impl RaftNode {
         }
     }
 
-    /// Whether others may rely on batches that only this node's log buffer has. The node must remember this on stable storage,
-    /// because a power cut takes such batches. What it said once may be counted later, so this stays true until all of it is stored.
+    /// Whether peers may rely on batches that are only in this node's log buffer. The hard state
+    /// must record this, because a power loss erases such batches. An old acknowledgement may be
+    /// counted later, so this stays true until all acknowledged batches are stored.
     pub fn has_unsynced_acks(&self) -> bool {
         self.membership.policy == AcknowledgePolicy::Replicated
-            || self.log().stored() < self.claimed
+            || self.log().stored() < self.memory_ack_index
     }
 
-    /// Reports what stable storage says about [`Self::has_unsynced_acks`]; not while that is being written. The log buffer of this node
-    /// counts under [`AcknowledgePolicy::Replicated`] only if it is true.
-    pub fn set_memory_counts(&mut self, has_unsynced_acks: bool) {
-        let memory_counts =
+    /// Reports the value of [`Self::has_unsynced_acks`] that is in the hard state; do not call it
+    /// while that is being written. This node's log buffer counts under
+    /// [`AcknowledgePolicy::Replicated`] only if the value is true.
+    pub fn set_acks_from_memory(&mut self, has_unsynced_acks: bool) {
+        let acks_from_memory =
             has_unsynced_acks && self.membership.policy == AcknowledgePolicy::Replicated;
-        if !memory_counts {
-            self.end_claims();
-        } else if !self.memory_counts {
-            self.memory_counts = true;
+        if !acks_from_memory {
+            self.stop_acks_from_memory();
+        } else if !self.acks_from_memory {
+            self.acks_from_memory = true;
             self.reply_due = true;
             if self.is_leader() {
                 self.count_own();
@@ -450,25 +456,26 @@ impl RaftNode {
         }
     }
 
-    /// From now on, only what is stored counts.
-    fn end_claims(&mut self) {
-        if std::mem::take(&mut self.memory_counts) {
-            self.claimed = self.log().last();
+    /// From now on, only stored batches are acknowledged.
+    fn stop_acks_from_memory(&mut self) {
+        if std::mem::take(&mut self.acks_from_memory) {
+            self.memory_ack_index = self.log().last();
             self.reply_due = true;
         }
     }
 
-    /// Sets whether a power cut takes what this node calls stored, and the operator has not allowed that.
+    /// Sets whether a power loss erases this node's storage, and the configuration does not allow
+    /// that.
     pub fn set_volatile(&mut self, is_volatile: bool) {
         self.is_volatile = is_volatile;
     }
 
-    /// Whether a batch of this node counts before it is on stable storage.
+    /// Whether this node's copy of a batch counts before it is on stable storage.
     fn relies_on_memory(&self) -> bool {
-        self.memory_counts && self.policy() == AcknowledgePolicy::Replicated
+        self.acks_from_memory && self.policy() == AcknowledgePolicy::Replicated
     }
 
-    /// Reports that this node has no segment with batches before `first` any more.
+    /// Reports that retention has removed the segments with the batches before `first`.
     pub fn handle_trimmed(&mut self, first: LogIndex) {
         let first = first.0.min(self.committed.index.0);
         self.log_mut().trim(first);
@@ -482,23 +489,25 @@ impl RaftNode {
         self.raft.state == StateRole::Leader
     }
 
-    /// Makes this node vote and count again with the log that it has. The operator calls it and accepts the loss of
-    /// what this node may have forgotten, if too many nodes have forgotten something (`cluster recover --accept-loss`).
+    /// Lifts the restriction, so that this node votes and counts with the log that it has. An
+    /// operator accepts the possible data loss if it affects a quorum (`cluster recover
+    /// --accept-loss`).
     pub fn accept_loss(&mut self) {
         self.recovery = None;
         self.reply_stale = true;
     }
 
-    /// Another member has seen a later state of this node than its disk has. So it may have confirmed more than it knows.
+    /// Reports that a peer has seen a later state of this node than its disk has. So this node may
+    /// have lost acknowledged batches.
     pub fn handle_disk_rollback(&mut self) {
         self.recovery = Some(Recovery::new(Restriction::DataLoss));
         self.reply_stale = true;
         self.step_down();
-        self.settle();
+        self.advance();
     }
 
     /// Term and index of the last batch that is committed and on stable storage here. No leader truncates this batch, and no power
-    /// loss takes it under any policy, so only a faulty disk can make the log end before it. `None` while this node is restricted.
+    /// loss erases it under any policy, so only a faulty disk can make the log end before it. `None` while this node is restricted.
     pub fn acknowledged(&self) -> Option<(Term, LogIndex)> {
         let index = self.raft.raft_log.committed.min(self.log().stored());
         let term = self.log().term(index).filter(|_| self.recovery.is_none())?;
@@ -510,8 +519,8 @@ impl RaftNode {
         (self.log().last_term(), self.log().last()) < (term.0, index.0)
     }
 
-    /// Whether the node may have lost batches that it confirmed. Until this is false, it must remember that over
-    /// restarts.
+    /// Whether the node may have lost acknowledged batches. The caller must persist this until it
+    /// is false.
     pub fn is_recovering(&self) -> bool {
         self.recovery.is_some()
     }
@@ -520,14 +529,14 @@ impl RaftNode {
         Term(self.raft.term)
     }
 
-    /// Whether this node follows a leader that has been silent for a number of heartbeats, so that it may be lost.
+    /// Whether this node follows a leader that has missed several heartbeats, and may have failed.
     pub fn is_leader_silent(&self) -> bool {
         let silent =
             self.raft.election_elapsed >= SILENT_HEARTBEATS * self.raft.heartbeat_timeout();
         !self.is_leader() && silent
     }
 
-    /// The leader, if this node knows it.
+    /// The leader, if it is known.
     pub fn leader(&self) -> Option<NodeId> {
         (self.raft.leader_id != 0).then_some(NodeId(self.raft.leader_id))
     }
@@ -536,7 +545,7 @@ impl RaftNode {
         &self.membership
     }
 
-    /// Index of the batch that brought the membership; 0 if it has not changed since the start.
+    /// Index of the batch that set the membership; 0 if it is unchanged since start-up.
     pub fn membership_index(&self) -> LogIndex {
         LogIndex(self.membership_at)
     }
@@ -568,7 +577,7 @@ impl RaftNode {
         NodeState {
             health: self.health,
             is_recovering: self.recovery.is_some(),
-            memory_counts: self.memory_counts,
+            acks_from_memory: self.acks_from_memory,
             is_volatile: self.is_volatile,
         }
     }
@@ -587,8 +596,9 @@ impl RaftNode {
         &mut self.raft.raft_log.store
     }
 
-    /// Tells `raft` where the log ends. `raft` never holds entries, and this crate counts what is on stable storage.
-    /// For `raft`, everything is: otherwise a node could not win an election while a write is in flight.
+    /// Passes the last index to `raft`, which never holds entries. This crate tracks what is on
+    /// stable storage. `raft` treats everything as persisted: otherwise a node could not win an
+    /// election while a write is in flight.
     #[inline]
     fn log_changed(&mut self) {
         let last = self.log().last();
@@ -598,17 +608,17 @@ impl RaftNode {
     }
 
     /// Call it after every input that may change role, term or membership.
-    fn settle(&mut self) {
+    fn advance(&mut self) {
         self.handle_role_change();
         self.apply_memberships();
         self.translate_messages();
-        self.draw_timeout();
+        self.randomize_timeout();
     }
 }
 
 impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Member")
+        f.debug_struct("RaftNode")
             .field("node", &self.config.node)
             .field("role", &self.raft.state)
             .field("term", &self.raft.term)

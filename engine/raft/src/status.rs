@@ -5,10 +5,10 @@ use crate::{AcknowledgePolicy, Health, LogIndex, Membership, NodeId, Term};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     Leader,
-    /// Asks for votes.
+    /// Campaigns for leadership.
     Candidate,
     Follower,
-    /// Has the log but no vote.
+    /// Replicates the log, but has no vote.
     Learner,
     /// Restricted until it has caught up: its acknowledgements do not count, and its vote only in a unanimous election.
     Recovering,
@@ -28,27 +28,28 @@ pub struct Status {
     pub last: LogIndex,
     /// The last batch on stable storage.
     pub stored: LogIndex,
-    /// Only the leader knows them; empty on other nodes.
+    /// Empty unless this node is the leader.
     pub peers: Vec<PeerStatus>,
 }
 
-/// The leader's view of another member.
+/// The leader's view of a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerStatus {
     pub node: NodeId,
     pub buffered: LogIndex,
     pub stored: LogIndex,
-    /// When the leader last heard from it; `None`: not in this term.
+    /// When the leader last received a reply from the peer; `None`: not in this term.
     pub last_contact_ns: Option<u64>,
     pub health: Health,
     pub is_recovering: bool,
-    /// It needs batches that the leader no longer has. It must get them as segments or from the archive.
+    /// The peer needs batches that the leader no longer has. It must get them by state sync or from
+    /// the archive.
     pub needs_state_sync: bool,
 }
 
 impl Status {
-    /// Whether the group would continue without `node`, in the leader's view: there must be a majority of other nodes
-    /// which answer and count. `None` on other nodes.
+    /// Whether the cluster would keep its quorum without `node`, counting only responsive,
+    /// unrestricted voters. `None` unless this node is the leader.
     pub fn survives_loss_of(&self, node: NodeId, now_ns: u64, silence_ns: u64) -> Option<bool> {
         if self.role != Role::Leader {
             return None;

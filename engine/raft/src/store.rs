@@ -1,5 +1,5 @@
-//! The log in the form that the crate `raft` demands. `raft` never gets entries to send: [`crate::RaftNode`] sends them
-//! itself.
+//! The `Storage` that the crate `raft` requires. `raft` never gets entries to send:
+//! [`crate::RaftNode`] sends them itself.
 
 use crate::Membership;
 use crate::log::Log;
@@ -42,7 +42,7 @@ impl Storage for Store {
         if context.can_async() {
             return Err(StorageError::LogTemporarilyUnavailable.into());
         }
-        // `raft` asks only whether one of the entries carries a membership.
+        // `raft` only checks whether one of the entries is a configuration change.
         let is_membership = |index| self.memberships.iter().any(|(at, _)| *at == index);
         let entry = |index| {
             let mut entry = Entry {
@@ -71,7 +71,7 @@ impl Storage for Store {
         Ok(self.log.last())
     }
 
-    /// A node that needs older batches than this one has gets them in another way.
+    /// Snapshots are transferred by state sync, outside `raft`.
     fn snapshot(&self, _: u64, _: u64) -> Result<Snapshot> {
         Err(StorageError::SnapshotTemporarilyUnavailable.into())
     }

@@ -1,7 +1,7 @@
 //! Measures what a batch costs the leader of three nodes: allocations and, with valgrind, instructions.
 //!
 //! It counts everything that the leader's thread does in this crate for a batch: the batch is appended, sent to two
-//! followers, stored, confirmed by both and committed. This includes encoding and decoding of the messages.
+//! followers, stored, acknowledged by both and committed. This includes encoding and decoding of the messages.
 
 use lockstep_raft::message::Body;
 use lockstep_raft::{
@@ -13,7 +13,7 @@ use lockstep_testkit_alloc::thread_allocations;
 const MS: u64 = 1_000_000;
 
 struct Trio {
-    members: Vec<RaftNode>,
+    nodes: Vec<RaftNode>,
     last: u64,
     term: u64,
 }
@@ -43,34 +43,34 @@ impl Trio {
             stored_position: 0,
             restriction: None,
         };
-        let member = |at| {
+        let raft_node = |at| {
             let config = Config {
                 node: node(at),
                 heartbeat_ns: 10 * MS,
                 election_timeout_ns: 80 * MS,
             };
-            let mut member = RaftNode::new(config, HardState::default(), &log, at as u64 + 1, 0);
-            member.set_memory_counts(member.has_unsynced_acks());
-            member
+            let mut raft_node = RaftNode::new(config, HardState::default(), &log, at as u64 + 1, 0);
+            raft_node.set_acks_from_memory(raft_node.has_unsynced_acks());
+            raft_node
         };
         let mut trio = Self {
-            members: (0..3).map(member).collect(),
+            nodes: (0..3).map(raft_node).collect(),
             last: 0,
             term: 0,
         };
         trio.elect();
         trio.replicate();
-        // A new leader tells its followers at once that its first batch is committed.
+        // A new leader sends the commit index of its first batch immediately.
         while trio.exchange() {}
         trio
     }
 
-    /// The first node hears no leader, and becomes leader itself.
+    /// The first node times out and is elected.
     fn elect(&mut self) {
         for now in 1.. {
-            self.members[0].tick(now * MS);
+            self.nodes[0].tick(now * MS);
             while self.exchange() {}
-            if let Some(term) = self.members[0].poll_leadership() {
+            if let Some(term) = self.nodes[0].poll_leadership() {
                 self.term = term.0;
                 return;
             }
@@ -82,10 +82,10 @@ impl Trio {
     fn exchange(&mut self) -> bool {
         let mut moved = false;
         for at in 0..3 {
-            if let Some(state) = self.members[at].poll_hard_state() {
-                self.members[at].handle_hard_state_stored(state);
+            if let Some(state) = self.nodes[at].poll_hard_state() {
+                self.nodes[at].handle_hard_state_stored(state);
             }
-            while let Some(Outgoing { to, message }) = self.members[at].poll_message() {
+            while let Some(Outgoing { to, message }) = self.nodes[at].poll_message() {
                 self.follow(to.0 as usize - 1, node(at), &message);
                 moved = true;
             }
@@ -94,36 +94,36 @@ impl Trio {
     }
 
     fn follow(&mut self, to: usize, from: NodeId, message: &Message) {
-        let member = &mut self.members[to];
-        let taken = member.handle_message(from, message, 0).unwrap();
+        let raft_node = &mut self.nodes[to];
+        let taken = raft_node.handle_message(from, message, 0).unwrap();
         let (Some(taken), Body::Append(append)) = (taken, message.body) else {
             return;
         };
         for index in taken.first.0..=taken.last.0 {
-            member.handle_appended(entry(index, append.batch_term.0));
+            raft_node.handle_appended(entry(index, append.batch_term.0));
         }
-        member.handle_stored(taken.last.0 * 256);
+        raft_node.handle_stored(taken.last.0 * 256);
     }
 
-    /// Sends one batch through the group.
+    /// Replicates and commits one batch.
     fn replicate(&mut self) {
         self.last += 1;
         let batch = entry(self.last, self.term);
         let mut sent = [None; 2];
-        append(&mut self.members[0], batch, &mut sent);
+        append(&mut self.nodes[0], batch, &mut sent);
         for (at, bytes) in sent.into_iter().enumerate() {
             let message = Message::decode(&bytes.expect("a message to each")).unwrap();
             self.follow(at + 1, node(0), &message);
-            let reply = self.members[at + 1].poll_message().expect("a reply");
-            self.members[at + 1].poll_commit();
-            confirm(&mut self.members[0], node(at + 1), &reply.message.encode());
+            let reply = self.nodes[at + 1].poll_message().expect("a reply");
+            self.nodes[at + 1].poll_commit();
+            confirm(&mut self.nodes[0], node(at + 1), &reply.message.encode());
         }
-        let committed = commit(&mut self.members[0]);
+        let committed = commit(&mut self.nodes[0]);
         assert_eq!(committed.index.0, self.last);
     }
 }
 
-/// The steps of the leader. [`instructions`] refers to their names.
+/// The leader's steps. The instruction count selects them by name.
 #[inline(never)]
 fn append(leader: &mut RaftNode, batch: LogEntry, sent: &mut [Option<[u8; 64]>; 2]) {
     leader.handle_appended(batch);

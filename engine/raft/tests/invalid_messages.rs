@@ -1,4 +1,4 @@
-//! Other members send nonsense. The member must answer or refuse it, and never abort.
+//! Peers send arbitrary messages. The node must handle or refuse each one, and never panic.
 
 use lockstep_raft::message::{
     Append, AppendReply, Body, Heartbeat, HeartbeatReply, Mismatch, NodeState, VoteReply,
@@ -22,7 +22,8 @@ impl Random {
         self.below(one_in) == 0
     }
 
-    /// Returns a number near `value`, where mistakes are likely, and seldom any other number.
+    /// Returns a number near `value`, where off-by-one errors are likely, and rarely any other
+    /// number.
     fn near(&mut self, value: u64) -> u64 {
         match self.below(20) {
             0 => self.below(1 << 62),
@@ -33,16 +34,16 @@ impl Random {
     }
 }
 
-/// A message that can be decoded but need not be true.
-fn lie(random: &mut Random, member: &RaftNode) -> Option<Message> {
-    let status = member.status();
+/// A message that decodes, but need not be consistent with any log.
+fn arbitrary_message(random: &mut Random, raft_node: &RaftNode) -> Option<Message> {
+    let status = raft_node.status();
     let (last, term) = (status.last.0, status.term.0);
     let any_index = [last, status.committed.0, status.stored.0][random.below(3) as usize];
     let index = |random: &mut Random| LogIndex(random.near(any_index));
     let state = NodeState {
         health: Health::default(),
         is_recovering: random.is(5),
-        memory_counts: random.is(2),
+        acks_from_memory: random.is(2),
         is_volatile: random.is(9),
     };
     let some_term = |random: &mut Random| Term(random.near(term));
@@ -53,7 +54,7 @@ fn lie(random: &mut Random, member: &RaftNode) -> Option<Message> {
                 last_term: some_term(random),
                 commit: index(random),
                 commit_term: some_term(random),
-                handed_over: random.is(3),
+                is_transfer: random.is(3),
             };
             if kind == 0 {
                 Body::PreVote(request)
@@ -99,14 +100,14 @@ fn lie(random: &mut Random, member: &RaftNode) -> Option<Message> {
         7 => Body::Heartbeat(Heartbeat {
             commit: index(random),
             last: index(random),
-            start: random.below(3),
+            incarnation: random.below(3),
         }),
         8 => Body::HeartbeatReply(HeartbeatReply {
             commit: index(random),
-            start: random.below(3),
+            incarnation: random.below(3),
             state,
         }),
-        _ => Body::TakeOver,
+        _ => Body::TimeoutNow,
     };
     let message = Message {
         term: some_term(random),
@@ -123,31 +124,31 @@ fn entry(index: u64, term: Term) -> LogEntry {
     }
 }
 
-/// The node does its part correctly.
-fn serve(member: &mut RaftNode, begun: &mut Option<Term>, random: &mut Random) {
-    if let Some(state) = member.poll_hard_state() {
-        member.handle_hard_state_stored(state);
+/// Drives the node as a correct caller would.
+fn serve(raft_node: &mut RaftNode, begun: &mut Option<Term>, random: &mut Random) {
+    if let Some(state) = raft_node.poll_hard_state() {
+        raft_node.handle_hard_state_stored(state);
     }
-    match member.poll_leadership() {
+    match raft_node.poll_leadership() {
         Some(term) => {
             if *begun != Some(term) || random.is(3) {
-                member.handle_appended(entry(member.last_index().0 + 1, term));
+                raft_node.handle_appended(entry(raft_node.last_index().0 + 1, term));
             }
             *begun = Some(term);
         }
-        None => member.handle_sequencer_stopped(),
+        None => raft_node.handle_sequencer_stopped(),
     }
-    if member.poll_truncation().is_some() {
-        member.handle_truncated();
+    if raft_node.poll_truncation().is_some() {
+        raft_node.handle_truncated();
     }
-    while member.poll_message().is_some() {}
+    while raft_node.poll_message().is_some() {}
     if random.is(2) {
-        member.handle_stored(member.last_index().0 * 64);
+        raft_node.handle_stored(raft_node.last_index().0 * 64);
     }
-    member.poll_commit();
+    raft_node.poll_commit();
 }
 
-fn listen(seed: u64) -> usize {
+fn run_seed(seed: u64) -> usize {
     let mut random = Random(lockstep_random::Random(seed));
     let voters = [NodeId(1), NodeId(2), NodeId(3)];
     let policy = match random.is(2) {
@@ -171,38 +172,41 @@ fn listen(seed: u64) -> usize {
         heartbeat_ns: 10 * MS,
         election_timeout_ns: 30 * MS,
     };
-    let mut member = RaftNode::new(config, HardState::default(), &log, seed + 1, 0);
-    member.set_memory_counts(member.has_unsynced_acks());
+    let mut raft_node = RaftNode::new(config, HardState::default(), &log, seed + 1, 0);
+    raft_node.set_acks_from_memory(raft_node.has_unsynced_acks());
     let (mut now, mut begun, mut terms_led) = (0, None, 0);
     for _ in 0..2_000 {
         now += random.below(3 * MS);
-        member.tick(now);
-        serve(&mut member, &mut begun, &mut random);
+        raft_node.tick(now);
+        serve(&mut raft_node, &mut begun, &mut random);
         let from = NodeId(random.below(5));
-        let Some(message) = lie(&mut random, &member) else {
+        let Some(message) = arbitrary_message(&mut random, &raft_node) else {
             continue;
         };
         let before = begun;
-        if let Ok(Some(taken)) = member.handle_message(from, &message, now) {
+        if let Ok(Some(taken)) = raft_node.handle_message(from, &message, now) {
             let Body::Append(append) = message.body else {
                 panic!("batches without an append")
             };
             for index in taken.first.0..=taken.last.0 {
-                member.handle_appended(entry(index, append.batch_term));
+                raft_node.handle_appended(entry(index, append.batch_term));
             }
         }
-        serve(&mut member, &mut begun, &mut random);
+        serve(&mut raft_node, &mut begun, &mut random);
         terms_led += usize::from(before != begun);
     }
     terms_led
 }
 
 #[test]
-fn no_message_of_a_member_makes_another_abort() {
+fn no_message_causes_a_panic() {
     let mut terms_led = 0;
     for seed in 0..2_000 {
-        let run = std::panic::catch_unwind(|| listen(seed));
+        let run = std::panic::catch_unwind(|| run_seed(seed));
         terms_led += run.unwrap_or_else(|_| panic!("seed {seed}"));
     }
-    assert!(terms_led > 2_000, "leaders must hear nonsense too");
+    assert!(
+        terms_led > 2_000,
+        "leaders must receive invalid messages too"
+    );
 }

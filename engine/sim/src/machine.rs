@@ -52,7 +52,7 @@ const SEGMENT_BYTES: u64 = 256 << 10;
 /// The message with which [`mark::begin`] panics.
 const POISON_PANIC: &str = "a test has injected a poison record";
 /// The name of the node's worker thread that writes the hard state.
-const HARD_STATE_WRITER: &str = "votes";
+const HARD_STATE_WRITER: &str = "hard-state";
 
 /// The role of a host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

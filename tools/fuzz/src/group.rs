@@ -40,7 +40,7 @@ pub mod peer_link {
         assert_eq!(found.length, frame.len());
         let content = &frame[HEADER_LENGTH..];
         match found.content {
-            Content::Nothing => assert!(content.is_empty()),
+            Content::Keepalive => assert!(content.is_empty()),
             Content::Message(message) => {
                 assert_eq!(message.encode(), content[..MESSAGE_LENGTH]);
                 assert_eq!(Message::decode(&content[..MESSAGE_LENGTH]), Ok(message));
@@ -50,7 +50,7 @@ pub mod peer_link {
             Content::Control(control) => {
                 assert_eq!(control.encode(), content[..MESSAGE_LENGTH]);
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
-                assert!(found.batches.is_empty() || matches!(control, ControlMessage::Piece(_)));
+                assert!(found.batches.is_empty() || matches!(control, ControlMessage::Chunk(_)));
             }
         }
         for length in 0..frame.len() {

@@ -193,8 +193,8 @@ fn presence(node: u64, connection: &mut NodeConnection<'_>) -> Result<&'static s
     let view: ClusterView = connection.view(Command::ShowCluster)?;
     let member = view.members.iter().find(|member| member.node == node);
     Ok(match member.map(|member| member.connected) {
-        Some(true) => ". It is ALIVE now",
-        Some(false) => ". It is not connected now",
+        Some(true) => ". It is STILL CONNECTED",
+        Some(false) => ". It is not connected",
         None => ". It is not a member",
     })
 }

@@ -101,7 +101,7 @@ pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, Standby
     loop {
         match operator.ask(Command::SwitchSite(SwitchSite { to }), None) {
             Err(ClientError::Problem(problem))
-                if problem.message.contains("the whole log") && Instant::now() < until =>
+                if problem.message.contains("has not caught up") && Instant::now() < until =>
             {
                 std::thread::sleep(PAUSE);
             }
@@ -119,9 +119,7 @@ pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, Stan
     });
     match operator.ask(command, None) {
         Ok(view) => Ok(Some(view)),
-        Err(ClientError::Problem(problem)) if problem.message.contains("leads the group") => {
-            Ok(None)
-        }
+        Err(ClientError::Problem(problem)) if problem.message.contains("is the leader") => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

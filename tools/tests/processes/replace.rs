@@ -203,7 +203,7 @@ fn node_formatted_with_wrong_key_reports_working_remedy() {
         text = String::from_utf8_lossy(&output.expect("the binary runs").stdout).into_owned();
         text.contains("fix node 3")
     });
-    assert!(text.contains("delete its data folder"), "{text}");
+    assert!(text.contains("delete its data directory"), "{text}");
 
     // Story: the refusal was logged every second for as long as the node ran.
     let refusing = &group.nodes[0];

@@ -262,7 +262,7 @@ fn two_site_runbooks_work_as_written() {
     let end = |folder: &VenueDir| {
         let process = VenueProcess::spawn(binary(), folder, &[]).expect("a process");
         let ended = process.ended(PATIENCE).expect("an exit");
-        assert_exit(&ended, 29, &["has gone on without node", "cluster rejoin"]);
+        assert_exit(&ended, 29, &["is fenced", "cluster rejoin"]);
     };
     end(&other);
     sites.group.kill(STANDBY).expect("an exit");

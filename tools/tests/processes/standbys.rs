@@ -94,7 +94,7 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
         .take()
         .expect("a running process");
     let ended = process.ended(PATIENCE).expect("an exit");
-    assert_exit(&ended, 29, &["has gone on without node 5", "cluster loss"]);
+    assert_exit(&ended, 29, &["node 5 is fenced", "cluster loss"]);
     let (old, new) = (&group.nodes[later].folder, &group.nodes[earlier].folder);
     let listed = succeed(loss(&old.data()).arg("--new").arg(new.data()));
     // Its session began by restating the first order.

@@ -135,21 +135,14 @@ fn interrupted_state_sync_never_serves_a_partial_log() {
     let ended = process.stop().expect("an exit");
     assert_exit(&ended, 0, &[]);
     let last = ended.lines.last().expect("a reason");
-    assert!(
-        last.contains("stopped while this new node copied the log"),
-        "{last}"
-    );
+    assert!(last.contains("stopped during state sync"), "{last}");
     assert!(part.exists());
 
     let (single_node, _) = right.split_once("[cluster]").expect("its section");
     fs::write(folder.config(), single_node).expect("its file");
     let process = VenueProcess::spawn(binary(), &folder, &[]).expect("a process");
     let ended = process.ended(PATIENCE).expect("an exit");
-    assert_exit(
-        &ended,
-        10,
-        &["a part of a copy of another node", "[cluster]"],
-    );
+    assert_exit(&ended, 10, &["an incomplete state sync", "[cluster]"]);
 
     fs::write(folder.config(), &right).expect("its file");
     group.start(new).expect("the node listens");
@@ -168,9 +161,9 @@ fn new_node_may_start_before_it_is_added() {
     let folder = group.nodes[new].folder.clone();
     let process = VenueProcess::spawn(binary(), &folder, &[]).expect("a process");
     wait_until("its hint", || {
-        has_printed(&process, "Give `lockstep cluster add 4` to the leader")
+        has_printed(&process, "Run `lockstep cluster add 4` on the leader")
     });
-    let hint = "`lockstep cluster add 4` on the leader gives it a place";
+    let hint = "If it is new, run `lockstep cluster add 4` on the leader";
     wait_until("the hint in a peer's log", || {
         group.nodes[..NODES]
             .iter()
@@ -179,7 +172,10 @@ fn new_node_may_start_before_it_is_added() {
     let added = cluster_command(&leading, &["add", "4"]).output_in_time();
     let added = added.expect("the binary runs");
     assert!(added.status.success(), "{added:?}");
-    assert!(has_printed(&process, "needs only the rest of the log"));
+    assert!(has_printed(
+        &process,
+        "only the rest of the log is replicated"
+    ));
     group.nodes[new].process = Some(process);
     group.await_converged(PATIENCE).expect("equal states");
 }

@@ -187,8 +187,8 @@ impl Mutant {
         let command = match scenario.as_str() {
             CONSENSUS => command
                 .arg("elections::")
-                .env("LOCKSTEP_GROUP_SEED", first)
-                .env("LOCKSTEP_GROUP_LIVES", count),
+                .env("LOCKSTEP_RAFT_SEED", first)
+                .env("LOCKSTEP_RAFT_SEEDS", count),
             _ => command.args(["--scenario", scenario, "--seed", &first, "--seeds", &count]),
         };
         let output = command.output()?;
@@ -248,9 +248,9 @@ impl Violation {
     /// From the output of either simulator.
     fn parse(output: &str) -> Option<Self> {
         let number = |text, key| between(text, key, |c| !c.is_ascii_digit())?.parse().ok();
-        let (seed, invariant) = match number(output, "LOCKSTEP_GROUP_SEED=") {
+        let (seed, invariant) = match number(output, "LOCKSTEP_RAFT_SEED=") {
             Some(seed) => {
-                let invariant = between(output, "RULE ", |c| c == ':' || c == '\n');
+                let invariant = between(output, "INVARIANT ", |c| c == ':' || c == '\n');
                 (seed, invariant.unwrap_or(NO_PANIC))
             }
             None => {
@@ -363,7 +363,7 @@ mod tests {
 
     #[test]
     fn parses_output_of_both_simulators() {
-        let repeat = "repeat it with LOCKSTEP_GROUP_SEED=12 LOCKSTEP_GROUP_LIVES=1";
+        let repeat = "repeat it with LOCKSTEP_RAFT_SEED=12 LOCKSTEP_RAFT_SEEDS=1";
         for (output, invariant) in [
             (
                 "seed 10:11: all invariants hold\nseed 10:12 violated an invariant: total-order\n"
@@ -371,8 +371,8 @@ mod tests {
                 "total-order",
             ),
             (
-                format!("RULE one leader a term: 1 and 2\n{repeat}"),
-                "one leader a term",
+                format!("INVARIANT election-safety: 1 and 2\n{repeat}"),
+                "election-safety",
             ),
             (format!("assertion failed\n{repeat}"), NO_PANIC),
         ] {

@@ -1,11 +1,13 @@
-//! The nodes that a promotion has cut off, and where they were.
+//! The nodes that forced promotions have fenced, and their addresses.
 //!
-//! Nobody else tells them that the group has gone on without them: they know only the addresses of their own members, and all of these may
-//! have been exchanged since. When their power came back, a majority of them would trade again, and the orders of one site would be lost. So
-//! each member keeps this list, and greets the nodes in it (`crate::transport`) until an operator has brought them back or removed them.
+//! A fenced node cannot discover the new timeline by itself: it has only the addresses of its own
+//! members, and all of these may have been replaced since. When their power returned, a quorum of
+//! fenced nodes would trade again, and the orders of one site would be lost. So each member keeps
+//! this list, and contacts the nodes in it (`crate::transport`) until an operator has rejoined or
+//! removed them.
 //!
-//! Members tell each other the list when they connect, and each change of it. It only grows: a node in it gets other states in one
-//! direction, so the order of the messages does not matter.
+//! Members gossip the list when they connect, and each change to it. It only grows, and the state
+//! of an entry only advances, so the order of the messages does not matter.
 
 use super::timeline;
 use lockstep_journal::storage::{Storage, StorageError, replace_file};
@@ -13,22 +15,23 @@ use lockstep_raft::{Membership, NodeId};
 use std::fmt::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// The file in the journal folder.
+/// The file in the journal directory.
 pub const NAME: &str = "cut.off";
-/// So many nodes are remembered.
+/// The capacity of the list.
 pub const FENCED_NODES_MAX: usize = 32;
 
-const HEADING: &str = "# Nodes that an operator has cut off: number, address, history, state, the last record before it (docs/disaster.md). `lockstep cluster status` shows them.\n";
+const HEADING: &str = "# Fenced nodes: id, address, timeline, state, last record before that timeline (docs/disaster.md). `lockstep cluster status` shows them.\n";
 
-/// What a node that was cut off knows.
+/// How far the fencing of a node has progressed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum FenceState {
-    /// It may still serve clients when it comes back.
+    /// The node may still serve clients when it returns.
     #[default]
     Pending = 0,
-    /// It has heard that the group has gone on. A copy of its folder may not have.
+    /// The node has acknowledged that it is fenced. A copy of its data directory may not record
+    /// that.
     Notified = 1,
-    /// An operator has brought its machine back under another number, or has removed it.
+    /// An operator has rejoined its machine under another id, or has removed it.
     Settled = 2,
 }
 
@@ -51,23 +54,24 @@ impl FenceState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FencedNode {
     pub node: NodeId,
-    /// Its address for other nodes. Port 0: not known.
+    /// Its peer address. Port 0: unknown.
     pub address: SocketAddr,
-    /// The history that began when it was cut off.
+    /// The timeline that began when it was fenced.
     pub lineage: u64,
-    /// The last record before that history.
+    /// The last record before that timeline.
     pub since: u64,
     pub state: FenceState,
 }
 
-/// See the module.
+/// The list of fenced nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FencedNodes {
     nodes: [Option<FencedNode>; FENCED_NODES_MAX],
 }
 
 impl FencedNodes {
-    /// All others of a group whose node `this` goes on alone after the record `since`. `address`: where a node is.
+    /// Adds all members except `this`, which is force-promoted after the record `since`. `address`
+    /// returns the address of a node.
     pub fn add_membership(
         &mut self,
         group: &Membership,
@@ -77,7 +81,7 @@ impl FencedNodes {
     ) {
         for node in group.nodes().into_iter().filter(|node| *node != this) {
             let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-            self.learn(FencedNode {
+            self.merge(FencedNode {
                 node,
                 address: address(node).unwrap_or(unknown),
                 lineage,
@@ -91,7 +95,8 @@ impl FencedNodes {
         self.nodes.iter().flatten()
     }
 
-    /// The nodes that have to hear of the present history. The others are from a promotion that was cut off by a crash.
+    /// The nodes to notify of the current timeline. Any other entries are from a promotion that a
+    /// crash has undone.
     pub fn valid(&self, lineage: u64) -> impl Iterator<Item = &FencedNode> {
         let generation = timeline::generation;
         self.iter().filter(move |known| {
@@ -99,7 +104,7 @@ impl FencedNodes {
         })
     }
 
-    /// Forgets what a promotion has left that was cut off by a crash. `lineage`: the present one.
+    /// Removes the entries of a promotion that a crash has undone. `lineage`: the current timeline.
     pub fn remove_invalid(&mut self, lineage: u64) {
         let mut valid = Self::default();
         for (slot, known) in valid.nodes.iter_mut().zip(self.valid(lineage)) {
@@ -108,17 +113,17 @@ impl FencedNodes {
         *self = valid;
     }
 
-    /// The last record before the history `lineage`; 0 = not known.
+    /// The last record before the timeline `lineage`; 0 = unknown.
     pub fn since(&self, lineage: u64) -> u64 {
         let mut known = self.iter().filter(|known| known.lineage == lineage);
         known.next().map_or(0, |known| known.since)
     }
 
-    /// Takes note of what another member knows of a node. Returns whether it was news.
-    pub fn learn(&mut self, received: FencedNode) -> bool {
+    /// Merges an entry into the list. Returns whether the list has changed.
+    pub fn merge(&mut self, received: FencedNode) -> bool {
         let mut known = self.nodes.iter_mut().flatten();
         if let Some(known) = known.find(|known| known.node == received.node) {
-            // A promotion may be repeated after a crash. The later one counts.
+            // A promotion may be repeated after a crash. The later one wins.
             let order = |known: &FencedNode| (known.lineage, known.state);
             let mut next = match order(&received) > order(known) {
                 true => received,
@@ -132,7 +137,7 @@ impl FencedNodes {
             return std::mem::replace(known, next) != next;
         }
         let free = self.nodes.iter().position(Option::is_none);
-        // There is always room for those that know nothing, unless there are too many of them.
+        // If the list is full, a pending node evicts a settled or notified one.
         let settled = || self.slot_of(FenceState::Settled);
         let at = free
             .or_else(settled)
@@ -151,8 +156,8 @@ impl FencedNodes {
         nodes.position(|known| known.is_some_and(|known| known.state == state))
     }
 
-    /// Takes note of what a node knows now. Returns it if that was news.
-    pub fn note(&mut self, node: NodeId, state: FenceState) -> Option<FencedNode> {
+    /// Advances the state of a node. Returns its entry if that has changed.
+    pub fn advance(&mut self, node: NodeId, state: FenceState) -> Option<FencedNode> {
         let mut known = self.nodes.iter_mut().flatten();
         let known = known.find(|known| known.node == node && known.state < state)?;
         known.state = state;
@@ -194,7 +199,7 @@ impl FencedNodes {
         })
     }
 
-    /// Reads the file. Another member repeats what a damaged line has said.
+    /// Reads the file. A corrupt line is skipped: gossip from a peer restores it.
     pub fn read<S: Storage>(journal: &S) -> Result<Self, StorageError> {
         let bytes = match journal.map(NAME) {
             Err(StorageError::NotFound { .. }) => return Ok(Self::default()),
@@ -204,11 +209,11 @@ impl FencedNodes {
         let text = String::from_utf8_lossy(&bytes);
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             match Self::line(line) {
-                Some(known) => drop(all.learn(known)),
+                Some(known) => drop(all.merge(known)),
                 None => tracing::error!(
                     line,
-                    "{NAME} in the journal folder has a line that cannot be read. If no other member knows the node that it names, nobody \
-                     tells that node that the group has gone on without it (docs/disaster.md)"
+                    "{NAME} in the journal directory has an invalid line. Unless a peer has the same entry, that node is never notified that \
+                    it is fenced (docs/disaster.md)"
                 ),
             }
         }
@@ -236,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_has_the_list_and_a_damaged_line_costs_only_itself() {
+    fn file_round_trips_and_skips_corrupt_lines() {
         let storage = MemoryStorage::new();
         assert_eq!(FencedNodes::read(&storage), Ok(FencedNodes::default()));
         let mut all = FencedNodes::default();
@@ -246,7 +251,7 @@ mod tests {
             fenced(3, 7, FenceState::Settled),
         ];
         for node in nodes {
-            assert!(all.learn(node) && !all.learn(node));
+            assert!(all.merge(node) && !all.merge(node));
         }
         all.write(&storage).unwrap();
         assert_eq!(FencedNodes::read(&storage), Ok(all));
@@ -256,9 +261,9 @@ mod tests {
         assert!(read.iter().eq([&nodes[0], &nodes[2]]));
     }
 
-    /// Whatever comes first, all members have the same list at the end.
+    /// All members converge on the same list, whatever the order of the updates.
     #[test]
-    fn what_a_node_knows_goes_only_forward() {
+    fn fence_state_only_advances() {
         let update = [
             fenced(1, 7, FenceState::Pending),
             fenced(1, 7, FenceState::Settled),
@@ -267,28 +272,31 @@ mod tests {
         for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [1, 2, 0]] {
             let mut all = FencedNodes::default();
             for at in order {
-                all.learn(update[at]);
+                all.merge(update[at]);
             }
             assert!(all.iter().eq([&update[1]]), "{order:?}");
         }
         let mut all = FencedNodes::default();
         assert_eq!(
-            all.note(NodeId(1), FenceState::Notified),
+            all.advance(NodeId(1), FenceState::Notified),
             None,
             "it is not known"
         );
-        all.learn(update[0]);
-        assert_eq!(all.note(NodeId(1), FenceState::Notified), Some(update[2]));
+        all.merge(update[0]);
         assert_eq!(
-            all.note(NodeId(1), FenceState::Notified),
+            all.advance(NodeId(1), FenceState::Notified),
+            Some(update[2])
+        );
+        assert_eq!(
+            all.advance(NodeId(1), FenceState::Notified),
             None,
-            "it is no news"
+            "nothing has changed"
         );
     }
 
-    /// A list that is full forgets first what needs no work.
+    /// A full list first evicts the nodes that need no notification.
     #[test]
-    fn nodes_that_know_nothing_are_forgotten_last() {
+    fn pending_nodes_are_evicted_last() {
         let mut all = FencedNodes::default();
         for node in 1..=FENCED_NODES_MAX as u64 {
             let state = match node {
@@ -296,12 +304,12 @@ mod tests {
                 3 => FenceState::Notified,
                 _ => FenceState::Pending,
             };
-            assert!(all.learn(fenced(node, 7, state)));
+            assert!(all.merge(fenced(node, 7, state)));
         }
-        assert!(!all.learn(fenced(98, 7, FenceState::Notified)));
+        assert!(!all.merge(fenced(98, 7, FenceState::Notified)));
         let has = |all: &FencedNodes, node| all.iter().any(|known| known.node == NodeId(node));
-        assert!(all.learn(fenced(99, 7, FenceState::Pending)) && !has(&all, 5));
-        assert!(all.learn(fenced(100, 7, FenceState::Pending)) && !has(&all, 3));
-        assert!(!all.learn(fenced(101, 7, FenceState::Pending)));
+        assert!(all.merge(fenced(99, 7, FenceState::Pending)) && !has(&all, 5));
+        assert!(all.merge(fenced(100, 7, FenceState::Pending)) && !has(&all, 3));
+        assert!(!all.merge(fenced(101, 7, FenceState::Pending)));
     }
 }

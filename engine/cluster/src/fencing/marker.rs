@@ -1,9 +1,10 @@
-//! Remembers that the group has gone on without this node.
+//! The marker file that records that this node is fenced.
 //!
-//! The node hears it once, and ends. If nobody who could repeat it is up at the next start, the nodes of a lost site would trade again by
-//! themselves, and the orders of one site would be lost. So a file in the journal folder keeps it. `cluster rejoin` sets that folder aside.
+//! A node is notified once, and exits. If no node of the new timeline were up at its next start,
+//! the nodes of a lost site would trade again, and the orders of one site would be lost. So a file
+//! in the journal directory records the fencing. `cluster rejoin` sets that directory aside.
 //!
-//! A node with this file starts only to tell the others of its site, which may not have heard it. Then it ends again.
+//! A node with this file starts only to notify the other nodes of its site. Then it exits again.
 
 use super::timeline::TimelineRank;
 use lockstep_journal::storage::{Storage, StorageError, replace_file};
@@ -12,7 +13,7 @@ use lockstep_raft::NodeId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt;
 
-/// The file in the journal folder.
+/// The file in the journal directory.
 pub const NAME: &str = "superseded";
 
 type Write = dyn Fn(&str) -> Result<(), StorageError> + Send;
@@ -22,7 +23,7 @@ pub struct Marker(Box<Write>);
 
 impl fmt::Debug for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Mark")
+        f.write_str("Marker")
     }
 }
 
@@ -34,25 +35,27 @@ impl Marker {
         }))
     }
 
-    /// Returns why the node ends, after that is on disk. `by`: the history that goes on.
+    /// Writes the marker, and returns the error with which the node exits. `by`: the timeline that
+    /// supersedes this node's.
     pub fn end(&self, node: NodeId, by: TimelineRank) -> Fatal {
         let what = format!(
-            "the group has gone on without node {node}: an operator has forced another node to go on alone. What only this node has is \
-             not lost: `lockstep cluster loss` lists it. Then `lockstep cluster rejoin` brings this machine back (docs/disaster.md, \"Site A \
-             is lost\"). Only if every node that went on is lost for good: remove the file `{NAME}` from the journal folder, on each node of this site"
+            "node {node} is fenced: an operator has force-promoted another node. Records that only this node has are not lost: \
+            `lockstep cluster loss` lists them. Then `lockstep cluster rejoin` brings this machine back (docs/disaster.md, \"Site A is \
+            lost\"). Only if every node of the new timeline is permanently lost: remove the file `{NAME}` from the journal directory, on \
+            each node of this site"
         );
         let TimelineRank {
             lineage,
             records_log2,
         } = by;
         if let Err(error) = (self.0)(&format!("{what}\n{lineage} {records_log2}\n")) {
-            tracing::error!(%error, "cluster: this cannot be written down: do not start this node before `lockstep cluster rejoin`");
+            tracing::error!(%error, "cluster: cannot write the fencing marker: do not start this node before `lockstep cluster rejoin`");
         }
         Fatal::new(ExitCode::Removed, what)
     }
 }
 
-/// Which history has gone on without this node, if it has heard of one.
+/// Returns the timeline that has fenced this node, if any.
 pub fn read<S: Storage>(journal: &S) -> Result<Option<TimelineRank>, Fatal> {
     let text = match journal.map(NAME) {
         Err(StorageError::NotFound { .. }) => return Ok(None),
@@ -66,7 +69,7 @@ pub fn read<S: Storage>(journal: &S) -> Result<Option<TimelineRank>, Fatal> {
             records_log2: numbers.next()?.parse().ok()?,
         })
     })();
-    // Without the numbers it can tell nobody.
+    // Without the rank, this node cannot notify its peers, so it exits immediately.
     let why = || Fatal::new(ExitCode::Removed, text.lines().next().unwrap_or(NAME));
     timeline_rank.map(Some).ok_or_else(why)
 }

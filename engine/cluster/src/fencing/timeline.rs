@@ -8,14 +8,15 @@ const TIME_SHIFT: u32 = 12;
 const TIME_MASK: u64 = (1 << 42) - 1;
 const NS_PER_MS: u64 = 1_000_000;
 
-/// How many times operators have forced a node to go on alone before this lineage, and with it. Its 10 bits come first in the number.
-/// Then come the time of the last one in ms (42 bits), and a random number (12 bits). So two promotions never begin the same lineage,
-/// also not those of two copies of one node.
+/// The number of forced promotions up to and including this timeline: the top 10 bits of its id.
+/// They are followed by the time of the last promotion in ms (42 bits) and a random number (12
+/// bits). So two promotions never start the same timeline, not even those of two copies of one
+/// node.
 pub fn generation(lineage: u64) -> u64 {
     lineage >> GENERATION_SHIFT
 }
 
-/// The lineage that begins when a node goes on alone.
+/// The id of the timeline that a forced promotion starts.
 pub fn next_timeline(before: u64, wall_ns: u64, random: u64) -> u64 {
     let generation = (generation(before) + 1).min(GENERATION_MAX);
     let time_ms = (wall_ns / NS_PER_MS) & TIME_MASK;
@@ -23,12 +24,13 @@ pub fn next_timeline(before: u64, wall_ns: u64, random: u64) -> u64 {
     generation << GENERATION_SHIFT | time_ms << TIME_SHIFT | random
 }
 
-/// One history of the group, as nodes with another one see it.
+/// What decides whether a timeline supersedes another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TimelineRank {
     pub lineage: u64,
-    /// How many records it has of its own, as the number of their binary digits. Both groups may trade when they meet. With the exact number, the
-    /// first two nodes that meet could come to another result than the next two a moment later, and all would end.
+    /// The bit length of its record count since the promotion. Both clusters may be trading when
+    /// they connect. With the exact count, two pairs of nodes could come to opposite results a
+    /// moment apart, and all nodes would exit.
     pub records_log2: u8,
 }
 
@@ -42,8 +44,8 @@ impl TimelineRank {
         }
     }
 
-    /// Whether the nodes of this history go on and those of the other one end, if they meet. The one with more promotions goes on, then the one in
-    /// which more was done, then the one that began earlier.
+    /// Whether this timeline fences the other one. The one with more promotions wins, then the one
+    /// with more records, then the one that began earlier.
     pub fn supersedes(&self, other: &Self) -> bool {
         let order = generation(self.lineage).cmp(&generation(other.lineage));
         let order = order.then(self.records_log2.cmp(&other.records_log2));
@@ -55,10 +57,12 @@ impl TimelineRank {
 mod tests {
     use super::*;
 
-    /// Stories: two standbys were promoted, each by another operator. Both traded for good, connected to each other. And: a node was promoted by mistake
-    /// for two seconds. Months later it got its power back, and the group that had traded since then ended, because the mistake was earlier.
+    /// Regression: two operators each promoted a standby, and both kept trading although they were
+    /// connected. Also: a node was promoted by mistake for two seconds. When its power returned
+    /// months later, it fenced the cluster that had traded since, because its promotion was
+    /// earlier.
     #[test]
-    fn of_two_promotions_the_one_that_has_done_more_goes_on() {
+    fn higher_rank_supersedes() {
         let at = |ms: u64, random, records| {
             TimelineRank::new(next_timeline(0, ms * NS_PER_MS, random), records)
         };

@@ -2,56 +2,60 @@
 
 use lockstep_raft::Health;
 
-/// In election timeouts, for a follower and for a leader: an engine that has work and makes no progress for so long hangs.
+/// In election timeouts, for a follower and for a leader: an engine that has work and makes no
+/// progress for this long has stalled.
 const ENGINE_STALL_TIMEOUTS: [u64; 2] = [2, 3];
-/// The same for an engine that makes progress, but stays behind that of a peer. Nodes never finish a long batch at the same time,
-/// and a handover disconnects all clients, so the leader has much longer.
+/// The same for an engine that makes progress, but stays behind that of a peer. Nodes never finish
+/// a long batch at the same time, and a leadership transfer disconnects all clients, so the
+/// leader's limit is much higher.
 const ENGINE_TRAILING_TIMEOUTS: [u64; 2] = [1, 30];
-/// In election timeouts: a follower's disk on which nothing has become durable for so long hangs.
+/// In election timeouts: a follower's disk on which nothing has become durable for this long has
+/// stalled.
 const DISK_STALL_TIMEOUTS: u64 = 3;
-/// But never less, because the journal of a healthy node may write late.
+/// The lower limit of that time, because the journal of a healthy node may defer writes.
 const DISK_STALL_NS_MIN: u64 = 300_000_000;
-/// A disk or an engine is blamed for no more than this between two looks. If more time passed, the node itself stood still, and the journal
-/// with it if they share a thread.
-const BLAMED_NS_MAX: u64 = 25_000_000;
-/// A follower's disk that has hung counts as good again only after this time without another stall, or leadership would go to
-/// and fro.
-const DISK_TRUST_NS: u64 = 10_000_000_000;
+/// At most this much of the time between two checks counts as a stall of the disk or the engine. If
+/// more time passed, the node itself was paused, and the journal with it if they share a thread.
+const STALL_STEP_NS_MAX: u64 = 25_000_000;
+/// A follower's disk is healthy again only after this time without another stall. Otherwise
+/// leadership would flap.
+const DISK_HOLD_DOWN_NS: u64 = 10_000_000_000;
 
-/// What a checkup looks at.
+/// The inputs of a health check.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
     pub now_ns: u64,
     /// Indices of batches.
     pub committed: u64,
     pub applied: u64,
-    /// The highest that any peer has reported.
+    /// The highest applied index that any peer has reported.
     pub applied_by_peer: u64,
     /// Changes while the engine works on a long batch.
     pub engine_progress: u64,
     /// Positions in the log.
     pub published: u64,
     pub durable: u64,
-    /// The disk has too little room for new orders.
+    /// The disk has too little free space for new orders.
     pub disk_is_full: bool,
-    /// The clock leapt, or differs from those of the others.
+    /// The clock has stepped, or is skewed from the peers' clocks.
     pub clock_is_wrong: bool,
     pub lacks_cluster_time: bool,
-    /// This node has not yet met all voters.
+    /// This node has not yet connected to all voters.
     pub is_bootstrapping: bool,
-    /// It does not have the whole log yet.
+    /// This node does not have the whole log yet.
     pub is_catching_up: bool,
-    /// It leads. A leader is judged more mildly than a follower: its disk may hang for a third longer, and is trusted again in
-    /// half the time. So when the disks of all nodes hang and recover together, no follower ever looks better, and the leader
-    /// stays.
+    /// This node is the leader. Its limits are more lenient than a follower's: its disk may stall
+    /// for a third longer, and is healthy again in half the time. So when the disks of all nodes
+    /// stall and recover together, no follower is ever healthier, and the leader stays.
     pub leads: bool,
 }
 
-/// See the module.
+/// Derives a node's [`Health`] from periodic samples.
 #[derive(Debug)]
 pub struct HealthCheck {
     period_ns: u64,
-    /// What a peer had applied at the begin of this period. The engine has to reach it until the next one.
+    /// The index that a peer had applied at the beginning of this period. The engine must reach it
+    /// within the period.
     target: u64,
     since_ns: u64,
     /// Consecutive periods in which it did not.
@@ -67,7 +71,7 @@ pub struct HealthCheck {
 }
 
 impl HealthCheck {
-    /// `election_timeout_ns`: how long the group is ready to wait for a leader.
+    /// The stall limits are multiples of `election_timeout_ns`.
     pub fn new(election_timeout_ns: u64, now_ns: u64) -> Self {
         Self {
             period_ns: election_timeout_ns,
@@ -83,14 +87,14 @@ impl HealthCheck {
         }
     }
 
-    /// Whether the engine hangs or is slower than a peer's. Being behind the commit index is not enough: every node has to apply a
+    /// Whether the engine has stalled or is slower than a peer's. Being behind the commit index is not enough: every node has to apply a
     /// long batch, so another leader would not help.
     fn engine_lags(&mut self, sample: &Sample, passed_ns: u64) -> bool {
         let engine = (sample.applied, sample.engine_progress);
         if std::mem::replace(&mut self.engine, engine) == engine
             && sample.applied < sample.committed
         {
-            self.engine_stalled_ns += passed_ns.min(BLAMED_NS_MAX);
+            self.engine_stalled_ns += passed_ns.min(STALL_STEP_NS_MAX);
         } else {
             self.engine_stalled_ns = 0;
         }
@@ -115,20 +119,20 @@ impl HealthCheck {
         self.durable = sample.durable;
         self.waited_ns = match self.waited_ns {
             _ if sample.durable >= sample.published => None,
-            Some(waited_ns) if !has_moved => Some(waited_ns + passed_ns.min(BLAMED_NS_MAX)),
+            Some(waited_ns) if !has_moved => Some(waited_ns + passed_ns.min(STALL_STEP_NS_MAX)),
             _ => Some(0),
         };
         let stall_ns = (DISK_STALL_TIMEOUTS * self.period_ns).max(DISK_STALL_NS_MIN);
-        let (stall_ns, trust_ns) = match sample.leads {
-            true => (stall_ns + stall_ns / 3, DISK_TRUST_NS / 2),
-            false => (stall_ns, DISK_TRUST_NS),
+        let (stall_ns, hold_down_ns) = match sample.leads {
+            true => (stall_ns + stall_ns / 3, DISK_HOLD_DOWN_NS / 2),
+            false => (stall_ns, DISK_HOLD_DOWN_NS),
         };
         if self.waited_ns.is_some_and(|waited_ns| waited_ns > stall_ns) {
             self.stalled_ns = Some(sample.now_ns);
         }
-        // What was forgiven stays so when this node stops leading.
+        // A stall that has expired stays expired when this node steps down.
         self.stalled_ns
-            .take_if(|at| sample.now_ns.saturating_sub(*at) >= trust_ns);
+            .take_if(|at| sample.now_ns.saturating_sub(*at) >= hold_down_ns);
         Health {
             engine_lags: self.engine_lags(sample, passed_ns),
             disk_fails: sample.disk_is_full || self.stalled_ns.is_some(),
@@ -166,16 +170,16 @@ mod tests {
             health_check.check(&sample).engine_lags
         };
         assert!(!lags(100, 50, 0));
-        assert!(!lags(199, 90, 10), "it has time until the next look");
+        assert!(!lags(199, 90, 10), "it has time until the period ends");
         assert!(lags(200, 90, 49));
         assert!(lags(299, 90, 90));
         assert!(!lags(300, 95, 90));
     }
 
-    /// Story: all nodes applied a large auction. The leader found its engine behind the commit index, and handed over to a node that
-    /// was busy with the same batch.
+    /// Regression: all nodes applied a large auction. The leader's engine was behind the commit
+    /// index, so it transferred leadership to a node that was busy with the same batch.
     #[test]
-    fn a_long_batch_is_no_lag_while_it_makes_progress_and_no_peer_is_far_ahead() {
+    fn long_batch_with_progress_is_not_lag() {
         // When the engine is first found to lag, if it stops at `hangs_ms` and a peer completes the batch at `peer_ms`.
         let lags_at = |leads, hangs_ms: u64, peer_ms| {
             let mut health_check = HealthCheck::new(100 * MS, 0);
@@ -196,13 +200,14 @@ mod tests {
         assert_eq!(both(u64::MAX, 5_000), [Some(5_100), Some(8_000)]);
     }
 
-    /// S13: the leader's disk hung while its heartbeats went on, and confirmations hung with it.
+    /// A known failure: the leader's disk hangs while its heartbeats continue, and acknowledgements
+    /// stall.
     #[test]
-    fn a_disk_that_hangs_is_found_and_not_trusted_at_once_afterwards() {
+    fn disk_stall_is_detected_and_held_down() {
         let mut health_check = HealthCheck::new(100 * MS, 0);
         let mut last = Sample::default();
         let mut fails = |ms, published, durable| {
-            // It looks every millisecond.
+            // The check runs every millisecond.
             for between in last.now_ns / MS + 1..ms {
                 last.now_ns = between * MS;
                 health_check.check(&last);
@@ -223,10 +228,10 @@ mod tests {
         assert!(!fails(90_000, 192, 128), "an idle disk has not hung");
     }
 
-    /// Story: one thread ran the whole node, and the engine needed a second to open the day. The journal could not write in this
-    /// time, and the node blamed the disk.
+    /// Regression: one thread ran the whole node, and the engine needed a second to open the day.
+    /// The journal could not write during this time, and the node reported a disk stall.
     #[test]
-    fn a_disk_is_not_blamed_while_the_node_itself_stands_still() {
+    fn node_pause_is_not_a_disk_stall() {
         let mut health_check = HealthCheck::new(100 * MS, 0);
         for ms in [1_000, 1_001, 2_300, 2_301, 3_600] {
             let sample = Sample {
@@ -238,10 +243,11 @@ mod tests {
         }
     }
 
-    /// Story: the disks of all nodes hung at the same time. The leader noticed it first and handed over to a node whose disk
-    /// hung as well. Ten seconds later the old leader's disk counted as good first, and leadership went back.
+    /// Regression: the disks of all nodes hung at the same time. The leader detected it first and
+    /// transferred leadership to a node whose disk hung too. Ten seconds later the old leader's
+    /// disk was healthy first, and leadership went back.
     #[test]
-    fn when_all_disks_hang_no_follower_looks_better_than_the_leader() {
+    fn leader_stays_when_all_disks_stall() {
         // When each disk begins to hang and recovers, in ms after the first one. Node 0 leads.
         for late_ms in [[0, 20, 50], [50, 20, 0]] {
             let mut health_checks = [(); 3].map(|()| HealthCheck::new(100 * MS, 0));

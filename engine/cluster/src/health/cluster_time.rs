@@ -13,7 +13,8 @@ use lockstep_runtime::clock::{
 use lockstep_runtime::platform::Platform;
 use std::sync::Arc;
 
-/// Reports of a peer that count. One that was late shows less than its clock had on arrival, so the highest is the best.
+/// The number of a peer's reports that are kept. Network delay makes a clock seem behind, so the
+/// highest sample is the best.
 const SAMPLES: usize = 8;
 /// An operator must confirm a promotion that moves venue time further forward by an unverified clock.
 const STEP_NS_MAX: i64 = 300_000_000_000;
@@ -23,12 +24,13 @@ const STEP_NS_MAX: i64 = 300_000_000_000;
 pub struct TimeStep {
     /// From the last batch of the log to this node's time.
     pub step_ns: i64,
-    /// How far the host's clock is ahead of cluster time. `None`: the node has no cluster time, and would use the host's clock.
+    /// How far the host's clock is ahead of cluster time. `None`: the node has no cluster time, and
+    /// would use the host clock.
     pub skew_ns: Option<i64>,
 }
 
 impl TimeStep {
-    /// Returns the limit that the step exceeds, if only the host's clock vouches for it.
+    /// Returns the limit that the step exceeds, if it is based on the host's clock only.
     pub fn exceeded_limit_ns(&self) -> Option<i64> {
         let limit_ns = self
             .step_ns
@@ -62,15 +64,15 @@ impl PeerClock {
     }
 }
 
-/// See the module.
+/// Maintains this node's cluster time from the clock reports of its peers.
 #[derive(Debug)]
 pub struct ClusterTime {
     clock: Arc<SteadyClock>,
     /// The operator has confirmed the host's clock, however far it is from the log's last batch.
     accept_clock: bool,
     peers: Vec<PeerClock>,
-    /// The verdict that the host's clock is skewed. It holds from the start until a quorum clears it, so neither a restart nor the
-    /// loss of a peer does.
+    /// Whether the host's clock is suspected of skew. This holds from start-up until a quorum
+    /// clears it, so neither a restart nor the loss of a peer clears it.
     is_suspect: bool,
     /// The host's clock is too far from cluster time to be used.
     is_ignored: bool,
@@ -104,12 +106,12 @@ impl ClusterTime {
         }
     }
 
-    /// The peer's connection has ended, or is a new one.
-    pub(crate) fn forget(&mut self, node: NodeId) {
+    /// Discards the samples of a peer whose connection has ended or was replaced.
+    pub(crate) fn reset_peer(&mut self, node: NodeId) {
         self.peers.retain(|peer| peer.node != node);
     }
 
-    /// `sequences`: this node's sequencer runs, so its time must make no step.
+    /// `sequences`: this node's sequencer runs, so its time must not step.
     pub(crate) fn handle_report(&mut self, node: NodeId, report: ClockReport, sequences: bool) {
         let ahead_ns = difference(report.host_ns, self.clock.host_ns());
         let skew_ns = report
@@ -133,14 +135,15 @@ impl ClusterTime {
         }
     }
 
-    /// Establishes cluster time if it can, and judges the host's clock. Call it only after a quorum has answered since the start, so
-    /// that a peer's cluster time comes first. `log_ns`: the time of the last batch.
+    /// Establishes cluster time if possible, and checks the host's clock for skew. Call it only
+    /// after a quorum has responded since start-up, so that a peer's cluster time takes precedence.
+    /// `log_ns`: the time of the last batch.
     pub(crate) fn check(&mut self, node: NodeId, voters: &[NodeId], leads: bool, log_ns: u64) {
         let count = |is_so: &dyn Fn(&PeerClock) -> bool| {
             let voting = self.peers.iter().filter(|peer| voters.contains(&peer.node));
             voting.filter(|peer| is_so(peer)).count()
         };
-        // With so many peers this node is a quorum. One without a vote never vouches for itself alone.
+        // With this many peers, this node forms a quorum. A node without a vote needs at least one.
         let needed = (voters.len() / 2).max(usize::from(!voters.contains(&node)));
         if !self.is_known()
             && voters.contains(&node)
@@ -157,7 +160,8 @@ impl ClusterTime {
             self.clock.set_host_suspect(is_suspect);
         }
         self.check_skew();
-        // If a quorum of host clocks has left cluster time, it follows them, but never by a step.
+        // If a quorum of host clocks has drifted from cluster time, cluster time slews towards
+        // them. It never steps.
         if leads && (have_hosts_agreed || !self.is_skewed()) {
             self.clock.slew_to_host();
         }

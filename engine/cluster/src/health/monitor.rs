@@ -20,68 +20,70 @@ use lockstep_runtime::platform::SharedPlatform;
 use std::sync::Arc;
 
 const MS: u64 = 1_000_000;
-/// Between two looks.
+/// The interval between health checks.
 const CHECK_NS: u64 = MS;
-/// Between two digests to the same node, unless nothing was applied for longer.
+/// The minimum interval between two digests to the same peer.
 const DIGEST_NS: u64 = 10 * MS;
-/// For this time after a change of the leader, digests are told as soon as batches are applied: the new leader serves nobody
-/// until a majority has its state.
+/// For this time after a leader change, digests are sent as soon as batches are applied: the new
+/// leader serves no clients until a quorum has confirmed its state.
 const NEW_TERM_NS: u64 = 100 * MS;
-/// Between two notices where the log ends and what time it is.
+/// The interval between reports of the log position and the clocks.
 const POSITION_NS: u64 = 100 * MS;
-/// So long an only voter waits at its start for a standby that says how far it was.
-const STANDBYS_NS_MAX: u64 = 1_000 * MS;
-/// A group without a leader for longer may need an operator …
+/// How long a sole voter waits at start-up for a standby to store its incarnation.
+const STANDBY_WAIT_NS_MAX: u64 = 1_000 * MS;
+/// A cluster without a leader for longer may need an operator.
 const LEADERLESS_NS: u64 = 3_000 * MS;
-/// … who is told so in these intervals.
+/// The interval between warnings that there is no leader.
 const WARNING_PERIOD_NS: u64 = 30_000 * MS;
 
-/// See the module.
+/// Runs the health check, and exchanges reports with the peers.
 #[derive(Debug)]
 pub struct HealthMonitor {
     node: NodeId,
     pub peer_reports: PeerReports,
     pub time: ClusterTime,
     health_check: HealthCheck,
-    trail: Arc<DigestHistory>,
+    digests: Arc<DigestHistory>,
     pub status: Arc<Status>,
     platform: SharedPlatform,
     checked_ns: u64,
     digest_sent_ns: u64,
-    /// The last batch whose digest was told.
+    /// The last batch whose digest was sent.
     digest_sent_index: u64,
     position_sent_ns: u64,
-    /// The random number of this start, and whether a majority has stored it.
+    /// The id of this incarnation, and whether a quorum has stored it.
     start: u64,
-    is_start_known: bool,
+    is_start_stored: bool,
     begun_ns: u64,
-    /// The newest term with a leader, and since when this node knows it.
+    /// The newest term with a leader, and when this node first saw that leader.
     term: u64,
     term_ns: u64,
     verdict: Verdict,
-    /// When this node last knew a leader.
+    /// When this node last had a leader.
     led_ns: u64,
     warn_ns: u64,
-    /// This node waits before a record which most others have applied, perhaps without it. Then: where the log of one of these ended after that.
+    /// Set while this node is held before a record that a quorum has applied or skipped: the last
+    /// index of one of those peers.
     held_end: Option<u64>,
-    /// As they were at the last look.
+    /// The voters at the last check.
     voters: Vec<NodeId>,
-    /// What a promotion of this node would lose depends on it.
+    /// The most advanced log that a peer has reported. The loss of a promotion is measured against
+    /// it.
     pub furthest: Option<LogReport>,
-    /// When another voter has last told where its log ends.
+    /// When another voter last reported its log position.
     pub voter_report_ns: Option<u64>,
 }
 
-/// What a watch is made of.
+/// The inputs of [`HealthMonitor::new`].
 #[derive(Debug)]
 pub struct MonitorParts {
     pub node: NodeId,
     pub peer_reports: Vec<NodeId>,
-    /// The random number of this start.
+    /// The id of this incarnation.
     pub start: u64,
     pub election_timeout_ns: u64,
     pub time: ClusterTime,
-    pub trail: Arc<DigestHistory>,
+    pub digests: Arc<DigestHistory>,
     pub status: Arc<Status>,
     pub platform: SharedPlatform,
 }
@@ -93,7 +95,7 @@ impl HealthMonitor {
             peer_reports: PeerReports::new(parts.peer_reports.into_iter()),
             time: parts.time,
             health_check: HealthCheck::new(parts.election_timeout_ns, now.monotonic_ns),
-            trail: parts.trail,
+            digests: parts.digests,
             status: parts.status,
             platform: parts.platform,
             checked_ns: 0,
@@ -101,7 +103,7 @@ impl HealthMonitor {
             digest_sent_index: 0,
             position_sent_ns: 0,
             start: parts.start,
-            is_start_known: false,
+            is_start_stored: false,
             begun_ns: now.monotonic_ns,
             term: 0,
             term_ns: 0,
@@ -115,13 +117,13 @@ impl HealthMonitor {
         }
     }
 
-    /// What a member has said, or that its connection is another one now.
+    /// Handles a peer's report, or a change of its connection.
     pub fn handle(&mut self, reported: &PeerEvent) {
         match *reported {
             PeerEvent::Connection(node) => {
-                self.peer_reports.forget(node);
-                self.time.forget(node);
-                // It hears at once where this node is.
+                self.peer_reports.reset_peer(node);
+                self.time.reset_peer(node);
+                // Send this node's reports to the peer immediately.
                 (self.digest_sent_index, self.position_sent_ns) = (0, 0);
             }
             PeerEvent::Control(from, ControlMessage::LogReport(position)) => {
@@ -141,21 +143,22 @@ impl HealthMonitor {
             }
             PeerEvent::Control(from, ControlMessage::State(state)) => {
                 self.peer_reports.handle_state(from, state);
-                // A new leader waits for it.
+                // Check immediately, because a new leader waits for this digest.
                 self.checked_ns = 0;
             }
             PeerEvent::Control(from, ControlMessage::Unreached(nodes)) => {
                 self.peer_reports.handle_unreached(from, nodes)
             }
-            PeerEvent::Control(from, ControlMessage::Copied(copied)) => {
-                self.peer_reports.handle_copied(from, copied)
+            PeerEvent::Control(from, ControlMessage::SyncProgress(copied)) => {
+                self.peer_reports.handle_sync_progress(from, copied)
             }
             PeerEvent::Control(..) | PeerEvent::FenceAcknowledged(_) => {}
         }
     }
 
-    /// The others may have left the record out before which this node waits, at an operator's word. That word is in a later batch, which each of
-    /// them had before it applied anything. So this node first gets all that one of them has now.
+    /// An operator may have made the peers skip the record before which this node is held. That
+    /// command is in a later batch, which each of them had before it applied anything. So this node
+    /// first commits the whole current log of one of them.
     fn check_held(&mut self, from: NodeId, position: &LogReport) {
         if self.held_end.is_none()
             && let Some(held) = self.status.held_index()
@@ -166,35 +169,41 @@ impl HealthMonitor {
         }
     }
 
-    /// Whether an older state of this node's disk would be noticed from now on. Until then it neither votes nor counts.
-    pub fn is_start_known(&mut self, now: Now, members: &Membership) -> bool {
-        if self.is_start_known {
+    /// Whether peers have stored this incarnation, and would detect a rollback of this node's disk.
+    /// Until then it neither votes nor counts towards a quorum.
+    pub fn is_start_stored(&mut self, now: Now, members: &Membership) -> bool {
+        if self.is_start_stored {
             return true;
         }
         let voters = members.voters.as_slice();
-        self.is_start_known = match voters == [self.node] && members.nodes().len() > 1 {
-            // Nobody else votes, but a standby knows how far this node was. If all of them are away, it goes on without them.
+        self.is_start_stored = match voters == [self.node] && members.nodes().len() > 1 {
+            // There is no other voter, but a standby can detect a rollback. If none responds in
+            // time, this node continues without them.
             true => {
                 let waited_ns = now.monotonic_ns.saturating_sub(self.begun_ns);
-                self.peer_reports.any_knows_start(self.start) || waited_ns > STANDBYS_NS_MAX
+                self.peer_reports.is_start_stored_by_any(self.start)
+                    || waited_ns > STANDBY_WAIT_NS_MAX
             }
-            false => self.peer_reports.know_start(voters, self.start),
+            false => self
+                .peer_reports
+                .is_start_stored_by_quorum(voters, self.start),
         };
-        self.is_start_known
+        self.is_start_stored
     }
 
-    /// The others hear at once what this node has stored of them.
+    /// Sends the next reports immediately, so that peers learn that their incarnations are stored.
     pub fn report_soon(&mut self) {
         self.position_sent_ns = 0;
     }
 
-    /// Whether it is time to look again.
+    /// Whether the next health check is due.
     pub fn is_due(&self, now: Now) -> bool {
         now.monotonic_ns.saturating_sub(self.checked_ns) >= CHECK_NS
     }
 
-    /// Judges state and health. `is_bootstrapping`: this node has not met all voters. `is_joining`: because it has no place in the group
-    /// yet. `is_refused`: other nodes do not talk to it.
+    /// Checks for divergence and updates the node's health. `is_bootstrapping`: this node has not
+    /// connected to all voters. `is_joining`: that is because it is not a member yet. `is_refused`:
+    /// peers refuse its handshake.
     pub fn check(
         &mut self,
         now: Now,
@@ -211,7 +220,7 @@ impl HealthMonitor {
             self.voters = voters.to_vec();
         }
         self.warn_if_leaderless(now, log, is_bootstrapping, is_refused);
-        self.peer_reports.compare(&self.trail, applied);
+        self.peer_reports.compare(&self.digests, applied);
         let confirmed = self.peer_reports.confirmed_index(voters, applied);
         self.status.set_confirmed_index(confirmed);
         if self
@@ -222,10 +231,11 @@ impl HealthMonitor {
         }
         self.check_divergence(voters)?;
         let (published, durable) = log.positions();
-        let is_start_known = self.is_start_known(now, log.raft.membership());
-        if is_start_known {
+        let is_start_stored = self.is_start_stored(now, log.raft.membership());
+        if is_start_stored {
             let (leads, log_ns) = (log.raft.is_leader(), log.last_tail().timestamp);
-            // In a site switch, the new voters may not know of their votes yet. Then only the old ones can establish cluster time.
+            // In a site switch, the new voters may not have applied the change yet. Then only the
+            // old ones can establish cluster time.
             let leaving = log.raft.membership().leaving_voters;
             let is_leaving = leaving.contains(self.node) && !voters.contains(&self.node);
             let quorum_of = if is_leaving {
@@ -244,12 +254,13 @@ impl HealthMonitor {
             published,
             durable,
             disk_is_full: self.status.is_disk_full(),
-            // Until its start is known, the node counts for nothing anyway.
-            clock_is_wrong: is_start_known && self.time.is_skewed(),
-            // A restricted node can win a unanimous election although no peer has stored its start.
-            lacks_cluster_time: (is_start_known || log.raft.is_recovering())
+            // Until its incarnation is stored, the node does not count towards a quorum anyway.
+            clock_is_wrong: is_start_stored && self.time.is_skewed(),
+            // A restricted node can win a unanimous election although no peer has stored its
+            // incarnation.
+            lacks_cluster_time: (is_start_stored || log.raft.is_recovering())
                 && !self.time.is_known(),
-            is_bootstrapping: !is_joining && (is_bootstrapping || !is_start_known),
+            is_bootstrapping: !is_joining && (is_bootstrapping || !is_start_stored),
             is_catching_up: is_joining,
             leads: log.raft.is_leader(),
         });
@@ -266,19 +277,19 @@ impl HealthMonitor {
         if verdict != self.verdict {
             self.verdict = verdict;
             let must_be_silent = matches!(verdict, Verdict::Undecided | Verdict::InMinority);
-            // Before anything else: an answer that was wrong cannot be taken back.
+            // This comes first, because a wrong response to a client cannot be retracted.
             self.status.set_silent(must_be_silent);
             self.log_verdict();
         }
-        // The report names the batch, so it waits for the search.
+        // The error names the batch, so it waits for the binary search.
         if verdict != Verdict::InMinority || self.peer_reports.is_searching() {
             return Ok(());
         }
         let (same, other) = self.peer_reports.diverged().unwrap_or_default();
         let what = format!(
-            "the state of node {} differs from that of a majority of the group: it was the same after batch {same}, and \
-             another one after batch {other}. This node has stopped before it could answer anybody. Keep its journal, and \
-             report this; a start applies the log again (docs/cluster.md, \"A node has diverged\")",
+            "the state of node {} has diverged from that of a quorum: it was the same after batch {same}, and different after batch \
+            {other}. This node has stopped before responding to any client. Keep its journal, and report this; a restart replays the \
+            log (docs/cluster.md, \"A node has diverged\")",
             self.node
         );
         Err(Fatal::new(ExitCode::Diverged, what))
@@ -292,23 +303,23 @@ impl HealthMonitor {
             Verdict::InMajority => tracing::error!(
                 same,
                 other,
-                "cluster: another node has a state that differs from the majority's after batch `other`; it halts"
+                "cluster: a peer's state has diverged from the quorum's after batch `other`; it halts"
             ),
             Verdict::Undecided => tracing::error!(
                 same,
                 other,
-                "cluster: two nodes have different states after batch `other`, and a third one must say who is right; \
-                 until then clients get no answer. Start the other nodes"
+                "cluster: two nodes have different states after batch `other`, and a third one must break the tie; until then \
+                clients get no response. Start the other nodes"
             ),
             Verdict::InMinority => tracing::error!(
                 same,
                 other,
-                "cluster: this node's state differs from the majority's; it halts"
+                "cluster: this node's state has diverged from the quorum's; it halts"
             ),
         }
     }
 
-    /// Tells the others what is due. `journals`: what this node has on stable storage of them.
+    /// Sends the reports that are due. `journals`: what this node's hard state has about its peers.
     pub fn send_reports(
         &mut self,
         now: Now,
@@ -323,7 +334,7 @@ impl HealthMonitor {
             let members = log.raft.membership();
             if !members.is_voter(self.node) {
                 let mut unreached = NodeIds::default();
-                // Standbys may get their votes together.
+                // Standbys may become voters together.
                 let voters = members.voters.iter().chain(members.standbys.iter());
                 let voters = voters.filter(|node| *node != self.node);
                 let voters = voters.filter(|voter| journals.get(voter.0).is_none());
@@ -337,7 +348,7 @@ impl HealthMonitor {
                 let acknowledged = ControlMessage::Acknowledged(Acknowledged { term, index });
                 peers.send_control(to, |_| Some(acknowledged));
             }
-            // Before the place, which may make the receiver's start known.
+            // The clock precedes the log report, which may confirm the receiver's incarnation.
             let clock = ControlMessage::Clock(self.time.report(log.raft.is_leader()));
             peers.send_control(to, |_| Some(clock));
             let position = self.position(log);
@@ -361,15 +372,15 @@ impl HealthMonitor {
             false => DIGEST_NS,
         };
         let is_early = now_ns.saturating_sub(self.digest_sent_ns) < period_ns;
-        if is_early || self.trail.get(applied).is_none() {
+        if is_early || self.digests.get(applied).is_none() {
             return;
         }
         (self.digest_sent_ns, self.digest_sent_index) = (now_ns, applied);
-        let (peer_reports, trail) = (&mut self.peer_reports, &self.trail);
-        peers.send_control(to, |node| peer_reports.state_for(node, trail, applied));
+        let (peer_reports, digests) = (&mut self.peer_reports, &self.digests);
+        peers.send_control(to, |node| peer_reports.state_for(node, digests, applied));
     }
 
-    /// Says why no node leads, and what to do about it.
+    /// Logs why there is no leader, and the remedy.
     fn warn_if_leaderless(
         &mut self,
         now: Now,
@@ -392,11 +403,11 @@ impl HealthMonitor {
                 .iter()
                 .any(|o| o.node == node && o.position.is_some())
         };
-        let away = voters
+        let missing = voters
             .iter()
             .filter(|node| *node != self.node && !reported(*node));
-        let away: Vec<_> = away.map(|node| node.to_string()).collect();
-        let (away, reached) = (away.join(", "), voters.len() - away.len());
+        let missing: Vec<_> = missing.map(|node| node.to_string()).collect();
+        let (missing, reached) = (missing.join(", "), voters.len() - missing.len());
         let own = self.position(log);
         let positions = self
             .peer_reports
@@ -407,31 +418,29 @@ impl HealthMonitor {
         let leader = self.peer_reports.leader(log.raft.term().0);
         if is_refused {
             tracing::warn!(
-                "cluster: this node has no part in its group, because other nodes refuse it; the lines before say why. The group \
-                 may be well without it"
+                "cluster: peers refuse this node; earlier log lines have the reason. The cluster may be healthy without it"
             );
-        } else if let Some((told_by, leader)) = leader {
+        } else if let Some((reported_by, leader)) = leader {
             tracing::warn!(
                 leader,
-                %told_by,
-                "cluster: another node leads, and this one does not reach it: look at the network between them"
+                %reported_by,
+                "cluster: another node leads, and this one does not reach it: check the network between them"
             );
         } else if log.raft.health().lacks_cluster_time && own.restriction.is_none() {
             tracing::error!(
                 "cluster: this node cannot lead, because no peer has cluster time and {}",
                 self.time.why_unknown(own.timestamp)
             );
-        } else if !away.is_empty() && any_is(Restriction::TruncatedTail) {
+        } else if !missing.is_empty() && any_is(Restriction::TruncatedTail) {
             tracing::error!(
-                away,
+                missing,
                 "cluster: no leader: a node truncated its log tail at its start, and votes only when all voters are present. Start \
                  the missing voters. If one never returns, see `lockstep cluster status`"
             );
-        } else if is_bootstrapping && !away.is_empty() {
+        } else if is_bootstrapping && !missing.is_empty() {
             tracing::warn!(
-                away,
-                "cluster: no node leads yet: at a group's first start each node must meet each other one once; start those that \
-                 are away"
+                missing,
+                "cluster: no node leads yet: to bootstrap a cluster, each node must connect to every other one once; start the missing nodes"
             );
         } else if positions
             .iter()
@@ -442,16 +451,15 @@ impl HealthMonitor {
                 .map(|(node, position)| end_text(*node, position))
                 .collect();
             tracing::error!(
-                "cluster: too many nodes may have forgotten what they confirmed, so the group stands still. {}. If a node that has \
-                 forgotten nothing can be started, start it. Otherwise `lockstep cluster recover --accept-loss unknown` goes on with the \
-                 longest of these logs",
+                "cluster: possible data loss prevents an election. {}. If a node without data loss can be started, start it. Otherwise \
+                `lockstep cluster recover --accept-loss unknown` continues with the longest of these logs",
                 ends.join("; ")
             );
         } else {
             tracing::warn!(
                 reached,
                 voters = voters.len(),
-                away,
+                missing,
                 "cluster: no node leads"
             );
         }
@@ -490,19 +498,19 @@ fn log_health(before: Health, now: Health) {
     for (_, is_so, what) in all.iter().filter(|(before, now, _)| before != now) {
         match is_so {
             true => tracing::warn!("cluster: {what}: this node should not lead"),
-            false => tracing::info!("cluster: no longer: {what}"),
+            false => tracing::info!("cluster: resolved: {what}"),
         }
     }
 }
 
 fn end_text(node: NodeId, position: &LogReport) -> String {
     let time = Timestamp::from_nanosecond(i128::from(position.timestamp)).unwrap_or_default();
-    let forgot = match position.restriction.is_some() {
-        true => " (may have forgotten more)",
+    let loss = match position.restriction.is_some() {
+        true => " (possible data loss)",
         false => "",
     };
     format!(
-        "node {node} ends with record {} of {time:.3}{forgot}",
+        "node {node} ends with record {} of {time:.3}{loss}",
         position.sequence
     )
 }

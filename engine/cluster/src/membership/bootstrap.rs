@@ -7,15 +7,15 @@ use lockstep_journal::storage::Storage;
 use lockstep_raft::{Membership, NodeId};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
-/// In the data folder of a node that `cluster rejoin` has prepared: the number that it had.
+/// The file in the data directory in which `cluster rejoin` records the node's previous id.
 pub const REJOINED_NAME: &str = "rejoined";
 
-/// What the configuration says of a new group.
+/// The membership of a new cluster, from the configuration.
 pub fn configured_membership(config: &Config) -> Membership {
     let members = config.cluster.nodes.iter();
     let members: Vec<_> = members.map(|member| NodeId(member.node)).collect();
     let Some(membership) = Membership::with_voters(&members) else {
-        unreachable!("the configuration was checked");
+        unreachable!("the configuration was validated");
     };
     membership.with_policy(match config.acknowledge.policy {
         AcknowledgementPolicy::Durable => lockstep_raft::AcknowledgePolicy::Durable,
@@ -23,8 +23,9 @@ pub fn configured_membership(config: &Config) -> Membership {
     })
 }
 
-/// Refuses to start a member of a group without its group. It may lack acknowledged orders, and the others may go on without it.
-pub fn refuse_to_run_alone<S: Storage>(data: &S) -> Result<(), Fatal> {
+/// Refuses to start a cluster's journal as a single node. It may be missing acknowledged orders,
+/// and its peers may continue without it.
+pub fn refuse_single_node_start<S: Storage>(data: &S) -> Result<(), Fatal> {
     // Recovery reports what cannot be read.
     let read = || {
         let journal = data.open_folder(JOURNAL_DIRECTORY).ok()?;
@@ -35,8 +36,8 @@ pub fn refuse_to_run_alone<S: Storage>(data: &S) -> Result<(), Fatal> {
     match read().filter(|group| group.voters.len() > 1) {
         Some(group) => {
             let what = format!(
-                "this journal belongs to a group with the nodes {:?}. Alone it may lack acknowledged orders: put the section \
-                 `[cluster]` back into the configuration",
+                "this journal belongs to a cluster with the nodes {:?}. As a single node it may be missing acknowledged orders: restore the \
+                section `[cluster]` in the configuration",
                 group.voters
             );
             Err(Fatal::new(ExitCode::Configuration, what))
@@ -45,24 +46,24 @@ pub fn refuse_to_run_alone<S: Storage>(data: &S) -> Result<(), Fatal> {
     }
 }
 
-/// The number that this machine had before `cluster rejoin`.
+/// The id that this machine had before `cluster rejoin`.
 #[expect(
     clippy::disallowed_methods,
     reason = "`cluster rejoin` writes this marker while the node is stopped"
 )]
 pub fn previous_node_id(config: &Config) -> Option<NodeId> {
     let old = std::fs::read_to_string(config.data.directory.join(REJOINED_NAME)).ok()?;
-    // Whatever it says, the machine was a node of a lost site.
+    // Whatever the file contains, the machine was a node of a lost site.
     Some(NodeId(old.trim().parse().unwrap_or_default()))
 }
 
-/// Refuses to fill the empty journal of a node that still has the number of a lost site.
+/// Refuses a state sync for a node that still has its id from a lost site.
 pub fn refuse_previous_node_id(config: &Config) -> Result<(), Fatal> {
     may_bootstrap(config, previous_node_id(config), false).map(drop)
 }
 
-/// Whether this node may begin a new group. One of a lost site may only join the group that has gone on, and under a new number:
-/// otherwise the nodes of that site would begin a second, empty venue.
+/// Whether this node may bootstrap a new cluster. A node of a lost site may only join the promoted
+/// cluster, under a new id: otherwise the nodes of that site would start a second, empty venue.
 pub fn may_bootstrap(
     config: &Config,
     was: Option<NodeId>,
@@ -74,8 +75,8 @@ pub fn may_bootstrap(
         Some(was) if was.0 != node || knows_membership => Ok(false),
         Some(_) => {
             let what = format!(
-                "cluster.node = {node}: this machine comes from a site that was lost, and needs a new number. `lockstep cluster add` on \
-                 the leader of the group names it (docs/disaster.md)"
+                "cluster.node = {node}: this machine comes from a site that was lost, and needs a new id. `lockstep cluster add` on the \
+                leader proposes one (docs/disaster.md)"
             );
             Err(Fatal::new(ExitCode::Configuration, what))
         }

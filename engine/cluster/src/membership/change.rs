@@ -1,7 +1,8 @@
-//! Brings a new node into the group while it trades, as a further one or in the place of another; or takes one out.
+//! Adds, replaces and removes nodes while the cluster trades.
 //!
-//! The new node is a learner first, and gets the whole log. When it has that, it becomes a voter. The operator's command
-//! takes one step each time, until this is done. So it can be repeated, also after a change of the leader.
+//! A new node joins as a learner, and becomes a voter when it has caught up. Each admin request
+//! takes one step, until the change is done. So the command can be repeated, even after a leader
+//! change.
 //!
 //! **Invariant:** a request changes the membership only for a node that it names, so a repeated request never adds a second node.
 
@@ -15,32 +16,32 @@ use lockstep_raft::{
 /// Which node joins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct JoinRequest {
-    /// The node whose place it takes; `None`: the group grows.
+    /// The node to replace; `None`: the cluster grows.
     pub old: Option<NodeId>,
     /// `None`: only propose an id, and change nothing.
     pub new: Option<NodeId>,
-    /// It stays without a vote.
+    /// The node joins as a standby, and gets no vote.
     pub is_standby: bool,
 }
 
-/// How far the new node is.
+/// The progress of a membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChangeProgress {
     /// Nothing was changed. The id is that of a node which is joining, or else the next free one.
     Proposed,
     /// The new node is not connected. It must be started now.
     AwaitingNode,
-    /// It copies the files of another node, before it starts.
+    /// The node is in state sync.
     Copying(TransferProgress),
-    /// It lacks so many batches.
+    /// The node replicates the log, with this lag.
     CatchingUp {
         lag_batches: u64,
     },
-    /// It has the log, and has not reached all voters yet.
+    /// The node has caught up, but has not reached all voters yet.
     Connecting,
-    /// It needs batches that the leader's journal does not have any more.
+    /// The node needs batches that the leader no longer has.
     Stuck,
-    /// The group writes a change of its members.
+    /// A membership change is being committed.
     Changing,
     Done,
 }
@@ -50,8 +51,8 @@ pub enum ChangeProgress {
 pub struct SwitchRequest {
     /// A node of the site that is to vote.
     pub to: NodeId,
-    /// When the command was given, on the clock of consensus, and the commit index then. Each standby must report after that time
-    /// that it has this index.
+    /// When the command was issued, on the replica's monotonic clock, and the commit index then.
+    /// Each standby must report after that time that it has this index.
     pub since_ns: u64,
     pub committed: LogIndex,
     /// False: only report the progress.
@@ -73,8 +74,8 @@ pub enum SwitchProgress {
     },
 }
 
-/// Takes the next step to remove a node from the group. `this`: the node that is asked. `highest_known`: of all nodes that were ever
-/// members.
+/// Takes the next step to remove a node. `this`: the node that executes the request.
+/// `highest_known`: the highest id of any current or former member.
 pub fn remove(
     log: &mut ReplicatedLog,
     this: NodeId,
@@ -93,18 +94,18 @@ pub fn remove(
         false => MembershipChange::RemoveVoter(node),
     };
     match log.change_members(change) {
-        Err(ChangeRefused::UnderWay) => Ok(ChangeProgress::Changing),
+        Err(ChangeRefused::InProgress) => Ok(ChangeProgress::Changing),
         Err(ChangeRefused::NotVoter(_)) if node > highest_known => {
             Err(ChangeRefused::Unknown(node))
         }
-        // The command is repeated until this is so.
+        // The command is repeated until the node is no longer a member.
         Err(ChangeRefused::NotVoter(_)) => Ok(ChangeProgress::Done),
         changed => changed.map(|()| ChangeProgress::Changing),
     }
 }
 
-/// Refuses to replace a node that leads, or that is well. Such a node is not lost, and would be so for good. `since`: as for
-/// [`advance`].
+/// Refuses to replace a node that is the leader or is healthy, because a replacement is permanent.
+/// The times are as for [`advance`].
 pub fn check_lost(
     log: &ReplicatedLog,
     old: NodeId,
@@ -112,7 +113,7 @@ pub fn check_lost(
     (now_ns, silence_ns): (u64, u64),
 ) -> Result<(), ChangeRefused> {
     let status = log.raft.status();
-    // A change that is on its way into the log was checked before.
+    // A change that is in flight was checked earlier.
     if log.is_changing() || !status.membership.voters.contains(old) {
         return Ok(());
     }
@@ -132,10 +133,10 @@ pub fn check_lost(
     }
 }
 
-/// Takes the next step, if it is due. Returns the new node, and how far it is. `highest`: of all nodes that were ever members.
-/// If the old node left earlier, and nobody is joining, there is nothing to do: the old one is returned as [`ChangeProgress::Done`].
-/// `peer_reports`: what the nodes say of themselves. `since`: the present time, and the longest silence of a node
-/// that is alive.
+/// Takes the next step, if it is due. Returns the new node and its progress. `highest`: the highest
+/// id of any current or former member. If the old node has already left and no node is joining, the
+/// old one is returned with [`ChangeProgress::Done`]. `silence_ns`: how long a peer may be silent
+/// and still count as alive.
 pub fn advance(
     log: &mut ReplicatedLog,
     request: JoinRequest,
@@ -144,7 +145,7 @@ pub fn advance(
     (now_ns, silence_ns): (u64, u64),
 ) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
-    // One that is to stay without a vote gets none by mistake, but an operator may name it.
+    // A standby is never chosen for a vote by default, but an operator may name it.
     let is_expected = |node: &NodeId| members.standbys.contains(*node) == request.is_standby;
     let learner = members.learners.iter().filter(is_expected);
     let learner = learner
@@ -182,8 +183,8 @@ pub fn advance(
         Some(old) => MembershipChange::Replace { old, new },
         None => MembershipChange::Promote(new),
     };
-    // With a vote, a node counts only when it has reached each other voter once. Until then the group would have one voter more to
-    // outvote, and none more to count on.
+    // A voter counts only after it has reached every other voter once. Until then it would enlarge
+    // the quorum without contributing to it.
     if let Ok(next) = log.raft.propose_change(change) {
         let Some(unreached) = peer_reports.unreached(new) else {
             return Ok((
@@ -207,7 +208,7 @@ pub fn advance(
         }
     }
     match log.change_members(change) {
-        Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, ChangeProgress::Changing)),
+        Ok(()) | Err(ChangeRefused::InProgress) => Ok((new, ChangeProgress::Changing)),
         Err(ChangeRefused::NotCaughtUp(_)) => Ok((
             new,
             sync_progress(log, new, peer_reports, (now_ns, silence_ns)),
@@ -216,7 +217,7 @@ pub fn advance(
     }
 }
 
-/// Takes the next step to bring in a node that stays without a vote. It has the whole log at the end.
+/// Takes the next step to add a standby. This is done when the standby has caught up.
 fn add_standby(
     log: &mut ReplicatedLog,
     new: NodeId,
@@ -248,7 +249,7 @@ fn begin(
     change: MembershipChange,
 ) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     match log.change_members(change) {
-        Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, ChangeProgress::Changing)),
+        Ok(()) | Err(ChangeRefused::InProgress) => Ok((new, ChangeProgress::Changing)),
         Err(refused) => Err(refused),
     }
 }

@@ -8,50 +8,48 @@ use lockstep_api::admin::protocol::AcceptedLoss;
 use lockstep_raft::{NodeId, NodeSet, RaftNode};
 use thiserror::Error;
 
-/// What a promotion of this node would mean now.
+/// The consequences of force-promoting this node now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PromotionPreview {
     /// The last record of this node, and its time.
     pub sequence: u64,
     pub timestamp: u64,
     pub time_step: TimeStep,
-    /// How many records other nodes have told of that this one lacks, and how much later their last one is.
+    /// This node's lag behind the longest log that a peer has reported, in records and in time.
     pub lag_records: u64,
     pub lag_ns: u64,
     /// False: any number of further records may be lost.
     pub is_loss_known: bool,
-    /// Since another voter has told where its log ends. In this time it may have acknowledged more. `None`: none has since this
-    /// node's start.
+    /// The time since another voter last reported its log position, in which it may have
+    /// acknowledged more. `None`: none has since this node started.
     pub silent_ns: Option<u64>,
     /// The other voters that are not connected. They may be trading without this node.
     pub absent: NodeSet,
     /// Batches that this node's engine must apply before it serves clients.
     pub unapplied: u64,
-    /// Whether the node belongs to a group and has its log. Otherwise it cannot go on alone.
+    /// Whether the node is a member and has the cluster's log. Otherwise it cannot be promoted.
     pub is_synced: bool,
     /// The policy would change from `replicated` to `durable`.
     pub becomes_durable: bool,
 }
 
-/// Why no loss is accepted.
+/// Why a forced recovery is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum LossRefused {
-    #[error("node {0} leads the group: nothing is lost")]
+    #[error("node {0} is the leader: nothing is lost")]
     HasLeader(NodeId),
+    #[error("no connected node has possible data loss: check the connections between the nodes")]
+    NoDataLoss,
+    #[error("this node reaches {reached} of {voters} voters: start the other voters first")]
+    NoQuorum { reached: usize, voters: usize },
+    #[error("node {0} has a longer log: run the command there, so that less is lost")]
+    PeerHasLongerLog(NodeId),
     #[error(
-        "no connected node may have forgotten anything; the group only lacks connections between its nodes"
+        "node {0} has a longer log, but no vote: stop the voters, and run `lockstep cluster promote --force` on node {0}, so that less \
+        is lost"
     )]
-    NothingForgotten,
-    #[error("this node reaches {reached} of {voters} voters: start the others first")]
-    NoMajority { reached: usize, voters: usize },
-    #[error("node {0} has more of the log: give the command there, so that less is lost")]
-    OtherHasMore(NodeId),
-    #[error(
-        "node {0} has more of the log, and no vote: stop the voters, and let node {0} go on with `lockstep cluster promote --force` there, so \
-         that less is lost"
-    )]
-    StandbyHasMore(NodeId),
-    #[error("this node has no vote: give the command to a voter")]
+    StandbyHasLongerLog(NodeId),
+    #[error("this node has no vote: run the command on a voter")]
     NoVote,
     #[error(transparent)]
     Exceeded(#[from] LossExceeded),
@@ -61,13 +59,13 @@ pub enum LossRefused {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum LossExceeded {
     #[error(
-        "The loss is unknown: this node lacks {lag_records} records ({lag_ms} ms) that other nodes have reported, and voters that are \
+        "The loss is unknown: this node is missing {lag_records} records ({lag_ms} ms) that other nodes have reported, and voters that are \
          unreachable or have lost data may have acknowledged any number more. If no node that has them can be started, accept it with \
          `--accept-loss unknown`"
     )]
     Unknown { lag_records: u64, lag_ms: u64 },
     #[error(
-        "This node lacks {lag_records} records that other nodes have reported, and `--accept-loss` permits {accepted}. If no node that has \
+        "This node is missing {lag_records} records that other nodes have reported, and `--accept-loss` permits {accepted}. If no node that has \
          them can be started, accept it with `--accept-loss {lag_records}`"
     )]
     Records { lag_records: u64, accepted: u64 },
@@ -99,8 +97,8 @@ pub fn is_known(raft: &RaftNode, connected: &[(NodeId, LogReport)]) -> bool {
         if node == raft.node() {
             return !raft.is_recovering() && raft.health().counts();
         }
-        let mut others = connected.iter();
-        others.any(|(other, position)| *other == node && position.restriction.is_none())
+        let mut peers = connected.iter();
+        peers.any(|(other, position)| *other == node && position.restriction.is_none())
     };
     let meets_every_quorum = |voters: NodeSet| {
         voters.iter().filter(|node| !is_intact(*node)).count() <= voters.len() / 2
@@ -112,8 +110,8 @@ pub fn is_known(raft: &RaftNode, connected: &[(NodeId, LogReport)]) -> bool {
         && meets_every_quorum(membership.voters)
 }
 
-/// Whether an operator may accept the loss of what the nodes may have forgotten: only if nothing else helps, and where
-/// the least is lost.
+/// Whether an operator may accept possible data loss: only if nothing else helps, and only on the
+/// node with the longest log.
 pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(), LossRefused> {
     if let Some(leader) = log.raft.leader() {
         return Err(LossRefused::HasLeader(leader));
@@ -122,27 +120,27 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
     if !voters.contains(log.raft.node()) {
         return Err(LossRefused::NoVote);
     }
-    let heard = health.peer_reports.iter();
-    let heard: Vec<_> = heard
+    let reports = health.peer_reports.iter();
+    let reports: Vec<_> = reports
         .filter_map(|other| Some((other.node, other.position?)))
         .collect();
-    let voting = heard.iter().filter(|(node, _)| voters.contains(*node));
+    let voting = reports.iter().filter(|(node, _)| voters.contains(*node));
     let (reached, count) = (1 + voting.clone().count(), voters.len());
     if reached <= count / 2 {
         let voters = count;
-        return Err(LossRefused::NoMajority { reached, voters });
+        return Err(LossRefused::NoQuorum { reached, voters });
     }
     let own = health.position(log);
     let mut positions = voting.map(|(_, position)| position).chain([&own]);
     if positions.all(|position| position.restriction.is_none()) {
-        return Err(LossRefused::NothingForgotten);
+        return Err(LossRefused::NoDataLoss);
     }
-    let longest = heard.iter().max_by_key(|(_, position)| position.order());
+    let longest = reports.iter().max_by_key(|(_, position)| position.order());
     match longest {
         Some((node, position)) if position.order() > own.order() => {
             Err(match voters.contains(*node) {
-                true => LossRefused::OtherHasMore(*node),
-                false => LossRefused::StandbyHasMore(*node),
+                true => LossRefused::PeerHasLongerLog(*node),
+                false => LossRefused::StandbyHasLongerLog(*node),
             })
         }
         _ => Ok(()),
@@ -153,7 +151,7 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
 mod tests {
     use super::*;
 
-    /// Story: `--accept-loss 1` meant "any number" on a restarted standby, and 70 records were lost.
+    /// Regression: `--accept-loss 1` meant "any number" on a restarted standby, and 70 records were lost.
     #[test]
     fn a_number_is_a_limit_and_never_covers_an_unknown_loss() {
         for (accepted, lag_records, is_loss_known, is_accepted) in [

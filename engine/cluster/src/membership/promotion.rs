@@ -1,8 +1,9 @@
-//! Lets a node go on alone when its group is lost, as an operator demands. Judges before what would be lost.
+//! Forced promotion of a node after quorum is lost, and the checks that precede it.
 //!
-//! No node can know that the others are gone and not only out of reach (decision 0040). So the operator says how they were cut off,
-//! and the log keeps it. Until the batch with the new membership is committed and the hard state names the new lineage, nothing is
-//! applied and nobody is served: a crash before that changes nothing, and the operator gives the command again.
+//! A node cannot distinguish failed peers from a partition (decision 0040). So the operator states
+//! how they were fenced, and the log records that. Until the batch with the new membership is
+//! committed and the hard state has the new timeline, nothing is applied and no client is served: a
+//! crash before that undoes the promotion, and the operator repeats the command.
 
 use super::loss::{self, LossExceeded, PromotionPreview};
 use crate::health::cluster_time::TimeStep;
@@ -19,80 +20,79 @@ use lockstep_runtime::clock::signed_span;
 use std::fmt;
 use thiserror::Error;
 
-/// Longest text that says how the old site was cut off.
+/// The maximum length of the fencing note, in bytes.
 pub const FENCING_NOTE_LENGTH_MAX: usize = 200;
 
-/// What an operator demands.
+/// An operator's request for a forced promotion.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PromotionRequest {
-    /// How the other nodes were cut off, so that none of them acknowledges anything.
+    /// How the other nodes were fenced, so that none of them acknowledges anything.
     pub fenced_by: String,
     pub identity: String,
     /// The host's clock is right, however far it moves venue time.
     pub accept_clock: bool,
     pub accepted_loss: AcceptedLoss,
-    /// When the command was given, on the clock of consensus. Each other member must be probed after that.
+    /// When the command was issued, on the replica's monotonic clock. Each peer must be probed
+    /// after that.
     pub since_ns: u64,
-    /// Only say what would be lost.
+    /// Only report what would be lost.
     pub dry_run: bool,
 }
 
-/// Voters that this node does not reach. What looks like the loss of the group may be a broken link of this node. Says nothing if there are
-/// none, and else a whole sentence with the space after it.
+/// Voters that this node does not reach: an apparent loss of quorum may be a partition of this
+/// node. Displays as nothing if there are none, and otherwise as a sentence with a trailing space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MayTrade(pub NodeSet);
+pub struct UnreachableVoters(pub NodeSet);
 
-impl fmt::Display for MayTrade {
+impl fmt::Display for UnreachableVoters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nodes: Vec<_> = self.0.iter().map(|node| node.to_string()).collect();
         match nodes[..] {
             [] => Ok(()),
             _ => write!(
                 f,
-                "First ask `lockstep cluster status` on the nodes {}: they may be trading without this one, and then nothing is lost. ",
+                "First run `lockstep cluster status` on the nodes {}: they may be trading without this one, and then nothing is lost. ",
                 nodes.join(", ")
             ),
         }
     }
 }
 
-/// Why a node does not go on alone.
+/// Why a forced promotion is refused.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PromotionRefused {
     #[error(
-        "node {0} leads the group, and this node reaches it: nothing need be lost. `lockstep cluster switch-site STANDBY` on node {0} moves \
-         the group to its standbys"
+        "node {0} is the leader, and this node reaches it: nothing need be lost. `lockstep cluster switch-site STANDBY` on node {0} moves \
+        the cluster to its standbys"
     )]
     HasLeader(NodeId),
-    #[error("this node leads already")]
+    #[error("this node is already the leader")]
     Leads,
     #[error(
         "this node reaches {reached} of {voters} voters, which is a quorum, so no promotion is needed. If they elect no leader, \
-         `lockstep cluster status` says why; after data loss, the remedy is `lockstep cluster recover`"
+         `lockstep cluster status` shows why; after data loss, the remedy is `lockstep cluster recover`"
     )]
-    HasMajority { reached: usize, voters: usize },
+    HasQuorum { reached: usize, voters: usize },
     #[error(
-        "node {node} is connected and has {records} records more, which would be lost: give the command there"
+        "node {node} is connected and has {records} more records, which would be lost: run the command there"
     )]
-    OtherHasMore { node: NodeId, records: u64 },
+    PeerHasLongerLog { node: NodeId, records: u64 },
     #[error(
-        "this node is still being filled: its clients' streams do not reach back to the day's first message, so what they were sent \
-         today would be lost to them. Promote another node"
+        "this node is still catching up: its clients' streams do not reach back to the day's first message, so today's messages could \
+        not be replayed to them. Promote another node"
     )]
     NotCaughtUp,
     #[error(
-        "say how the other nodes were cut off (`--fenced-by \"…\"`). If one of them still serves clients, both sites acknowledge orders, \
+        "state how the other nodes were fenced (`--fenced-by \"…\"`). If one of them still serves clients, both sites acknowledge orders, \
          and those of one site are lost"
     )]
-    NoFence,
-    #[error(
-        "the text that says how the other nodes were cut off is longer than {FENCING_NOTE_LENGTH_MAX} bytes"
-    )]
-    LongFence,
+    NoFencingNote,
+    #[error("the text of `--fenced-by` is longer than {FENCING_NOTE_LENGTH_MAX} bytes")]
+    FencingNoteTooLong,
     #[error("{0}{1}")]
-    Loss(MayTrade, LossExceeded),
+    Loss(UnreachableVoters, LossExceeded),
     #[error(
-        "node {node} is alive and does not accept this one, so the group may be well: {why}. Correct that first. Only if the \
+        "node {node} is alive and does not accept this one, so the cluster may be healthy: {why}. Correct that first. Only if the \
          cluster is really lost, stop node {node} and repeat the command"
     )]
     Refused { node: NodeId, why: String },
@@ -104,10 +104,10 @@ pub enum PromotionRefused {
     )]
     TimeStep { step_ns: i64, limit_ns: i64 },
     #[error(
-        "node {node} is alive and reports that node {leader} leads the group: nothing need be lost. If node {leader} has just failed, \
+        "node {node} is alive and reports that node {leader} is the leader: nothing need be lost. If node {leader} has just failed, \
          repeat the command"
     )]
-    LeaderElsewhere { node: NodeId, leader: NodeId },
+    LeaderReported { node: NodeId, leader: NodeId },
     #[error(
         "node {0} is alive and may be serving clients, but does not connect to this node: check `lockstep cluster status` there. If the \
          cluster is lost, stop node {0} first"
@@ -131,7 +131,7 @@ impl PromotionRefused {
     }
 }
 
-/// A promotion on its way into the log and into the hard state.
+/// A promotion that is not yet in both the log and the hard state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promotion {
     pub lineage: u64,
@@ -139,18 +139,18 @@ pub struct Promotion {
     identity: String,
 }
 
-/// What is known of the other nodes.
+/// This node's view of the cluster, on which a forced promotion or recovery is decided.
 #[derive(Clone, Debug)]
 pub struct ClusterState {
     pub own: LogReport,
     pub time_step: TimeStep,
-    /// The furthest end of a log that a peer has reported.
+    /// The most advanced log that a peer has reported.
     pub furthest: Option<LogReport>,
-    /// When another voter has last told where its log ends.
+    /// When another voter last reported its log position.
     pub voter_report_ns: Option<u64>,
     /// The other voters that are not connected.
     pub absent: NodeSet,
-    /// The other nodes that are connected, and where their logs end.
+    /// The connected peers and their log positions.
     pub connected: Vec<(NodeId, LogReport)>,
     pub is_loss_known: bool,
     pub unapplied: u64,
@@ -160,8 +160,7 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// What this node knows when an operator wants it to go on alone.
-    /// `is_member`: stable storage says that it belongs to the group.
+    /// `is_member`: the hard state or the log has this node as a member.
     pub fn new(
         health: &HealthMonitor,
         log: &ReplicatedLog,
@@ -218,20 +217,21 @@ impl ClusterState {
         }
     }
 
-    /// Refuses unless each other member is unreachable, or has confirmed that it knows no leader.
+    /// Refuses unless each peer is unreachable, or has confirmed that it has no leader.
     fn check_contacts(&self, contacts: &[(NodeId, Contact)]) -> Result<(), PromotionRefused> {
         let mut pending = None;
         for (node, contact) in contacts.iter().copied() {
             let position = self.connected.iter().find(|(other, _)| *other == node);
             let leader = position.map(|(_, position)| NodeId(position.leader));
             match (contact, leader) {
-                // A wrong key, or a stray copy of a node's folder, looks like the loss of all others.
+                // A wrong key, or a stray copy of a node's data directory, must not be mistaken for
+                // the loss of all peers.
                 (Contact::Refused(why), _) => {
                     let why = why.to_string();
                     return Err(PromotionRefused::Refused { node, why });
                 }
                 (Contact::Responded, Some(leader)) if leader.0 != 0 => {
-                    return Err(PromotionRefused::LeaderElsewhere { node, leader });
+                    return Err(PromotionRefused::LeaderReported { node, leader });
                 }
                 (Contact::NoAddress, _) => return Err(PromotionRefused::NoAddress(node)),
                 (Contact::Responded, Some(_)) | (Contact::Unreachable, _) => {}
@@ -244,7 +244,7 @@ impl ClusterState {
         pending.map_or(Ok(()), Err)
     }
 
-    /// Whether the node may go on alone. `contacts`: the probes of the other members.
+    /// Whether the node may be force-promoted. `contacts`: the results of probing the peers.
     pub fn check(
         &self,
         log: &ReplicatedLog,
@@ -262,14 +262,14 @@ impl ClusterState {
         let this = raft.node();
         let is_here =
             |node: NodeId| node == this || self.connected.iter().any(|(other, _)| *other == node);
-        // While voters change, both majorities are needed.
+        // A joint configuration needs both quorums.
         let sets = [group.voters, group.leaving_voters];
         let sets = sets.iter().filter(|set| !set.is_empty());
         let count = |set: &NodeSet| (set.iter().filter(|n| is_here(*n)).count(), set.len());
         if let Some((reached, voters)) = sets.map(count).min_by_key(|(r, all)| 2 * r > *all)
             && reached > voters / 2
         {
-            return Err(PromotionRefused::HasMajority { reached, voters });
+            return Err(PromotionRefused::HasQuorum { reached, voters });
         }
         self.check_contacts(contacts)?;
         if !self.is_synced || raft.health().is_catching_up {
@@ -281,22 +281,23 @@ impl ClusterState {
             .max_by_key(|(_, position)| position.order());
         if let Some((node, position)) = longest.filter(|(_, p)| p.order() > self.own.order()) {
             let records = position.sequence.saturating_sub(self.own.sequence);
-            return Err(PromotionRefused::OtherHasMore {
+            return Err(PromotionRefused::PeerHasLongerLog {
                 node: *node,
                 records,
             });
         }
         let preview = self.preview();
         let accepted = LossExceeded::check(request.accepted_loss, &preview);
-        accepted.map_err(|exceeded| PromotionRefused::Loss(MayTrade(self.absent), exceeded))?;
+        accepted
+            .map_err(|exceeded| PromotionRefused::Loss(UnreachableVoters(self.absent), exceeded))?;
         if request.dry_run {
             return Ok(preview);
         }
         if request.fenced_by.trim().is_empty() {
-            return Err(PromotionRefused::NoFence);
+            return Err(PromotionRefused::NoFencingNote);
         }
         if request.fenced_by.len() > FENCING_NOTE_LENGTH_MAX {
-            return Err(PromotionRefused::LongFence);
+            return Err(PromotionRefused::FencingNoteTooLong);
         }
         if let Some(limit_ns) = self.time_step.exceeded_limit_ns()
             && !request.accept_clock
@@ -320,7 +321,7 @@ impl Promotion {
         }
     }
 
-    /// The record of the new membership. It says who has forced it, and how the others were cut off.
+    /// The record of the new membership, with the operator's identity and the fencing note.
     pub fn record(&self, membership: &Membership) -> Vec<u8> {
         let parts = [(PartTag::FENCING, self.fenced_by.as_bytes().to_vec())];
         members::signed_record(membership, &parts, &self.identity)
@@ -331,17 +332,18 @@ impl Promotion {
 mod tests {
     use super::*;
 
-    /// The only voter of a group had forgotten records. Its refusal began with "first ask … on the nodes : they may be trading".
+    /// Regression: the refusal for a sole voter with data loss began with an empty list of nodes
+    /// that "may be trading".
     #[test]
-    fn a_refusal_names_other_nodes_only_if_there_are_some() {
+    fn refusal_lists_unreachable_voters_only_if_any() {
         let exceeded = LossExceeded::Unknown {
             lag_records: 0,
             lag_ms: 0,
         };
-        let alone = PromotionRefused::Loss(MayTrade(NodeSet::default()), exceeded);
-        assert!(alone.to_string().starts_with("The loss is unknown"));
+        let sole_voter = PromotionRefused::Loss(UnreachableVoters(NodeSet::default()), exceeded);
+        assert!(sole_voter.to_string().starts_with("The loss is unknown"));
         let absent = NodeSet::new(&[NodeId(2), NodeId(3)]).unwrap();
-        let refused = PromotionRefused::Loss(MayTrade(absent), exceeded).to_string();
+        let refused = PromotionRefused::Loss(UnreachableVoters(absent), exceeded).to_string();
         assert!(
             refused.contains("on the nodes 2, 3: they may be trading"),
             "{refused}"

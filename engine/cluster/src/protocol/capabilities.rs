@@ -1,5 +1,5 @@
 //! The capabilities that each node reports when it connects: release, hash of the binary, features and state layout. The leader logs
-//! them, and activates no feature that a node lacks.
+//! them, and activates no feature that a node does not support.
 
 use lockstep_core::image::IMAGE_VERSION;
 use lockstep_core::{REGISTRY, supported_features};
@@ -8,13 +8,14 @@ use lockstep_runtime::platform::Platform;
 use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-/// Features for which a report between nodes has room. The log has room for more. A release that needs this sends another
-/// message to nodes that know it: each node greets with its release.
+/// The number of features that fit in a control message. The log record holds more. A release that
+/// needs more must send a new message, and only to peers that support it: each hello carries the
+/// sender's release.
 const FEATURES_SENT: usize = 32;
 
 const _: () = assert!(REGISTRY.len() <= FEATURES_SENT);
 
-/// Of the program that runs, which need not be the file that is now in its place.
+/// The capabilities of the running binary, which may differ from the file that is now at its path.
 pub fn of_this_binary(node: u64, platform: &dyn Platform) -> ReportMember {
     ReportMember {
         node,
@@ -25,7 +26,8 @@ pub fn of_this_binary(node: u64, platform: &dyn Platform) -> ReportMember {
     }
 }
 
-/// Version of a binary, without a suffix such as `-dev`. Nodes of different versions may form a group for a while.
+/// Version of a binary, without a suffix such as `-dev`. A cluster may have mixed versions during
+/// an upgrade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BuildVersion(pub [u16; 3]);
 

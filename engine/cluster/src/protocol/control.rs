@@ -19,45 +19,47 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, TryFromBytes, transmute, try_transmute};
 
 const VERSION: u16 = 0;
-/// Kinds from here on are notices; lower ones are messages of consensus.
+/// Kinds from here on are control messages; lower ones are Raft messages.
 pub const FIRST_KIND: u8 = 128;
 const WORDS: usize = 7;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "only the report of a member is large, and it is rare; a box could not be copied"
+    reason = "only the rare capability report is large, and a box is not `Copy`"
 )]
 pub enum ControlMessage {
     LogReport(LogReport),
     Clock(ClockReport),
     State(StateDigest),
     LoginMac(LoginMac),
-    /// What the sender's program has. Its node is 0: the connection says it.
+    /// The sender's capabilities. The node id is 0: the connection identifies the sender.
     Report(ReportMember),
-    /// The receiver's journal is not the one that its number had: it was lost, or another one was put in its place.
-    /// The sender does not talk to it.
+    /// The receiver's journal is not the one that its id had before: it was lost or replaced. The
+    /// sender closes the connection.
     OtherJournal,
-    /// An operator takes the loss of what the receiver may have forgotten.
+    /// An operator has accepted the receiver's possible data loss.
     AcceptLoss,
-    /// Acknowledged batches of terms before this one may have been lost. It precedes the sender's votes on each connection, so
-    /// whoever they elect starts a new timeline.
+    /// Acknowledged batches of terms before this one may have been lost. It precedes the sender's
+    /// votes on each connection, so any leader that they elect starts a new timeline.
     LossTerm(u64),
-    /// A new node, which has no log yet, asks for a part of the sender's files.
-    WantPiece(ChunkPosition),
-    /// The answer to it. The bytes follow the notice.
-    Piece(SentPiece),
-    /// Where a member of the group is.
+    /// State sync: a new node requests a chunk of the receiver's files.
+    ChunkRequest(ChunkPosition),
+    /// The response to that request. The chunk's bytes follow the message.
+    Chunk(ChunkHeader),
+    /// The addresses of a member.
     Address(GossipAddress),
-    /// The voters that the sender, which has no vote, has never reached. With a vote it would not count before it has.
+    /// The voters that the sender, which has no vote, has never reached. As a voter it would not
+    /// count until it has.
     Unreached(NodeIds),
-    /// How far the sender, a new node, has copied the files of another one.
-    Copied(TransferProgress),
-    /// A node that a promotion has cut off.
+    /// The progress of the sender's state sync.
+    SyncProgress(TransferProgress),
+    /// A node that a promotion has fenced.
     Fenced(FencedNode),
-    /// Who gave the command that `AcceptLoss` announces. It precedes that notice.
+    /// Part of the audit record of the command that `AcceptLoss` announces. It precedes that
+    /// message.
     Audit(Fragment),
-    /// The sender has heard that the group has gone on without it, and so without the receiver.
+    /// The sender is fenced by this timeline, and so is the receiver.
     Superseded(TimelineRank),
     /// Requests a [`LogReport`] and then a [`Self::Pong`] with the same number.
     Ping(u64),
@@ -66,7 +68,7 @@ pub enum ControlMessage {
     Acknowledged(Acknowledged),
 }
 
-/// An address as nodes tell it.
+/// A node's addresses, as gossiped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GossipAddress {
     pub node: u64,
@@ -101,15 +103,15 @@ impl From<GossipAddress> for NodeAddress {
     }
 }
 
-/// What precedes the bytes of a piece.
+/// The header that precedes the bytes of a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct SentPiece {
+pub struct ChunkHeader {
     pub at: ChunkPosition,
-    /// Of the whole list of files; 0: there is nothing to offer.
+    /// The length of the whole file list; 0: the sender has no files to offer.
     pub list_length: u64,
     /// CRC-32C of the bytes.
     pub checksum: u32,
-    /// The sender leads, and should not be disturbed if another node can help.
+    /// The sender is the leader, so another source is preferred.
     pub leads: bool,
 }
 
@@ -132,22 +134,22 @@ pub struct LogReport {
     pub timestamp: u64,
     /// Sequence of the last record.
     pub sequence: u64,
-    /// The node that leads, as far as the sender knows; 0 = nobody.
+    /// The leader in the sender's view; 0 = none.
     pub leader: u64,
     /// See [`lockstep_raft::RaftNode::restriction`].
     pub restriction: Option<Restriction>,
-    /// The random number of the receiver's start that the sender has on stable storage; 0 = none.
+    /// The incarnation of the receiver that the sender has on stable storage; 0 = none.
     pub known_start: u64,
 }
 
 impl LogReport {
-    /// Of two logs the one with the higher value has more, as elections judge it.
+    /// The sort key by which elections decide which log is more up to date.
     pub fn order(&self) -> (u64, u64) {
         (self.last_term, self.last)
     }
 }
 
-/// The sender's state machine, and what it thinks of the receiver's.
+/// The sender's state digest, and the result of its comparison with the receiver's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StateDigest {
     /// The last applied batch, and the digest after it.
@@ -155,18 +157,18 @@ pub struct StateDigest {
     pub digest: u64,
     /// The last batch after which the receiver had the sender's digest; 0 = not known.
     pub same_index: u64,
-    /// The first batch after which it had another one; 0 = none.
+    /// The first batch after which the digests differed; 0 = none.
     pub other_index: u64,
 }
 
-/// Why bytes are no notice.
+/// Why a control message cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ControlError {
-    #[error("version {found} of the notices between nodes; this build knows {VERSION}")]
+    #[error("unsupported control message version {found}: this binary uses {VERSION}")]
     Version { found: u16 },
-    #[error("unknown kind of notice {found}")]
+    #[error("unknown control message kind {found}")]
     Kind { found: u8 },
-    #[error("a notice with used reserved bytes")]
+    #[error("a control message with non-zero reserved bytes")]
     Reserved,
 }
 
@@ -178,12 +180,12 @@ enum Kind {
     Login = 130,
     OtherJournal = 131,
     AcceptLoss = 132,
-    WantPiece = 133,
-    Piece = 134,
+    ChunkRequest = 133,
+    Chunk = 134,
     Capabilities = 135,
     Address = 136,
     Unreached = 137,
-    Copied = 138,
+    SyncProgress = 138,
     Fenced = 139,
     Superseded = 140,
     Acknowledged = 141,
@@ -331,24 +333,24 @@ impl ControlMessage {
             Self::OtherJournal => Layout::of_numbers(Kind::OtherJournal, &[]),
             Self::AcceptLoss => Layout::of_numbers(Kind::AcceptLoss, &[]),
             Self::LossTerm(term) => Layout::of_numbers(Kind::LossTerm, &[term]),
-            Self::WantPiece(at) => {
-                Layout::of_numbers(Kind::WantPiece, &[at.list, at.file, at.offset])
+            Self::ChunkRequest(at) => {
+                Layout::of_numbers(Kind::ChunkRequest, &[at.list, at.file, at.offset])
             }
-            Self::Piece(piece) => {
+            Self::Chunk(chunk) => {
                 let numbers = [
-                    piece.at.list,
-                    piece.at.file,
-                    piece.at.offset,
-                    piece.list_length,
+                    chunk.at.list,
+                    chunk.at.file,
+                    chunk.at.offset,
+                    chunk.list_length,
                 ];
-                Layout::of_numbers(Kind::Piece, &numbers).with(piece.leads.into(), piece.checksum)
+                Layout::of_numbers(Kind::Chunk, &numbers).with(chunk.leads.into(), chunk.checksum)
             }
             Self::Ping(number) => Layout::of_numbers(Kind::Ping, &[number]),
             Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
             Self::Unreached(nodes) => Layout::of_numbers(Kind::Unreached, &nodes),
-            Self::Copied(TransferProgress { done, all }) => {
-                Layout::of_numbers(Kind::Copied, &[done, all])
+            Self::SyncProgress(TransferProgress { done, all }) => {
+                Layout::of_numbers(Kind::SyncProgress, &[done, all])
             }
             Self::Address(address) => {
                 let body = AddressBody {
@@ -378,7 +380,7 @@ impl ControlMessage {
         transmute!(layout)
     }
 
-    /// Never panics, whatever the bytes are.
+    /// Never panics, whatever the input.
     pub fn decode(bytes: &[u8; MESSAGE_LENGTH]) -> Result<Self, ControlError> {
         let Layout {
             version,
@@ -452,8 +454,8 @@ impl ControlMessage {
             Kind::OtherJournal => Self::OtherJournal,
             Kind::AcceptLoss => Self::AcceptLoss,
             Kind::LossTerm => Self::LossTerm(words[0]),
-            Kind::WantPiece => Self::WantPiece(at),
-            Kind::Piece => Self::Piece(SentPiece {
+            Kind::ChunkRequest => Self::ChunkRequest(at),
+            Kind::Chunk => Self::Chunk(ChunkHeader {
                 at,
                 list_length: words[3],
                 checksum: extra,
@@ -466,7 +468,7 @@ impl ControlMessage {
                 index: words[1],
             }),
             Kind::Unreached => Self::Unreached(words),
-            Kind::Copied => Self::Copied(TransferProgress {
+            Kind::SyncProgress => Self::SyncProgress(TransferProgress {
                 done: words[0],
                 all: words[1],
             }),
@@ -566,7 +568,7 @@ mod tests {
                 leads: true,
             }),
             ControlMessage::Unreached([1, 2, 3, 4, 5, 6, 7]),
-            ControlMessage::Copied(TransferProgress { done: 1, all: 2 }),
+            ControlMessage::SyncProgress(TransferProgress { done: 1, all: 2 }),
             ControlMessage::Ping(1),
             ControlMessage::Pong(2),
             ControlMessage::Acknowledged(Acknowledged { term: 1, index: 2 }),
@@ -586,8 +588,8 @@ mod tests {
                 lineage: 1,
                 records_log2: 2,
             }),
-            ControlMessage::WantPiece(at),
-            ControlMessage::Piece(SentPiece {
+            ControlMessage::ChunkRequest(at),
+            ControlMessage::Chunk(ChunkHeader {
                 at,
                 list_length: 4,
                 checksum: 5,
@@ -596,7 +598,7 @@ mod tests {
         ]
     }
 
-    /// Nodes of different releases must agree on these bytes. A round trip would not notice two fields that change places.
+    /// Nodes of different releases must agree on these bytes. A round trip would not detect two swapped fields.
     #[test]
     fn the_encoding_is_stable() {
         let bytes = messages().map(|message| message.encode()).concat();
@@ -614,7 +616,7 @@ mod tests {
             for at in 0..bytes.len() {
                 let mut changed = bytes;
                 changed[at] ^= 1;
-                // Another notice, or none: no byte is ignored.
+                // The result is another message or an error: no byte is ignored.
                 assert_ne!(ControlMessage::decode(&changed), Ok(control), "{at}");
             }
         }

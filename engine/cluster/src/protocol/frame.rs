@@ -1,8 +1,8 @@
-//! Frames on a connection between two nodes: a header of 16 bytes, a message of consensus or a notice, and the batches that
-//! the message names, as they are in the journal.
+//! Frames on a connection between two nodes: a header of 16 bytes, a Raft or control message, and
+//! the batches that the message carries, in the journal's format.
 //!
 //! The header's checksum covers header and message. Each batch has checksums of its own, which the log buffer verifies
-//! before it takes the batch.
+//! before it accepts the batch.
 
 use super::control::{self, ControlError, ControlMessage};
 use lockstep_journal::{BATCH_LENGTH_MAX, Checksum};
@@ -29,32 +29,32 @@ struct Header {
     number: U64,
 }
 
-/// Why bytes are not a frame of a member. The connection is then closed.
+/// Why a frame cannot be decoded. The connection is then closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FrameError {
     #[error("a frame of {length} bytes; at most {max} are allowed")]
     TooLong { length: u32, max: u32 },
-    #[error("a frame whose checksum is wrong")]
+    #[error("a frame with a wrong checksum")]
     Checksum,
     #[error("frame {found} instead of {expected}")]
     Number { expected: u64, found: u64 },
-    #[error("a message that makes no sense: {0}")]
+    #[error("an invalid Raft message: {0}")]
     Message(#[from] DecodeError),
     #[error(transparent)]
     Control(#[from] ControlError),
-    #[error("{length} bytes after a notice that has none")]
+    #[error("{length} bytes after a control message that has no payload")]
     ControlWithPayload { length: usize },
 }
 
-/// What a frame says.
+/// The content of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "only the report of a member is large, and it is rare; a box could not be copied"
+    reason = "only the rare capability report is large, and a box is not `Copy`"
 )]
 pub enum Content {
-    /// The sender is alive.
-    Nothing,
+    /// An empty frame, which shows that the sender is alive.
+    Keepalive,
     Message(Message),
     Control(ControlMessage),
 }
@@ -63,7 +63,7 @@ pub enum Content {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
     pub content: Content,
-    /// The batches that a message names, or the bytes of a piece.
+    /// The batches of an append, or the bytes of a chunk.
     pub batches: &'a [u8],
     /// Length of the whole frame.
     pub length: usize,
@@ -77,7 +77,8 @@ pub fn encode(number: u64, message: &Message, batches_length: usize) -> [u8; HEA
     head
 }
 
-/// Frame `number` with a notice, which `length` bytes follow if it is a [`ControlMessage::Piece`].
+/// Frame `number` with a control message, which `length` bytes follow if it is a
+/// [`ControlMessage::Chunk`].
 pub fn encode_control(number: u64, control: &ControlMessage, length: usize) -> [u8; HEAD_LENGTH] {
     let mut head = [0; HEAD_LENGTH];
     head[HEADER_LENGTH..].copy_from_slice(&control.encode());
@@ -110,8 +111,8 @@ pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame
         return Ok(None);
     };
     let length = header.length.get();
-    let is_possible = length == 0 || length as usize >= MESSAGE_LENGTH;
-    if length > length_max || !is_possible {
+    let is_valid = length == 0 || length as usize >= MESSAGE_LENGTH;
+    if length > length_max || !is_valid {
         let max = length_max;
         return Err(FrameError::TooLong { length, max });
     }
@@ -133,11 +134,13 @@ pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame
         return Err(FrameError::Number { expected, found });
     }
     let content = match head[HEADER_LENGTH..].first_chunk::<MESSAGE_LENGTH>() {
-        None => Content::Nothing,
-        Some(said) if said[2] < control::FIRST_KIND => Content::Message(Message::decode(said)?),
-        Some(said) => {
-            let control = ControlMessage::decode(said)?;
-            if !batches.is_empty() && !matches!(control, ControlMessage::Piece(_)) {
+        None => Content::Keepalive,
+        Some(message_bytes) if message_bytes[2] < control::FIRST_KIND => {
+            Content::Message(Message::decode(message_bytes)?)
+        }
+        Some(message_bytes) => {
+            let control = ControlMessage::decode(message_bytes)?;
+            if !batches.is_empty() && !matches!(control, ControlMessage::Chunk(_)) {
                 let length = batches.len();
                 return Err(FrameError::ControlWithPayload { length });
             }
@@ -162,7 +165,7 @@ mod tests {
             term: Term(3),
             body: Body::HeartbeatReply(message::HeartbeatReply {
                 commit: lockstep_raft::LogIndex(5),
-                start: 9,
+                incarnation: 9,
                 state: message::NodeState::default(),
             }),
         }
@@ -176,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_taken_whole_and_in_order() {
+    fn decodes_complete_frames_in_order() {
         let bytes = frames();
         for length in 0..HEAD_LENGTH + 3 {
             assert_eq!(decode(&bytes[..length], 7, 100), Ok(None), "{length}");
@@ -190,7 +193,7 @@ mod tests {
         let second = decode(rest, 8, 100).unwrap().unwrap();
         assert_eq!(
             (second.content, second.length),
-            (Content::Nothing, rest.len())
+            (Content::Keepalive, rest.len())
         );
         let (expected, found) = (9, 8);
         assert_eq!(
@@ -214,9 +217,9 @@ mod tests {
         assert_eq!(decode(&bytes, 1, 100), refused);
     }
 
-    /// Whatever bit of header or message is wrong, nothing of the frame counts.
+    /// A frame with any flipped bit in its header or message is never accepted.
     #[test]
-    fn each_wrong_bit_is_found() {
+    fn detects_every_flipped_bit() {
         let bytes = frames();
         for bit in 0..HEAD_LENGTH * 8 {
             let mut wrong = bytes.clone();

@@ -14,14 +14,14 @@ const _: () = assert!(size_of::<NodeIds>() == 8 * lockstep_raft::VOTERS_MAX);
 
 /// The records of a batch of the kind `Membership` are not valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("a change of the group's members that cannot be read")]
+#[error("an invalid membership record")]
 pub struct Unreadable;
 
 pub fn to_record(membership: &Membership) -> Vec<u8> {
     signed_record(membership, &[], "consensus")
 }
 
-/// The same with parts that say more, and who wants it.
+/// Like [`to_record`], with additional parts and the identity of the requester.
 pub fn signed_record(
     membership: &Membership,
     parts: &[(PartTag, Vec<u8>)],
@@ -45,12 +45,12 @@ pub fn signed_record(
     record(&body, parts, identity)
 }
 
-/// The membership that a batch brings, if it is of that kind. `body`: its records.
+/// The membership in a batch, if it is of that kind. `body`: its records.
 pub fn of_batch(kind: u8, body: &[u8]) -> Result<Option<Membership>, Unreadable> {
     if kind != BatchKind::Membership as u8 {
         return Ok(None);
     }
-    // The parser needs memory aligned to 8 bytes, which that of a connection is not.
+    // The parser needs 8-byte alignment, which a receive buffer does not guarantee.
     let mut memory = vec![0; body.len() + 8];
     let at = memory.as_ptr().align_offset(8);
     let aligned = memory.get_mut(at..at + body.len()).ok_or(Unreadable)?;
@@ -73,11 +73,11 @@ pub fn of_batch(kind: u8, body: &[u8]) -> Result<Option<Membership>, Unreadable>
         lineage: body.lineage,
         highest_node: body.highest_node,
     });
-    let membership = membership.filter(Membership::is_possible);
+    let membership = membership.filter(Membership::is_valid);
     membership.map(Some).ok_or(Unreadable)
 }
 
-/// `index`: of the batch that brought the membership; 0 = it is that of the group's first start.
+/// `index`: of the batch that set the membership; 0 for the bootstrap membership.
 pub fn to_stored(index: u64, membership: &Membership) -> StoredMembership {
     let numbers = |set: &NodeSet| {
         let mut numbers = NodeIds::default();
@@ -98,7 +98,7 @@ pub fn to_stored(index: u64, membership: &Membership) -> StoredMembership {
     }
 }
 
-/// The standbys as bits by their place among the learners.
+/// The standbys as a bit mask over the list of learners.
 fn bits(membership: &Membership) -> u8 {
     let learners = membership.learners.iter().enumerate();
     let standbys = learners.filter(|(_, node)| membership.standbys.contains(*node));
@@ -125,7 +125,7 @@ pub fn of_stored(stored: &StoredMembership) -> Option<Membership> {
     Some(membership).filter(|membership| !membership.voters.is_empty())
 }
 
-/// What the group acknowledges by.
+/// The cluster's acknowledgement policy.
 pub fn policy(stored: &StoredMembership) -> AcknowledgePolicy {
     match stored.is_replicated {
         true => AcknowledgePolicy::Replicated,
@@ -136,7 +136,7 @@ pub fn policy(stored: &StoredMembership) -> AcknowledgePolicy {
 pub fn set(numbers: &NodeIds) -> NodeSet {
     let nodes = numbers.iter().filter(|number| **number != 0);
     let nodes: Vec<_> = nodes.map(|number| NodeId(*number)).collect();
-    // There is room for all of them, and none is 0.
+    // All ids fit, and none is 0.
     NodeSet::new(&nodes).unwrap_or_default()
 }
 
@@ -150,8 +150,8 @@ pub fn is_member(group: &StoredMembership, node: NodeId) -> bool {
     is_voter(group, node) || group.learners.contains(&node.0)
 }
 
-/// Whether the node has a history of its own, by which others may refuse it. While a new node is being filled, it knows the group only as
-/// it was before the node came in, perhaps before the loss of a site.
+/// Whether the node has a timeline, by which peers may refuse it. A node that is catching up has
+/// only a membership from before it joined, perhaps from before the loss of a site.
 pub fn has_timeline(group: &StoredMembership, node: NodeId) -> bool {
     group.is_cluster() && is_member(group, node)
 }
@@ -162,7 +162,7 @@ mod tests {
     use lockstep_raft::MembershipChange;
 
     #[test]
-    fn a_membership_is_what_was_stored_of_it() {
+    fn membership_round_trips() {
         let group = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
         let learner = group.with(MembershipChange::AddLearner(NodeId(4))).unwrap();
         let joint = learner.with(MembershipChange::Replace {
@@ -173,9 +173,9 @@ mod tests {
         let standby = learner.with(MembershipChange::AddStandby(NodeId(7)));
         let standby = standby.unwrap();
         let moving = standby.with(MembershipChange::SwitchSite).unwrap();
-        let alone = standby.with_sole_voter(NodeId(7), 0x0020_0000_feed_0001);
+        let promoted = standby.with_sole_voter(NodeId(7), 0x0020_0000_feed_0001);
         let usual = [group, learner, joint.unwrap(), replicated];
-        for membership in usual.into_iter().chain([standby, moving, alone]) {
+        for membership in usual.into_iter().chain([standby, moving, promoted]) {
             let stored = to_stored(7, &membership);
             assert_eq!((stored.index, of_stored(&stored)), (7, Some(membership)));
             let record = to_record(&membership);

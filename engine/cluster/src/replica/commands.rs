@@ -16,18 +16,17 @@ use lockstep_net::Driver;
 use lockstep_raft::{ChangeRefused, MembershipChange, NodeId, PeerStatus, Term};
 use lockstep_runtime::agent::Now;
 
-/// A standby that lacks records for longer does not keep up.
+/// A standby with a higher replication lag is not ready.
 const LAG_MS_MAX: u64 = 1_000;
 
 impl<D: Driver> Replica<D> {
-    /// Too many nodes may have forgotten what they confirmed. An operator says that the group goes on with what is left.
+    /// Accepts possible data loss on behalf of an operator, so that the cluster continues with the
+    /// longest remaining log.
     fn accept_loss(&mut self, accepted: AcceptedLoss, now: Now) -> Result<(), LossRefused> {
         loss::check_recovery(&self.health, &self.log)?;
         let known = self.cluster_state(now);
         LossExceeded::check(accepted, &known.preview())?;
-        tracing::warn!(
-            "cluster: an operator accepts the loss of what this group may have forgotten"
-        );
+        tracing::warn!("cluster: an operator accepts the cluster's possible data loss");
         // A quorum is connected, so one of these nodes has seen the term of the last leader.
         let terms = known.connected.iter().map(|(_, position)| position.term);
         let term = terms.fold(self.log.raft.term().0, u64::max);
@@ -55,7 +54,7 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Goes on without the others, if an operator may demand it.
+    /// Force-promotes this node, if all checks pass.
     fn promote(
         &mut self,
         request: PromotionRequest,
@@ -78,7 +77,7 @@ impl<D: Driver> Replica<D> {
             fenced_by = request.fenced_by,
             identity = request.identity,
             lineage,
-            "cluster: an operator makes this node go on alone, in a new lineage"
+            "cluster: an operator force-promotes this node, in a new timeline"
         );
         let known = self.host.status.addresses.all();
         let address = |node: NodeId| {
@@ -129,7 +128,7 @@ impl<D: Driver> Replica<D> {
         nodes.into_iter().map(probe).collect()
     }
 
-    /// Nodes that were cut off and not brought back yet, for people.
+    /// The fenced nodes that have not rejoined yet, for `cluster status`.
     fn fenced_nodes(&self) -> Vec<FencedNode> {
         let lineage = self.log.raft.membership().lineage;
         let waiting = self.fencing.nodes.valid(lineage);
@@ -137,20 +136,21 @@ impl<D: Driver> Replica<D> {
         waiting.copied().collect()
     }
 
-    /// An operator says that a node which was cut off never comes back. Returns whether there was such a node.
+    /// Records an operator's statement that a fenced node will not return. Returns whether there
+    /// was such a node.
     fn settle(&mut self, node: NodeId) -> bool {
         if !self.log.raft.is_leader() || self.log.raft.membership().is_member(node) {
             return false;
         }
-        let update = self.fencing.nodes.note(node, FenceState::Settled);
+        let update = self.fencing.nodes.advance(node, FenceState::Settled);
         if let Some(update) = &update {
-            tracing::warn!(%node, "cluster: an operator has taken this node off the list of those that were cut off. If it ever comes back, it is still told");
+            tracing::warn!(%node, "cluster: an operator has removed this fenced node. If it ever returns, it is still notified");
             self.handle_fenced_node_changed(update);
         }
         update.is_some()
     }
 
-    /// Updates the counters that say what the loss of a site would cost now.
+    /// Updates the counters that show what the loss of a site would cost now.
     #[cold]
     pub(super) fn update_standby_metrics(&mut self, now: Now) {
         self.standbys.updated_ns = now.monotonic_ns;
@@ -182,7 +182,7 @@ impl<D: Driver> Replica<D> {
         self.standbys.counters.lag_ms.set(ms);
     }
 
-    /// What each other member lacks of this leader's log.
+    /// The replication lag of each peer behind this leader.
     fn lags(&self) -> Vec<(NodeId, Lag)> {
         let own = self.health.position(&self.log);
         let peers = self.log.raft.status().peers;
@@ -206,7 +206,7 @@ impl<D: Driver> Replica<D> {
         peers.iter().filter_map(lag).collect()
     }
 
-    /// What this node knows when an operator wants it to go on alone.
+    /// The view on which a forced promotion or recovery is decided.
     fn cluster_state(&self, now: Now) -> ClusterState {
         let is_member = self.membership.is_member_in_log
             || members::is_member(&self.persistence.stored.group, self.node);
@@ -214,12 +214,13 @@ impl<D: Driver> Replica<D> {
         ClusterState::new(&self.health, &self.log, now, is_member, is_up)
     }
 
-    /// The highest id that any node has had. After a promotion, this node may have met nodes that its log does not name.
+    /// The highest id that any node has had. After a promotion, this node may have stored peers
+    /// that are not in its log.
     fn highest_node_id(&self) -> NodeId {
         let fenced = self.fencing.nodes.iter().map(|known| known.node);
-        let met = NodeId(self.peers.journals().highest());
+        let stored_id = NodeId(self.peers.journals().highest());
         let logged = self.log.raft.membership().highest_node;
-        fenced.fold(met.max(logged), NodeId::max)
+        fenced.fold(stored_id.max(logged), NodeId::max)
     }
 
     #[cold]
@@ -268,18 +269,17 @@ impl<D: Driver> Replica<D> {
             AdminRequest::Join(_) if self.peers.is_drill => {
                 AdminResponse::Join(Err(ChangeRefused::Drill))
             }
-            AdminRequest::Join(asked) => {
+            AdminRequest::Join(join) => {
                 let (now_ns, silence_ns) = (now.monotonic_ns, self.admin.silence_ns);
                 let highest = self.highest_node_id();
                 let log = &mut self.log;
                 let peer_reports = &self.health.peer_reports;
                 let since = (now_ns, silence_ns);
-                let is_lost = asked.old.map_or(Ok(()), |old| {
+                let is_lost = join.old.map_or(Ok(()), |old| {
                     change::check_lost(log, old, self.peers.is_up(old), since)
                 });
                 AdminResponse::Join(
-                    is_lost
-                        .and_then(|()| change::advance(log, asked, highest, peer_reports, since)),
+                    is_lost.and_then(|()| change::advance(log, join, highest, peer_reports, since)),
                 )
             }
         }

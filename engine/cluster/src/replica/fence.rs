@@ -59,7 +59,7 @@ impl<D: Driver> Replica<D> {
             .collect();
         let has_moved_in =
             |known: &FencedNode| members.iter().any(|(_, address)| *address == known.address);
-        // Also one that an operator has taken off the list: it may come back against all expectation.
+        // This includes nodes that an operator has removed, in case one returns after all.
         let mut waiting = self.fencing.nodes.valid(lineage).collect::<Vec<_>>();
         waiting.retain(|known| known.address.port() != 0 && !has_moved_in(known));
         let waiting = waiting.iter().map(|known| (known.node, known.address));

@@ -10,7 +10,7 @@ use lockstep_record::command::ReportMember;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 impl<D: Driver> Replica<D> {
-    /// A node that has just connected does not know this node's program, nor whose password was right.
+    /// Sends this node's capabilities and its login cache to a peer that has just connected.
     fn send_initial_gossip(&mut self, node: NodeId) {
         let connections = self.driver.connections();
         let report = ControlMessage::Report(ReportMember {
@@ -19,8 +19,8 @@ impl<D: Driver> Replica<D> {
         });
         let to_it = |other| (other == node).then_some(report);
         self.peers.send_control(connections, to_it);
-        for proof in self.host.logins.all() {
-            let to_it = |other| (other == node).then_some(ControlMessage::LoginMac(proof));
+        for login in self.host.logins.all() {
+            let to_it = |other| (other == node).then_some(ControlMessage::LoginMac(login));
             self.peers.send_control(connections, to_it);
         }
     }
@@ -45,7 +45,7 @@ impl<D: Driver> Replica<D> {
             .send_control(self.driver.connections(), |_| control);
     }
 
-    /// Tells where all members are, as far as this node knows. `to`: one of them, or all.
+    /// Sends all known member addresses to one peer, or to all.
     fn send_addresses(&mut self, to: Option<NodeId>) {
         let connections = self.driver.connections();
         for known in self.host.status.addresses.all() {
@@ -80,7 +80,7 @@ impl<D: Driver> Replica<D> {
                     return Err(lost_journal(self.node, from));
                 }
                 PeerEvent::Control(node, ControlMessage::AcceptLoss) => {
-                    tracing::warn!(%node, "cluster: an operator accepts the loss of what this node may have forgotten");
+                    tracing::warn!(%node, "cluster: an operator accepts this node's possible data loss");
                     self.log.raft.accept_loss();
                 }
                 PeerEvent::Control(node, ControlMessage::Ping(number)) => {
@@ -90,8 +90,8 @@ impl<D: Driver> Replica<D> {
                     self.peers.handle_pong(node, number)
                 }
                 PeerEvent::Control(_, ControlMessage::LossTerm(_)) => self.send_loss_term(),
-                PeerEvent::Control(_, ControlMessage::LoginMac(proof)) => {
-                    self.host.logins.handle(proof)
+                PeerEvent::Control(_, ControlMessage::LoginMac(login)) => {
+                    self.host.logins.handle(login)
                 }
                 PeerEvent::Control(node, ControlMessage::Report(report)) => {
                     self.peers.set_report(node, report)
@@ -111,23 +111,25 @@ impl<D: Driver> Replica<D> {
                     self.learn_address(received)
                 }
                 PeerEvent::Control(_, ControlMessage::Fenced(received)) => {
-                    if self.fencing.nodes.learn(received) {
+                    if self.fencing.nodes.merge(received) {
                         self.handle_fenced_node_changed(&received);
                     }
-                    // An operator has brought it back: it is this node now.
+                    // The fenced node has rejoined: it is this node now.
                     if self.fencing.previous_id == Some(received.node)
-                        && let Some(update) =
-                            self.fencing.nodes.note(received.node, FenceState::Settled)
+                        && let Some(update) = self
+                            .fencing
+                            .nodes
+                            .advance(received.node, FenceState::Settled)
                     {
                         self.handle_fenced_node_changed(&update);
                     }
                 }
                 PeerEvent::Control(node, ControlMessage::Superseded(by)) => {
-                    tracing::warn!(%node, "cluster: a node of this site has heard that the group has gone on without it");
+                    tracing::warn!(%node, "cluster: a peer reports that this site is fenced");
                     self.peers.handle_superseded(by);
                 }
                 PeerEvent::FenceAcknowledged(node) => {
-                    if let Some(update) = self.fencing.nodes.note(node, FenceState::Notified) {
+                    if let Some(update) = self.fencing.nodes.advance(node, FenceState::Notified) {
                         self.handle_fenced_node_changed(&update);
                     }
                 }
@@ -147,10 +149,9 @@ impl<D: Driver> Replica<D> {
 
 fn lost_journal(node: NodeId, from: NodeId) -> Fatal {
     let what = format!(
-        "node {from} knows node {node} by another journal. That one is lost, or lies elsewhere, and with it the votes and \
-         confirmations of this node: it cannot come back under its old number. Put the old journal back; or bring this \
-         machine in under a new number, with `lockstep cluster replace {node}` on the leader (docs/cluster.md, \"A node has \
-         lost its disk\")"
+        "node {from} has stored another journal id for node {node}. That journal is lost or was moved, and with it this node's votes and \
+        acknowledgements, so it cannot rejoin under its old id. Restore the old journal, or add this machine under a new id with \
+        `lockstep cluster replace {node}` on the leader (docs/cluster.md, \"A node has lost its disk\")"
     );
     Fatal::new(ExitCode::OtherJournal, what)
 }

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 /// The longest sleep while an acknowledgement waits for the disk, because no waker reports the end of a write.
 const WRITE_PARK_MAX: Duration = Duration::from_micros(100);
-/// Between two updates of the standby counters.
+/// The interval between updates of the standby counters.
 const STANDBY_METRICS_NS: u64 = 100_000_000;
 
 /// The consensus of a node in a cluster, with its connections.
@@ -81,7 +81,7 @@ impl<D: Driver> Replica<D> {
             now.monotonic_ns,
         );
         assert_eq!(raft.restriction(), stored.restriction);
-        raft.set_memory_counts(stored.has_unsynced_acks);
+        raft.set_acks_from_memory(stored.has_unsynced_acks);
         raft.set_volatile(parts.is_volatile);
         // The node must not vote before its first health check.
         raft.set_health(Health {
@@ -94,7 +94,7 @@ impl<D: Driver> Replica<D> {
             start: parts.identity.start.id,
             election_timeout_ns: config.election_timeout_ns,
             time: parts.time,
-            trail: parts.digests,
+            digests: parts.digests,
             status: Arc::clone(&host.status),
             platform: Arc::clone(&host.platform),
         };
@@ -143,7 +143,7 @@ impl<D: Driver> Replica<D> {
         Ok(replica)
     }
 
-    /// Sends Raft messages and the batches that they name. Returns how many were sent.
+    /// Sends Raft messages and their batches. Returns how many were sent.
     fn send(&mut self) -> usize {
         let connections = self.driver.connections();
         while let Some(outgoing) = self.log.raft.poll_message() {
@@ -167,7 +167,7 @@ impl<D: Driver> Replica<D> {
         self.update_timeline_rank();
         self.peers.checkpoint_acknowledged_if_due();
         let is_bootstrapping = self.is_bootstrapping();
-        // A peer knows a later membership, which this node has yet to replicate.
+        // A peer has a later membership, which this node has yet to replicate.
         let is_joining =
             is_bootstrapping && self.peers.peer_membership_index() > self.membership.current.index;
         let is_refused = self.peers.is_refused();
@@ -175,8 +175,9 @@ impl<D: Driver> Replica<D> {
             .check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)
     }
 
-    /// Ends this node if the cluster has removed it. It learns this from the log, or from a peer that refuses it and knows a later
-    /// membership. A joining node is refused for the same reason, but was never a member and keeps running.
+    /// Stops this node if the cluster has removed it. It learns this from the log, or from a peer
+    /// that refuses it and has a later membership. A joining node is refused for the same reason,
+    /// but was never a member and keeps running.
     fn check_removed(&mut self, now: Now) -> Result<(), Fatal> {
         let (current, stored) = (&self.membership.current, &self.persistence.stored.group);
         let is_removed_by_peer = self.peers.removed_index() > current.index;
@@ -215,7 +216,8 @@ impl<D: Driver> Replica<D> {
             .is_some_and(|leader| leader != self.node)
     }
 
-    /// Whether an absent peer can no longer belong to a newer timeline, or has had the time to say so.
+    /// Whether an absent peer can no longer belong to a newer timeline, or has had the time to
+    /// fence this node.
     fn is_peer_wait_over(&self, now: Now) -> bool {
         let is_present = |node| node == self.node || self.peers.is_up(node);
         self.lifecycle.has_timed_out(now.monotonic_ns)
@@ -229,7 +231,7 @@ impl<D: Driver> Replica<D> {
                 .all(is_present)
     }
 
-    /// Publishes who leads to the other threads of the node.
+    /// Publishes the leader to the other threads of the node.
     fn publish_leader(&mut self) {
         let (raft, status) = (&self.log.raft, &self.host.status);
         match raft.leader() {
@@ -276,7 +278,7 @@ impl<D: Driver> Consensus for Replica<D> {
         self.host.status.set_may_defer_writes(!is_durable);
         match self.log.poll_read() {
             Some(ReadResponse::Batches(found)) => self.handle_batches_read(found),
-            Some(ReadResponse::Piece(read)) => self.peers.handle_piece(read),
+            Some(ReadResponse::Chunk(read)) => self.peers.handle_chunk(read),
             Some(ReadResponse::Terms(_)) | None => {}
         }
         let work = self.poll_network();
@@ -317,12 +319,13 @@ impl<D: Driver> Consensus for Replica<D> {
         });
     }
 
-    /// `ReplicatedLog::work` reads the position from the log buffer itself, because it must know to which log it belongs.
+    /// `ReplicatedLog::work` reads the position from the log buffer itself, because a position from
+    /// before a truncation is invalid.
     fn handle_persisted(&mut self, _: u64) {}
 
     fn poll_proposal(&mut self) -> Option<Vec<u8>> {
         let membership = self.log.poll_membership()?;
-        tracing::info!(?membership, "cluster: the members change");
+        tracing::info!(?membership, "cluster: membership change");
         let promotion = self.lifecycle.promotion();
         let promotion = promotion.filter(|coming| coming.lineage == membership.lineage);
         Some(match promotion {
@@ -339,7 +342,7 @@ impl<D: Driver> Consensus for Replica<D> {
         if self.lifecycle.may_commit() && is_membership_stored {
             assert!(
                 committed.index >= self.committed.index,
-                "the commit index went back"
+                "the commit index decreased"
             );
             self.committed = committed;
         }
@@ -356,7 +359,7 @@ impl<D: Driver> Consensus for Replica<D> {
                 committed,
                 last,
                 "cluster: the old session ends with batches that are not known to be committed. If a lost leader replaced them, clients \
-                 have other messages under the same numbers: ask them to compare (docs/wire-protocol.md, \"After possible data loss\")"
+                 have other messages under the same numbers: have them reconcile (docs/wire-protocol.md, \"After possible data loss\")"
             );
         }
         is_forked.then(|| lockstep_pipeline::timeline::start(&*self.host.platform))
@@ -378,9 +381,9 @@ impl<D: Driver> Consensus for Replica<D> {
             &mut self.peers,
             connections,
         );
-        for proof in self.host.logins.take_unsent() {
+        for login in self.host.logins.take_unsent() {
             self.peers
-                .send_control(connections, |_| Some(ControlMessage::LoginMac(proof)));
+                .send_control(connections, |_| Some(ControlMessage::LoginMac(login)));
         }
         self.send()
     }
@@ -396,9 +399,9 @@ impl<D: Driver> Consensus for Replica<D> {
 
     fn may_shut_down(&mut self, _: bool, now: Now) -> bool {
         let has_timed_out = self.lifecycle.poll_handover_timeout(now.monotonic_ns);
-        let is_alone = self.peers.up_count() == 0;
+        let has_no_peers = self.peers.up_count() == 0;
         !self.persistence.writer.is_waiting()
-            && (self.has_other_leader() || is_alone || has_timed_out)
+            && (self.has_other_leader() || has_no_peers || has_timed_out)
     }
 
     fn park(&mut self, mut timeout: Duration) -> bool {
@@ -410,7 +413,7 @@ impl<D: Driver> Consensus for Replica<D> {
         if self.peers.awaits_budget() {
             timeout = timeout.min(Duration::from_nanos(outbox::BUDGET_PERIOD_NS));
         }
-        // A call that comes just before this is missed, and costs one timeout.
+        // A wake-up just before this is missed, and costs one timeout.
         self.waker.announce();
         self.driver.wait(timeout);
         self.waker.retract();
@@ -420,9 +423,9 @@ impl<D: Driver> Consensus for Replica<D> {
 
 fn removed(node: NodeId) -> Fatal {
     let what = format!(
-        "node {node} was removed from its group: `cluster remove` or `cluster replace` took its place, for ever. If the cluster \
-         has accepted a loss, keep this journal: it may have lost orders. To use this machine again, format a new journal in another folder and bring it in under a new \
-         number, with `lockstep cluster add` on the leader (docs/cluster.md, \"A node was removed\")"
+        "node {node} was removed from its cluster, permanently, by `cluster remove` or `cluster replace`. If the cluster has accepted a \
+        loss, keep this journal: it may have the lost orders. To use this machine again, format a new journal in another directory, \
+        and add it under a new id with `lockstep cluster add` on the leader (docs/cluster.md, \"A node was removed\")"
     );
     Fatal::new(ExitCode::Removed, what)
 }

@@ -1,4 +1,4 @@
-//! The state of a replica, grouped by concern, and the parts from which it is built.
+//! The state of a replica, divided by concern, and the parts from which it is built.
 
 use crate::admin::{AdminRequest, AdminResponse};
 use crate::fencing::fenced_nodes::FencedNodes;
@@ -64,7 +64,7 @@ impl ReplicaParts {
     }
 }
 
-/// The hard state on disk, and the way to the worker that writes it.
+/// The hard state on disk, and the mailbox of the worker that writes it.
 #[derive(Debug)]
 pub(crate) struct Persistence {
     pub writer: Requester<PersistentState, WriteResult>,
@@ -109,7 +109,7 @@ pub(crate) struct Fencing {
     pub first_timeline: Lineage,
 }
 
-/// The way to the admin server's thread.
+/// The link to the admin server's thread.
 #[derive(Debug)]
 pub(crate) struct AdminLink {
     pub requests: Responder<AdminRequest, AdminResponse>,

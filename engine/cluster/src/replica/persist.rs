@@ -1,4 +1,4 @@
-//! Keeps the hard state on disk up to date: term, vote, restriction, membership, and the peers' journals and starts.
+//! Keeps the hard state on disk up to date: term, vote, restriction, membership, and the peers' journals and incarnations.
 //!
 //! **Invariant:** one write is in flight at a time, and no peer sees a term, vote or timeline before it is on disk.
 
@@ -27,7 +27,7 @@ impl<D: Driver> Replica<D> {
             self.adopt_membership(changed_at);
         }
         let (raft, stored) = (&mut self.log.raft, &self.persistence.stored);
-        raft.set_memory_counts(stored.has_unsynced_acks);
+        raft.set_acks_from_memory(stored.has_unsynced_acks);
         let membership_index = self.membership.current.index;
         let inputs = PersistInputs {
             peer_set_version: self.peers.peer_set_version(),
@@ -44,7 +44,7 @@ impl<D: Driver> Replica<D> {
         let state = self.state_to_store(next, &inputs);
         assert!(
             state.loss_term >= stored.loss_term,
-            "the loss term went back"
+            "the loss term decreased"
         );
         if next.is_some() || state != *stored {
             self.persistence.writer.send(state);
@@ -107,7 +107,8 @@ impl<D: Driver> Replica<D> {
             // A membership ahead of the log would survive a power loss without its batch, and hide later ones at lower indices.
             inputs.is_membership_synced
         };
-        // A node does not store its own removal, so that it still knows at its next start that it was a member.
+        // A node does not store its own removal, so that it can detect at its next start that it
+        // was a member.
         let has_left =
             members::is_member(&stored.group, self.node) && !members::is_member(current, self.node);
         let group = if is_settled && !has_left {
@@ -134,7 +135,7 @@ impl<D: Driver> Replica<D> {
     }
 
     /// Whether this node has yet to store who the voters are, or the journal of one of them. Only they can detect that it once had
-    /// another journal. Nobody relies on a node without a vote.
+    /// another journal. No peer relies on a node without a vote.
     pub(super) fn is_bootstrapping(&self) -> bool {
         let (membership, stored) = (self.log.raft.membership(), &self.persistence.stored);
         if membership.voters.as_slice() == [self.node] {

@@ -34,8 +34,8 @@ impl<D: Driver> Replica<D> {
         }
         match self.check_switch() {
             // It may be the same change, from an earlier request.
-            Err(ChangeRefused::UnderWay) => {
-                return Ok(SwitchProgress::Waiting(ChangeRefused::UnderWay));
+            Err(ChangeRefused::InProgress) => {
+                return Ok(SwitchProgress::Waiting(ChangeRefused::InProgress));
             }
             checked => checked?,
         }
@@ -74,7 +74,8 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Whether the group could move to its standbys now. Standbys that have never reached each other would not count as voters.
+    /// Whether a site switch could begin now. Standbys that have never reached each other would not
+    /// count as voters.
     fn check_switch(&self) -> Result<(), ChangeRefused> {
         let standbys = self
             .log
@@ -90,7 +91,8 @@ impl<D: Driver> Replica<D> {
                 return Err(ChangeRefused::NotReached { new, missing });
             }
         }
-        // Its clock would become the venue's, for example.
+        // One standby must be healthy: otherwise a skewed clock, for example, would become the
+        // venue's.
         let peers = self.log.raft.status().peers;
         match standbys.iter().any(|standby| is_healthy(&peers, standby)) {
             true => Ok(()),
@@ -98,7 +100,7 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Why the group could not move to its standbys now. Only the leader knows.
+    /// Why a site switch would be refused now. `None` unless this node is the leader.
     pub(super) fn switch_refused(&self) -> Option<ChangeRefused> {
         let raft = &self.log.raft;
         let has_standby = raft.is_leader() && !raft.membership().standbys.is_empty();

@@ -14,9 +14,10 @@ use lockstep_runtime::event_log::Warnings;
 use lockstep_runtime::helper::{Helper, Wake};
 use std::time::Duration;
 
-/// An answer with at least this number of bytes is complete.
+/// A response ends with the batch that reaches this size.
 const RESPONSE_BYTES: usize = 1 << 20;
-/// Between two looks whether a new node has given up, while files are open for it.
+/// While files are open for a state sync, the interval between checks whether the new node has
+/// abandoned it.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// A request for the batches `first..=last`, for a peer.
@@ -27,7 +28,7 @@ pub struct BatchRange {
     pub last: u64,
 }
 
-/// The first ones of the requested batches; none if the disk does not have them (yet).
+/// A prefix of the requested batches; empty if the disk does not have them (yet).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReadBatches {
     pub peer: usize,
@@ -35,12 +36,12 @@ pub struct ReadBatches {
     pub bytes: Vec<u8>,
     /// Where each batch ends in `bytes`.
     pub ends: Vec<usize>,
-    /// The wanted batches are no longer in the journal, which begins with this one.
+    /// The requested batches are no longer in the journal, which begins with this one.
     pub oldest: Option<u64>,
 }
 
 impl ReadBatches {
-    /// Returns a batch, if the answer contains it.
+    /// Returns a batch, if the response contains it.
     pub fn get(&self, index: u64) -> Option<&[u8]> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         let begin = match at {
@@ -51,14 +52,14 @@ impl ReadBatches {
     }
 }
 
-/// What the helper is asked.
+/// A request to the catch-up reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadRequest {
     Batches(BatchRange),
     /// The terms of all batches before this one, also of those in the archive. It is given by index and term.
     Terms(TermAt),
-    /// A part of this node's files, for a peer.
-    Piece(usize, ChunkPosition),
+    /// A state sync chunk, for a peer.
+    Chunk(usize, ChunkPosition),
 }
 
 #[derive(Debug)]
@@ -66,26 +67,26 @@ pub enum ReadResponse {
     Batches(ReadBatches),
     /// The first batch of each term, from the oldest one that can be read. Empty: there are none.
     Terms(Vec<TermAt>),
-    Piece(ReadPiece),
+    Chunk(ReadChunk),
 }
 
-/// A part of this node's files for a peer.
+/// A state sync chunk that was read for a peer.
 #[derive(Debug)]
-pub struct ReadPiece {
+pub struct ReadChunk {
     pub peer: usize,
-    /// The peer's question.
-    pub asked: ChunkPosition,
-    /// Without a list: the files are not there any more.
-    pub piece: Chunk,
-    /// Of its bytes. The agent's thread has no time for it.
+    /// The position that the peer requested.
+    pub requested: ChunkPosition,
+    /// Its list is empty if the files no longer exist.
+    pub chunk: Chunk,
+    /// The checksum of the chunk's bytes. It is computed here to spare the agent's thread.
     pub checksum: u32,
 }
 
-/// Reads the batches that an agent asks for.
+/// The worker that serves [`ReadRequest`]s.
 #[derive(Debug)]
 pub struct CatchUpReader<S: Storage> {
     storage: S,
-    /// Where removed segments are.
+    /// Holds the segments that retention has removed.
     archive: Option<S>,
     meta: JournalMeta,
     requests: Responder<ReadRequest, ReadResponse>,
@@ -116,7 +117,7 @@ impl<S: Storage> CatchUpReader<S> {
         (helper, requester)
     }
 
-    /// The journal together with its archive, as that is now.
+    /// The journal layered over the current content of its archive.
     fn with_archive(&mut self, now_ns: u64) -> LayeredStorage<S> {
         let opened = self.archive.clone().map(Archive::open);
         match opened {
@@ -178,13 +179,13 @@ impl<S: Storage> CatchUpReader<S> {
                 _ => break,
             }
         }
-        // If the reader found nothing, the group may have dropped the batch after which it stands. So it is not used
-        // again.
+        // If the reader found nothing, the batch at its position may have been truncated. So it is
+        // not reused.
         self.reader = Some(reader).filter(|_| !found.ends.is_empty());
         Ok(found)
     }
 
-    fn answer(&mut self, request: &ReadRequest, now: Now) -> ReadResponse {
+    fn serve(&mut self, request: &ReadRequest, now: Now) -> ReadResponse {
         let now_ns = now.monotonic_ns;
         match request {
             ReadRequest::Batches(wanted) => {
@@ -192,9 +193,7 @@ impl<S: Storage> CatchUpReader<S> {
                     let batch = wanted.first;
                     self.warnings.warn(
                         now_ns,
-                        format_args!(
-                            "a node that lags cannot be served from batch {batch}: {error}"
-                        ),
+                        format_args!("cannot serve a lagging peer from batch {batch}: {error}"),
                     );
                     ReadBatches {
                         peer: wanted.peer,
@@ -202,21 +201,23 @@ impl<S: Storage> CatchUpReader<S> {
                     }
                 }))
             }
-            ReadRequest::Piece(peer, at) => {
-                let piece = self.offer.read(*peer, *at, now_ns);
-                let piece = piece.unwrap_or_else(|error| {
+            ReadRequest::Chunk(peer, at) => {
+                let chunk = self.offer.read(*peer, *at, now_ns);
+                let chunk = chunk.unwrap_or_else(|error| {
                     self.warnings.warn(
                         now_ns,
-                        format_args!("cluster: a new node cannot get this node's files: {error}"),
+                        format_args!(
+                            "cluster: cannot read this node's files for a state sync: {error}"
+                        ),
                     );
                     None
                 });
-                let piece = piece.unwrap_or_default();
-                ReadResponse::Piece(ReadPiece {
+                let chunk = chunk.unwrap_or_default();
+                ReadResponse::Chunk(ReadChunk {
                     peer: *peer,
-                    asked: *at,
-                    checksum: checksum(&piece.bytes),
-                    piece,
+                    requested: *at,
+                    checksum: checksum(&chunk.bytes),
+                    chunk,
                 })
             }
             ReadRequest::Terms(known) => {
@@ -235,7 +236,7 @@ where
     JournalReader<LayeredStorage<S>>: Send,
 {
     fn name(&self) -> &'static str {
-        "past"
+        "catch-up"
     }
 
     fn begin(&mut self) {
@@ -244,8 +245,8 @@ where
 
     fn do_work(&mut self, now: Now) -> Wake {
         if let Some(request) = self.requests.take() {
-            let answer = self.answer(&request, now);
-            self.requests.respond(answer);
+            let response = self.serve(&request, now);
+            self.requests.respond(response);
         }
         match self.offer.close_idle(now.monotonic_ns) {
             true => Wake::After(IDLE_PAUSE),
@@ -254,7 +255,7 @@ where
     }
 }
 
-/// Of the bytes of a piece.
+/// The CRC-32C of a chunk's bytes.
 pub fn checksum(bytes: &[u8]) -> u32 {
     let [a, b, c, d, ..] = Checksum::of(bytes).0;
     u32::from_le_bytes([a, b, c, d])

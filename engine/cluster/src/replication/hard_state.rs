@@ -10,39 +10,39 @@ use lockstep_raft::{HardState, Restriction};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::helper::{Helper, Wake};
 
-/// What a member must remember over a restart.
+/// The state that a node must keep across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PersistentState {
     pub hard_state: HardState,
-    /// Why this node may lack batches that it acknowledged.
+    /// Why this node may have lost acknowledged batches.
     pub restriction: Option<Restriction>,
-    /// Whether others may rely on batches that only its log buffer has.
+    /// Whether peers may rely on batches that are only in this node's log buffer.
     pub has_unsynced_acks: bool,
     /// See [`folder::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of its `restriction`.
     pub loss_term: u64,
-    /// Of the others.
+    /// The journal id, incarnation and acknowledged position of each peer.
     pub journals: PeerJournals,
-    /// Who belongs to the group. Without voters: this node has not met all of them yet.
+    /// The membership. It has no voters until this node has connected to all of them.
     pub group: StoredMembership,
-    /// Nodes that must hear that the group has gone on without them.
+    /// The nodes that must be notified that they are fenced.
     pub fenced: FencedNodes,
 }
 
 /// What was stored, or why it was not.
 pub type WriteResult = Result<PersistentState, StorageError>;
 
-/// Writes each state that consensus asks for, and reports the result.
+/// Writes each state that the replica requests, and reports the result.
 #[derive(Debug)]
 pub struct HardStateWriter<S: Storage> {
     file: HardStateFile<S>,
     journal: S,
-    /// As the disk has it.
+    /// The list as it is on disk.
     fenced: FencedNodes,
     requests: Responder<PersistentState, WriteResult>,
 }
 
 impl<S: Storage> HardStateWriter<S> {
-    /// `fenced`: as the journal's folder has it.
+    /// `fenced`: the list as it is in the journal directory.
     pub fn new(
         file: HardStateFile<S>,
         journal: S,
@@ -59,7 +59,8 @@ impl<S: Storage> HardStateWriter<S> {
     }
 
     fn store(&mut self, state: PersistentState) -> WriteResult {
-        // First the list of nodes that were cut off, then the new lineage. After a crash in between, none of them is forgotten.
+        // The fenced nodes are written before the new timeline, so that a crash in between loses
+        // none of them.
         if state.fenced != self.fenced {
             state.fenced.write(&self.journal)?;
             self.fenced = state.fenced;
@@ -93,7 +94,7 @@ where
     HardStateFile<S>: Send,
 {
     fn name(&self) -> &'static str {
-        "votes"
+        "hard-state"
     }
 
     fn begin(&mut self) {

@@ -26,18 +26,19 @@ const TAILS_CAPACITY: usize = 4096;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MessageOutcome {
     Whole,
-    /// The log buffer has no room for all batches. Handle the same message again when [`ReplicatedLog::buffer_space`] says so.
+    /// The log buffer has no space for all batches. Handle the same message again when
+    /// [`ReplicatedLog::buffer_space`] allows it.
     LogFull,
 }
 
-/// Whether the log buffer has room for the batch that found none.
+/// Whether the log buffer now has space for the batch that did not fit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BufferSpace {
     Enough,
-    /// The disk or the engine must make room first.
+    /// The disk or the engine must free space first.
     Later,
-    /// Only a newer commit index makes room. A later message on the same connection may have it, and that is not read while
-    /// this one waits.
+    /// Only a newer commit index frees space. A later message on the same connection may carry it,
+    /// but is not read while this one waits.
     AfterCommit,
 }
 
@@ -61,13 +62,14 @@ pub enum MessageRefused {
 }
 
 impl MessageRefused {
-    /// Whether the connection must be closed, because it brings damaged bytes. Otherwise only this message is wrong.
+    /// Whether the connection must be closed, because it delivers corrupt data. Otherwise only this
+    /// message is refused.
     pub fn ends_connection(&self) -> bool {
         !matches!(self, Self::RaftNode(_))
     }
 }
 
-/// The consensus core, and the log on which it decides.
+/// The Raft core, and the log that it replicates.
 #[derive(Debug)]
 pub struct ReplicatedLog {
     pub raft: RaftNode,
@@ -80,7 +82,7 @@ pub struct ReplicatedLog {
     /// Whether the node stops, so that the journal writes no new batches.
     is_stopping: bool,
     buffer: Arc<LogBuffer>,
-    /// The last batch that found no room.
+    /// The last batch that did not fit.
     waiting: Option<BatchHeader>,
     pub window: Window,
     catch_up: Requester<ReadRequest, ReadResponse>,
@@ -90,7 +92,8 @@ pub struct ReplicatedLog {
     changes: Changes,
 }
 
-/// Whether this leader knows what the archive has for a node that needs more than the journal.
+/// Whether this leader has read the terms in the archive, for a peer that needs older batches than
+/// the journal has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ArchivedTerms {
     Unknown,
@@ -98,16 +101,16 @@ enum ArchivedTerms {
     Known,
 }
 
-/// What a node lacks of the log.
+/// The replication lag of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lag {
     pub records: u64,
-    /// Time of the first one, in ns since the Unix epoch; 0 = it lacks nothing.
+    /// Time of the first missing record, in ns since the Unix epoch; 0 = no lag.
     pub since: u64,
 }
 
 impl Lag {
-    /// For how long the node has lacked the first of these records.
+    /// The age of the first missing record.
     pub fn age_ms(&self, wall_ns: u64) -> u64 {
         match self.since {
             0 => 0,
@@ -116,14 +119,15 @@ impl Lag {
     }
 }
 
-/// Changes of the members on their way through the sequencer into the log.
+/// Membership changes in flight through the sequencer into the log.
 #[derive(Debug, Default)]
 struct Changes {
-    /// The sequencer has not been told of it yet.
+    /// A change that was not submitted to the sequencer yet.
     wanted: Option<Membership>,
-    /// The sequencer was told of one, and it is not in the log yet.
+    /// A change was submitted to the sequencer, and is not in the log yet.
     is_submitted: bool,
-    /// What the last batch in the log buffer brings, and the header of that batch.
+    /// The header and the membership of the last batch in the log buffer, if it is a membership
+    /// change.
     written: Option<(BatchHeader, Membership)>,
     /// The change is a forced promotion, which replaces the membership whether or not that is committed.
     is_forced: bool,
@@ -169,21 +173,22 @@ impl ReplicatedLog {
         }
     }
 
-    /// The members after a change, if it could begin now.
+    /// The membership after a change, if it could begin now.
     pub fn propose_change(&self, change: MembershipChange) -> Result<Membership, ChangeRefused> {
         match self.is_changing() {
-            true => Err(ChangeRefused::UnderWay),
+            true => Err(ChangeRefused::InProgress),
             false => self.raft.propose_change(change),
         }
     }
 
-    /// Begins a change of the members.
+    /// Begins a membership change.
     pub fn change_members(&mut self, change: MembershipChange) -> Result<(), ChangeRefused> {
         self.changes.wanted = Some(self.propose_change(change)?);
         Ok(())
     }
 
-    /// Whether no sequencer of this node writes to the log, and its end stays.
+    /// Whether the end of the log is stable: the sequencer is stopped, and no truncation is in
+    /// progress.
     pub fn may_force_promote(&self) -> bool {
         self.is_following && !self.is_truncating
     }
@@ -202,8 +207,8 @@ impl ReplicatedLog {
         };
     }
 
-    /// How many records a node lacks whose log ends with batch `last`, and the time of the first one. `None`: that batch is too old
-    /// to be known here.
+    /// The lag of a node whose log ends with batch `last`. `None`: the next batch is no longer in
+    /// the window.
     pub fn lag_after(&self, last: LogIndex) -> Option<Lag> {
         let end = self.last_tail();
         if last.0 >= end.index {
@@ -217,7 +222,7 @@ impl ReplicatedLog {
         })
     }
 
-    /// Whether a change is on its way into the log, or this leader has not published the commit of the last one. Until then no
+    /// Whether a change is in flight, or this leader has not published the commit of the last one. Until then no
     /// other change begins, and no command reports that it is done.
     pub fn is_changing(&self) -> bool {
         let raft = &self.raft;
@@ -246,31 +251,31 @@ impl ReplicatedLog {
         next
     }
 
-    /// Takes note of a batch in the log buffer, written by the sequencer or by [`Self::handle_message`].
+    /// Records a batch in the log buffer, written by the sequencer or by [`Self::handle_message`].
     pub fn handle_batch(&mut self, batch: &BatchView<'_>) {
         if self.is_truncating {
-            return; // it will be dropped
+            return; // it will be truncated
         }
         self.window.push(batch.header.index, batch.bytes());
-        self.note_end(LogTail::after(&batch.header, batch.position));
-        // What cannot be read was refused before it got into the log.
+        self.record_end(LogTail::after(&batch.header, batch.position));
+        // An invalid membership record was refused before it entered the log.
         let membership = members::of_batch(batch.header.kind, batch.body());
         let membership = membership.ok().flatten();
         self.changes.written = membership.map(|membership| (batch.header, membership));
     }
 
-    fn note_end(&mut self, tail: LogTail) {
+    fn record_end(&mut self, tail: LogTail) {
         if self.tails.back().is_none_or(|last| last.index < tail.index) {
             self.tails.push_back(tail);
         }
     }
 
-    /// Reports a batch to consensus if it does not know it yet.
+    /// Reports a batch to the Raft core, unless that already has it.
     pub fn handle_appended(&mut self, entry: LogEntry) {
         if self.is_truncating || entry.index <= self.raft.last_index() {
             return;
         }
-        // Raft already knows recovered and replicated batches, so this one is from the sequencer.
+        // Raft already has recovered and replicated batches, so this one is from the sequencer.
         assert!(
             !self.is_following,
             "batch {} was appended by no leader",
@@ -299,7 +304,7 @@ impl ReplicatedLog {
         if term.is_some() && self.is_following {
             assert!(
                 self.follower.deactivate(),
-                "a leader's log has no end to drop"
+                "a leader's log has no truncation in progress"
             );
             self.is_following = false;
         }
@@ -309,7 +314,7 @@ impl ReplicatedLog {
     pub fn handle_sequencer_stopped(&mut self) {
         assert!(!self.is_following, "the sequencer did not run");
         let resumed = self.follower.resume();
-        resumed.unwrap_or_else(|error| unreachable!("the sequencer rests: {error}"));
+        resumed.unwrap_or_else(|error| unreachable!("the sequencer has stopped: {error}"));
         self.is_following = true;
         self.changes = Changes::default();
         self.raft.handle_sequencer_stopped();
@@ -329,7 +334,7 @@ impl ReplicatedLog {
         self.tails.back().copied().unwrap_or(LogTail::EMPTY)
     }
 
-    /// Up to where the log is in the log buffer, and on the disk.
+    /// The end positions of the log in the log buffer and on disk.
     pub fn positions(&self) -> (u64, u64) {
         let durable = self.buffer.durable_position();
         (self.buffer.published_position().0, durable.0)
@@ -405,23 +410,23 @@ impl ReplicatedLog {
         }
     }
 
-    /// Asks the helper for old batches from the disk, unless it is busy.
+    /// Requests old batches from the catch-up reader, unless it is busy.
     pub fn read_batches(&mut self, wanted: BatchRange) {
         if !self.catch_up.is_waiting() {
             self.catch_up.send(ReadRequest::Batches(wanted));
         }
     }
 
-    /// Asks the helper for a part of this node's files. Returns false if it is busy.
-    pub fn read_piece(&mut self, peer: usize, at: ChunkPosition) -> bool {
+    /// Requests a state sync chunk from the catch-up reader. Returns false if it is busy.
+    pub fn read_chunk(&mut self, peer: usize, at: ChunkPosition) -> bool {
         let is_free = !self.catch_up.is_waiting();
         if is_free {
-            self.catch_up.send(ReadRequest::Piece(peer, at));
+            self.catch_up.send(ReadRequest::Chunk(peer, at));
         }
         is_free
     }
 
-    /// Whether the helper is busy, or its answer was not fetched yet.
+    /// Whether a request to the catch-up reader is outstanding.
     pub fn is_reading(&self) -> bool {
         self.catch_up.is_waiting()
     }
@@ -440,7 +445,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// Asks for the terms of archived batches if a node needs them.
+    /// Requests the terms of archived batches if a peer needs them.
     pub fn request_archived_terms(&mut self) {
         let is_due =
             self.archived_terms == ArchivedTerms::Unknown && self.raft.needs_archived_terms();
@@ -454,7 +459,7 @@ impl ReplicatedLog {
         }
     }
 
-    /// Whether this leader has looked for older batches in the archive.
+    /// Whether this leader has searched the archive for older batches.
     pub fn knows_archived_terms(&self) -> bool {
         self.archived_terms == ArchivedTerms::Known
     }
@@ -465,7 +470,7 @@ impl ReplicatedLog {
         let body = body.and_then(|body| body.get(..header.body_length as usize));
         let membership = members::of_batch(header.kind, body.unwrap_or_default())?;
         let published = self.follower.append(batch)?;
-        self.note_end(*self.follower.tail());
+        self.record_end(*self.follower.tail());
         let entry = LogEntry {
             index: LogIndex(published.index),
             term: Term(header.term),
@@ -478,7 +483,7 @@ impl ReplicatedLog {
         Ok(())
     }
 
-    /// Reports what is on disk, and removes batches that the group has dropped. Returns the amount of work.
+    /// Drives truncations, and reports the durable position. Returns the amount of work.
     pub fn work(&mut self) -> usize {
         let mut work = 0;
         if let Some(after) = self.raft.poll_truncation() {
@@ -491,7 +496,8 @@ impl ReplicatedLog {
             work += 1;
         }
         if !self.is_truncating {
-            // This must be read after the removal, because the earlier position counts the removed batches.
+            // This must be read after the truncation, because the earlier position includes the
+            // truncated batches.
             let stored = self.buffer.durable_position();
             self.raft.handle_stored(stored.0);
         }
@@ -504,10 +510,10 @@ impl ReplicatedLog {
         }
         self.window.truncate(after.0);
         let Some(end) = self.tails.back().filter(|tail| tail.index == after.0) else {
-            unreachable!("the end of batch {after} is known: it is not committed before");
+            unreachable!("the end of batch {after} is kept, because no later batch is committed");
         };
         let begun = self.follower.truncate(end);
-        begun.unwrap_or_else(|error| unreachable!("consensus names an end of the log: {error}"));
+        begun.unwrap_or_else(|error| unreachable!("Raft truncates at the end of a batch: {error}"));
         self.is_truncating = true;
     }
 

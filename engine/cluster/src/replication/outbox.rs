@@ -1,9 +1,10 @@
-//! What is sent to one member. A message of consensus is dropped if there is no room for it, as a network may do. Only
-//! messages that name batches wait, in order: for room, or for batches that must be read from disk.
+//! The messages to one peer. A Raft message is dropped if the send buffer is full, as a network may
+//! do. Only appends are queued, in order: they wait for buffer space, or for batches that must be
+//! read from disk.
 
-use super::catch_up::{BatchRange, ReadBatches, ReadPiece};
+use super::catch_up::{BatchRange, ReadBatches, ReadChunk};
 use super::log::ReplicatedLog;
-use crate::protocol::control::{ControlMessage, SentPiece};
+use crate::protocol::control::{ChunkHeader, ControlMessage};
 use crate::protocol::frame::{self, HEAD_LENGTH, HEADER_LENGTH};
 use lockstep_journal::state_sync::ChunkPosition;
 use lockstep_net::{ConnectionId, Connections};
@@ -11,25 +12,27 @@ use lockstep_raft::message::{Append, Body};
 use lockstep_raft::{LogIndex, Message, Term};
 use std::collections::VecDeque;
 
-/// The most bytes of batches in one frame. A single longer batch has a frame of its own.
+/// The maximum size of the batches in one frame. A single longer batch has a frame of its own.
 const FRAME_BATCHES_BYTES: usize = BUDGET_BYTES;
-/// When so many bytes of batches have left for one member within [`BUDGET_PERIOD_NS`], the next ones wait for the rest of that time.
+/// After this many bytes of batches to one peer within [`BUDGET_PERIOD_NS`], further batches wait
+/// for the rest of the period.
 const BUDGET_BYTES: usize = 64 << 10;
 pub const BUDGET_PERIOD_NS: u64 = 100_000;
-/// Room in the send buffer that is kept for short messages, so that a heartbeat does not wait for batches.
+/// Space in the send buffer that is reserved for short messages, so that a heartbeat does not wait
+/// for batches.
 const SHORT_MESSAGES_BYTES: usize = 16 << 10;
-/// Room for the longest frame, and for short messages.
+/// Space for the longest frame, and for short messages.
 pub const SEND_BUFFER_BYTES: u32 = (2 << 20) + SHORT_MESSAGES_BYTES as u32;
-/// The most messages with batches that wait for room.
+/// The maximum number of queued appends.
 const WAITING_MAX: usize = 1024;
-/// Time until the disk is asked again for batches that it did not have.
+/// The delay before batches that were not on disk are requested again.
 const READ_RETRY_NS: u64 = 5_000_000;
 
-/// The most pieces of files that a new member can ask for before the first of them is sent.
-pub const PIECES_AHEAD_MAX: usize = 64;
+/// The maximum number of outstanding chunk requests of a new node.
+pub const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 
-/// How much has left for one member in a short time. Otherwise a member that catches up takes the thread for milliseconds, and
-/// clients wait.
+/// Limits the rate of batches to one peer. Otherwise a peer that catches up would occupy the thread
+/// for milliseconds, and clients would wait.
 #[derive(Clone, Copy, Debug, Default)]
 struct SendBudget {
     begun_ns: u64,
@@ -57,14 +60,14 @@ pub struct Outbox {
     budget: SendBudget,
     /// Batches that were read from disk.
     from_disk: ReadBatches,
-    /// When to ask the disk again, if it did not have the batches.
+    /// When to repeat a read that found no batches.
     retry_ns: u64,
-    /// Parts of this node's files that the member has asked for, in this order.
+    /// The chunks that the peer has requested, in order.
     wanted: VecDeque<ChunkPosition>,
-    /// The one that the disk was asked for.
-    asked: Option<ChunkPosition>,
-    /// What the disk has answered. It is sent when there is room.
-    piece: Option<ReadPiece>,
+    /// The chunk that is being read.
+    requested: Option<ChunkPosition>,
+    /// A chunk that was read, and waits for buffer space.
+    chunk: Option<ReadChunk>,
 }
 
 /// The result of sending the first waiting message.
@@ -84,12 +87,12 @@ impl Outbox {
         self.waiting.clear();
         (self.from_disk, self.retry_ns) = (ReadBatches::default(), 0);
         self.wanted.clear();
-        (self.asked, self.piece) = (None, None);
+        (self.requested, self.chunk) = (None, None);
     }
 
     pub fn send(&mut self, message: &Message, to: ConnectionId, connections: &mut Connections) {
         match message.body {
-            // This includes messages without batches, which ask for the batch before them.
+            // This includes empty appends, which probe for the preceding batch.
             Body::Append(append) => {
                 if self.waiting.len() < WAITING_MAX {
                     self.waiting.push_back((message.term, append));
@@ -105,7 +108,7 @@ impl Outbox {
         }
     }
 
-    /// A notice that finds no room is dropped. The next one says more.
+    /// A control message is dropped if the send buffer is full. A later one supersedes it.
     pub fn send_control(
         &mut self,
         control: &ControlMessage,
@@ -119,73 +122,78 @@ impl Outbox {
         }
     }
 
-    /// The member, which is new, asks for a part of this node's files. No node asks for more than it may.
-    pub fn handle_piece_request(&mut self, wanted: ChunkPosition) {
-        if self.wanted.len() < PIECES_AHEAD_MAX {
+    /// Queues a new node's request for a chunk. A correct node never exceeds the limit.
+    pub fn handle_chunk_request(&mut self, wanted: ChunkPosition) {
+        if self.wanted.len() < CHUNKS_IN_FLIGHT_MAX {
             self.wanted.push_back(wanted);
         }
     }
 
-    /// The disk has answered. An answer to a question of an earlier connection is dropped.
-    pub fn handle_piece(&mut self, read: ReadPiece) {
-        if self.asked.take_if(|asked| *asked == read.asked).is_some() {
-            self.piece = Some(read);
+    /// Handles a chunk from the catch-up reader. One that was requested on an earlier connection is
+    /// dropped.
+    pub fn handle_chunk(&mut self, read: ReadChunk) {
+        if self
+            .requested
+            .take_if(|requested| *requested == read.requested)
+            .is_some()
+        {
+            self.chunk = Some(read);
         }
     }
 
-    /// Sends what a new member has asked for. Returns the number of frames.
-    fn send_piece(
+    /// Sends the next requested chunk, if it is ready. Returns the number of frames.
+    fn send_chunk(
         &mut self,
         peer: usize,
         to: ConnectionId,
         log: &mut ReplicatedLog,
         connections: &mut Connections,
     ) -> usize {
-        let room = connections.send_capacity(to);
-        let fits = |read: &mut ReadPiece| {
-            HEAD_LENGTH + read.piece.bytes.len() + SHORT_MESSAGES_BYTES <= room
+        let capacity = connections.send_capacity(to);
+        let fits = |read: &mut ReadChunk| {
+            HEAD_LENGTH + read.chunk.bytes.len() + SHORT_MESSAGES_BYTES <= capacity
         };
-        let read = self.piece.take_if(fits);
-        if self.asked.is_none()
-            && self.piece.is_none()
+        let read = self.chunk.take_if(fits);
+        if self.requested.is_none()
+            && self.chunk.is_none()
             && let Some(next) = self.wanted.front()
-            && log.read_piece(peer, *next)
+            && log.read_chunk(peer, *next)
         {
-            self.asked = self.wanted.pop_front();
+            self.requested = self.wanted.pop_front();
         }
-        let Some(ReadPiece {
-            piece, checksum, ..
+        let Some(ReadChunk {
+            chunk, checksum, ..
         }) = read
         else {
             return 0;
         };
-        let sent_part = ControlMessage::Piece(SentPiece {
-            at: piece.at,
-            list_length: piece.length,
+        let sent_part = ControlMessage::Chunk(ChunkHeader {
+            at: chunk.at,
+            list_length: chunk.length,
             checksum,
             leads: log.raft.is_leader(),
         });
         self.frames += 1;
         self.sent_ns = self.now_ns;
-        let head = frame::encode_control(self.frames, &sent_part, piece.bytes.len());
+        let head = frame::encode_control(self.frames, &sent_part, chunk.bytes.len());
         connections.send(to, &head);
-        connections.send(to, &piece.bytes);
+        connections.send(to, &chunk.bytes);
         1
     }
 
-    /// The disk has answered.
+    /// Handles batches from the catch-up reader.
     pub fn handle_batches_read(&mut self, found: ReadBatches) {
         if found.ends.is_empty() {
             self.retry_ns = self.now_ns + READ_RETRY_NS;
         }
         if found.oldest.is_some() {
-            // Nobody has them any more.
+            // Retention has removed the batches.
             self.waiting.clear();
         }
         self.from_disk = found;
     }
 
-    /// `peer` is needed to ask for batches from the disk. Returns the number of messages sent.
+    /// `peer` identifies this outbox in read requests. Returns the number of messages sent.
     pub fn send_waiting(
         &mut self,
         peer: usize,
@@ -193,7 +201,7 @@ impl Outbox {
         log: &mut ReplicatedLog,
         connections: &mut Connections,
     ) -> usize {
-        let mut work = self.send_piece(peer, to, log, connections);
+        let mut work = self.send_chunk(peer, to, log, connections);
         self.budget.refresh(self.now_ns);
         while !self.awaits_budget()
             && let Some((term, append)) = self.waiting.front().copied()
@@ -225,7 +233,7 @@ impl Outbox {
         work
     }
 
-    /// Whether messages wait only because enough has left in this turn.
+    /// Whether appends wait only because the budget of this period is spent.
     pub fn awaits_budget(&self) -> bool {
         self.budget.is_spent() && !self.waiting.is_empty()
     }
@@ -238,17 +246,17 @@ impl Outbox {
         log: &ReplicatedLog,
         connections: &mut Connections,
     ) -> Sent {
-        let room = connections.send_capacity(to);
-        let room = room.saturating_sub(SHORT_MESSAGES_BYTES + HEAD_LENGTH);
+        let capacity = connections.send_capacity(to);
+        let capacity = capacity.saturating_sub(SHORT_MESSAGES_BYTES + HEAD_LENGTH);
         let batch = |index| log.window.get(index).or_else(|| self.from_disk.get(index));
         let (mut last, mut length) = (append.previous.0, 0);
         while last < append.last.0 {
             let Some(next) = batch(last + 1) else { break };
-            let room = match length {
-                0 => room,
-                _ => room.min(FRAME_BATCHES_BYTES),
+            let capacity = match length {
+                0 => capacity,
+                _ => capacity.min(FRAME_BATCHES_BYTES),
             };
-            if length + next.len() > room {
+            if length + next.len() > capacity {
                 break;
             }
             (last, length) = (last + 1, length + next.len());
@@ -259,7 +267,7 @@ impl Outbox {
                 None => Sent::NotInMemory,
             };
         }
-        if room == 0 {
+        if capacity == 0 {
             return Sent::BufferFull;
         }
         let is_whole = last == append.last.0;
@@ -275,7 +283,7 @@ impl Outbox {
         for index in append.previous.0 + 1..=last {
             let bytes = batch(index).expect("the batch was measured above");
             let sent = connections.send(to, bytes);
-            debug_assert_eq!(sent, bytes.len(), "the room was checked");
+            debug_assert_eq!(sent, bytes.len(), "the send capacity was checked");
         }
         self.frames += 1;
         self.sent_ns = self.now_ns;
@@ -287,7 +295,7 @@ impl Outbox {
         }
     }
 
-    /// Shows that this node is alive, if nothing was sent for `after_ns`.
+    /// Sends a keepalive if nothing was sent for `after_ns`.
     pub fn send_keepalive(
         &mut self,
         now_ns: u64,
@@ -310,7 +318,8 @@ impl Outbox {
 mod tests {
     use super::*;
 
-    /// Story: while a standby caught up, the leader sent it everything at once, and the p99 of clients was three times as high.
+    /// Regression: while a standby caught up, the leader sent it everything at once, and the
+    /// clients' p99 latency tripled.
     #[test]
     fn a_lagging_peer_gets_batches_within_its_budget() {
         let mut budget = SendBudget::default();

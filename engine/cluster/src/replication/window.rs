@@ -1,5 +1,5 @@
-//! A copy of the newest batches, for sending them to other nodes. So a slow node keeps nothing in the log buffer. The
-//! copy is not made on the sequencer's thread.
+//! A copy of the newest batches, from which they are sent to peers. So a slow peer holds no space
+//! in the log buffer. The copy is not made on the sequencer's thread.
 
 use std::collections::VecDeque;
 
@@ -27,7 +27,7 @@ impl Window {
         }
     }
 
-    /// Adds the next batch of the log. If the group has dropped batches, this one replaces the old batch with this
+    /// Adds the next batch of the log. After a truncation, it replaces the old batch with this
     /// index and all later ones.
     pub fn push(&mut self, index: u64, batch: &[u8]) {
         self.truncate(index - 1);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_end_is_replaced() {
+    fn replaces_truncated_batches() {
         let mut window = Window::new(256);
         (1..=5).for_each(|index| window.push(index, b"old"));
         window.truncate(3);

@@ -1,7 +1,7 @@
 //! A blocking connection to a running peer. To that peer, this node is a replica that only requests files and reports its progress.
 
 use crate::handshake::{HELLO_LENGTH, HandshakeError, Hello, Identity, MAC_LENGTH, Side};
-use crate::protocol::control::{ControlMessage, SentPiece};
+use crate::protocol::control::{ChunkHeader, ControlMessage};
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
 use crate::replication::catch_up::checksum;
 use lockstep_journal::folder::NodeStart;
@@ -14,18 +14,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// A node that needs longer for an answer cannot help now.
+/// How long a peer may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A node that can be reached is reached sooner.
+/// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two signs of life. The other node closes a connection that is silent for a second, and a disk may need longer for a file.
+/// The keepalive interval. The peer closes a connection that is silent for a second, and writing a
+/// file may take longer.
 const KEEPALIVE_PERIOD: Duration = Duration::from_millis(200);
 
-/// Why a node does not help.
+/// Why a peer cannot serve the state sync.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refusal {
-    /// Its group does not know this node, as it has proven.
-    #[error("its group has no place for this node")]
+    /// The peer has sent an authenticated refusal: this node is not a member.
+    #[error("this node is not a member of its cluster")]
     NotAMember,
     #[error("{0}")]
     Other(String),
@@ -37,29 +38,30 @@ impl From<String> for Refusal {
     }
 }
 
-/// How far the copy is. All other nodes are told it, so that an operator can ask any of them.
-pub type SharedCopied = Arc<Mutex<TransferProgress>>;
+/// The progress of the state sync. It is sent to all peers, so that an operator can query any of
+/// them.
+pub type SharedProgress = Arc<Mutex<TransferProgress>>;
 
-/// This node, as all of its links need it.
+/// The state that all links of this node share.
 #[derive(Clone, Debug)]
 pub struct LocalNode {
     pub identity: Identity,
     pub platform: SharedPlatform,
-    pub copied: SharedCopied,
+    pub copied: SharedProgress,
 }
 
-/// See the module.
+/// An authenticated connection to one peer.
 #[derive(Debug)]
 pub struct Link {
     stream: TcpStream,
     bytes: Vec<u8>,
-    /// Frames that came.
+    /// The number of frames received.
     frames_in: u64,
     sender: Arc<Mutex<Sender>>,
     platform: SharedPlatform,
 }
 
-/// What is sent.
+/// The sending half, shared with the keepalive thread.
 #[derive(Debug)]
 struct Sender {
     stream: TcpStream,
@@ -81,13 +83,13 @@ impl Sender {
         }
     }
 
-    /// Shows from another thread that this node is alive, and how far it is, until the link is dropped.
-    fn send_keepalive(sender: &Arc<Mutex<Self>>, copied: SharedCopied) {
+    /// Starts a thread that sends keepalives or progress reports until the link is dropped.
+    fn send_keepalive(sender: &Arc<Mutex<Self>>, copied: SharedProgress) {
         let sender = Arc::downgrade(sender);
         std::thread::spawn(move || {
             while let Some(sender) = sender.upgrade() {
                 let copied = *copied.lock().unwrap_or_else(PoisonError::into_inner);
-                let control = (copied.all != 0).then_some(ControlMessage::Copied(copied));
+                let control = (copied.all != 0).then_some(ControlMessage::SyncProgress(copied));
                 let mut sender = sender.lock().unwrap_or_else(PoisonError::into_inner);
                 if sender.send(control.as_ref()).is_err() {
                     return;
@@ -99,7 +101,7 @@ impl Sender {
     }
 }
 
-/// Fills `bytes` with what the other node says.
+/// Reads exactly `bytes.len()` bytes.
 fn read_whole(
     stream: &mut TcpStream,
     bytes: &mut [u8],
@@ -109,13 +111,13 @@ fn read_whole(
     while taken < bytes.len() {
         taken += read_some(stream, &mut bytes[taken..], platform)?;
         if Instant::now() > until {
-            return Err(Refusal::Other("it does not answer in time".to_owned()));
+            return Err(Refusal::Other("it does not respond in time".to_owned()));
         }
     }
     Ok(())
 }
 
-/// Waits for bytes, for a moment at most.
+/// Reads what arrives within the socket's read timeout.
 fn read_some(
     stream: &mut TcpStream,
     bytes: &mut [u8],
@@ -139,14 +141,14 @@ fn read_some(
 }
 
 impl Drop for Link {
-    /// The other thread has a handle of the connection too, and would keep it open for a moment.
+    /// The keepalive thread has a handle of the socket too, and would keep it open briefly.
     fn drop(&mut self) {
         let _ = self.stream.shutdown(Shutdown::Both);
     }
 }
 
 impl Link {
-    /// `None`: the node is down, or cannot be reached.
+    /// `None`: the peer is down or unreachable.
     pub fn open(
         local: &LocalNode,
         to: NodeId,
@@ -162,7 +164,7 @@ impl Link {
         } = local;
         let text = |e: std::io::Error| e.to_string();
         stream.set_nodelay(true).map_err(text)?;
-        // Each read looks from time to time whether the process must stop.
+        // With a short timeout, each read periodically checks whether the process must stop.
         stream
             .set_read_timeout(Some(KEEPALIVE_PERIOD))
             .map_err(text)?;
@@ -201,15 +203,15 @@ impl Link {
         })
     }
 
-    /// Asks for a piece. The answers come in the order of the questions.
+    /// Requests a chunk. Responses arrive in the order of the requests.
     pub fn request(&self, wanted: ChunkPosition) -> Result<(), Refusal> {
         let mut sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner);
-        let asked = sender.send(Some(&ControlMessage::WantPiece(wanted)));
-        Ok(asked.map_err(|e| e.to_string())?)
+        let sent = sender.send(Some(&ControlMessage::ChunkRequest(wanted)));
+        Ok(sent.map_err(|e| e.to_string())?)
     }
 
-    /// Waits for the next piece.
-    pub fn next_piece(&mut self) -> Result<(SentPiece, Vec<u8>), Refusal> {
+    /// Waits for the next chunk.
+    pub fn next_chunk(&mut self) -> Result<(ChunkHeader, Vec<u8>), Refusal> {
         let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
             let frame = frame::decode(&self.bytes, self.frames_in + 1, FRAME_LENGTH_MAX);
@@ -217,33 +219,33 @@ impl Link {
                 self.read_more()?;
                 continue;
             };
-            let answer = match frame.content {
-                Content::Control(ControlMessage::Piece(header)) => {
+            let response = match frame.content {
+                Content::Control(ControlMessage::Chunk(header)) => {
                     Some((header, frame.batches.to_vec()))
                 }
                 Content::Control(ControlMessage::OtherJournal) => {
-                    let why = "it knows this node's number with another journal";
+                    let why = "it has stored another journal id for this node";
                     return Err(Refusal::Other(why.to_owned()));
                 }
-                // What the node says of its group is of no use yet.
+                // Other messages are irrelevant before this node has started.
                 _ => None,
             };
             let length = frame.length;
             self.frames_in += 1;
             self.bytes.drain(..length);
-            match answer {
+            match response {
                 Some((header, bytes)) if checksum(&bytes) != header.checksum => {
-                    let why = "a piece of a file was damaged on its way";
+                    let why = "a chunk was corrupted in transit";
                     return Err(Refusal::Other(why.to_owned()));
                 }
-                Some(answer) => return Ok(answer),
+                Some(response) => return Ok(response),
                 None => {}
             }
         }
-        Err(Refusal::Other("it does not answer in time".to_owned()))
+        Err(Refusal::Other("it does not respond in time".to_owned()))
     }
 
-    /// Waits for a moment. What the other node says is dropped. An error: the connection has ended.
+    /// Waits briefly, and discards what arrives. An error: the connection has ended.
     pub fn idle(&mut self) -> Result<(), Refusal> {
         self.bytes.clear();
         self.read_more()

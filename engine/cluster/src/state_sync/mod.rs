@@ -11,10 +11,10 @@ mod link;
 
 use crate::handshake::Identity;
 use crate::membership::bootstrap::{configured_membership, refuse_previous_node_id};
-use crate::protocol::control::SentPiece;
+use crate::protocol::control::ChunkHeader;
 use crate::protocol::members;
-use crate::replication::outbox::PIECES_AHEAD_MAX;
-use link::{Link, LocalNode, Refusal, SharedCopied};
+use crate::replication::outbox::CHUNKS_IN_FLIGHT_MAX;
+use link::{Link, LocalNode, Refusal, SharedProgress};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::folder::{LOCK_NAME, NodeStart, read_meta};
 use lockstep_journal::seal::SealKey;
@@ -30,24 +30,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-/// After a transfer has failed so often without any progress, the node gets the log from its beginning.
+/// After this many failed attempts without progress, the node replicates the log from its
+/// beginning.
 const ATTEMPTS: u32 = 5;
-/// The same for a node that has a part of the copy, which may be the work of hours.
+/// The same for a node that has a partial copy, which may have taken hours.
 const ATTEMPTS_WITH_FILES: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(200);
-/// As [`PAUSE`], for a node that has a part of the copy.
+/// Like [`PAUSE`], for a node that has a partial copy.
 const PAUSE_WITH_FILES: Duration = Duration::from_secs(1);
-/// The same for a node whose group has no place for it yet. Each try is a line in the log of another node.
+/// The same for a node that is not a member yet. Each attempt adds a line to a peer's log.
 const PAUSE_NOT_A_MEMBER: Duration = Duration::from_secs(2);
-/// Between two lines that say how far the copy is.
+/// The interval between progress lines.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// Between two lines that say what a node without a place in its group waits for.
+/// The interval between reminders that this node is not a member yet.
 const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 
-/// The other nodes that the configuration names.
+/// The peers in the configuration.
 type PeerAddresses = [(NodeId, SocketAddr)];
 
-/// Fills the journal, if it is empty and another node has what is needed.
+/// Runs a state sync, if the journal is empty and a peer offers files.
 pub fn run(
     config: &Config,
     data: &DirectStorage,
@@ -56,15 +57,15 @@ pub fn run(
     report: fn(&str),
 ) -> Result<(), Fatal> {
     let node = config.cluster.node;
-    let others = config.cluster.nodes.iter();
-    let others = others.filter(|member| member.node != node);
-    let mut others: Vec<_> = others
+    let peers = config.cluster.nodes.iter();
+    let peers = peers.filter(|member| member.node != node);
+    let mut peers: Vec<_> = peers
         .map(|member| (NodeId(member.node), member.address))
         .collect();
     let journal = data.open_folder(JOURNAL_DIRECTORY).ok();
-    // Recovery reports what is wrong with the folder.
+    // Recovery reports what is wrong with the directory.
     let journal = journal.and_then(|journal| Some((read_meta(&journal).ok()?, journal)));
-    let Some((meta, journal)) = journal.filter(|_| !others.is_empty()) else {
+    let Some((meta, journal)) = journal.filter(|_| !peers.is_empty()) else {
         return Ok(());
     };
     if Drill::read(&journal)
@@ -85,7 +86,7 @@ pub fn run(
             cluster_id: meta.cluster_id,
             journal_id: meta.journal_id,
             segment_data_length: meta.segment_data_length,
-            // It takes no batches yet.
+            // This node accepts no batches yet.
             ring_length: 0,
             group: members::to_stored(0, &configured_membership(config)),
             lineage: None,
@@ -94,44 +95,46 @@ pub fn run(
             key: key.clone(),
         },
         platform: Arc::clone(platform),
-        copied: SharedCopied::default(),
+        copied: SharedProgress::default(),
     };
     let (mut attempt, mut most_done, mut has_reported) = (0, 0, false);
     let mut reminded = None::<Instant>;
     loop {
-        // Only a journal that never had a batch is filled, or one whose filling was interrupted.
-        let mut filling = match StateSyncReceiver::begin(&journal, &streams, &meta) {
-            Ok(Some(filling)) => filling,
+        // State sync applies only to a journal that never had a batch, or whose state sync was
+        // interrupted.
+        let mut receiver = match StateSyncReceiver::begin(&journal, &streams, &meta) {
+            Ok(Some(receiver)) => receiver,
             Ok(None) => return Ok(()),
             Err(why) => {
-                report(&format!("cluster: this journal cannot be filled: {why}"));
+                report(&format!("cluster: cannot begin a state sync: {why}"));
                 return Ok(());
             }
         };
         refuse_previous_node_id(config)?;
-        let outcome = sync_once(&mut filling, &local, &others, report);
-        let done = filling.copied().done;
-        let has_files = filling.is_resumed() || done > 0;
+        let outcome = sync_once(&mut receiver, &local, &peers, report);
+        let done = receiver.copied().done;
+        let has_files = receiver.is_resumed() || done > 0;
         let mut tries = 1;
         let why = match outcome {
-            Ok(Outcome::Complete) => match filling.finish() {
+            Ok(Outcome::Complete) => match receiver.finish() {
                 Ok(_) => return Ok(()),
                 Err(why) => {
-                    // A whole copy was in vain. It is not repeated as often as a try that ended early.
+                    // A complete copy was wasted, so this counts as several attempts.
                     tries = ATTEMPTS_WITH_FILES / ATTEMPTS;
                     Some(why.to_string())
                 }
             },
             Ok(Outcome::NothingOffered) => break,
-            Ok(Outcome::Nobody) => None,
-            // It could start with an empty journal. But the group may have removed the first batches by the time it has a place.
+            Ok(Outcome::NoResponse) => None,
+            // The node could start with an empty journal. But retention may have removed the first
+            // batches by the time it is added.
             Err(Refusal::NotAMember) => {
                 if reminded.is_none_or(|at| at.elapsed() > REMINDER_PERIOD) {
                     reminded = Some(Instant::now());
                     report(&format!(
-                        "cluster: the group has no place for node {node} yet, so this node waits. Give `lockstep cluster add {node}` to the \
-                         leader, with `--standby` if this node is to stay without a vote. If that command refuses the number, `lockstep \
-                         cluster add` names one for `cluster.node` here"
+                        "cluster: node {node} is not a member yet, so it waits. Run `lockstep cluster add {node}` on the leader, with \
+                        `--standby` if this node is to have no vote. If that command refuses the id, `lockstep cluster add` proposes one \
+                        for `cluster.node`"
                     ));
                 }
                 std::thread::sleep(PAUSE_NOT_A_MEMBER);
@@ -141,7 +144,7 @@ pub fn run(
                 continue;
             }
             Err(Refusal::Other(why)) => {
-                filling.pause().map_err(|e| storage_fatal(&e))?;
+                receiver.pause().map_err(|e| storage_fatal(&e))?;
                 Some(why)
             }
         };
@@ -152,12 +155,10 @@ pub fn run(
             attempt = if done > most_done { 0 } else { attempt } + tries;
             most_done = most_done.max(done);
             report(&format!("cluster: {why} (attempt {attempt})"));
-            // Another node may do better.
-            others.rotate_left(1);
+            // Try another peer first.
+            peers.rotate_left(1);
         } else if !std::mem::replace(&mut has_reported, true) {
-            report(
-                "cluster: this new node has a part of the log, and no other node answers: it waits for one",
-            );
+            report("cluster: the state sync is incomplete, and no peer responds: waiting for one");
         }
         let (attempts, pause) = match has_files {
             true => (ATTEMPTS_WITH_FILES, PAUSE_WITH_FILES),
@@ -179,61 +180,60 @@ pub fn run(
     })
 }
 
-/// Refuses to start with a part of another node's files, which nobody completes because the configuration has no other nodes any more.
+/// Refuses to start after an incomplete state sync, if the configuration has no peers from which to
+/// complete it.
 pub fn refuse_incomplete(data: &DirectStorage) -> Result<(), Fatal> {
     // Recovery reports what cannot be read.
     let journal = data.open_folder(JOURNAL_DIRECTORY);
     match journal.and_then(|journal| is_unfinished(&journal)) {
         Ok(true) => Err(Fatal::new(
             ExitCode::Configuration,
-            "this journal is a part of a copy of another node's. Put the section `[cluster]` with the other nodes back into the \
-             configuration, and the start completes the copy; or delete the data folder, which has nothing of its own, and format it again",
+            "this journal is an incomplete state sync. Restore the section `[cluster]` with the peers in the configuration, and the next \
+            start completes it; or delete the data directory, which has no data of its own, and format it again",
         )),
         _ => Ok(()),
     }
 }
 
 fn stopped() -> Fatal {
-    Fatal::stop(
-        "stopped while this new node copied the log of another one; the next start goes on with what is here",
-    )
+    Fatal::stop("stopped during state sync; the next start resumes it")
 }
 
-/// What an attempt has brought.
+/// The result of an attempt.
 enum Outcome {
     /// All files are there.
     Complete,
-    /// Nobody has a log that is worth it, or nobody answers a node without files.
+    /// No peer has files worth copying, or no peer responds and this node has no files.
     NothingOffered,
-    /// Nobody answers, and an interrupted transfer has left files.
-    Nobody,
+    /// No peer responds, and an interrupted transfer has left files.
+    NoResponse,
 }
 
-/// A node that offers files, and the beginning of its list.
+/// A peer that offers files, and the first chunk of its file list.
 struct Source {
     node: NodeId,
     link: Link,
-    header: SentPiece,
+    header: ChunkHeader,
     list: Vec<u8>,
 }
 
-/// An error: it may work next time.
+/// Makes one attempt. After an error, the next one may succeed.
 fn sync_once(
-    filling: &mut StateSyncReceiver<DirectStorage>,
+    receiver: &mut StateSyncReceiver<DirectStorage>,
     local: &LocalNode,
-    others: &PeerAddresses,
+    peers: &PeerAddresses,
     report: fn(&str),
 ) -> Result<Outcome, Refusal> {
     let (mut leader, mut chosen, mut refusal) = (None, None, None);
-    let (mut is_alone, mut is_member) = (true, true);
-    for (node, address) in others {
+    let (mut has_no_peers, mut is_member) = (true, true);
+    for (node, address) in peers {
         let Some(opened) = Link::open(local, *node, *address) else {
-            continue; // It is down, or the group starts for the first time.
+            continue; // The peer is down, or the cluster is bootstrapping.
         };
-        is_alone = false;
-        let asked = opened.and_then(|mut link| {
+        has_no_peers = false;
+        let offered = opened.and_then(|mut link| {
             link.request(ChunkPosition::default())?;
-            let (header, list) = link.next_piece()?;
+            let (header, list) = link.next_chunk()?;
             Ok(Source {
                 node: *node,
                 link,
@@ -241,34 +241,32 @@ fn sync_once(
                 list,
             })
         });
-        match asked {
+        match offered {
             Ok(source) if source.header.list_length == 0 => {}
-            // The leader has enough to do.
+            // Prefer a follower, to keep load off the leader.
             Ok(source) if source.header.leads => leader = Some(source),
             Ok(source) => {
                 chosen = Some(source);
                 break;
             }
             Err(Refusal::NotAMember) => is_member = false,
-            Err(why) => {
-                refusal = Some(format!("node {node} does not help to fill this one: {why}"))
-            }
+            Err(why) => refusal = Some(format!("node {node} cannot serve the state sync: {why}")),
         }
     }
     let Some(source) = chosen.or(leader) else {
         return match refusal {
-            // Another node may not know yet that it has one, or may be new itself.
+            // The other peers may have a stale membership, or may be new themselves.
             _ if !is_member => Err(Refusal::NotAMember),
             Some(refusal) => Err(refusal.into()),
-            None if is_alone && filling.is_resumed() => Ok(Outcome::Nobody),
-            // Such a node was offered files before. Those that answer now may be new too, or cannot read their disks.
-            None if filling.is_resumed() => Err("no node offers its files now".to_owned().into()),
+            None if has_no_peers && receiver.is_resumed() => Ok(Outcome::NoResponse),
+            // This node was offered files before. The peers that respond now may be new too, or
+            // cannot read their disks.
+            None if receiver.is_resumed() => Err("no node offers its files now".to_owned().into()),
             None => {
-                if is_alone {
+                if has_no_peers {
                     report(
-                        "cluster: no other node answers. At the first start of a new group this is as it should be. If this node joins \
-                         a group that has traded, start it again when it reaches the others: it then copies the newest part of the \
-                         log, and need not get all of it",
+                        "cluster: no peer responds. This is normal when a new cluster bootstraps. If this node joins an existing \
+                        cluster, restart it when it can reach its peers: state sync then copies only the newest part of the log",
                     );
                 }
                 Ok(Outcome::NothingOffered)
@@ -277,21 +275,22 @@ fn sync_once(
     };
     let is_over = &AtomicBool::new(false);
     std::thread::scope(|scope| {
-        for other in others.iter().filter(|(node, _)| *node != source.node) {
+        for other in peers.iter().filter(|(node, _)| *node != source.node) {
             scope.spawn(move || report_progress(local, *other, is_over));
         }
-        let copied = copy(filling, source, local, report);
+        let copied = copy(receiver, source, local, report);
         is_over.store(true, Ordering::Release);
         copied
     })?;
     Ok(Outcome::Complete)
 }
 
-/// Tells another node how far the copy is, until it is over. So `cluster add` on the leader can show it, whoever sends the files.
+/// Reports the progress to a peer until the copy is over. So `cluster add` on the leader can show
+/// it, whichever peer is the source.
 fn report_progress(local: &LocalNode, (node, address): (NodeId, SocketAddr), is_over: &AtomicBool) {
     let is_over = || is_over.load(Ordering::Acquire) || local.platform.must_stop();
     while !is_over() {
-        // The link tells it by itself.
+        // The link's keepalive thread sends the reports.
         if let Some(Ok(mut link)) = Link::open(local, node, address) {
             while !is_over() && link.idle().is_ok() {}
         }
@@ -301,9 +300,10 @@ fn report_progress(local: &LocalNode, (node, address): (NodeId, SocketAddr), is_
     }
 }
 
-/// Copies all files of `source`. Several pieces are on their way at any time, so that the distance does not slow it down.
+/// Copies all files of `source`. Chunk requests are pipelined, so that the round-trip time does not
+/// limit throughput.
 fn copy(
-    filling: &mut StateSyncReceiver<DirectStorage>,
+    receiver: &mut StateSyncReceiver<DirectStorage>,
     source: Source,
     local: &LocalNode,
     report: fn(&str),
@@ -314,47 +314,45 @@ fn copy(
         header,
         list,
     } = source;
-    let take = |filling: &mut StateSyncReceiver<_>, header: &SentPiece, bytes| {
-        let piece = Chunk {
+    let take = |receiver: &mut StateSyncReceiver<_>, header: &ChunkHeader, bytes| {
+        let chunk = Chunk {
             at: header.at,
             length: header.list_length,
             bytes,
         };
-        let taken = filling.take(&piece);
+        let taken = receiver.take(&chunk);
         taken.map_err(|why| Refusal::Other(format!("node {node}: {why}")))
     };
-    take(filling, &header, list)?;
+    take(receiver, &header, list)?;
     let begun = Instant::now();
     let (mut bytes_taken, mut reported) = (0, begun);
-    let (mut next, mut asked) = (filling.wanted(), 0);
-    while filling.wanted().is_some() {
-        while asked < PIECES_AHEAD_MAX
+    let (mut next, mut in_flight) = (receiver.wanted(), 0);
+    while receiver.wanted().is_some() {
+        while in_flight < CHUNKS_IN_FLIGHT_MAX
             && let Some(at) = next
         {
             link.request(at)?;
-            (next, asked) = (filling.wanted_after(at), asked + 1);
+            (next, in_flight) = (receiver.wanted_after(at), in_flight + 1);
         }
-        let (header, bytes) = link.next_piece()?;
-        asked -= 1;
+        let (header, bytes) = link.next_chunk()?;
+        in_flight -= 1;
         bytes_taken += bytes.len() as u64;
-        take(filling, &header, bytes)?;
-        if asked == 0 {
-            // The last piece of the list says which files there are.
-            next = filling.wanted();
+        take(receiver, &header, bytes)?;
+        if in_flight == 0 {
+            // The files are known only after the last chunk of the list.
+            next = receiver.wanted();
         }
-        let copied = filling.copied();
+        let copied = receiver.copied();
         *local.copied.lock().unwrap_or_else(PoisonError::into_inner) = copied;
         if reported.elapsed() > REPORT_PERIOD {
             reported = Instant::now();
             let (done, all) = (copied.done >> 20, copied.all >> 20);
-            report(&format!(
-                "cluster: this new node copies the log: {done} of {all} MiB are here"
-            ));
+            report(&format!("cluster: state sync: {done} of {all} MiB copied"));
         }
     }
     report(&format!(
-        "cluster: this new node got {} files with {} MiB from node {node} in {} ms, and needs only the rest of the log",
-        filling.file_count(),
+        "cluster: state sync copied {} files with {} MiB from node {node} in {} ms; only the rest of the log is replicated",
+        receiver.file_count(),
         bytes_taken >> 20,
         begun.elapsed().as_millis()
     ));

@@ -33,7 +33,8 @@ impl Peers {
             _ => {}
         }
         match (connection.stage, connection.peer) {
-            // This node chose the address. Whatever answers there is the only evidence of a wrong key, which no MAC can cover.
+            // This node chose the address. The response from there is the only evidence of a wrong
+            // key, which no MAC can cover.
             (Stage::HelloSent { ours }, Some(at)) => {
                 self.record_error(at, why);
                 self.log_refusal(connection.address, why);
@@ -71,7 +72,8 @@ impl Peers {
         }
     }
 
-    /// Sends the refusal, if one is due, and returns the next stage. `hello`: of the other side, if it is one.
+    /// Sends the refusal, if one is due, and returns the next stage. `hello`: the other side's, if
+    /// it could be decoded.
     fn refuse(
         &self,
         connection: &Connection,
@@ -83,12 +85,12 @@ impl Peers {
             HandshakeError::ByPeer(_)
             | HandshakeError::Removed(_)
             | HandshakeError::Superseded(_) => {}
-            // A sender that is not a node gets no answer.
+            // A sender that is not a node gets no response.
             HandshakeError::NotANode => {}
             why => {
                 let refusal = handshake::refusal(why, &self.identity);
                 to.send(connection.id, &refusal);
-                // A member that was removed ends. So it must know that no stranger says this.
+                // These refusals can make the receiver exit, so they must be authenticated.
                 if let (
                     HandshakeError::NotAMember(_) | HandshakeError::OlderTimeline,
                     Some(hello),
@@ -108,16 +110,17 @@ impl Peers {
         Stage::Closing
     }
 
-    /// Whether the node that `hello` names is connected from another process. If it is the same process, that one has given its old
-    /// connection up, for example while this node was stalled.
+    /// Whether the node in `hello` is connected from another process. If it is the same process,
+    /// that one has abandoned its old connection, for example while this node was stalled.
     fn is_contested(&self, hello: &Hello) -> bool {
         let is_same_journal = self.journals.get(hello.from.0) == Some(hello.journal_id);
         let peer = self.index_of(hello.from).map(|at| &self.peers[at]);
         peer.is_some_and(|peer| peer.is_up && !(is_same_journal && peer.start == hello.start))
     }
 
-    /// Refuses a contested connection once the connected process has sent something after it arrived: only then do two processes have
-    /// one number. If that process is gone instead, the node has restarted, and succeeds with its next attempt.
+    /// Refuses a contested connection once the connected process has sent something after it
+    /// arrived: only then do two processes have the same id. If that process has exited instead,
+    /// the node has restarted, and succeeds with its next attempt.
     pub(super) fn resolve_contest(&mut self, at: usize, node: NodeId, to: &mut Connections) {
         let connection = self.connections[at];
         let peer = self.index_of(node).map(|at| &self.peers[at]);
@@ -132,7 +135,7 @@ impl Peers {
         }
     }
 
-    /// Handles one step of a greeting. Returns the number of bytes taken; 0 if more are needed.
+    /// Handles one step of a handshake. Returns the number of bytes consumed; 0 if more are needed.
     pub(super) fn advance_handshake(
         &mut self,
         id: ConnectionId,
@@ -185,7 +188,7 @@ impl Peers {
         }
     }
 
-    /// Handles a refusal that comes instead of an answer. `ours`: the hello that is refused.
+    /// Handles a refusal that arrives instead of a response. `ours`: the hello that is refused.
     fn handle_refusal(&self, ours: &Hello, bytes: &[u8]) -> Step {
         let Some(hello) = bytes.first_chunk::<HELLO_LENGTH>() else {
             return Ok(None);
@@ -197,7 +200,7 @@ impl Peers {
         }
     }
 
-    /// A node that has proven that it belongs to the group. It may have joined since this process started.
+    /// The index of an authenticated peer. It is added if it has joined since this process started.
     fn index_of_authenticated(&mut self, node: NodeId) -> Option<usize> {
         let known = self.index_of(node);
         if known.is_none() && self.peers.len() < PEERS_MAX {
@@ -223,12 +226,13 @@ impl Peers {
             return Err(HandshakeError::NotANode);
         }
         self.identity.check(&theirs)?;
-        // A node with a later history may have the number of one of ours.
+        // A node of a later timeline may have the id of one of our peers.
         if self.identity.has_timeline_of(&theirs) && self.is_contested(&theirs) {
             let node = theirs.from;
             return Ok(Some((Stage::Contested { node }, HELLO_LENGTH)));
         }
-        // If an attacker could guess this number, an old proof would be valid again. So without random numbers there is no greeting.
+        // With a predictable nonce, an attacker could replay an old MAC. So without random numbers
+        // there is no handshake.
         let random = self
             .platform
             .random_id()
@@ -254,8 +258,8 @@ impl Peers {
         if theirs.refusal != 0 {
             return self.handle_refusal(ours, bytes);
         }
-        let checked = self.identity.check_answer(&ours.timeline_rank(), &theirs);
-        // Only a node that has the key gets a proof that it is no member.
+        let checked = self.identity.check_response(&ours.timeline_rank(), &theirs);
+        // These two refusals carry a MAC, which only an authenticated node may receive.
         if let Err(why) = checked
             && !matches!(
                 why,
@@ -268,7 +272,8 @@ impl Peers {
         let Some(mac) = bytes.get(HELLO_LENGTH..end) else {
             return Ok(None);
         };
-        // Nothing that follows from the key may leave before this. Otherwise an impostor could try keys against it.
+        // Nothing derived from the key may be sent before this check. Otherwise an impostor could
+        // brute-force the key against it.
         self.identity
             .verify_mac(Side::Listening, ours, &theirs, mac)?;
         checked?;
@@ -276,7 +281,7 @@ impl Peers {
             self.peers[at].probe.authenticated_ns = Some(self.now_ns);
         }
         if connection.is_probe {
-            // It does not refuse this node, and will connect.
+            // The peer does not refuse this node, and will connect by itself.
             to.close(connection.id, Close::AfterFlush);
             return Ok(Some((Stage::Closing, end)));
         }
@@ -307,7 +312,7 @@ impl Peers {
             return Err(HandshakeError::OtherTimeline);
         }
         let at = self.index_of_authenticated(theirs.from);
-        // Another process with the same number may have completed its handshake meanwhile.
+        // Another process with the same id may have completed its handshake meanwhile.
         if at.is_none() || self.is_contested(theirs) {
             return Err(HandshakeError::DuplicateNodeId(theirs.from));
         }
@@ -318,7 +323,7 @@ impl Peers {
         Ok(Some((Stage::Up { theirs }, MAC_LENGTH)))
     }
 
-    /// Uses the connection for messages, because the other node has proven its number.
+    /// Puts the connection into use, because the peer is authenticated.
     fn establish(
         &mut self,
         id: ConnectionId,
@@ -331,7 +336,7 @@ impl Peers {
         let Some((at, address)) = connection.and_then(|c| Some((c.peer?, c.address))) else {
             return;
         };
-        // The peer has given its old connection up, and this node has not noticed yet.
+        // The peer has abandoned its old connection, and this node has not detected that yet.
         if let Some(old) = self.peers[at].connection.filter(|_| self.peers[at].is_up) {
             to.close(old, Close::Now);
             self.end(old, CloseReason::Local, log);
@@ -346,8 +351,8 @@ impl Peers {
             let node = self.peers[at].endpoint.node;
             tracing::error!(
                 %node,
-                "cluster: another node has seen a later state of this one's journal: an old copy was put in its place. This node \
-                 does not count towards a quorum until it has caught up, and votes only when all voters are present"
+                "cluster: a peer has seen a later state of this node's journal: it was replaced by an old copy. This node does not count \
+                towards a quorum until it has caught up, and votes only when all voters are present"
             );
             log.raft.handle_disk_rollback();
         }
@@ -376,17 +381,18 @@ impl Peers {
         self.events.push(PeerEvent::Connection(node));
     }
 
-    /// Whether the member still has the journal that it had at first. A new member is remembered.
+    /// Whether the peer still has the journal of its first connection. The journal id of a new peer
+    /// is stored.
     fn is_same_journal(&mut self, node: NodeId, journal_id: JournalId) -> bool {
         match self.journals.get(node.0) {
             Some(known) if known == journal_id => return true,
-            // Nobody has relied on a node that never voted: it may begin again.
+            // No peer has relied on a node without a vote, so it may start over with a new journal.
             Some(_) if members::is_voter(&self.identity.group, node) => return false,
             Some(_) => self.journals.retain(|known| known != node.0),
             None => {}
         }
         if !self.journals.insert(node.0, journal_id) {
-            // There is room for all members of a group.
+            // The table is full: drop former members. All current members fit.
             let group = self.identity.group;
             self.journals
                 .retain(|known| members::is_member(&group, NodeId(known)));
@@ -395,7 +401,8 @@ impl Peers {
         true
     }
 
-    /// A member has lost its journal, and with it its votes and what it confirmed: it is told so, and its process ends.
+    /// Rejects a peer that has lost its journal, and with it its votes and acknowledgements. The
+    /// peer exits on this message.
     fn reject_journal(&mut self, id: ConnectionId, at: usize, to: &mut Connections) {
         if let Some(connection) = self.find(id) {
             connection.stage = Stage::Closing;

@@ -12,7 +12,7 @@ use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::control::ControlMessage;
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
 use crate::protocol::members;
-use crate::replication::catch_up::{ReadBatches, ReadPiece};
+use crate::replication::catch_up::{ReadBatches, ReadChunk};
 use crate::replication::log::{BufferSpace, MessageOutcome, ReplicatedLog};
 use crate::replication::outbox::{Outbox, SEND_BUFFER_BYTES};
 use lockstep_journal::folder::{Acknowledged, NodeStart, PeerJournals, StoredMembership};
@@ -32,77 +32,81 @@ mod authenticate;
 pub mod probe;
 
 const MS: u64 = 1_000_000;
-/// Time between two attempts to connect.
+/// The interval between connection attempts.
 const RETRY_NS: u64 = 20 * MS;
-/// The same after one of them has refused the other. People must correct that.
+/// The same after a refused handshake, which an operator must correct.
 const REFUSED_RETRY_NS: u64 = 200 * MS;
-/// After this time without a connection from a node with a higher number, this node asks there why.
+/// After this time without a connection from a peer with a higher id, this node connects to it to
+/// check for a refusal.
 const PROBE_NS: u64 = 2_000 * MS;
-/// Between two attempts to reach a node that must hear that the group has gone on without it. Its address may be dead for good.
+/// The interval between attempts to notify a fenced node. Its address may be permanently dead.
 const FENCE_RETRY_NS: u64 = 500 * MS;
-/// The same while something answers there that is no node of this group. It may belong to somebody else now. A greeting there may take as long:
-/// a machine that was frozen finds it when it wakes up.
+/// The same while something other than a node of this cluster responds there: the address may have
+/// been reassigned. It is also the handshake timeout for a fenced node, so that a frozen machine
+/// finds the hello when it resumes.
 const FENCE_BACKOFF_NS: u64 = 10_000 * MS;
-/// So long after the last refusal its reason is shown: then it was corrected, or the other node has ended.
+/// How long the reason of a refusal is shown. If it has not recurred by then, it was corrected, or
+/// the peer has exited.
 const ERROR_VISIBLE_NS: u64 = 3_000 * MS;
-/// A greeting that takes longer does not come from a member.
+/// The handshake timeout.
 const HANDSHAKE_NS_MAX: u64 = 1_000 * MS;
-/// A node that has nothing to send shows after this time that it is alive.
+/// An idle connection carries a keepalive at this interval.
 const KEEPALIVE_NS: u64 = 100 * MS;
-/// A connection that is silent for longer is closed, and a new one is made.
+/// A connection that is silent for longer is closed and reopened.
 const SILENCE_NS_MAX: u64 = 1_000 * MS;
 /// The shortest time between two hard-state writes that only update how far the peers have acknowledged. No order waits for them.
 const CHECKPOINT_NS: u64 = 1_000 * MS;
-/// So many connections may be open whose sender is not known yet.
+/// The maximum number of unauthenticated connections.
 const UNAUTHENTICATED_MAX: usize = 16;
-/// Places for connections whose sender is not known yet, in addition to those of the members. Fewer are kept, so
-/// that a new connection finds a free place.
+/// Driver slots for unauthenticated connections, in addition to those for peers. Fewer are kept
+/// open, so that a new connection finds a free slot.
 pub const SPARE_CONNECTIONS: u32 = 4 * UNAUTHENTICATED_MAX as u32;
 /// How many bytes one connection may receive and send in a duty cycle.
 const BUDGET_BYTES: u32 = 256 << 10;
-/// Members, and those that were members while this process runs.
+/// The maximum number of peers, including former members since this process started.
 pub const PEERS_MAX: usize = 64;
 
-/// Another member, as configured.
+/// A peer's id and address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerEndpoint {
     pub node: NodeId,
-    /// `None`: this node's configuration does not say. Members with higher numbers connect by themselves.
+    /// `None`: not in this node's configuration. Peers with higher ids connect by themselves.
     pub address: Option<SocketAddr>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "there are few connections, and a box could not be copied"
+    reason = "there are few connections, and a box is not `Copy`"
 )]
 enum Stage {
-    /// The other node has connected. Its hello is still missing.
+    /// The connection was accepted, and the peer's hello is awaited.
     AwaitingHello,
-    /// We have answered its hello. Its proof is still missing.
+    /// This node has responded to the hello, and awaits the peer's MAC.
     AwaitingMac {
         theirs: Hello,
         ours: Hello,
     },
-    /// Its hello names a node that is connected from another process. The answer waits until that one is seen to be alive or gone.
+    /// The hello claims an id that is connected from another process. The response waits until that
+    /// one is seen to be alive or gone.
     Contested {
         node: NodeId,
     },
-    /// We have refused it as fenced. The MAC that acknowledges this is still missing.
+    /// This node has refused the peer as fenced, and awaits the MAC that acknowledges this.
     Fenced {
         node: NodeId,
         acknowledgement: [u8; MAC_LENGTH],
     },
-    /// We are connecting.
+    /// The TCP connection is being established.
     Connecting,
-    /// We have sent our hello. Its hello and proof are still missing.
+    /// This node has sent its hello, and awaits the peer's hello and MAC.
     HelloSent {
         ours: Hello,
     },
     Up {
         theirs: Hello,
     },
-    /// We have told it why we do not talk to it. Nothing that it says counts any more.
+    /// The connection is being closed. Further input is ignored.
     Closing,
 }
 
@@ -114,26 +118,26 @@ struct Connection {
     peer: Option<usize>,
     address: SocketAddr,
     since_ns: u64,
-    /// This node only wants to hear whether the other one refuses it. That one should connect.
+    /// The connection only checks whether the peer refuses this node. Normally that peer connects.
     is_probe: bool,
 }
 
 #[derive(Debug)]
 struct Peer {
     endpoint: PeerEndpoint,
-    /// The connection in use, or the one that we are making.
+    /// The connection in use, or the one that is being established.
     connection: Option<ConnectionId>,
     is_up: bool,
-    /// It is no member any more, and must hear that the group has gone on without it.
+    /// The peer is a former member that must be notified that it is fenced.
     is_fenced: bool,
-    /// When we may connect again, or ask; 0 = not said.
+    /// When to connect or probe again; 0 = not scheduled.
     retry_ns: u64,
-    /// The batch that changed the group's members last, as it said when it connected.
+    /// The membership index in its hello.
     membership_index: u64,
     start: NodeStart,
     /// Its latest report. [`Peers::journals`] has it after the next checkpoint.
     acknowledged: Option<Acknowledged>,
-    /// Of its log buffer, if it has said so.
+    /// The length of its log buffer, if its hello had one.
     ring_length: Option<u64>,
     received_ns: u64,
     frames_in: u64,
@@ -147,14 +151,14 @@ struct Peer {
     probe: Probe,
 }
 
-/// The connection to another member.
+/// The status of the connection to a peer.
 #[derive(Clone, Debug)]
 pub struct LinkStatus {
     pub node: NodeId,
     pub is_up: bool,
-    /// Of the member's program, if there was ever a connection.
+    /// The peer's release, if it was ever connected.
     pub version: Option<BuildVersion>,
-    /// What the member's program has, if there was ever a connection.
+    /// The peer's capabilities, if it was ever connected.
     pub report: Option<ReportMember>,
     /// Why the last greeting failed, unless one has succeeded since.
     pub last_error: Option<HandshakeError>,
@@ -174,7 +178,7 @@ struct Probe {
     authenticated_ns: Option<u64>,
 }
 
-/// How many connections to members are up, and how many greetings and messages were refused.
+/// The numbers of connected peers, and of refused handshakes and messages.
 #[derive(Clone, Debug)]
 pub struct LinkCounters {
     pub up: Counter,
@@ -182,7 +186,7 @@ pub struct LinkCounters {
     pub standbys: StandbyCounters,
 }
 
-/// What the loss of a site would cost now. On a standby: what it knows of itself.
+/// What the loss of a site would cost now. A standby reports its own values.
 #[derive(Clone, Debug)]
 pub struct StandbyCounters {
     pub ready: Counter,
@@ -190,57 +194,57 @@ pub struct StandbyCounters {
     pub lag_ms: Counter,
 }
 
-/// What consensus is told of a member beside messages of consensus.
+/// What the transport reports to the replica, apart from Raft messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "only the report of a member is large, and it is rare; a box could not be copied"
+    reason = "only the rare capability report is large, and a box is not `Copy`"
 )]
 pub enum PeerEvent {
-    /// There is a new connection, or none any more.
+    /// A connection was established or lost.
     Connection(NodeId),
     Control(NodeId, ControlMessage),
-    /// This node has told it that the group has gone on without it.
+    /// The node has acknowledged that it is fenced.
     FenceAcknowledged(NodeId),
 }
 
-/// See the module.
+/// The connections to all peers.
 #[derive(Debug)]
 pub struct Peers {
     identity: Identity,
-    /// A place in this list never changes: others ask for batches with it.
+    /// Indices in this list are stable, because read requests refer to them.
     peers: Vec<Peer>,
     connections: Vec<Connection>,
-    /// Which journal each member had when this node first met it.
+    /// The journal that each peer had at its first connection.
     journals: PeerJournals,
     /// Rises whenever [`Self::journals`] or [`Self::peer_membership_index`] may have changed.
     peer_set_version: u64,
     /// When [`Self::checkpoint_acknowledged`] is due.
     checkpoint_ns: u64,
-    /// The last change of the members of which any of them has told.
+    /// The highest membership index that any peer has reported.
     peer_membership_index: u64,
-    /// The same of a member that refused this node, because it is none any more; 0 = nobody did.
+    /// The highest membership index of a peer that refused this node as a non-member; 0 = none did.
     removed_index: u64,
-    /// The group has gone on without this node.
+    /// The timeline that has fenced this node.
     pub superseded_by: Option<TimelineRank>,
-    /// A drill connects to no node: the addresses that it knows are those of production.
+    /// A drill connects to no node: its addresses are those of production.
     pub is_drill: bool,
     /// The highest [`crate::replication::hard_state::PersistentState::loss_term`] of this node and its peers.
     pub loss_term: u64,
-    /// This node goes on alone, and that is not on its disk yet. Until then nobody may hear of it: the others would end, and after a crash
-    /// this node would know nothing of it.
+    /// This node is force-promoted, and that is not on its disk yet. Until then no peer may see the
+    /// new timeline: it would exit as fenced, although a crash could undo the promotion.
     is_isolated: bool,
     events: Vec<PeerEvent>,
-    /// The peer that is served first. After each question to the disk it is the next one, so that none waits for ever.
+    /// The peer that is served first. It rotates after each read request, so that no peer starves.
     first: usize,
     platform: SharedPlatform,
     now_ns: u64,
     counters: LinkCounters,
-    /// Limits the lines that others can cause in the log.
+    /// Rate-limits the log lines that peers can cause.
     warnings: Warnings,
     /// The same for unauthenticated connections, so that a flood of them suppresses no warning about a peer.
     unauthenticated_warnings: Warnings,
-    /// Where the members are, including this node.
+    /// The addresses of all members, including this node.
     member_addresses: Vec<(NodeId, SocketAddr)>,
 }
 
@@ -258,10 +262,10 @@ impl LinkCounters {
     }
 }
 
-/// The bounds of the driver that carries the connections between nodes.
-pub fn limits(others: usize) -> Limits {
+/// The limits of the driver for the connections to `peer_count` peers.
+pub fn limits(peer_count: usize) -> Limits {
     Limits {
-        connections_max: 2 * others as u32 + SPARE_CONNECTIONS,
+        connections_max: 2 * peer_count as u32 + SPARE_CONNECTIONS,
         listeners_max: 1,
         send_buffer_bytes: SEND_BUFFER_BYTES,
         send_budget_bytes: BUDGET_BYTES,
@@ -297,7 +301,7 @@ impl Peer {
 }
 
 impl Peers {
-    /// `members`: all of the group except this node.
+    /// `members`: all members except this node.
     pub fn new(
         identity: Identity,
         members: &[PeerEndpoint],
@@ -333,17 +337,19 @@ impl Peers {
         self.now_ns = now_ns;
     }
 
-    /// To be stored: a member that comes with another journal later has lost its own.
+    /// The peers' journal ids, for the hard state. A peer that later presents another one has lost
+    /// its journal.
     pub fn journals(&self) -> &PeerJournals {
         &self.journals
     }
 
-    /// A number that is the same as before only if the other nodes are known as before.
+    /// A counter that changes whenever the stored facts about the peers may have changed.
     pub fn peer_set_version(&self) -> u64 {
         self.peer_set_version
     }
 
-    /// How many bytes of uncommitted batches every member can take that was ever connected, in addition to this node.
+    /// The length of the shortest log buffer among this node and the members that were ever
+    /// connected. It limits uncommitted batches.
     pub fn shortest_ring(&self) -> u64 {
         let group = &self.identity.group;
         let members = self
@@ -354,17 +360,17 @@ impl Peers {
         lengths.fold(self.identity.ring_length, u64::min)
     }
 
-    /// The last change of the members of which another node has told; 0 = none.
+    /// The highest membership index that any peer has reported; 0 = none.
     pub fn peer_membership_index(&self) -> u64 {
         self.peer_membership_index
     }
 
-    /// The last change of the members that a member knew when it said that this node is none; 0 = nobody said so.
+    /// The highest membership index of a peer that refused this node as a non-member; 0 = none did.
     pub fn removed_index(&self) -> u64 {
         self.removed_index
     }
 
-    /// Where a member is, if this node did not know it.
+    /// Sets a peer's address, unless it already has one.
     pub fn set_address(&mut self, node: NodeId, address: SocketAddr) {
         match self.index_of(node) {
             Some(at) => {
@@ -379,7 +385,7 @@ impl Peers {
         }
     }
 
-    /// Which nodes must hear that the group has gone on without them, and where they are.
+    /// Sets the fenced nodes to notify, and their addresses.
     pub fn set_fenced(&mut self, nodes: &[(NodeId, SocketAddr)]) {
         for peer in &mut self.peers {
             peer.is_fenced = false;
@@ -396,31 +402,33 @@ impl Peers {
         self.member_addresses = addresses;
     }
 
-    /// Who belongs to the group. Other nodes are told it when they connect.
+    /// Sets the membership that this node presents in handshakes.
     pub fn set_membership(&mut self, group: StoredMembership) {
         self.identity.group = group;
     }
 
-    /// Which history of the group this node has, as its disk says. Others are refused.
+    /// Sets the timeline that is in the hard state, and ends the isolation. Nodes of other
+    /// timelines are refused.
     pub fn set_lineage(&mut self, lineage: u64) {
         self.identity.lineage = Some(lineage);
         self.is_isolated = false;
     }
 
-    /// How much this node's group has done since the last promotion. It decides which group goes on if two meet.
+    /// See [`TimelineRank::records_log2`].
     pub fn set_records_log2(&mut self, records_log2: u8) {
         self.identity.records_log2 = records_log2;
     }
 
-    /// A node of the same group says that another history goes on. It may know less of this group than this node.
+    /// Handles a peer's report that its timeline is superseded. The ranks are compared again,
+    /// because the peer's may be stale.
     pub fn handle_superseded(&mut self, by: TimelineRank) {
         if by.supersedes(&self.identity.timeline_rank()) {
             self.superseded_by = Some(by);
         }
     }
 
-    /// This node goes on alone: nobody else counts any more, and what they have sent neither. It talks to nobody before
-    /// [`Self::set_lineage`].
+    /// Closes all connections for a forced promotion, and discards their pending input. No peer
+    /// connects before [`Self::set_lineage`].
     pub fn isolate(&mut self, driver: &mut impl Driver) {
         self.is_isolated = true;
         for connection in &mut self.connections {
@@ -429,7 +437,7 @@ impl Peers {
         }
     }
 
-    /// The oldest event that consensus has not been told of.
+    /// Returns the events since the last call.
     pub fn take_events(&mut self) -> Vec<PeerEvent> {
         std::mem::take(&mut self.events)
     }
@@ -439,7 +447,7 @@ impl Peers {
         self.is_isolated
     }
 
-    /// Members with a connection.
+    /// The number of connected peers.
     pub fn up_count(&self) -> usize {
         self.peers.iter().filter(|peer| peer.is_up).count()
     }
@@ -454,15 +462,15 @@ impl Peers {
         peer.last_error.filter(is_present).map(|(why, _)| why)
     }
 
-    /// Whether another node refuses this one. If none does, it may still reach nobody.
+    /// Whether a peer refuses this node. If none does, this node may still be disconnected.
     pub fn is_refused(&self) -> bool {
         let by_peer = |why| matches!(why, HandshakeError::ByPeer(_) | HandshakeError::Removed(_));
         let mut members = self.peers.iter().filter(|peer| !peer.is_fenced);
         members.any(|peer| self.last_error_of(peer).is_some_and(by_peer))
     }
 
-    /// Whether a former member's address belongs to a present one. Ids ascend, so a non-member with a higher id than that one may
-    /// be a new node which this one does not know of yet.
+    /// Whether a former member's address belongs to a current one. Ids ascend, so a non-member with
+    /// a higher id than that one may be a new node that is not in this node's membership yet.
     fn is_address_reassigned(&self, peer: PeerEndpoint) -> bool {
         let has_taken_over =
             |(node, address): &(_, _)| *node > peer.node && Some(*address) == peer.address;
@@ -474,7 +482,7 @@ impl Peers {
         self.peers[at].last_error = Some((why, self.now_ns));
     }
 
-    /// The connections, for people.
+    /// The connections, for `cluster status`.
     pub fn links(&self) -> Vec<LinkStatus> {
         let to_status = |peer: &Peer| LinkStatus {
             node: peer.endpoint.node,
@@ -486,7 +494,7 @@ impl Peers {
         self.peers.iter().map(to_status).collect()
     }
 
-    /// Connects to members that have no connection, ends those that are silent, and reads on from those that had to wait.
+    /// Connects to disconnected peers, closes silent connections, and resumes paused ones.
     pub fn maintain(&mut self, log: &mut ReplicatedLog, driver: &mut impl Driver) {
         let now_ns = self.now_ns;
         for at in 0..self.peers.len() {
@@ -509,7 +517,7 @@ impl Peers {
                         peer.is_paused = false;
                         driver.resume(connection);
                     }
-                    // The first message of a new connection names the present commit.
+                    // The first message on a new connection carries the current commit index.
                     BufferSpace::AfterCommit => {
                         peer.is_paused = false;
                         driver.close(connection, Close::Now);
@@ -544,8 +552,8 @@ impl Peers {
         }
     }
 
-    /// `is_probe`: only to hear whether that node refuses this one. It may have forgotten this node's address, because this one was
-    /// removed from the group.
+    /// `is_probe`: only to check whether the peer refuses this node. The peer may have dropped this
+    /// node's address, because this node was removed.
     fn connect(&mut self, at: usize, is_probe: bool, driver: &mut impl Driver) {
         if self.is_address_reassigned(self.peers[at].endpoint) {
             self.peers[at].retry_ns = self.now_ns + PROBE_NS;
@@ -558,7 +566,7 @@ impl Peers {
                 true => PROBE_NS,
                 false => RETRY_NS,
             };
-        // Without a history of its own, this node cannot prove anything to a node that was cut off.
+        // Without a timeline of its own, this node cannot fence another.
         let may_connect = !self.is_isolated && (!peer.is_fenced || self.identity.lineage.is_some());
         let Some(address) = peer
             .endpoint
@@ -567,7 +575,7 @@ impl Peers {
         else {
             return;
         };
-        // There is no free descriptor or place: try again later.
+        // There is no free descriptor or slot: retry later.
         let Ok(id) = driver.connect(address) else {
             return;
         };
@@ -582,7 +590,8 @@ impl Peers {
         });
     }
 
-    /// Sends a message of consensus. It is lost if there is no connection or no room, as on any network.
+    /// Sends a Raft message. It is dropped if there is no connection or no buffer space, as on any
+    /// network.
     pub fn send(&mut self, outgoing: &Outgoing, connections: &mut Connections) {
         let to = |peer: &&mut Peer| peer.endpoint.node == outgoing.to;
         if let Some(peer) = self.peers.iter_mut().find(to).filter(|peer| peer.is_up)
@@ -596,7 +605,7 @@ impl Peers {
         self.peers[at].endpoint.node
     }
 
-    /// Sends each connected member the notice that `control` has for it.
+    /// Sends each connected peer the control message that `control` returns for it.
     pub fn send_control(
         &mut self,
         to: &mut Connections,
@@ -611,7 +620,7 @@ impl Peers {
         }
     }
 
-    /// Sends batches that wait, as far as there is room. Returns how many messages left.
+    /// Sends queued batches while there is buffer space. Returns the number of messages sent.
     pub fn send_waiting(
         &mut self,
         log: &mut ReplicatedLog,
@@ -636,16 +645,16 @@ impl Peers {
         work
     }
 
-    /// Whether batches can leave in the next turn, see [`Outbox::awaits_budget`].
+    /// Whether batches wait for the next budget period, see [`Outbox::awaits_budget`].
     pub fn awaits_budget(&self) -> bool {
         let mut peers = self.peers.iter();
         peers.any(|peer| peer.is_up && peer.outbox.awaits_budget())
     }
 
-    /// Handles a part of this node's files.
-    pub fn handle_piece(&mut self, read: ReadPiece) {
+    /// Handles a state sync chunk that was read from disk.
+    pub fn handle_chunk(&mut self, read: ReadChunk) {
         if let Some(peer) = self.peers.get_mut(read.peer) {
-            peer.outbox.handle_piece(read);
+            peer.outbox.handle_chunk(read);
         }
     }
 
@@ -682,7 +691,7 @@ impl Peers {
             .position(|peer| peer.endpoint.node == node)
     }
 
-    /// A member has said what its program has.
+    /// Records a peer's capabilities.
     pub fn set_report(&mut self, node: NodeId, report: ReportMember) {
         if let Some(at) = self.index_of(node) {
             self.peers[at].report = Some(ReportMember {
@@ -692,7 +701,8 @@ impl Peers {
         }
     }
 
-    /// A member has all that it ever confirmed. From now on, an older state of its disk would be noticed.
+    /// Stores the incarnation of a peer that has no data loss. From now on, a rollback of its disk
+    /// is detected.
     pub fn rely_on(&mut self, node: NodeId) {
         if let Some(at) = self.index_of(node) {
             self.journals.set_start(node.0, self.peers[at].start);
@@ -730,7 +740,7 @@ impl Peers {
         hello
     }
 
-    /// Handles frames of a member. Returns the number of bytes taken.
+    /// Handles a peer's frames. Returns the number of bytes consumed.
     fn receive_frames(
         &mut self,
         at: usize,
@@ -757,19 +767,20 @@ impl Peers {
                 }
             };
             let outcome = match frame.content {
-                Content::Nothing => None,
+                Content::Keepalive => None,
                 Content::Message(message) => {
                     Some(log.handle_message(node, &message, frame.batches, now_ns))
                 }
-                Content::Control(ControlMessage::WantPiece(wanted)) => {
-                    peer.outbox.handle_piece_request(wanted);
+                Content::Control(ControlMessage::ChunkRequest(wanted)) => {
+                    peer.outbox.handle_chunk_request(wanted);
                     None
                 }
                 // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and since then an
                 // operator may have accepted the loss.
                 Content::Control(ControlMessage::Acknowledged(acknowledged)) => {
                     peer.acknowledged = Some(acknowledged);
-                    // It takes effect at once: the next notice lets a sole voter elect itself.
+                    // It takes effect at once: the next control message lets a sole voter elect
+                    // itself.
                     let (term, index) = (Term(acknowledged.term), LogIndex(acknowledged.index));
                     log.raft.handle_committed_at_peer((term, index));
                     None
@@ -790,7 +801,8 @@ impl Peers {
             match outcome {
                 None | Some(Ok(MessageOutcome::Whole)) => {}
                 Some(Ok(MessageOutcome::LogFull)) => {
-                    // The next batches wait in the leader's own buffers, where they affect nobody else.
+                    // Backpressure: further batches wait in the leader's buffers for this node,
+                    // where they affect no other peer.
                     peer.is_paused = true;
                     to.pause(id);
                     return taken;
@@ -856,7 +868,7 @@ impl Peers {
         let is_hung_up =
             matches!(ended.stage, Stage::HelloSent { .. }) && why != CloseReason::Local;
         if peer.is_fenced && is_hung_up {
-            // Something accepts connections there, and does not know this protocol.
+            // Something accepts connections there, but does not use this protocol.
             let retry_ns = self.now_ns + FENCE_BACKOFF_NS;
             peer.retry_ns = peer.retry_ns.max(retry_ns);
         }
@@ -876,7 +888,7 @@ impl Peers {
     }
 }
 
-/// The next stage and the number of bytes taken; `None` if more bytes are needed.
+/// The next stage and the number of bytes consumed; `None` if more bytes are needed.
 type Step = Result<Option<(Stage, usize)>, HandshakeError>;
 
 /// The functions that the driver calls.

@@ -17,7 +17,7 @@ pub enum Contact {
     Responded,
     /// It has completed a handshake, but has not connected to this node. So its state is unknown.
     Alive,
-    /// A node at its address refuses this one, or is refused.
+    /// A node at its address refuses this one, or is refused by it.
     Refused(HandshakeError),
     Unreachable,
     NoAddress,
@@ -93,7 +93,7 @@ impl Peers {
     }
 }
 
-/// Whether something that is no node of this cluster has taken over the address.
+/// Whether something other than a node of this cluster has taken over the address.
 fn is_foreign(why: HandshakeError) -> bool {
     let foreign = [HandshakeError::NotANode, HandshakeError::OtherCluster];
     foreign.iter().any(|other| other.number() == why.number())

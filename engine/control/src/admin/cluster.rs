@@ -54,7 +54,7 @@ impl CommandContext {
             leader: consensus
                 .leader
                 .map(|leader| leader.0)
-                .or_else(|| status.leader_elsewhere()),
+                .or_else(|| status.reported_leader()),
             policy: cluster_policy(consensus.policy),
             committed: consensus.committed.0,
             applied: applied.index.0,
@@ -153,7 +153,7 @@ impl CommandContext {
         };
         let (started, done) = match group.ask(request).await {
             Some(AdminResponse::SetPolicy(Ok(()))) if dry_run => {
-                let what = "the cluster has the other policy: another command changed it, or the change was lost in an \
+                let what = "the requested policy is not in force: another command changed it, or the change was lost in an \
                             election. See `lockstep cluster status`";
                 return Err(Problem::new(ProblemCode::Refused, what));
             }
@@ -161,7 +161,7 @@ impl CommandContext {
                 tracing::info!(?policy, identity, "cluster: policy change started");
                 (true, false)
             }
-            Some(AdminResponse::SetPolicy(Err(ChangeRefused::UnderWay))) => (false, false),
+            Some(AdminResponse::SetPolicy(Err(ChangeRefused::InProgress))) => (false, false),
             Some(AdminResponse::SetPolicy(Err(ChangeRefused::HasPolicy))) => (false, true),
             Some(AdminResponse::SetPolicy(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
@@ -218,7 +218,7 @@ impl CommandContext {
             may_begin: self.status.is_serving(),
         };
         let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let asked_ns = group.steps().now_ns();
+        let requested_ns = group.steps().now_ns();
         let (mut changing_ns, mut moved) = (None, false);
         loop {
             let Some(AdminResponse::SwitchSite(progress)) =
@@ -236,7 +236,7 @@ impl CommandContext {
                     return Ok(SwitchView {
                         from: status.consensus.node.0,
                         to: leader.0,
-                        after_ms: (now_ns - asked_ns) / 1_000_000,
+                        after_ms: (now_ns - requested_ns) / 1_000_000,
                         moved,
                         voters: voters.iter().map(|node| node.0).collect(),
                         policy: cluster_policy(policy),
@@ -250,7 +250,7 @@ impl CommandContext {
                 // The entry may still be committed, even if this node has dropped it, so a refusal
                 // can no longer be reported.
                 _ if changing_ns.is_some() => {}
-                Ok(SwitchProgress::Waiting(_)) if now_ns < asked_ns + PROBE_TIMEOUT_NS => {}
+                Ok(SwitchProgress::Waiting(_)) if now_ns < requested_ns + PROBE_TIMEOUT_NS => {}
                 Err(ChangeRefused::NotLeader) => return Err(self.not_leader()),
                 Ok(SwitchProgress::Waiting(refused)) | Err(refused) => {
                     return Err(change_problem(refused));
@@ -335,7 +335,7 @@ fn problem(refused: TransferRefused) -> Problem {
         TransferRefused::NotLeader => ProblemCode::NotLeader,
         TransferRefused::NotVoter(_) => ProblemCode::NotFound,
         TransferRefused::NoSuccessor
-        | TransferRefused::Silent(_)
+        | TransferRefused::Unresponsive(_)
         | TransferRefused::Recovering(_) => ProblemCode::Refused,
     };
     Problem::new(code, format!("{refused}; nothing was done"))

@@ -40,7 +40,7 @@ impl CommandContext {
         let last = views::last_day(&self.queries).await?;
         let now_ns = self.venue_now_ns();
         let day = day::day_opened_at(&self.config.day, last.date, now_ns);
-        let day = day.ok_or_else(|| views::not_found("no day was ever opened"))?;
+        let day = day.ok_or_else(|| views::not_found("no trading day has been opened yet"))?;
         self.put_opening(&day, true, identity).await
     }
 

@@ -20,7 +20,11 @@ pub(super) fn firm(define: &DefineFirm) -> Result<Vec<u8>, Problem> {
 
 /// Unwraps a field that a new entry must have.
 fn required<T>(value: Option<T>, entry: &str, id: u32, name: &str) -> Result<T, Problem> {
-    value.ok_or_else(|| malformed(format!("{entry} {id} is new: it needs a {name}")))
+    value.ok_or_else(|| {
+        malformed(format!(
+            "{entry} {id} does not exist: a {name} is required to create it"
+        ))
+    })
 }
 
 pub(super) async fn session(

@@ -70,8 +70,8 @@ pub(super) fn activate(wanted: &FeatureValue, instrument: u32) -> Result<Vec<u8>
 
 pub(super) fn revert(wanted: &RevertFeature, instrument: u32) -> Result<Vec<u8>, Problem> {
     if wanted.at.is_some() && !wanted.default {
-        let what = "cannot plan a revert of the latest change, which may differ by then: plan the value (`activate`) or \
-                    the end of the feature (`--default`)";
+        let what = "cannot schedule a revert of the latest change, because another change may follow it: schedule a \
+                    value (`activate`) or the deactivation (`--default`)";
         return Err(malformed(what.to_owned()));
     }
     let body = body::RevertFeature {
@@ -207,12 +207,12 @@ fn validate(machine: &StateMachine, wanted: &FeatureValue) -> Result<Validation,
         warnings
             .extend(guards.filter_map(|guard| warnings::of_guard(machine, feature, value, &guard)));
     }
-    let lacks = blocking_node(machine.members(), feature, &wanted.without);
-    let lacks = lacks.map(|_| Refusal::FeatureMember);
+    let blocker = blocking_node(machine.members(), feature, &wanted.without);
+    let unsupported = blocker.map(|_| Refusal::FeatureMember);
     Ok(Validation {
         before: feature_value(feature, before),
         after: feature_value(feature, value),
-        refusal: unknown.or(validation.err()).or(lacks),
+        refusal: unknown.or(validation.err()).or(unsupported),
         warnings,
     })
 }
@@ -289,8 +289,8 @@ fn blocking_node<'a>(
     feature: &Feature,
     without: &[u64],
 ) -> Option<&'a Member> {
-    let lacks = |member: &&Member| !member.has(feature) && !without.contains(&member.report.node);
-    members.iter().find(lacks)
+    let blocks = |member: &&Member| !member.has(feature) && !without.contains(&member.report.node);
+    members.iter().find(blocks)
 }
 
 /// The first exempted node that is not in the cluster.

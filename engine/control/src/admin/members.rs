@@ -77,12 +77,13 @@ fn missing_reports(
     membership: &Membership,
     reports: impl Iterator<Item = ReportMember>,
 ) -> Vec<ReportMember> {
-    let lacks = |report: &ReportMember| match known.iter().find(|m| m.report.node == report.node) {
-        Some(member) => member.report != *report,
-        // In a new cluster, the membership record directly precedes these reports.
-        None => known.is_empty() && membership.is_member(NodeId(report.node)),
-    };
-    reports.filter(lacks).collect()
+    let is_missing =
+        |report: &ReportMember| match known.iter().find(|m| m.report.node == report.node) {
+            Some(member) => member.report != *report,
+            // In a new cluster, the membership record directly precedes these reports.
+            None => known.is_empty() && membership.is_member(NodeId(report.node)),
+        };
+    reports.filter(is_missing).collect()
 }
 
 fn member_view(member: &Member) -> NodeCapabilities {
@@ -118,7 +119,7 @@ pub(super) fn explained(member: &Member, feature: &Feature) -> String {
             BuildVersion(release)
         ),
     };
-    format!("{why}; or pass `--without {node}`, which makes that node stop")
+    format!("{why}; or pass `--without {node}`, which stops that node")
 }
 
 #[cfg(test)]
@@ -133,16 +134,16 @@ mod tests {
         let group = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
         let report = |node| capabilities::of_this_binary(node, &platform);
         let nodes = |reports: Vec<ReportMember>| reports.iter().map(|r| r.node).collect::<Vec<_>>();
-        let lacks = missing_reports(&[], &group, [report(2), report(1), report(9)].into_iter());
-        assert_eq!(nodes(lacks), [2, 1]);
+        let missing = missing_reports(&[], &group, [report(2), report(1), report(9)].into_iter());
+        assert_eq!(nodes(missing), [2, 1]);
         let known = [1, 2, 3].map(|node| {
             Member::reporting(ReportMember {
                 release: [0, 0, u16::from(node == 1)],
                 ..report(node)
             })
         });
-        let lacks = missing_reports(&known, &group, [known[0].report, report(2)].into_iter());
-        assert_eq!(nodes(lacks), [2]);
+        let missing = missing_reports(&known, &group, [known[0].report, report(2)].into_iter());
+        assert_eq!(nodes(missing), [2]);
     }
 
     #[test]

@@ -400,8 +400,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let deep = folder.path().join("d".repeat(120));
         assert!(AdminServer::bind(&config(&deep, "")).unwrap().is_err());
-        let asked = format!("[admin]\nsocket = {deep:?}");
-        let refused = AdminServer::bind(&config(folder.path(), &asked)).unwrap_err();
+        let section = format!("[admin]\nsocket = {deep:?}");
+        let refused = AdminServer::bind(&config(folder.path(), &section)).unwrap_err();
         assert_eq!(refused.code, ExitCode::Configuration);
         let off = config(folder.path(), "[admin]\nenabled = false");
         assert!(AdminServer::bind(&off).unwrap().is_err());

@@ -43,7 +43,7 @@ impl<N: Network> Parts<N> {
         data: &S,
     ) -> Result<Recovered<S>, Fatal> {
         if !config.cluster.is_enabled() {
-            bootstrap::refuse_to_run_alone(data)?;
+            bootstrap::refuse_single_node_start(data)?;
         }
         let network = &mut self.network;
         let mut reserve = || {

@@ -1,22 +1,22 @@
 use super::*;
 use proptest::prelude::*;
 
-fn members_state() -> impl Strategy<Value = NodeState> {
+fn node_state() -> impl Strategy<Value = NodeState> {
     (0u8..64, any::<[bool; 3]>()).prop_map(|(bits, flags)| {
-        let [is_recovering, memory_counts, is_volatile] = flags;
+        let [is_recovering, acks_from_memory, is_volatile] = flags;
         NodeState {
             health: Health::from_bits(bits).unwrap(),
             is_recovering,
-            memory_counts,
+            acks_from_memory,
             is_volatile,
         }
     })
 }
 
-/// Valid messages: the relations between their numbers are correct.
+/// Generates valid messages.
 fn message() -> impl Strategy<Value = Message> {
     let numbers = prop::array::uniform4(1..NUMBER_MAX / 2);
-    (numbers, 1u8..13, any::<bool>(), members_state()).prop_map(|(mut n, kind, flag, state)| {
+    (numbers, 1u8..13, any::<bool>(), node_state()).prop_map(|(mut n, kind, flag, state)| {
         n.sort_unstable();
         let [low, middle, high, top] = n;
         let request = VoteRequest {
@@ -24,7 +24,7 @@ fn message() -> impl Strategy<Value = Message> {
             last_term: Term(low),
             commit: LogIndex(middle),
             commit_term: Term(low),
-            handed_over: flag,
+            is_transfer: flag,
         };
         let reply = VoteReply {
             granted: flag,
@@ -59,16 +59,16 @@ fn message() -> impl Strategy<Value = Message> {
             8 => Body::Heartbeat(Heartbeat {
                 commit: LogIndex(low),
                 last: LogIndex(middle),
-                start: top.wrapping_mul(7),
+                incarnation: top.wrapping_mul(7),
             }),
             9 => Body::HeartbeatReply(HeartbeatReply {
                 commit: LogIndex(low),
-                start: top.wrapping_mul(7).max(1),
+                incarnation: top.wrapping_mul(7).max(1),
                 state,
             }),
-            10 => Body::TakeOver,
+            10 => Body::TimeoutNow,
             12 => Body::RestrictedVote(RestrictedVote {
-                is_preliminary: flag,
+                is_pre_vote: flag,
                 restriction: [Restriction::TruncatedTail, Restriction::DataLoss][top as usize % 2],
                 commit: LogIndex(low),
                 commit_term: Term(middle),
@@ -82,11 +82,11 @@ fn message() -> impl Strategy<Value = Message> {
 
 proptest! {
     #[test]
-    fn what_is_encoded_is_decoded(message in message()) {
+    fn messages_round_trip(message in message()) {
         prop_assert_eq!(Message::decode(&message.encode()), Ok(message));
     }
 
-    /// Bytes are a message only if encoding that message gives the same bytes. So no byte is ignored.
+    /// Decoding succeeds only if encoding the result gives the same bytes, so no byte is ignored.
     #[test]
     fn any_bytes_are_a_message_or_an_error(
         mut bytes in prop::collection::vec(any::<u8>(), 0..80), kind in 0u8..14, small in any::<bool>(),
@@ -168,7 +168,7 @@ fn each_fault_has_its_error() {
 }
 
 #[test]
-fn an_append_splits_into_two_that_say_the_same() {
+fn split_append_covers_same_range() {
     let append = Append {
         previous: LogIndex(7),
         previous_term: Term(3),

@@ -1,5 +1,5 @@
-//! Changes of the group's members and policy: one at a time. Each one is a batch of the log, and is valid when that is
-//! committed.
+//! Membership and policy changes, one at a time. Each is a batch of the log, and takes effect when
+//! it is committed.
 
 use super::RaftNode;
 use crate::{
@@ -15,10 +15,10 @@ impl RaftNode {
         if self.leadership().is_none() {
             return Err(ChangeRefused::NotLeader);
         }
-        // Only when a batch of its own is committed does a leader know whether its predecessors left an unfinished
-        // change.
+        // A leader can rule out an unfinished change by a predecessor only after it has committed a
+        // batch of its own term.
         if !self.is_settled() {
-            return Err(ChangeRefused::UnderWay);
+            return Err(ChangeRefused::InProgress);
         }
         let next = self.membership.with(change)?;
         if matches!(change, MembershipChange::SwitchSite)
@@ -41,31 +41,32 @@ impl RaftNode {
             {
                 Err(ChangeRefused::NotCaughtUp(new))
             }
-            // The second batch of the change could never be committed.
-            _ if next.is_joint() && !self.is_majority_up(&next.voters) => {
-                Err(ChangeRefused::NoMajority(self.silent_of(next.voters)))
+            // The batch that leaves the joint configuration could never be committed.
+            _ if next.is_joint() && !self.is_quorum_up(&next.voters) => {
+                Err(ChangeRefused::NoQuorum(self.unresponsive_of(next.voters)))
             }
             _ => Ok(next),
         }
     }
 
-    /// Returns the membership for the second batch of a change of voters, when it is due. Write it like the first one.
-    /// Each leader asks for it once. `published`: the commit index that the header of the next batch will carry.
+    /// Returns the membership that leaves the joint configuration, when it is due. Write it like
+    /// the first batch of the change. Each leader requests it once. `published`: the commit index
+    /// that the header of the next batch will carry.
     pub fn poll_membership(&mut self, published: LogIndex) -> Option<Membership> {
-        let asked = (self.raft.term, self.membership_at);
+        let request = (self.raft.term, self.membership_at);
         let is_due = self.membership.is_joint()
-            && self.completion_requested != asked
+            && self.completion_requested != request
             && self.leadership().is_some()
             && self.is_settled()
             && self.covers_membership(published, self.term());
         if !is_due {
             return None;
         }
-        self.completion_requested = asked;
+        self.completion_requested = request;
         Some(self.membership.completed())
     }
 
-    /// Whether a header of `term` with this commit index proves that the present membership is committed. Every membership batch
+    /// Whether a header of `term` with this commit index proves that the current membership is committed. Every membership batch
     /// needs such a header: a node that restarts with it would otherwise count quorums of a membership that is two changes old
     /// (decision 0053).
     pub fn covers_membership(&self, commit: LogIndex, term: Term) -> bool {
@@ -73,30 +74,34 @@ impl RaftNode {
         commit.0 >= self.membership_at && self.log().term(commit.0) == Some(term.0)
     }
 
-    /// Makes this node the only voter, in a new lineage, and lets it begin an election at once. An operator has said that the other
-    /// voters are lost or cut off: this node cannot know it.
+    /// Makes this node the only voter, in a new timeline, and campaigns immediately. The operator
+    /// asserts that the other voters are lost or fenced: this node cannot verify it.
     ///
-    /// The sequencer must write the returned membership in a batch of its own, and nothing may be applied before that batch is
-    /// committed. After a restart without it, this node is again what it was. It will lead in `term_min` or a later term.
+    /// The sequencer must write the returned membership in a batch of its own, and nothing may be
+    /// applied before that batch is committed. A restart without that batch undoes the promotion.
+    /// The node will lead in `term_min` or a later term.
     pub fn force_promote(&mut self, lineage: u64, term_min: Term) -> Membership {
-        assert!(!self.is_leader(), "a leader has a majority");
+        assert!(
+            !self.is_leader(),
+            "a leader has a quorum, and needs no promotion"
+        );
         if self.raft.term + 1 < term_min.0 {
             self.raft.become_follower(term_min.0 - 1, 0);
         }
         self.step_down();
         let latest = self.pending_membership().unwrap_or(self.membership);
-        // They are in the log and are superseded by the one that follows them.
+        // Pending memberships stay in the log, and the new one supersedes them.
         self.store_mut().memberships.clear();
         let mut next = self.membership.with_sole_voter(self.config.node, lineage);
         next.highest_node = next.highest_node.max(latest.highest_node);
         next.policy = self.policy_after_promotion();
         self.apply_membership(next);
         self.recovery = None;
-        self.taking = None;
+        self.incoming = None;
         self.health = Health::default();
         self.raft.leader_id = 0;
         self.outbox.clear();
-        self.settle();
+        self.advance();
         self.raft.election_elapsed = self.raft.randomized_election_timeout();
         next
     }
@@ -136,7 +141,7 @@ impl RaftNode {
             self.apply_membership(next);
         }
         if self.membership.policy == AcknowledgePolicy::Durable {
-            self.end_claims();
+            self.stop_acks_from_memory();
         }
         if self.is_leader() && self.membership.policy != before {
             self.count_all();
@@ -146,32 +151,34 @@ impl RaftNode {
     fn apply_membership(&mut self, next: Membership) {
         let is_leaving = self.is_leader() && !next.is_voter(self.config.node);
         if is_leaving {
-            // Otherwise the successor would still need a quorum of the old voters, which may be switched off next. This comes
-            // first, because the change resets what `raft` knows of the peers that lose their vote.
+            // Otherwise the successor would still need a quorum of the old voters, which may be
+            // switched off next. This comes first, because the change resets the progress in `raft`
+            // of the peers that lose their vote.
             self.send_commit();
         }
         for change in steps_between(&self.membership, &next) {
             self.raft
                 .apply_conf_change(&change)
-                .expect("each step is one that `raft` knows");
+                .expect("each step is a valid configuration change");
         }
         self.membership = next;
-        self.list_peers();
+        self.update_peers();
         self.send_due |= self.is_leader();
         if is_leaving {
-            self.call_successor();
+            self.notify_successor();
             self.step_down();
         }
     }
 }
 
-/// The way from one membership to another in the words of `raft`. In a group each follows from the one before by one step. A
-/// node that joins learns the group's past from the log, and knows only its configuration before.
+/// The configuration changes of `raft` that lead from one membership to another. Normally one step
+/// suffices. A joining node may need more: it starts from its configuration file, and then replays
+/// all earlier memberships from the log.
 fn steps_between(from: &Membership, to: &Membership) -> Vec<ConfChangeV2> {
     let mut steps = Vec::new();
     let mut at = *from;
     if at.is_joint() {
-        // `raft` reads an empty change as the end of a joint membership.
+        // In `raft`, an empty change leaves the joint configuration.
         steps.push(ConfChangeV2::default());
         at = at.without_leaving();
     }
@@ -187,7 +194,7 @@ fn steps_between(from: &Membership, to: &Membership) -> Vec<ConfChangeV2> {
     if changes.is_empty() {
         return steps;
     }
-    // Several changes at once need two steps in `raft`, as changes of voters do.
+    // In `raft`, several changes at once need joint consensus, as changes of voters do.
     let is_joint = at.voters != to.voters || changes.len() > 1;
     let mut step = ConfChangeV2::default();
     step.set_changes(changes.into());

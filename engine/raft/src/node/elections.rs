@@ -12,20 +12,22 @@ use std::collections::VecDeque;
 
 /// `raft` counts time in ticks.
 const TICK_NS: u64 = 1_000_000;
-/// The most append messages in flight to one peer. Further batches wait and are then sent together.
+/// The maximum number of appends in flight to one peer. Further batches wait and are then sent
+/// together.
 const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Elections cannot raise a term by more than this.
 const TERM_JUMP_MAX: u64 = 1 << 32;
-/// How many elections an unfit node leaves to others before it tries itself.
-const PASSED_OVER_MAX: u32 = 4;
-/// When the leader is lost: the number of quick attempts to be elected, and the ticks between them. Others may notice the loss
-/// a little later, and refuse until then.
+/// How many elections an unhealthy node skips before it campaigns.
+const SKIPPED_ELECTIONS_MAX: u32 = 4;
+/// After the leader has failed: the number of fast campaign retries, and the ticks between them.
+/// Peers may detect the failure a little later, and reject PreVote requests until then.
 const QUICK_ATTEMPTS: u32 = 8;
 const QUICK_ATTEMPT_TICKS: usize = 2;
-/// Ticks between the first attempts of two followers which lost the same leader. Without it they would split the votes.
+/// Ticks between the first campaigns of two followers that lost the same leader. The stagger avoids
+/// split votes.
 const RANK_TICKS: usize = 10;
-/// How `raft` marks an election that the leader asked for.
-const HANDED_OVER: &[u8] = b"CampaignTransfer";
+/// The context with which `raft` marks the election of a leadership transfer.
+const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
 pub(super) fn new_raft(config: &Config, hard_state: HardState, log: &LogState) -> Raft<Store> {
     assert!(config.node.0 != 0, "node 0");
@@ -47,26 +49,27 @@ pub(super) fn new_raft(config: &Config, hard_state: HardState, log: &LogState) -
         .tail
         .last()
         .map_or(terms.last_term(), |b| b.entry.term.0);
-    let mut start = raft::eraftpb::HardState {
+    let mut initial = raft::eraftpb::HardState {
         commit: log.committed.index.0,
         ..raft::eraftpb::HardState::default()
     };
     if last_term > hard_state.term.0 {
         // A batch of a new term was stored before the term itself. This node had sent no message in that term, so it
         // has not voted in it.
-        start.term = last_term;
+        initial.term = last_term;
     } else {
-        start.term = hard_state.term.0;
-        start.vote = hard_state.vote.map_or(0, |node| node.0);
+        initial.term = hard_state.term.0;
+        initial.vote = hard_state.vote.map_or(0, |node| node.0);
     }
     let store = Store {
         log: terms,
         memberships: VecDeque::new(),
-        start,
+        start: initial,
         membership: log.membership,
     };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let mut raft = Raft::new(&raft_config, store, &logger).expect("a checked configuration");
+    let mut raft =
+        Raft::new(&raft_config, store, &logger).expect("the configuration was validated");
     raft.raft_log.applied = log.committed.index.0;
     raft
 }
@@ -84,10 +87,11 @@ impl RaftNode {
         let enough = 2 * self.raft.election_timeout() as u64;
         for _ in 0..passed.min(enough) {
             self.tick_once();
-            self.settle();
+            self.advance();
         }
         self.reply_due |= std::mem::take(&mut self.reply_stale);
-        self.expected.take_if(|expected| now_ns > expected.until_ns);
+        self.early_vote
+            .take_if(|early_vote| now_ns > early_vote.until_ns);
         if self.is_leader() {
             self.transfer_if_unhealthy();
             self.begin_handover();
@@ -106,22 +110,23 @@ impl RaftNode {
         }
         let times_out = !self.is_leader() && self.raft.election_elapsed + 1 >= timeout;
         if times_out && !self.may_begin_election() {
-            // The node still answers requests for votes, so it must forget the leader that it no longer hears.
+            // The node still responds to vote requests, so it must clear the leader that has timed
+            // out.
             self.raft.leader_id = 0;
             self.raft.election_elapsed = 0;
         }
         self.raft.tick();
     }
 
-    /// Whether this node may lead and should try now.
+    /// Whether this node may lead and should campaign now.
     fn may_begin_election(&mut self) -> bool {
         if !self.may_lead() {
             return false;
         }
-        if self.health.is_healthy() || self.passed_over >= PASSED_OVER_MAX {
+        if self.health.is_healthy() || self.skipped_elections >= SKIPPED_ELECTIONS_MAX {
             return true;
         }
-        self.passed_over += 1;
+        self.skipped_elections += 1;
         false
     }
 
@@ -134,14 +139,14 @@ impl RaftNode {
             && self.truncating.is_none()
     }
 
-    /// Whether this node's log and votes count for others.
+    /// Whether this node's acknowledgements and votes count towards a quorum.
     pub(super) fn counts(&self) -> bool {
         self.recovery.is_none() && self.health.counts()
     }
 
-    /// Reports that the connection to `peer` was reset or refused. This means that the process is gone, which silence
-    /// does not. If `peer` led, the others now try to be elected, one after another. Call it after handling the
-    /// messages that came over this connection.
+    /// Reports that the connection to `peer` was reset or refused. Unlike a timeout, this shows
+    /// that its process has exited. If `peer` was the leader, the followers now campaign, one after
+    /// another. Call it after handling the messages that arrived on this connection.
     pub fn handle_link_lost(&mut self, peer: NodeId) {
         self.reset_in_flight(peer);
         if self.raft.leader_id != peer.0 || self.is_leader() {
@@ -149,19 +154,19 @@ impl RaftNode {
         }
         let wait = 1 + self.rank() * RANK_TICKS;
         self.raft.leader_id = 0;
-        self.draw_timeout();
+        self.randomize_timeout();
         let timeout = self.raft.randomized_election_timeout();
         self.raft.election_elapsed = timeout.saturating_sub(wait);
     }
 
-    /// The number of voters that try to be elected before this one when the leader is lost.
+    /// The number of voters that campaign before this one when the leader fails.
     fn rank(&self) -> usize {
         let is_before = |node: &NodeId| node.0 != self.raft.leader_id && *node < self.config.node;
         self.membership.voters.iter().filter(is_before).count()
     }
 
-    /// Handles a message of the member `from`, whose identity the connection has proven. Returns which of the batches
-    /// in the message must be written. If it returns none, drop them.
+    /// Handles a message from the authenticated peer `from`. Returns which of the message's batches
+    /// must be written. If it returns none, discard them.
     pub fn handle_message(
         &mut self,
         from: NodeId,
@@ -178,7 +183,7 @@ impl RaftNode {
             return Err(Refused::TermJump { ours, found });
         }
         let result = self.follow(from, message);
-        self.settle();
+        self.advance();
         result
     }
 
@@ -189,7 +194,7 @@ impl RaftNode {
                 self.learn_commit(request.commit.0, request.commit_term.0);
                 if self.takes_part_in_elections() {
                     self.step_request(from, message, &request);
-                    self.expect_request(from, message);
+                    self.store_vote_after_pre_vote(from, message);
                 }
             }
             Body::PreVoteReply(reply) => self.handle_vote_reply((from, None), term, true, &reply),
@@ -201,7 +206,7 @@ impl RaftNode {
                     commit_term: vote.commit_term,
                 };
                 let voter = (from, Some(vote.restriction));
-                self.handle_vote_reply(voter, term, vote.is_preliminary, &reply);
+                self.handle_vote_reply(voter, term, vote.is_pre_vote, &reply);
             }
             Body::Append(append) => {
                 self.check_leader(from, term)?;
@@ -211,16 +216,16 @@ impl RaftNode {
                 self.check_leader(from, term)?;
                 self.handle_heartbeat(from, term, &heartbeat);
             }
-            Body::TakeOver => {
+            Body::TimeoutNow => {
                 if self.may_lead() && self.counts() {
                     self.step(raft_message(from, term, MessageType::MsgTimeoutNow));
                 }
             }
             Body::Successor(node) => {
                 if term == self.raft.term && self.is_leader() {
-                    self.note_ready(from);
+                    self.handle_vote_stored(from);
                 } else if term == self.raft.term && from.0 == self.raft.leader_id && self.counts() {
-                    self.expect_vote(term + 1, node);
+                    self.store_vote_early(term + 1, node);
                     self.confirm_successor();
                 }
             }
@@ -254,23 +259,23 @@ impl RaftNode {
         debug_assert!(stepped.is_ok());
     }
 
-    /// Learns that the batch with this index and term is committed, whatever the term of the sender. A node may need
-    /// this to notice that it waits for votes of nodes that are no longer voters.
+    /// Commits the batch with this index and term, whatever the sender's term. Without this, a
+    /// candidate could wait for the votes of nodes that are no longer voters.
     pub(super) fn learn_commit(&mut self, index: u64, term: u64) {
-        let is_news = index > self.raft.raft_log.committed && !self.is_leader();
-        if !is_news || self.log().term(index) != Some(term) {
+        let is_newer = index > self.raft.raft_log.committed && !self.is_leader();
+        if !is_newer || self.log().term(index) != Some(term) {
             return;
         }
         self.raft.raft_log.commit_to(index);
         let before = self.membership_at;
         self.apply_memberships();
         if self.membership_at != before {
-            // Votes that were given under two memberships must not be added up.
+            // Votes granted under two different memberships must not be added up.
             self.step_down();
         }
     }
 
-    /// Gives up leadership or a candidacy, in the same term.
+    /// Becomes a follower in the same term.
     pub(super) fn step_down(&mut self) {
         if self.raft.state != StateRole::Follower {
             let term = self.raft.term;
@@ -283,38 +288,38 @@ impl RaftNode {
             Body::Vote(_) => MessageType::MsgRequestVote,
             _ => MessageType::MsgRequestPreVote,
         };
-        let mut asked = raft_message(from, message.term.0, kind);
-        asked.index = request.last_index.0;
-        asked.log_term = request.last_term.0;
-        asked.commit = request.commit.0;
-        asked.commit_term = request.commit_term.0;
-        if request.handed_over {
-            asked.context = HANDED_OVER.into();
+        let mut input = raft_message(from, message.term.0, kind);
+        input.index = request.last_index.0;
+        input.log_term = request.last_term.0;
+        input.commit = request.commit.0;
+        input.commit_term = request.commit_term.0;
+        if request.is_transfer {
+            input.context = CAMPAIGN_TRANSFER.into();
         }
-        self.step(asked);
+        self.step(input);
     }
 
-    /// Tells the leader if the vote for its successor is stored.
+    /// Notifies the leader if the vote for its successor is stored.
     pub(super) fn confirm_successor(&mut self) {
         let leader = NodeId(self.raft.leader_id);
         let stored = self.hard_state_stored;
         let is_stored = self
-            .expected
-            .is_some_and(|expected| expected.state == stored);
+            .early_vote
+            .is_some_and(|early_vote| early_vote.state == stored);
         match stored.vote.filter(|_| is_stored && leader.0 != 0) {
-            Some(_) if self.is_leader() => self.note_ready(leader),
+            Some(_) if self.is_leader() => self.handle_vote_stored(leader),
             Some(node) => self.send_body(leader, Body::Successor(node)),
             None => {}
         }
     }
 
-    /// After a preliminary vote for a node, it will ask for the true one.
-    fn expect_request(&mut self, from: NodeId, message: &Message) {
-        let is_granted = |answer: &RaftMessage| {
-            answer.get_msg_type() == MessageType::MsgRequestPreVoteResponse && !answer.reject
+    /// Stores the vote in advance after a granted PreVote, because the vote request will follow.
+    fn store_vote_after_pre_vote(&mut self, from: NodeId, message: &Message) {
+        let is_granted = |response: &RaftMessage| {
+            response.get_msg_type() == MessageType::MsgRequestPreVoteResponse && !response.reject
         };
         if self.raft.msgs.last().is_some_and(is_granted) {
-            self.expect_vote(message.term.0, from);
+            self.store_vote_early(message.term.0, from);
         }
     }
 
@@ -325,11 +330,11 @@ impl RaftNode {
         kind: MessageType,
         reply: &VoteReply,
     ) {
-        let mut answer = raft_message(from, term, kind);
-        answer.reject = !reply.granted;
-        answer.commit = reply.commit.0;
-        answer.commit_term = reply.commit_term.0;
-        self.step(answer);
+        let mut response = raft_message(from, term, kind);
+        response.reject = !reply.granted;
+        response.commit = reply.commit.0;
+        response.commit_term = reply.commit_term.0;
+        self.step(response);
     }
 
     /// Begins or ends leadership after `raft` has changed the role or the term.
@@ -349,7 +354,7 @@ impl RaftNode {
         }
         if now.0 == StateRole::PreCandidate {
             self.quick_attempts = QUICK_ATTEMPTS;
-            self.expect_vote(now.1 + 1, self.config.node);
+            self.store_vote_early(now.1 + 1, self.config.node);
         }
         match now.0 {
             StateRole::Leader => self.begin_leading(),
@@ -358,20 +363,21 @@ impl RaftNode {
         }
     }
 
-    /// Sets the election timeout. The voters time out one after another, so that the first one is elected soon and votes are
-    /// seldom split. `raft` would use the thread's random numbers for it; here it depends only on the seed and the term, so
-    /// that a simulated run can be repeated.
-    pub(super) fn draw_timeout(&mut self) {
+    /// Sets the election timeout. The voters' timeouts are staggered, so that the first one is
+    /// elected quickly and split votes are rare. `raft` would use the thread's random number
+    /// generator; here the timeout depends only on the seed and the term, so that a simulation is
+    /// reproducible.
+    pub(super) fn randomize_timeout(&mut self) {
         let least = self.raft.election_timeout();
         let step = least / self.membership.voters.len().max(4);
         let term = Random(self.raft.term).next();
-        let drawn = Random(self.start ^ term).next() % (step as u64 / 2 + 1);
+        let drawn = Random(self.incarnation ^ term).next() % (step as u64 / 2 + 1);
         let timeout = least + self.rank() * step + drawn as usize;
-        // Only a learner's can be longer than `raft` allows.
+        // Only a learner's timeout can exceed the range that `raft` allows.
         self.raft
             .set_randomized_election_timeout(timeout.min(2 * least - 1));
         if self.raft.leader_id != 0 {
-            (self.quick_attempts, self.passed_over) = (0, 0);
+            (self.quick_attempts, self.skipped_elections) = (0, 0);
         }
     }
 
@@ -397,7 +403,7 @@ impl RaftNode {
             last_term: Term(message.log_term),
             commit: LogIndex(message.commit),
             commit_term: Term(message.commit_term),
-            handed_over: message.context == HANDED_OVER,
+            is_transfer: message.context == CAMPAIGN_TRANSFER,
         };
         let reply = || VoteReply {
             granted: !message.reject,
@@ -412,14 +418,14 @@ impl RaftNode {
             MessageType::MsgHeartbeat => Some(Body::Heartbeat(Heartbeat {
                 commit: LogIndex(message.commit),
                 last: LogIndex(self.log().last()),
-                start: self.start_of(NodeId(message.to)),
+                incarnation: self.incarnation_of(NodeId(message.to)),
             })),
             MessageType::MsgHeartbeatResponse => Some(Body::HeartbeatReply(HeartbeatReply {
                 commit: LogIndex(message.commit),
-                start: self.start,
+                incarnation: self.incarnation,
                 state: self.state(),
             })),
-            MessageType::MsgTimeoutNow => Some(Body::TakeOver),
+            MessageType::MsgTimeoutNow => Some(Body::TimeoutNow),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! The log of a follower: what it takes from the leader, what it removes, and what it confirms.
+//! The follower's side of replication: appending, truncating and acknowledging.
 
 use super::elections::raft_message;
 use super::{Batches, RaftNode, Refused, Restriction};
@@ -8,18 +8,18 @@ use raft::eraftpb::MessageType;
 
 /// The batches of the leader's last message, while the node writes them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Taking {
+pub(super) struct IncomingBatches {
     last: u64,
     term: u64,
 }
 
-/// State of a node that may have forgotten batches which it confirmed. It has recovered when it has everything that the
-/// leader had when it heard of this start, because that includes every batch which was committed with the help of the
-/// lost ones.
+/// State of a node that may have lost acknowledged batches. It has recovered when it has stored the
+/// leader's log as of the time when the leader learned of this incarnation. That includes every
+/// batch whose quorum relied on the lost copies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Recovery {
     pub restriction: Restriction,
-    /// The index to reach, if it is known in the present term.
+    /// The index to reach, if it is known in the current term.
     until: Option<u64>,
 }
 
@@ -32,10 +32,11 @@ impl Recovery {
 
 impl RaftNode {
     pub(super) fn begin_term(&mut self) {
-        // Committed batches are the same on all nodes. About later ones, the new leader has said nothing yet.
+        // Committed batches are the same on all nodes. Later ones are not known to match the new
+        // leader's log.
         self.matched = self.raft.raft_log.committed;
         self.leader_commit = 0;
-        self.taking = None;
+        self.incoming = None;
         if let Some(recovery) = &mut self.recovery {
             recovery.until = None;
         }
@@ -51,84 +52,84 @@ impl RaftNode {
             self.reply_to(from);
             return Ok(None);
         }
-        self.taking = None;
-        let mut asked = raft_message(from, term, MessageType::MsgAppend);
-        asked.index = append.previous.0;
-        asked.log_term = append.previous_term.0;
-        self.step(asked);
+        self.incoming = None;
+        let mut input = raft_message(from, term, MessageType::MsgAppend);
+        input.index = append.previous.0;
+        input.log_term = append.previous_term.0;
+        self.step(input);
         self.handle_role_change();
-        let answer = self.raft.msgs.pop().expect("an answer to each append");
-        debug_assert_eq!(answer.get_msg_type(), MessageType::MsgAppendResponse);
-        if answer.reject {
+        let response = self.raft.msgs.pop().expect("`raft` replies to each append");
+        debug_assert_eq!(response.get_msg_type(), MessageType::MsgAppendResponse);
+        if response.reject {
             let mismatch = Mismatch {
                 refused: append.previous,
-                hint: LogIndex(answer.reject_hint),
-                hint_term: Term(answer.log_term),
+                hint: LogIndex(response.reject_hint),
+                hint_term: Term(response.log_term),
                 commit: LogIndex(self.raft.raft_log.committed),
                 state: self.state(),
             };
             self.send_body(from, Body::Mismatch(mismatch));
             return Ok(None);
         }
-        self.take(append)
+        self.accept_append(append)
     }
 
-    /// Call it only if this log has the batch before those of `append`.
-    fn take(&mut self, append: &Append) -> Result<Option<Batches>, Refused> {
+    /// Call it only if this log has the batch that precedes those of `append`.
+    fn accept_append(&mut self, append: &Append) -> Result<Option<Batches>, Refused> {
         let (last, term) = (append.last.0, append.batch_term.0);
         // Batches that are older than the known terms were committed long ago.
         let oldest = self.log().first_to_send() - 1;
-        let mut held = append.previous.0.max(oldest).min(last);
-        while held < last && self.log().term(held + 1).is_some_and(|t| t == term) {
-            held += 1;
+        let mut common_end = append.previous.0.max(oldest).min(last);
+        while common_end < last && self.log().term(common_end + 1).is_some_and(|t| t == term) {
+            common_end += 1;
         }
-        let parts = held < last && held < self.log().last();
+        let conflicts = common_end < last && common_end < self.log().last();
         let committed = self.raft.raft_log.committed;
-        if parts && held < committed {
-            let ours = self.log().term(held + 1).unwrap_or(0);
+        if conflicts && common_end < committed {
+            let ours = self.log().term(common_end + 1).unwrap_or(0);
             return Err(Refused::ConflictsWithCommitted {
-                index: LogIndex(held + 1),
+                index: LogIndex(common_end + 1),
                 ours: Term(ours),
                 theirs: append.batch_term,
             });
         }
-        self.matched = match parts {
-            true => held,
-            false => self.matched.max(held),
+        self.matched = match conflicts {
+            true => common_end,
+            false => self.matched.max(common_end),
         };
         self.leader_commit = self.leader_commit.max(append.commit.0);
         self.follow_commit();
-        if held == last {
+        if common_end == last {
             self.reply_due = true;
             return Ok(None);
         }
         if self.sequencer_runs || self.truncating.is_some() {
             return Ok(None);
         }
-        if parts {
-            self.truncate_after(held);
+        if conflicts {
+            self.truncate_after(common_end);
             return Ok(None);
         }
-        self.taking = Some(Taking { last, term });
+        self.incoming = Some(IncomingBatches { last, term });
         Ok(Some(Batches {
-            first: LogIndex(held + 1),
+            first: LogIndex(common_end + 1),
             last: append.last,
         }))
     }
 
-    /// Decides that the log ends with the batch `after`. From now on, this node knows nothing of later batches, although the log
-    /// buffer and the disk still have them. They are not committed, so it harms nobody if a crash brings them back.
+    /// Truncates the index of the log after the batch `after`. The log buffer and the disk still
+    /// have the later batches. They are not committed, so it is harmless if a crash restores them.
     fn truncate_after(&mut self, after: u64) {
-        debug_assert!(self.matched <= after, "what is dropped is not confirmed");
+        debug_assert!(self.matched <= after, "truncation below the match index");
         (self.truncating, self.truncation_requested) = (Some(after), false);
         self.log_mut().truncate(after);
         self.store_mut().memberships.retain(|(at, _)| *at <= after);
-        self.claimed = self.claimed.min(after);
+        self.memory_ack_index = self.memory_ack_index.min(after);
         self.log_changed();
     }
 
-    /// Drops the batches after `after`, which nobody else has and which are not committed. Call it before the first message of another
-    /// node.
+    /// Truncates the batches after `after`, which no other node has and which are not committed.
+    /// Call it before the first message from a peer.
     pub fn truncate(&mut self, after: LogIndex) {
         if after.0 < self.log().last() && after.0 >= self.raft.raft_log.committed {
             self.truncate_after(after.0);
@@ -138,11 +139,14 @@ impl RaftNode {
     /// Reports that the batches after the index from [`Self::poll_truncation`] are removed, also from stable storage. From
     /// now on, [`Self::handle_stored`] refers to the shorter log.
     pub fn handle_truncated(&mut self) {
-        assert!(self.truncating.take().is_some(), "no end to drop");
+        assert!(
+            self.truncating.take().is_some(),
+            "no truncation is in progress"
+        );
         self.request_retransmission();
     }
 
-    /// Asks the leader to send batches again that this node could not take.
+    /// Requests the batches again that this node could not accept.
     pub(super) fn request_retransmission(&mut self) {
         if self.raft.leader_id == 0 || self.is_leader() {
             return;
@@ -163,8 +167,8 @@ impl RaftNode {
             self.reply_to(from);
             return;
         }
-        // The commit index is valid only up to where this log is known to match the leader's. After the end of the log,
-        // `raft` would abort.
+        // The commit index is valid only up to the match index. `raft` would panic on one beyond
+        // the end of the log.
         self.step(raft_message(from, term, MessageType::MsgHeartbeat));
         self.handle_role_change();
         self.leader_commit = self.leader_commit.max(heartbeat.commit.0);
@@ -172,21 +176,24 @@ impl RaftNode {
         if let Some(recovery) = &mut self.recovery {
             // It may have lost its vote in this term too. A restricted vote for another candidate must not become a full one.
             self.raft.vote = from.0;
-            if heartbeat.start == self.start && recovery.until.is_none() {
+            if heartbeat.incarnation == self.incarnation && recovery.until.is_none() {
                 recovery.until = Some(heartbeat.last.0);
             }
             self.end_recovery();
         }
     }
 
-    /// Notes a new batch in the log buffer. It is one of the leader, or one that the sequencer sealed before it
-    /// stopped.
-    pub(super) fn note_taken(&mut self, entry: LogEntry) {
-        let is_taken = self
-            .taking
+    /// Handles a new batch in the log buffer of a node that does not lead. It is from the leader,
+    /// or the sequencer sealed it before it stopped.
+    pub(super) fn handle_follower_append(&mut self, entry: LogEntry) {
+        let is_from_leader = self
+            .incoming
             .is_some_and(|t| entry.index.0 <= t.last && entry.term.0 == t.term);
-        if !is_taken {
-            assert!(self.sequencer_runs, "a batch that nobody asked for");
+        if !is_from_leader {
+            assert!(
+                self.sequencer_runs,
+                "a batch from neither the leader nor the sequencer"
+            );
             return;
         }
         self.matched = entry.index.0;
@@ -197,7 +204,7 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn note_stored(&mut self) {
+    pub(super) fn handle_follower_stored(&mut self) {
         match self.relies_on_memory() {
             false => self.reply_due = true,
             true => self.reply_stale = true,
@@ -226,7 +233,7 @@ impl RaftNode {
         }
     }
 
-    /// An old leader gets a reply too, so that it learns the new term.
+    /// A stale leader gets a reply too, so that it learns the new term.
     fn reply_to(&mut self, leader: NodeId) {
         let reply = AppendReply {
             buffered: LogIndex(self.matched),

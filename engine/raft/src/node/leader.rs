@@ -1,4 +1,4 @@
-//! What a leader sends, and which confirmations it counts.
+//! The leader's side of replication, and leadership transfer.
 
 use super::elections::raft_message;
 use super::round::Rounds;
@@ -12,35 +12,36 @@ use raft::eraftpb::MessageType;
 use raft::{ProgressState, StateRole};
 use thiserror::Error;
 
-/// The most batches that are sent to a follower before it confirms them. This limits how much of the links a slow
-/// follower can use.
-const UNCONFIRMED_BATCHES_MAX: u64 = 4096;
-/// An unfit leader tries again to hand over after this number of election timeouts, because each attempt stops the
-/// sequencer.
-const ATTEMPT_PAUSE: u64 = 20;
-/// In heartbeats: how long a leader waits at most until the voters have stored their votes for its successor. It works on
-/// meanwhile.
+/// The maximum number of unacknowledged batches in flight to a follower. This limits the bandwidth
+/// that a slow follower can use.
+const UNACKNOWLEDGED_BATCHES_MAX: u64 = 4096;
+/// An unhealthy leader retries a leadership transfer after this many election timeouts, because
+/// each attempt stops the sequencer.
+const TRANSFER_RETRY_TIMEOUTS: u64 = 20;
+/// In heartbeat intervals: how long a leader waits at most for the voters to store their votes for
+/// its successor. It keeps serving meanwhile.
 const HANDOVER_LEAD_HEARTBEATS: u64 = 2;
-/// In election timeouts: a member that needs longer to get all that the log has at a moment cannot take over yet. While the members
-/// change, clients may have to wait that long.
+/// In election timeouts: a peer that needs longer for a catch-up round is not caught up. During a
+/// membership change, clients may have to wait that long.
 const ROUND_TIMEOUTS: u64 = 5;
 
-/// Why leadership is not handed over.
+/// Why a leadership transfer is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum TransferRefused {
-    #[error("this node does not lead the group")]
+    #[error("this node is not the leader")]
     NotLeader,
-    #[error("no other voter can take over")]
+    #[error("no other voter can become leader")]
     NoSuccessor,
-    #[error("node {0} is not another voter of the group")]
+    #[error("node {0} is not a voter, or is already the leader")]
     NotVoter(NodeId),
-    #[error("node {0} does not answer")]
-    Silent(NodeId),
-    #[error("node {0} cannot lead yet: it is still getting batches that it lacks")]
+    #[error("node {0} does not respond")]
+    Unresponsive(NodeId),
+    #[error("node {0} cannot lead yet: it is still catching up")]
     Recovering(NodeId),
 }
 
-/// The leader's view of another member. `raft` knows the rest: what was sent, and up to where the member counts.
+/// The leader's view of a peer. The next index and the match index are in the progress tracker of
+/// `raft`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Peer {
     node: NodeId,
@@ -48,13 +49,13 @@ pub(super) struct Peer {
     stored: u64,
     last_contact_ns: Option<u64>,
     state: NodeState,
-    start: u64,
+    incarnation: u64,
     commit_sent: u64,
     needs_state_sync: bool,
     rounds: Rounds,
-    /// It has said, on the present connection, that it lacks a batch.
+    /// The peer has rejected an append on the current connection.
     has_refused: bool,
-    /// It has stored its vote for the successor.
+    /// The peer has stored its vote for the successor.
     is_ready: bool,
 }
 
@@ -66,7 +67,7 @@ impl Peer {
             stored: 0,
             last_contact_ns: None,
             state: NodeState::default(),
-            start: 0,
+            incarnation: 0,
             commit_sent: 0,
             needs_state_sync: false,
             rounds: Rounds::default(),
@@ -79,19 +80,19 @@ impl Peer {
         !self.state.is_recovering && self.state.health.counts()
     }
 
-    /// The last batch that this peer counts as storing.
+    /// The match index of this peer under `policy`.
     fn counted(&self, policy: AcknowledgePolicy) -> u64 {
         match policy {
             _ if !self.counts() => 0,
-            AcknowledgePolicy::Replicated if self.state.memory_counts => self.buffered,
+            AcknowledgePolicy::Replicated if self.state.acks_from_memory => self.buffered,
             _ => self.stored,
         }
     }
 }
 
 impl RaftNode {
-    /// Updates the list of other members.
-    pub(super) fn list_peers(&mut self) {
+    /// Updates the list of peers from the membership.
+    pub(super) fn update_peers(&mut self) {
         let (membership, this) = (self.membership, self.config.node);
         self.peers.retain(|peer| membership.is_member(peer.node));
         for node in membership.nodes() {
@@ -131,26 +132,26 @@ impl RaftNode {
         }
     }
 
-    /// Counts the leader's own log like that of any other member. A majority may have a batch before the leader has
-    /// stored it.
+    /// Updates the leader's own match index like that of any peer. A quorum may have a batch before
+    /// the leader has stored it.
     pub(super) fn count_own(&mut self) {
         let (this, own) = (self.config.node, self.own_counted());
         self.count(this, own);
-        self.settle();
+        self.advance();
     }
 
     fn count(&mut self, node: NodeId, up_to: u64) {
         let Some(progress) = self.raft.mut_prs().get_mut(node.0) else {
             return;
         };
-        // `raft` commits a batch only together with one of the present term.
+        // `raft` commits a batch only together with one of the current term.
         if progress.maybe_update(up_to) {
             self.raft.maybe_commit();
         }
     }
 
-    /// Counts what all members have, after the policy began to ask for less. When it asks for more, nothing is taken back:
-    /// what was counted before lies before the batch that changes it.
+    /// Updates all match indices after the policy became weaker. When it becomes stricter, no match
+    /// index is lowered: what was counted earlier precedes the batch that changes the policy.
     pub(super) fn count_all(&mut self) {
         let policy = self.policy();
         for at in 0..self.peers.len() {
@@ -184,7 +185,8 @@ impl RaftNode {
         let last = self.log().last();
         if reply.buffered.0 > last {
             if self.membership.voters.as_slice() == [self.config.node] {
-                // It elected itself, without asking a member that knows more. What is missing here was committed, and the other member has it.
+                // A sole voter elects itself without consulting its learners. The batches missing
+                // here were committed, and this peer has them.
                 self.handle_disk_rollback();
             }
             let (index, last) = (reply.buffered, LogIndex(last));
@@ -193,11 +195,11 @@ impl RaftNode {
         let (policy, now_ns) = (self.policy(), self.now_ns);
         let peer = &mut self.peers[at];
         peer.state = reply.state;
-        // These may be lower than before: after a restart a member may have lost batches.
+        // These may decrease: a peer may have lost batches in a restart.
         if reply.buffered.0 < peer.buffered {
             peer.rounds = Rounds::default();
         }
-        peer.rounds.note(reply.buffered.0, last, now_ns);
+        peer.rounds.record(reply.buffered.0, last, now_ns);
         (peer.buffered, peer.stored) = (reply.buffered.0, reply.stored.0);
         (peer.needs_state_sync, peer.has_refused) = (false, false);
         let (node, buffered, counted) = (peer.node, peer.buffered, peer.counted(policy));
@@ -214,7 +216,7 @@ impl RaftNode {
         }
         self.send_due |= progress.next_idx <= last;
         self.count(node, counted);
-        self.call_transferee();
+        self.notify_transferee();
         Ok(())
     }
 
@@ -231,7 +233,7 @@ impl RaftNode {
         };
         progress.recent_active = true;
         if !counts {
-            // The member may have lost batches that it once confirmed. `raft` considers this impossible.
+            // The peer may have lost acknowledged batches, which `raft` considers impossible.
             progress.matched = 0;
         }
         if progress.maybe_decr_to(mismatch.refused.0, hint, 0) {
@@ -246,19 +248,20 @@ impl RaftNode {
         let peer = &mut self.peers[at];
         peer.state = reply.state;
         let node = peer.node;
-        let restarted = peer.start != reply.start && peer.start != 0;
-        peer.start = reply.start;
+        let restarted = peer.incarnation != reply.incarnation && peer.incarnation != 0;
+        peer.incarnation = reply.incarnation;
         if restarted {
             self.reset_in_flight(node);
         }
-        let mut answer = raft_message(node, self.raft.term, MessageType::MsgHeartbeatResponse);
-        answer.commit = reply.commit.0;
-        self.step(answer);
+        let mut response = raft_message(node, self.raft.term, MessageType::MsgHeartbeatResponse);
+        response.commit = reply.commit.0;
+        self.step(response);
         self.probe_log_end(at);
         self.send_due = true;
     }
 
-    /// Asks whether the peer has the last batch that was sent. Messages can be lost even if the connection stays.
+    /// Probes for the last batch that was sent. Messages can be lost even if the connection stays
+    /// up.
     fn probe_log_end(&mut self, at: usize) {
         let peer = &self.peers[at];
         let Some(progress) = self.raft.prs().get(peer.node.0) else {
@@ -288,14 +291,14 @@ impl RaftNode {
         }
     }
 
-    /// The number of the receiver's present start, as last received.
-    pub(super) fn start_of(&self, node: NodeId) -> u64 {
+    /// The peer's incarnation, as last received.
+    pub(super) fn incarnation_of(&self, node: NodeId) -> u64 {
         let peer = self.peers.iter().find(|peer| peer.node == node);
-        peer.map_or(0, |peer| peer.start)
+        peer.map_or(0, |peer| peer.incarnation)
     }
 
-    /// Sends each peer one message with all batches since the last call. It takes more if there are batches of several
-    /// terms.
+    /// Sends each peer one append with all batches since the last call, or one for each term if
+    /// they span several.
     pub(super) fn send_batches(&mut self) {
         if !std::mem::take(&mut self.send_due) || !self.is_leader() {
             return;
@@ -317,8 +320,8 @@ impl RaftNode {
                 return;
             }
             if next < first_to_send {
-                // The peer needs removed batches, which it must get in another way. Until then, each heartbeat asks
-                // whether it has enough.
+                // The peer needs removed batches, which it must get by state sync. Until then, it
+                // is probed after each heartbeat.
                 progress.become_probe();
                 progress.pause();
                 self.peers[at].needs_state_sync = true;
@@ -328,7 +331,7 @@ impl RaftNode {
                 progress.pause();
                 return self.send_probe(at, next - 1);
             }
-            if next > last || next > self.peers[at].buffered + UNCONFIRMED_BATCHES_MAX {
+            if next > last || next > self.peers[at].buffered + UNACKNOWLEDGED_BATCHES_MAX {
                 return;
             }
             let end = self.log().end_of_term_of(next);
@@ -339,7 +342,7 @@ impl RaftNode {
         }
     }
 
-    /// Asks whether the peer has batch `previous`.
+    /// Sends an empty append, to check whether the peer has batch `previous`.
     fn send_probe(&mut self, at: usize, previous: u64) {
         self.send_append(at, previous, previous);
     }
@@ -358,7 +361,7 @@ impl RaftNode {
         self.send_body(self.peers[at].node, Body::Append(append));
     }
 
-    /// Tells followers the commit index, if no message with batches has done so.
+    /// Sends the commit index to followers, unless an append has carried it.
     pub(super) fn send_commit(&mut self) {
         let commit = self.raft.raft_log.committed;
         for at in 0..self.peers.len() {
@@ -376,8 +379,9 @@ impl RaftNode {
         }
     }
 
-    /// Hands leadership to `to`, or to the fittest voter. First the voters are told, so that they can store their votes. Then
-    /// nothing is appended until that node leads, or until the election timeout has passed without success.
+    /// Transfers leadership to `to`, or to the best successor. First the voters are notified, so
+    /// that they can store their votes. Then nothing is appended until that node leads, or until
+    /// the election timeout has passed.
     pub fn transfer(&mut self, to: Option<NodeId>) -> Result<(), TransferRefused> {
         if !self.is_leader() {
             return Err(TransferRefused::NotLeader);
@@ -387,22 +391,23 @@ impl RaftNode {
             None => self.successor(false).ok_or(TransferRefused::NoSuccessor)?,
         };
         let node = self.peers[at].node;
-        let is_under_way = self.raft.lead_transferee == Some(node.0)
+        let is_in_progress = self.raft.lead_transferee == Some(node.0)
             || self.successor.is_some_and(|(to, _)| to == node);
-        if !is_under_way {
+        if !is_in_progress {
             for at in 0..self.peers.len() {
                 self.peers[at].is_ready = false;
                 self.send_body(self.peers[at].node, Body::Successor(node));
             }
-            self.expect_vote(self.raft.term + 1, node);
+            self.store_vote_early(self.raft.term + 1, node);
             let lead_ns = HANDOVER_LEAD_HEARTBEATS * self.config.heartbeat_ns;
             self.successor = Some((node, self.now_ns + lead_ns));
         }
         Ok(())
     }
 
-    /// A voter has stored its vote for the successor. When a majority has, this leader stops.
-    pub(super) fn note_ready(&mut self, from: NodeId) {
+    /// Records that a voter has stored its vote for the successor. When a quorum has, the transfer
+    /// begins.
+    pub(super) fn handle_vote_stored(&mut self, from: NodeId) {
         if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node == from) {
             peer.is_ready = true;
         }
@@ -412,7 +417,8 @@ impl RaftNode {
         let voters = self.membership.voters;
         let is_ready = |peer: &&Peer| peer.is_ready && voters.contains(peer.node);
         let ready = self.peers.iter().filter(is_ready);
-        let own = self.expected.map(|expected| expected.state) == Some(self.hard_state_stored);
+        let own =
+            self.early_vote.map(|early_vote| early_vote.state) == Some(self.hard_state_stored);
         let has_successor = ready.clone().any(|peer| peer.node == to);
         if has_successor && ready.count() + usize::from(own) > voters.len() / 2 {
             self.successor = Some((to, self.now_ns));
@@ -420,26 +426,27 @@ impl RaftNode {
         }
     }
 
-    /// Stops the sequencer when the voters had time to store their votes. The successor is called when all is written.
+    /// Stops the sequencer once the voters have had time to store their votes. `TimeoutNow` is sent
+    /// when the successor has the whole log.
     pub(super) fn begin_handover(&mut self) {
         let now_ns = self.now_ns;
         if let Some((to, _)) = self.successor.take_if(|(_, at_ns)| now_ns >= *at_ns) {
             self.raft.lead_transferee = Some(to.0);
             self.raft.election_elapsed = 0;
-            self.call_transferee();
+            self.notify_transferee();
             self.send_due = true;
-            self.settle();
+            self.advance();
         }
     }
 
-    /// Whether this leader is handing over.
+    /// Whether a leadership transfer is in progress.
     fn is_leaving(&self) -> bool {
         self.raft.lead_transferee.is_some() || self.successor.is_some()
     }
 
-    /// Asks the chosen node to become a candidate. It must have the whole log, and nothing more may be written:
-    /// otherwise it would lose.
-    pub(super) fn call_transferee(&mut self) {
+    /// Sends `TimeoutNow` to the transferee. It must have the whole log, and nothing more may be
+    /// appended: otherwise it would lose the election.
+    pub(super) fn notify_transferee(&mut self) {
         let last = self.log().last();
         let Some(to) = self.raft.lead_transferee.filter(|_| !self.sequencer_runs) else {
             return;
@@ -461,12 +468,12 @@ impl RaftNode {
         match self.may_succeed(peer) {
             true => Ok(at),
             false if !peer.counts() => Err(TransferRefused::Recovering(node)),
-            false => Err(TransferRefused::Silent(node)),
+            false => Err(TransferRefused::Unresponsive(node)),
         }
     }
 
-    /// Call it before the node stops. A leader hands leadership over, and any other node begins no election. Returns
-    /// whether the node may stop now. If not, continue and ask again.
+    /// Call it before shutdown. A leader transfers leadership, and any other node stops
+    /// campaigning. Returns whether the node may stop now. If not, keep running and call it again.
     pub fn stop(&mut self) -> bool {
         self.is_stopping = true;
         !self.is_leader() || !self.is_leaving() && self.transfer(None).is_err()
@@ -476,14 +483,14 @@ impl RaftNode {
         self.membership.voters.contains(peer.node) && self.is_responsive(peer)
     }
 
-    /// Whether a peer counts and was heard lately.
+    /// Whether a peer counts towards a quorum and has replied within an election timeout.
     fn is_responsive(&self, peer: &Peer) -> bool {
         let silence_max = self.config.election_timeout_ns;
         let is_recent = |at| self.now_ns.saturating_sub(at) <= silence_max;
         peer.counts() && peer.last_contact_ns.is_some_and(is_recent)
     }
 
-    /// The voter with the longest log. Fit voters come first.
+    /// The responsive voter with the longest log. Healthy voters come first.
     fn successor(&self, only_healthy: bool) -> Option<usize> {
         let candidates = self.peers.iter().enumerate();
         candidates
@@ -499,13 +506,14 @@ impl RaftNode {
             && !self.is_leaving()
             && self.now_ns >= self.next_attempt_ns;
         if wants && let Some(at) = self.successor(true) {
-            self.next_attempt_ns = self.now_ns + ATTEMPT_PAUSE * self.config.election_timeout_ns;
+            self.next_attempt_ns =
+                self.now_ns + TRANSFER_RETRY_TIMEOUTS * self.config.election_timeout_ns;
             // The successor was checked just now.
             let _ = self.transfer(Some(self.peers[at].node));
         }
     }
 
-    /// A report for people. It allocates memory.
+    /// The status for operators. It allocates.
     pub fn status(&self) -> Status {
         let role = match self.raft.state {
             StateRole::Leader => Role::Leader,
@@ -521,7 +529,7 @@ impl RaftNode {
             last_contact_ns: peer.last_contact_ns,
             health: peer.state.health,
             is_recovering: peer.state.is_recovering,
-            // Before it answers, nobody knows what it has: it may have copied the files of another node.
+            // The peer's log is unknown until it replies: it may have completed a state sync.
             needs_state_sync: peer.needs_state_sync && peer.has_refused,
         };
         let peers = match role {
@@ -543,11 +551,11 @@ impl RaftNode {
         }
     }
 
-    /// Reports that this node can send batches before the oldest one that it knew, because an archive has them. `terms`: as in
-    /// [`LogState::terms`](crate::LogState::terms).
+    /// Reports that this node can send batches before its oldest known one, because the archive has
+    /// them. `terms`: as in [`LogState::terms`](crate::LogState::terms).
     pub fn handle_archived_terms(&mut self, terms: &[(LogIndex, Term)]) {
-        self.log_mut().learn(terms);
-        // What was impossible may work now.
+        self.log_mut().prepend_terms(terms);
+        // Peers that needed a state sync may now catch up from the archive.
         for peer in &mut self.peers {
             peer.needs_state_sync = false;
         }
@@ -559,7 +567,7 @@ impl RaftNode {
         self.is_leader() && self.peers.iter().any(|peer| peer.needs_state_sync)
     }
 
-    /// A voter on whose disk nothing is durable.
+    /// Returns a voter whose storage is volatile.
     pub(super) fn volatile_voter(&self, voters: &NodeSet) -> Option<NodeId> {
         let others = self.peers.iter().filter(|peer| peer.state.is_volatile);
         let this = self.is_volatile.then_some(self.config.node);
@@ -567,15 +575,15 @@ impl RaftNode {
         all.find(|node| voters.contains(*node))
     }
 
-    /// Whether a majority of `voters` answers and counts.
-    pub(super) fn is_majority_up(&self, voters: &NodeSet) -> bool {
+    /// Whether a quorum of `voters` is responsive.
+    pub(super) fn is_quorum_up(&self, voters: &NodeSet) -> bool {
         let is_up = |peer: &&Peer| voters.contains(peer.node) && self.is_responsive(peer);
         let others = self.peers.iter().filter(is_up).count();
         others + usize::from(voters.contains(self.config.node)) > voters.len() / 2
     }
 
-    /// Those of `voters` that do not answer.
-    pub(super) fn silent_of(&self, voters: NodeSet) -> NodeSet {
+    /// The unresponsive nodes among `voters`.
+    pub(super) fn unresponsive_of(&self, voters: NodeSet) -> NodeSet {
         let mut silent = voters;
         silent.remove(self.config.node);
         let responsive = self.peers.iter().filter(|peer| self.is_responsive(peer));
@@ -583,14 +591,14 @@ impl RaftNode {
         silent
     }
 
-    /// Whether another member answers and has the whole log. Only the leader knows.
+    /// Whether a peer is responsive and caught up. Always false on a follower.
     pub fn is_caught_up(&self, node: NodeId) -> bool {
         let mut peers = self.peers.iter();
         let is_responsive = peers.any(|peer| peer.node == node && self.is_responsive(peer));
         self.is_leader() && is_responsive && self.peer_is_caught_up(node)
     }
 
-    /// Whether a node has the whole log, except for what is on its way, and its state machine too (S15, S16).
+    /// Whether a peer has replicated and applied the whole log, except for what is in flight.
     pub(super) fn peer_is_caught_up(&self, node: NodeId) -> bool {
         let peer = self.peers.iter().find(|peer| peer.node == node);
         let round_ns = ROUND_TIMEOUTS * self.config.election_timeout_ns;
@@ -603,8 +611,8 @@ impl RaftNode {
         })
     }
 
-    /// Asks the best successor to take over from a leader that leaves the group.
-    pub(super) fn call_successor(&mut self) {
+    /// Sends `TimeoutNow` to the best successor of a leader that loses its vote.
+    pub(super) fn notify_successor(&mut self) {
         if let Some(at) = self.successor(false) {
             self.raft.send_timeout_now(self.peers[at].node.0);
         }

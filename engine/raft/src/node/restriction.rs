@@ -1,4 +1,4 @@
-//! Elections with nodes that may have lost batches which they acknowledged (decision 0056).
+//! Elections with nodes that may have lost acknowledged batches (decision 0056).
 //!
 //! Raft assumes that a voter still has what it acknowledged. A node that cannot be sure of this is *restricted* until it has caught
 //! up: its acknowledgements do not count, and its vote counts only in a unanimous election. The winner of such an election has a log
@@ -6,26 +6,16 @@
 
 use super::RaftNode;
 use crate::message::{Body, RestrictedVote, VoteReply};
-use crate::{LogIndex, NodeId, NodeSet, Term};
+use crate::{LogIndex, NodeId, NodeSet, Restriction, Term};
 use raft::StateRole;
 use raft::eraftpb::MessageType;
 
-/// Why a node is restricted, in ascending order of severity.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Restriction {
-    /// Recovery truncated the log. This was probably a torn write that was never acknowledged, but damage to an acknowledged batch
-    /// looks the same. All nodes can be in this state after a power loss.
-    TruncatedTail = 1,
-    /// The node had unsynced acknowledgements at a power loss, or its disk is an older copy. If a quorum is in this state, a committed
-    /// batch may have no copy left, so no election succeeds until an operator accepts the loss.
-    DataLoss = 2,
-}
-
-/// The votes that a candidate has received in its present role and term, with the restriction of each voter.
+/// The votes that a candidate has received in its current role and term, with the restriction of each voter.
 pub(super) type Ballot = Vec<(NodeId, Option<Restriction>)>;
 
 impl RaftNode {
-    /// Why this node may have lost batches that it acknowledged. The node must keep this on stable storage.
+    /// Why this node may have lost acknowledged batches. The caller must keep this on stable
+    /// storage.
     pub fn restriction(&self) -> Option<Restriction> {
         self.recovery.map(|recovery| recovery.restriction)
     }
@@ -43,41 +33,43 @@ impl RaftNode {
         }
     }
 
-    /// Whether this node answers vote requests and may be a candidate.
+    /// Whether this node responds to vote requests and may campaign.
     pub(super) fn takes_part_in_elections(&self) -> bool {
         match self.restriction() {
             None | Some(Restriction::TruncatedTail) => self.health.counts(),
-            // Peers do not store the start of such a node, so `is_bootstrapping` stays set until it has caught up.
+            // Peers do not store the incarnation of such a node, so `is_bootstrapping` stays set
+            // until it has caught up.
             Some(Restriction::DataLoss) => {
                 !self.health.is_catching_up && self.tolerates_loss(|node| node == self.config.node)
             }
         }
     }
 
-    /// The message for the answer of `raft` to a vote request.
-    pub(super) fn vote_reply(&self, reply: VoteReply, is_preliminary: bool) -> Body {
+    /// Translates the response of `raft` to a vote request.
+    pub(super) fn vote_reply(&self, reply: VoteReply, is_pre_vote: bool) -> Body {
         match self.restriction().filter(|_| reply.granted) {
             Some(restriction) => Body::RestrictedVote(RestrictedVote {
-                is_preliminary,
+                is_pre_vote,
                 restriction,
                 commit: reply.commit,
                 commit_term: reply.commit_term,
             }),
-            None if is_preliminary => Body::PreVoteReply(reply),
+            None if is_pre_vote => Body::PreVoteReply(reply),
             None => Body::VoteReply(reply),
         }
     }
 
-    /// Handles a voter's answer. `raft` sees a vote from or for a restricted node only when all voters have granted theirs.
+    /// Handles a vote reply. `raft` receives a vote from or for a restricted node only when all
+    /// voters have granted theirs.
     pub(super) fn handle_vote_reply(
         &mut self,
         (from, restriction): (NodeId, Option<Restriction>),
         term: u64,
-        is_preliminary: bool,
+        is_pre_vote: bool,
         reply: &VoteReply,
     ) {
         self.learn_commit(reply.commit.0, reply.commit_term.0);
-        let (kind, election) = match is_preliminary {
+        let (kind, election) = match is_pre_vote {
             true => (
                 MessageType::MsgRequestPreVoteResponse,
                 (StateRole::PreCandidate, self.raft.term + 1),

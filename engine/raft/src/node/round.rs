@@ -1,32 +1,33 @@
-//! Whether a member keeps up with a log that always moves.
+//! Catch-up rounds: whether a peer keeps up with a log that grows continuously.
 //!
-//! A distant member never has the end of such a log, because the log moves on while its batches travel. So the leader measures
-//! rounds: it notes where the log ends, and how long the member needs to get that far.
+//! A distant peer never reaches the end of such a log, because the log grows while batches are in
+//! flight. So the leader measures rounds: it records the last index, and how long the peer needs to
+//! reach it.
 
-/// See the module.
+/// The catch-up rounds of one peer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rounds {
-    /// Where the log ended when the present round began, and when that was.
-    present: Option<(u64, u64)>,
+    /// The last index at the beginning of the current round, and that time.
+    current: Option<(u64, u64)>,
     /// How long the last complete round took.
     last_ns: Option<u64>,
 }
 
 impl Rounds {
-    /// Notes that the member has the log up to `buffered`. `end`: where the log ends now.
-    pub fn note(&mut self, buffered: u64, end: u64, now_ns: u64) {
-        match self.present {
+    /// Records that the peer has the log up to `buffered`. `end`: the leader's last index.
+    pub fn record(&mut self, buffered: u64, end: u64, now_ns: u64) {
+        match self.current {
             Some((goal, _)) if buffered < goal => return,
             Some((_, begun_ns)) => self.last_ns = Some(now_ns.saturating_sub(begun_ns)),
             None => {}
         }
-        self.present = Some((end, now_ns));
+        self.current = Some((end, now_ns));
     }
 
-    /// Whether the member has got, within `longest_ns`, all that the log had.
+    /// Whether both the last round and the current one have taken at most `longest_ns`.
     pub fn are_short(&self, now_ns: u64, longest_ns: u64) -> bool {
         let has_time = |(_, begun_ns)| now_ns.saturating_sub(begun_ns) <= longest_ns;
-        self.last_ns.is_some_and(|ns| ns <= longest_ns) && self.present.is_some_and(has_time)
+        self.last_ns.is_some_and(|ns| ns <= longest_ns) && self.current.is_some_and(has_time)
     }
 }
 
@@ -36,21 +37,25 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// The log grows by 1,000 batches a millisecond from 1,000,000 on, and the member says every 10 ms what it has.
+    /// The log grows by 1,000 batches a millisecond from 1,000,000 on, and the peer acknowledges
+    /// every 10 ms.
     fn keeps_up(reports: impl Fn(u64) -> u64) -> bool {
         let mut rounds = Rounds::default();
         for ms in (0..2_000).step_by(10) {
-            rounds.note(reports(ms), 1_000_000 + 1_000 * ms, ms * MS);
+            rounds.record(reports(ms), 1_000_000 + 1_000 * ms, ms * MS);
         }
         rounds.are_short(2_000 * MS, 400 * MS)
     }
 
     #[test]
-    fn a_member_counts_by_its_delay_and_not_by_what_it_lacks() {
+    fn catch_up_is_measured_in_time_not_batches() {
         let delayed = |ms: u64| 1_000_000 + 1_000 * ms.saturating_sub(150);
-        assert!(keeps_up(delayed), "it always lacks 150,000 batches");
-        assert!(!keeps_up(|ms| 900 * ms), "it lacks more and more");
+        assert!(keeps_up(delayed), "a constant lag of 150,000 batches");
+        assert!(!keeps_up(|ms| 900 * ms), "a growing lag");
         assert!(!keeps_up(|ms| 1_200 * ms), "it has not caught up yet");
-        assert!(!keeps_up(|ms| delayed(ms.min(1_500))), "it is away");
+        assert!(
+            !keeps_up(|ms| delayed(ms.min(1_500))),
+            "it has stopped replying"
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! Groups that lose power again and again, a moment after a leader was elected. Each time another majority starts.
+//! Clusters that repeatedly lose power just after an election. Each time a different quorum
+//! restarts.
 //!
-//! Every leader leaves votes and batches that some nodes have and others lack. So what an election may keep, and what it may
-//! drop, is decided many times in a run.
+//! Every leader leaves votes and batches on only some nodes. So each run exercises many times what
+//! an election must keep and what it may truncate.
 
 use crate::faults::recover;
 use crate::node::{MS, US};
@@ -36,6 +37,6 @@ pub fn run(seed: u64, mutant: Mutant) -> u64 {
 
 /// Each seed is one group.
 #[test]
-fn leaders_that_last_for_a_moment_lose_nothing() {
+fn short_lived_leaders_lose_nothing() {
     crate::faults::try_seeds(100, run);
 }

@@ -1,4 +1,4 @@
-//! Measures how long a group is without a leader, in simulated time. Disks need 50 to 200 µs, messages 20 to 200 µs.
+//! Measures failover in simulated time. Disk writes take 50 to 200 µs, messages 20 to 200 µs.
 
 use crate::node::MS;
 use crate::world::World;
@@ -45,13 +45,13 @@ fn a_frozen_leader_is_replaced_after_the_election_timeout() {
     }
 }
 
-/// The leader still hears the others, and its clients still reach it, so it must notice by itself.
+/// CheckQuorum: clients may still reach an isolated leader, so it must step down by itself.
 #[test]
-fn a_leader_that_is_cut_off_steps_down() {
+fn isolated_leader_steps_down() {
     let mut world = World::new(3, AcknowledgePolicy::Durable, 1);
     let (leader, _) = world.run_until_serving(1_000 * MS);
     world.isolate(leader);
     world.run_until(200 * MS, "the old leader steps down", |world| {
-        !world.member(leader).is_leader()
+        !world.raft(leader).is_leader()
     });
 }

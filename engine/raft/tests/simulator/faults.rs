@@ -1,19 +1,19 @@
-//! Random faults, then none: whatever happened, the group must serve again.
+//! Random faults, then none: the cluster must always become available again.
 
 use crate::node::{MS, US};
 use crate::world::{Mutant, Network, World};
 use lockstep_raft::{AcknowledgePolicy, Health, MembershipChange, NodeId};
 
-/// After the last fault, the group must serve within this time, and within the same time again all members must have
-/// the whole log.
+/// After the last fault, the cluster must commit within this time, and all members must catch up
+/// within the same time again.
 pub const SERVES_WITHIN: u64 = 2_000 * MS;
 
-/// Runs one group. Returns its trace.
+/// Simulates one cluster. Returns its trace hash.
 pub fn run(seed: u64, mutant: Mutant) -> u64 {
     let mut choice = crate::random::Random::new(seed ^ 0x5eed);
     let voters = *choice.pick(&[1, 3, 3, 3, 5, 5, 7]);
     let policy = *choice.pick(&[AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated]);
-    // The limit on power cuts below assumes that a group which confirms from memory does not shrink.
+    // The limit on power cuts below assumes that a cluster under `replicated` does not shrink.
     let changes_members = policy == AcknowledgePolicy::Durable && choice.chance(60);
     let mut world = World::new(voters, policy, seed);
     world.mutant = mutant;
@@ -27,8 +27,8 @@ pub fn run(seed: u64, mutant: Mutant) -> u64 {
     world.sequencer_stops_within = *choice.pick(&[US, 300 * US, 300 * MS]);
     for _ in 0..choice.range(5, 30) {
         fault(&mut world, &mut choice, changes_members);
-        let calm = *choice.pick(&[MS / 2, 5 * MS, 50 * MS, 300 * MS]);
-        world.run_for(choice.range(0, calm));
+        let pause = *choice.pick(&[MS / 2, 5 * MS, 50 * MS, 300 * MS]);
+        world.run_for(choice.range(0, pause));
     }
     recover(&mut world);
     world.trace
@@ -59,7 +59,7 @@ fn fault(world: &mut World, choice: &mut crate::random::Random, changes_members:
                     engine_lags: choice.chance(50),
                     ..Health::default()
                 };
-                world.with_member(victim, |member| member.set_health(health));
+                world.with_raft(victim, |raft| raft.set_health(health));
             }
         }
         13 | 14 => {
@@ -74,13 +74,13 @@ fn fault(world: &mut World, choice: &mut crate::random::Random, changes_members:
                 _ => MembershipChange::RemoveVoter(other),
             };
             if world.leader().is_some() {
-                // Most of them are rightly refused.
+                // Most of these changes are invalid, and are refused.
                 let _ = world.change(change);
             }
         }
         15 => {
             if let Some(leader) = world.leader() {
-                let _ = world.with_member(leader, |member| member.transfer(Some(other)));
+                let _ = world.with_raft(leader, |raft| raft.transfer(Some(other)));
             }
         }
         _ => {
@@ -90,11 +90,12 @@ fn fault(world: &mut World, choice: &mut crate::random::Random, changes_members:
     }
 }
 
-/// If a majority forgets what it confirmed from memory, the group stops until an operator decides.
+/// Keeps data loss to a minority. If a quorum loses unsynced acknowledgements, the cluster stops
+/// until an operator accepts the loss.
 pub fn may_lose_power(world: &World, victim: NodeId) -> bool {
-    let forgot = world.nodes.iter().filter(|node| node.disk.has_data_loss);
-    let forgot = forgot.filter(|node| node.id != victim).count();
-    !world.node(victim).disk.has_unsynced_acks || (forgot + 1) * 2 < world.nodes.len()
+    let with_loss = world.nodes.iter().filter(|node| node.disk.has_data_loss);
+    let with_loss = with_loss.filter(|node| node.id != victim).count();
+    !world.node(victim).disk.has_unsynced_acks || (with_loss + 1) * 2 < world.nodes.len()
 }
 
 /// Ends all faults, and waits until all members have the whole log.
@@ -108,16 +109,16 @@ pub fn recover(world: &mut World) {
         world.node_mut(node).disk_hangs_until = 0;
         world.node_mut(node).frozen_until = 0;
         world.start(node);
-        world.with_member(node, |member| member.set_health(Health::default()));
+        world.with_raft(node, |raft| raft.set_health(Health::default()));
     }
     world.batch_every = MS;
     world.run_until_serving(SERVES_WITHIN);
-    let known = world.rules.committed();
+    let known = world.invariants.committed();
     world.run_until(SERVES_WITHIN, "all members have all batches", |world| {
         let Some(leader) = world.leader() else {
             return false;
         };
-        let members = *world.member(leader).membership();
+        let members = *world.raft(leader).membership();
         let mut nodes = world.nodes.iter().filter(|node| members.is_member(node.id));
         !members.is_joint() && nodes.all(|node| world.committed(node.id) >= known)
     });
@@ -126,27 +127,27 @@ pub fn recover(world: &mut World) {
 
 /// Each seed is one group with its own size, policy, network and faults.
 #[test]
-fn no_fault_breaks_a_rule_and_every_group_serves_again() {
+fn invariants_hold_under_random_faults() {
     try_seeds(300, run);
 }
 
-/// Runs as many seeds as `LOCKSTEP_GROUP_LIVES` says, from `LOCKSTEP_GROUP_SEED` on.
-pub fn try_seeds(lives: u64, run: fn(u64, Mutant) -> u64) {
+/// Runs `LOCKSTEP_RAFT_SEEDS` seeds, from `LOCKSTEP_RAFT_SEED` on.
+pub fn try_seeds(seeds: u64, run: fn(u64, Mutant) -> u64) {
     let number = |name| std::env::var(name).map(|n| n.parse::<u64>().unwrap());
-    let lives = number("LOCKSTEP_GROUP_LIVES").unwrap_or(lives);
-    let first = number("LOCKSTEP_GROUP_SEED").unwrap_or(0);
-    for seed in first..first + lives {
+    let seeds = number("LOCKSTEP_RAFT_SEEDS").unwrap_or(seeds);
+    let first = number("LOCKSTEP_RAFT_SEED").unwrap_or(0);
+    for seed in first..first + seeds {
         let run = std::panic::catch_unwind(|| run(seed, Mutant::None));
         assert!(
             run.is_ok(),
-            "repeat it with LOCKSTEP_GROUP_SEED={seed} LOCKSTEP_GROUP_LIVES=1, and LOCKSTEP_GROUP_MESSAGES=1 to see \
-             what was said"
+            "repeat it with LOCKSTEP_RAFT_SEED={seed} LOCKSTEP_RAFT_SEEDS=1, and LOCKSTEP_RAFT_MESSAGES=1 to see \
+             the messages"
         );
     }
 }
 
 #[test]
-fn a_seed_repeats_its_run() {
+fn runs_are_deterministic() {
     for seed in 0..10 {
         assert_eq!(
             run(seed, Mutant::None),

@@ -1,14 +1,14 @@
-//! Groups of simulated nodes with every kind of fault. `world.rs` simulates them, and `rules.rs` says what must always
-//! be true.
+//! A deterministic simulator for the Raft core, with fault injection. `world.rs` simulates the
+//! cluster, and `invariants.rs` has the checks.
 
 mod elections;
 mod failover;
 mod faults;
+mod invariants;
 mod mutants;
 mod node;
 mod policies;
 mod random;
-mod rules;
 mod scenarios;
 mod sites;
 mod standby;

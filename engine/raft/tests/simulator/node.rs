@@ -19,7 +19,7 @@ pub struct Batch {
     pub value: u64,
     /// A hash of this batch and all before it.
     pub chain: u64,
-    /// The commit index when the batch was made, as in the journal's header.
+    /// The commit index when the batch was sealed, as in the journal's header.
     pub commit: u64,
     pub membership: Option<Membership>,
 }
@@ -43,7 +43,7 @@ pub fn chain(before: u64, term: u64, value: u64) -> u64 {
     (mixed ^ (mixed >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9)
 }
 
-/// What remains when the process ends.
+/// The state that survives the process.
 #[derive(Clone, Debug)]
 pub struct Disk {
     /// The log buffer. It survives the process; a power cut removes what is not synced.
@@ -53,11 +53,11 @@ pub struct Disk {
     pub hard_state: HardState,
     pub has_data_loss: bool,
     pub has_truncated_tail: bool,
-    /// The truncated tail had synced batches. Only the checkers know this.
+    /// The truncated tail had synced batches. Only the invariant checks use this.
     pub is_damaged: bool,
-    /// Whether others may rely on what only the log buffer has.
+    /// Whether peers may rely on batches that are only in the log buffer.
     pub has_unsynced_acks: bool,
-    /// The members of the group at its beginning, and how many batches the node got in another way.
+    /// The initial membership of the cluster.
     pub first_membership: Membership,
 }
 
@@ -92,10 +92,10 @@ impl Disk {
         index <= end && self.log[index as usize - 1].chain == chain
     }
 
-    /// What recovery reports to the member. Only batches that are known to be committed are applied (D4).
+    /// The result of recovery. Only batches that are known to be committed are applied.
     pub fn recover(&self) -> LogState {
         let known = self.log.iter().map(|batch| batch.commit).max().unwrap_or(0);
-        // A power cut may have removed batches that others have.
+        // A power cut may have removed batches that peers have.
         let committed = known.min(self.last());
         let mut terms: Vec<(LogIndex, Term)> = Vec::new();
         let mut membership = self.first_membership;
@@ -130,16 +130,16 @@ impl Disk {
 
 /// A running process.
 pub struct Process {
-    pub member: RaftNode,
+    pub raft: RaftNode,
     /// The last term whose first batch the sequencer has written.
     pub begun: u64,
     pub sequencer_runs: bool,
-    /// The sequencer was told to stop, but has not stopped yet.
+    /// The sequencer must stop, but has not stopped yet.
     pub sequencer_stops: bool,
     pub is_writing: bool,
-    pub is_dropping: bool,
+    pub is_truncating: bool,
     /// A new [`Disk::has_unsynced_acks`] is being stored.
-    pub is_noting: bool,
+    pub is_writing_unsynced_acks: bool,
     pub committed: u64,
     /// The membership after the batch `committed`.
     pub membership: Membership,
@@ -153,16 +153,16 @@ impl Process {
             election_timeout_ns: 80 * MS,
         };
         let log = disk.recover();
-        let mut member = RaftNode::new(config, disk.hard_state, &log, seed, now_ns);
-        member.set_memory_counts(disk.has_unsynced_acks);
+        let mut raft = RaftNode::new(config, disk.hard_state, &log, seed, now_ns);
+        raft.set_acks_from_memory(disk.has_unsynced_acks);
         Self {
-            member,
+            raft,
             begun: 0,
             sequencer_runs: false,
             sequencer_stops: false,
             is_writing: false,
-            is_dropping: false,
-            is_noting: false,
+            is_truncating: false,
+            is_writing_unsynced_acks: false,
             committed: log.committed.index.0,
             membership: log.membership,
         }

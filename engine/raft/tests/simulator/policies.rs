@@ -1,7 +1,8 @@
-//! Groups that change their policy to and fro while some disks are slow. Then those nodes lose power, and the leader dies.
+//! Clusters that switch their policy back and forth while some disks are slow. Then those nodes
+//! lose power, and the leader dies.
 //!
-//! What a node has in memory counts under one policy and not under the other. A change must neither take back what was
-//! promised, nor let a node forget that it has forgotten something.
+//! A copy in memory counts under one policy and not under the other. A change must neither weaken
+//! an earlier guarantee, nor leave a node's data loss undetected.
 
 use crate::faults::{may_lose_power, recover, try_seeds};
 use crate::node::{MS, US};
@@ -30,7 +31,7 @@ pub fn run(seed: u64, mutant: Mutant) -> u64 {
             world.node_mut(*node).disk_hangs_until = world.now + choice.range(0, 40 * MS);
         }
         change_policies(&mut world, &mut choice);
-        // From now on, a majority needs the slow nodes.
+        // From now on, a quorum needs the slow nodes.
         fast.iter().for_each(|node| world.kill(*node));
         world.run_for(choice.range(0, 20 * MS));
         for node in slow {
@@ -55,13 +56,13 @@ fn change_policies(world: &mut World, choice: &mut Random) {
             // It is refused if the group has this policy, or if the last change is not complete.
             let _ = world.change(MembershipChange::SetPolicy(*choice.pick(&POLICIES)));
         }
-        let calm = *choice.pick(&[500 * US, 5 * MS, 20 * MS]);
-        world.run_for(choice.range(0, calm));
+        let pause = *choice.pick(&[500 * US, 5 * MS, 20 * MS]);
+        world.run_for(choice.range(0, pause));
     }
 }
 
 /// Each seed is one group.
 #[test]
-fn a_policy_that_changes_to_and_fro_loses_nothing() {
+fn repeated_policy_changes_lose_nothing() {
     try_seeds(200, run);
 }

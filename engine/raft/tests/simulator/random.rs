@@ -1,4 +1,4 @@
-//! Random numbers that follow from a seed.
+//! A seeded random number generator.
 
 #[derive(Clone, Debug)]
 pub struct Random(lockstep_random::Random);

@@ -1,5 +1,5 @@
-//! Failures that other systems had, one test each, with three and with five nodes. The numbers are those of the project's
-//! list of stories; docs/simulator.md says which other tests tell them.
+//! Known failures of other replicated systems, one test each, with three and with five nodes.
+//! docs/simulator.md lists the tests that cover them with whole nodes.
 
 use crate::node::{Disk, MS};
 use crate::world::{Mutant, World};
@@ -18,8 +18,8 @@ fn serving(voters: u64, policy: AcknowledgePolicy, seed: u64) -> (World, NodeId)
     (world, leader)
 }
 
-/// Groups of three and of five, with different random numbers: the number of voters, and the seed.
-fn groups(each: u64) -> impl Iterator<Item = (u64, u64)> {
+/// The number of voters and the seed, for clusters of three and of five.
+fn clusters(each: u64) -> impl Iterator<Item = (u64, u64)> {
     (0..each).flat_map(|seed| [3, 5].map(|voters| (voters, seed)))
 }
 
@@ -28,13 +28,13 @@ fn others(world: &World, leader: NodeId) -> Vec<NodeId> {
     ids.filter(|id| *id != leader).collect()
 }
 
-/// S1. A node came back with a longer log of an older term. The new leader took this length as a confirmation of new
-/// orders, and the next failure lost them (aeron#2147).
+/// A node returned with a longer log of an older term. The new leader took this length as an
+/// acknowledgement of new orders, and the next failure lost them (aeron#2147).
 #[test]
-fn s1_a_longer_log_of_an_older_term_confirms_nothing() {
-    for (voters, seed) in groups(20) {
+fn longer_log_of_older_term_does_not_count() {
+    for (voters, seed) in clusters(20) {
         let (mut world, old) = serving(voters, DURABLE, seed);
-        // The old leader continues alone, and writes batches that no other node gets.
+        // The isolated leader keeps appending batches that no other node receives.
         world.isolate(old);
         world.run_for(70 * MS);
         let long = world.node(old).disk.last();
@@ -46,25 +46,25 @@ fn s1_a_longer_log_of_an_older_term_confirms_nothing() {
         );
         world.heal();
         world.start(old);
-        // The rules check at each commit that a majority has the batch on stable storage, with the same content.
+        // The invariants check at each commit that a quorum has the same batch on stable storage.
         world.run_for(200 * MS);
         assert!(world.committed(old) + 10 > world.committed(leader));
     }
 }
 
-/// S2. A fast follower restarted and applied everything that it had, including uncommitted batches (aeron#1898).
+/// A fast follower restarted and applied everything that it had, including uncommitted batches (aeron#1898).
 #[test]
-fn s2_a_restart_applies_only_what_is_committed() {
-    for (voters, seed) in groups(20) {
+fn restart_applies_only_committed_batches() {
+    for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let follower = others(&world, leader)[0];
-        // Nothing more is committed: some followers are gone, and the leader's disk hangs.
+        // Nothing more is committed: some followers are down, and the leader's disk hangs.
         for gone in &others(&world, leader)[1..=voters as usize / 2] {
             world.kill(*gone);
         }
         world.node_mut(leader).disk_hangs_until = world.now + 1_000 * MS;
         world.run_for(30 * MS);
-        let known = world.rules.committed();
+        let known = world.invariants.committed();
         assert!(world.node(follower).disk.last() > known);
         world.kill(follower);
         world.isolate(follower);
@@ -73,42 +73,43 @@ fn s2_a_restart_applies_only_what_is_committed() {
         world.run_for(300 * MS);
         assert!(
             world.committed(follower) <= known,
-            "alone it learns nothing"
+            "an isolated node commits nothing"
         );
     }
 }
 
-/// S3. A follower whose engine was far behind was elected, and served with a gap (aeron#1923).
+/// A follower whose engine lagged was elected, and served with a gap (aeron#1923).
 #[test]
-fn s3_a_node_whose_engine_lags_leaves_the_lead_to_others() {
+fn lagging_node_leads_only_as_last_resort() {
     let lags = Health {
         engine_lags: true,
         ..Health::default()
     };
-    for (voters, seed) in groups(20) {
+    for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let followers = others(&world, leader);
-        let (slow, fit) = followers.split_at(voters as usize / 2);
+        let (slow, healthy) = followers.split_at(voters as usize / 2);
         for node in slow {
-            world.with_member(*node, |member| member.set_health(lags));
+            world.with_raft(*node, |raft| raft.set_health(lags));
         }
         world.run_for(20 * MS);
         world.kill(leader);
         let (next, _) = world.run_until_serving(1_000 * MS);
-        assert!(fit.contains(&next));
+        assert!(healthy.contains(&next));
         // A slow leader is better than none.
-        fit.iter().for_each(|node| world.kill(*node));
+        healthy.iter().for_each(|node| world.kill(*node));
         world.start(leader);
-        world.with_member(leader, |member| member.set_health(lags));
+        world.with_raft(leader, |raft| raft.set_health(lags));
         world.run_until_serving(2_000 * MS);
     }
 }
 
-/// S4, S5. A leader counted batches that it had appended but its successor did not have. So the two states differed for
-/// ever (aeron#1903, #1739, #1918). Here only committed batches are applied, and these are the same on all nodes.
+/// A leader counted batches that it had appended but its successor did not have. So the two states
+/// diverged permanently (aeron#1903, #1739, #1918). Here only committed batches are applied, and
+/// these are the same on all nodes.
 #[test]
-fn s4_s5_what_a_deposed_leader_wrote_leaves_no_trace() {
-    for (voters, seed) in groups(20) {
+fn deposed_leader_tail_is_truncated() {
+    for (voters, seed) in clusters(20) {
         let (mut world, old) = serving(voters, DURABLE, seed);
         world.isolate(old);
         let sealed_before = world.node(old).disk.last();
@@ -117,21 +118,21 @@ fn s4_s5_what_a_deposed_leader_wrote_leaves_no_trace() {
         world.run_until_serving(1_000 * MS);
         world.heal();
         world.run_for(300 * MS);
-        let end = world.rules.committed() as usize - 10;
+        let end = world.invariants.committed() as usize - 10;
         let logs: Vec<_> = world.nodes.iter().map(|n| n.disk.log[end].chain).collect();
         assert!(logs.iter().all(|chain| *chain == logs[0]), "{logs:x?}");
     }
 }
 
-/// S6. The leader stopped cleanly, and nobody took over for ten seconds (aeron#1472).
+/// The leader shut down cleanly, and no node took over for ten seconds (aeron#1472).
 #[test]
-fn s6_a_leader_that_stops_hands_over_at_once() {
+fn shutdown_transfers_leadership() {
     let mut gaps = Vec::new();
-    for (voters, seed) in groups(50) {
+    for (voters, seed) in clusters(50) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let begun = world.now;
         world.run_until(50 * MS, "the leader may stop", |world| {
-            world.with_member(leader, |member| member.stop())
+            world.with_raft(leader, |raft| raft.stop())
         });
         world.kill(leader);
         let (next, _) = world.run_until_serving(50 * MS);
@@ -142,12 +143,12 @@ fn s6_a_leader_that_stops_hands_over_at_once() {
     assert!(gaps[50] < 10 * MS, "median {} us", gaps[50] / 1_000);
 }
 
-/// S7. A node came back with its old number and an empty log. It crashed at each heartbeat, because this named a commit
-/// index that the node did not have (curvine#1715, #1718). Here it catches up first. A node whose vote is lost too does
-/// not start at all, because it could vote twice.
+/// A node returned with its old id and an empty log. It crashed at each heartbeat, whose commit
+/// index was beyond its log (curvine#1715, #1718). Here it catches up first. A node that has lost
+/// its vote too does not start at all, because it could vote twice.
 #[test]
-fn s7_a_node_that_lost_its_log_catches_up_before_it_counts() {
-    for (voters, seed) in groups(20) {
+fn node_with_lost_log_catches_up_before_it_counts() {
+    for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let emptied = others(&world, leader)[0];
         world.kill(emptied);
@@ -158,18 +159,18 @@ fn s7_a_node_that_lost_its_log_catches_up_before_it_counts() {
             ..Disk::new(disk.first_membership)
         };
         world.start(emptied);
-        assert_eq!(world.member(emptied).status().role, Role::Recovering);
+        assert_eq!(world.raft(emptied).status().role, Role::Recovering);
         world.run_for(200 * MS);
-        assert_eq!(world.member(emptied).status().role, Role::Follower);
+        assert_eq!(world.raft(emptied).status().role, Role::Follower);
         assert!(world.committed(emptied) + 10 > world.committed(leader));
     }
 }
 
-/// S7 with a folder from a backup: the node has an older vote too. When it has caught up it must not vote a second time in the
-/// leader's term.
+/// A node restored from a backup has a stale vote too. When it has caught up, it must not vote a
+/// second time in the leader's term.
 #[test]
-fn s7_a_node_with_an_old_vote_has_voted_for_the_leader_that_fills_it() {
-    for (voters, seed) in groups(20) {
+fn restored_node_records_vote_for_current_leader() {
+    for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let restored = others(&world, leader)[0];
         world.kill(restored);
@@ -180,32 +181,33 @@ fn s7_a_node_with_an_old_vote_has_voted_for_the_leader_that_fills_it() {
         };
         world.start(restored);
         world.run_for(200 * MS);
-        assert_eq!(world.member(restored).status().role, Role::Follower);
+        assert_eq!(world.raft(restored).status().role, Role::Follower);
         let state = world.node(restored).disk.hard_state;
         assert_eq!(
             (state.term, state.vote),
-            (world.member(leader).term(), Some(leader))
+            (world.raft(leader).term(), Some(leader))
         );
     }
 }
 
-/// S7, second part: until it has caught up, such a node must not help another node to lead which lacks confirmed
-/// batches.
+/// Until it has caught up, a node with data loss must not help to elect a leader without
+/// acknowledged batches.
 #[test]
-fn s7_a_node_with_data_loss_does_not_vote() {
-    for (voters, seed) in groups(20) {
+fn node_with_data_loss_elects_no_stale_leader() {
+    for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, REPLICATED, seed);
         let followers = others(&world, leader);
-        let (forgetful, behind) = followers.split_at(voters as usize / 2);
-        // Only the leader and the forgetful nodes have the newest batches, and the latter have them only in memory.
-        for node in forgetful {
+        let (lossy, behind) = followers.split_at(voters as usize / 2);
+        // Only the leader and the nodes that will lose power have the newest batches, and the
+        // latter have them only in memory.
+        for node in lossy {
             world.node_mut(*node).disk_hangs_until = world.now + 100 * MS;
         }
         world.run_for(MS);
         behind.iter().for_each(|node| world.kill(*node));
         world.run_for(50 * MS);
-        let known = world.rules.committed();
-        for node in forgetful {
+        let known = world.invariants.committed();
+        for node in lossy {
             world.cut_power(*node);
             let disk = &mut world.node_mut(*node).disk;
             disk.log.truncate(disk.synced as usize);
@@ -218,10 +220,10 @@ fn s7_a_node_with_data_loss_does_not_vote() {
         assert_eq!(
             world.leader(),
             None,
-            "better no leader than one without orders that were confirmed"
+            "better no leader than one without acknowledged orders"
         );
-        let role = |world: &World, node: &NodeId| world.member(*node).status().role;
-        let are = |world: &World, expected| forgetful.iter().all(|n| role(world, n) == expected);
+        let role = |world: &World, node: &NodeId| world.raft(*node).status().role;
+        let are = |world: &World, expected| lossy.iter().all(|n| role(world, n) == expected);
         assert!(are(&world, Role::Recovering));
         world.start(leader);
         world.run_until_serving(1_000 * MS);
@@ -230,40 +232,32 @@ fn s7_a_node_with_data_loss_does_not_vote() {
     }
 }
 
-/// S8. A snapshot replaced a log that held an uncommitted membership, and the node voted according to this membership,
-/// which never became valid (openraft#1808). Here a membership is valid only when it is committed.
+/// A snapshot replaced a log that held an uncommitted membership, and the node voted according to
+/// this membership, which was never committed (openraft#1808). Here a membership takes effect only
+/// when it is committed.
 #[test]
-fn s8_an_uncommitted_membership_has_no_force() {
-    for (voters, seed) in groups(20) {
+fn uncommitted_membership_has_no_effect() {
+    for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         world.isolate(leader);
         world
             .change(MembershipChange::RemoveVoter(others(&world, leader)[0]))
             .unwrap();
         world.run_for(5 * MS);
-        assert_eq!(
-            world.member(leader).membership().voters.len() as u64,
-            voters
-        );
+        assert_eq!(world.raft(leader).membership().voters.len() as u64, voters);
         world.kill(leader);
         world.run_until_serving(1_000 * MS);
         world.start(leader);
-        assert_eq!(
-            world.member(leader).membership().voters.len() as u64,
-            voters
-        );
+        assert_eq!(world.raft(leader).membership().voters.len() as u64, voters);
         world.heal();
         world.run_for(200 * MS);
-        assert!(!world.member(leader).membership().is_joint());
-        assert_eq!(
-            world.member(leader).membership().voters.len() as u64,
-            voters
-        );
+        assert!(!world.raft(leader).membership().is_joint());
+        assert_eq!(world.raft(leader).membership().voters.len() as u64, voters);
     }
 }
 
-/// Story: the end of a change of voters was requested only once in a term, so a leader's second change was never
-/// completed.
+/// Regression: leaving the joint configuration was requested only once in a term, so a leader's
+/// second change was never completed.
 #[test]
 fn a_leader_completes_each_change_of_voters() {
     let (mut world, leader) = serving(5, DURABLE, 1);
@@ -271,24 +265,24 @@ fn a_leader_completes_each_change_of_voters() {
     for (gone, node) in leaving[..2].iter().enumerate() {
         world.change(MembershipChange::RemoveVoter(*node)).unwrap();
         world.run_until(100 * MS, "the change is complete", |world| {
-            let membership = world.member(leader).membership();
+            let membership = world.raft(leader).membership();
             !membership.is_joint() && membership.voters.len() == 4 - gone
         });
     }
     assert_eq!(world.leader(), Some(leader));
 }
 
-/// S9. A node had seen a higher term, and this counted as if it had voted in it. So the shorter log won
+/// A node had seen a higher term, and this counted as if it had voted in it. So the shorter log won
 /// (databend#16175).
 #[test]
-fn s9_a_term_that_is_only_seen_is_no_vote() {
-    for (voters, seed) in groups(1) {
+fn observed_term_is_not_a_vote() {
+    for (voters, seed) in clusters(1) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let follower = others(&world, leader)[0];
-        let seen = Term(world.member(follower).term().0 + 5);
+        let seen = Term(world.raft(follower).term().0 + 5);
         let reply = HeartbeatReply {
             commit: LogIndex(0),
-            start: 1,
+            incarnation: 1,
             state: NodeState::default(),
         };
         let message = Message {
@@ -298,10 +292,10 @@ fn s9_a_term_that_is_only_seen_is_no_vote() {
         world.isolate(follower);
         let clock = world.now;
         world
-            .with_member(follower, |m| m.handle_message(leader, &message, clock))
+            .with_raft(follower, |m| m.handle_message(leader, &message, clock))
             .unwrap();
-        let state = world.with_member(follower, |member| member.poll_hard_state());
-        assert_eq!(state, None, "the node writes it by itself");
+        let state = world.with_raft(follower, |raft| raft.poll_hard_state());
+        assert_eq!(state, None, "the write is already in flight");
         world.run_for(10 * MS);
         let state = world.node(follower).disk.hard_state;
         assert_eq!((state.term, state.vote), (seen, None));
@@ -310,44 +304,44 @@ fn s9_a_term_that_is_only_seen_is_no_vote() {
     }
 }
 
-/// S12. A majority lost its unsynced batches in a power cut, and then overwrote what the third node still had as
+/// A quorum lost its unsynced batches in a power cut, and then overwrote what the third node still had as
 /// committed (yugabyte#23453, etcd#14143).
 #[test]
-fn s12_a_power_cut_of_all_nodes_loses_nothing_that_durable_confirmed() {
-    for (voters, seed) in groups(50) {
+fn durable_survives_power_cut_of_all_nodes() {
+    for (voters, seed) in clusters(50) {
         let (mut world, _) = serving(voters, DURABLE, seed);
         for round in 0..3 {
-            let known = world.rules.committed();
+            let known = world.invariants.committed();
             for node in 1..=voters {
                 world.cut_power(NodeId(node));
             }
             (1..=voters).for_each(|node| world.start(NodeId(node)));
-            // The rules check that every leader has all committed batches.
+            // The invariants check that every leader has all committed batches.
             world.run_until_serving(1_000 * MS);
-            assert!(world.rules.committed() > known, "round {round}");
+            assert!(world.invariants.committed() > known, "round {round}");
         }
     }
 }
 
-/// S13. The leader's disk hung, but its heartbeats continued. So nobody took over, and confirmations hung
-/// (hashicorp/raft#503, lavinmq#2151).
+/// The leader's disk hung, but its heartbeats continued. So no node took over, and acknowledgements
+/// stalled (hashicorp/raft#503, lavinmq#2151).
 #[test]
-fn s13_a_leader_whose_disk_hangs_delays_nobody_and_hands_over() {
-    for (voters, seed) in groups(20) {
+fn leader_with_hung_disk_commits_and_transfers_leadership() {
+    for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
-        let known = world.rules.committed();
+        let known = world.invariants.committed();
         world.node_mut(leader).disk_hangs_until = world.now + 10_000 * MS;
         world.run_for(20 * MS);
         assert!(
-            world.rules.committed() > known + 10,
-            "the other disks are a majority"
+            world.invariants.committed() > known + 10,
+            "the other disks are a quorum"
         );
-        // The node notices this and reports it.
+        // The node's health check detects the stall.
         let fails = Health {
             disk_fails: true,
             ..Health::default()
         };
-        world.with_member(leader, |member| member.set_health(fails));
+        world.with_raft(leader, |raft| raft.set_health(fails));
         world.run_until(20 * MS, "another node leads", |world| {
             world.leader().is_some_and(|next| next != leader)
         });
@@ -355,32 +349,33 @@ fn s13_a_leader_whose_disk_hangs_delays_nobody_and_hands_over() {
     }
 }
 
-/// The only fit node does not take over. Each attempt stops the sequencer, so there must be few of them.
+/// The only healthy node does not take over. Each transfer attempt stops the sequencer, so attempts
+/// must be rare.
 #[test]
 fn an_unhealthy_leader_without_a_successor_stays() {
     let (mut world, leader) = serving(3, DURABLE, 3);
-    let (fit, gone) = (others(&world, leader)[0], others(&world, leader)[1]);
+    let (healthy, gone) = (others(&world, leader)[0], others(&world, leader)[1]);
     world.kill(gone);
-    assert!(world.with_member(fit, |member| member.stop()));
+    assert!(world.with_raft(healthy, |raft| raft.stop()));
     let lags = Health {
         engine_lags: true,
         ..Health::default()
     };
-    world.with_member(leader, |member| member.set_health(lags));
-    let known = world.rules.committed();
+    world.with_raft(leader, |raft| raft.set_health(lags));
+    let known = world.invariants.committed();
     world.run_for(5_000 * MS);
     assert_eq!(world.leader(), Some(leader));
     assert!(
-        world.rules.committed() > known + 4_500,
+        world.invariants.committed() > known + 4_500,
         "a batch a millisecond"
     );
 }
 
-/// S14. Two nodes could not reach each other, but both reached a third one. Leaders changed for six hours (Cloudflare,
-/// 2020).
+/// Two nodes could not reach each other, but both reached a third one. Leadership flapped for six
+/// hours (Cloudflare, 2020).
 #[test]
-fn s14_a_broken_link_between_two_nodes_changes_the_leader_once_at_most() {
-    for (voters, seed) in groups(30) {
+fn partial_partition_changes_leader_at_most_once() {
+    for (voters, seed) in clusters(30) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let follower = others(&world, leader)[seed as usize % 2];
         world.cut_link(leader, follower);
@@ -388,20 +383,20 @@ fn s14_a_broken_link_between_two_nodes_changes_the_leader_once_at_most() {
         if seed % 3 != 0 {
             world.cut_link(follower, leader);
         }
-        let terms = world.rules.terms_led();
+        let terms = world.invariants.terms_led();
         world.run_for(5_000 * MS);
-        assert!(world.rules.terms_led() <= terms + 1);
-        let known = world.rules.committed();
+        assert!(world.invariants.terms_led() <= terms + 1);
+        let known = world.invariants.committed();
         world.run_for(20 * MS);
-        assert!(world.rules.committed() > known);
+        assert!(world.invariants.committed() > known);
     }
 }
 
-/// Links stalled, broke and healed in one direction. A leader that nobody hears, or that hears nobody, must not keep the
-/// others from going on; and each time that a link heals, all of them must.
+/// Asymmetric partitions: a leader that cannot send, or cannot receive, must not block the other
+/// nodes. When the links heal, all nodes must catch up.
 #[test]
-fn links_that_break_in_one_direction_keep_nobody_from_going_on() {
-    for (voters, seed) in groups(10) {
+fn asymmetric_partitions_do_not_block_progress() {
+    for (voters, seed) in clusters(10) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let followers = others(&world, leader);
         for follower in &followers {
@@ -418,7 +413,8 @@ fn links_that_break_in_one_direction_keep_nobody_from_going_on() {
         assert!(followers.contains(&next), "after {took} ns");
         world.run_until_serving(100 * MS);
 
-        // Links stall for moments, each in one direction, and never more than a minority of nodes is affected.
+        // Links stall briefly, each in one direction, and never more than a minority of nodes is
+        // affected.
         let flaky = &followers[..voters as usize / 2];
         for _ in 0..20 {
             world.heal();
@@ -436,7 +432,7 @@ fn links_that_break_in_one_direction_keep_nobody_from_going_on() {
         world.heal();
         world.run_until_serving(400 * MS);
         world.run_for(100 * MS);
-        let known = world.rules.committed();
+        let known = world.invariants.committed();
         let nodes = world.nodes.iter();
         assert!(
             nodes
@@ -446,10 +442,10 @@ fn links_that_break_in_one_direction_keep_nobody_from_going_on() {
     }
 }
 
-/// S16. A replica that was still getting its data counted as if it had it already (tigerbeetle#2221).
+/// A replica that was still in state sync counted as up to date (tigerbeetle#2221).
 #[test]
-fn s16_a_node_in_state_sync_does_not_count() {
-    for (voters, seed) in groups(20) {
+fn node_in_state_sync_does_not_count() {
+    for (voters, seed) in clusters(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let lost = others(&world, leader)[0];
         let new = NodeId(voters + 1);
@@ -458,16 +454,16 @@ fn s16_a_node_in_state_sync_does_not_count() {
         let mut disk = Disk::new(world.node(lost).disk.first_membership);
         disk.has_data_loss = false;
         world.add_node(new, disk);
-        let filling = Health {
+        let catching_up = Health {
             is_catching_up: true,
             ..Health::default()
         };
-        world.with_member(new, |member| member.set_health(filling));
+        world.with_raft(new, |raft| raft.set_health(catching_up));
         world.run_for(200 * MS);
-        assert!(world.committed(new) > 0, "it gets the log");
+        assert!(world.committed(new) > 0, "it replicates the log");
         let replace = MembershipChange::Replace { old: lost, new };
-        assert!(world.change(replace).is_err(), "it is not filled");
-        world.with_member(new, |member| member.set_health(Health::default()));
+        assert!(world.change(replace).is_err(), "it has not caught up");
+        world.with_raft(new, |raft| raft.set_health(Health::default()));
         world.run_for(20 * MS);
         world.change(replace).unwrap();
         world.run_until(200 * MS, "the change is complete", |world| {
@@ -476,11 +472,11 @@ fn s16_a_node_in_state_sync_does_not_count() {
                 .iter()
                 .filter(|n| n.process.is_some())
                 .all(|node| {
-                    let membership = world.member(node.id).membership();
+                    let membership = world.raft(node.id).membership();
                     !membership.is_joint() && membership.voters.contains(new)
                 })
         });
-        assert!(!world.member(leader).membership().is_member(lost));
+        assert!(!world.raft(leader).membership().is_member(lost));
         // It counts now: the group survives the loss of as many nodes as before.
         for gone in &others(&world, leader)[1..=voters as usize / 2] {
             world.kill(*gone);
@@ -489,22 +485,25 @@ fn s16_a_node_in_state_sync_does_not_count() {
     }
 }
 
-/// This is why Raft commits older batches only together with one of the present term. A leader brings an old batch to a
-/// majority and dies. Then a node whose log has a later term, but not that batch, is allowed to win.
+/// Figure 8 of the Raft paper: why older batches are committed only together with one of the
+/// current term. A leader replicates an old batch to a quorum and dies. Then a node whose log has a
+/// later term, but not that batch, is allowed to win.
 #[test]
-fn an_older_batch_at_a_majority_is_not_yet_committed() {
+fn older_term_batch_on_quorum_is_not_committed() {
     for seed in 0..10 {
         older_term(seed, Mutant::None);
     }
 }
 
 #[test]
-fn a_leader_that_commits_it_is_found() {
+fn detects_commit_of_older_term_batch() {
     let broken = |seed| std::panic::catch_unwind(|| older_term(seed, Mutant::CommitOfOlderTerm));
     let found = (0..50).find_map(|seed| broken(seed).err());
     let text = found.expect("some seed finds it");
-    let text = text.downcast_ref::<String>().expect("a rule's text");
-    assert!(text.contains("RULE"), "{text}");
+    let text = text
+        .downcast_ref::<String>()
+        .expect("a violation's message");
+    assert!(text.contains("INVARIANT"), "{text}");
 }
 
 fn older_term(seed: u64, mutant: Mutant) {
@@ -521,12 +520,12 @@ fn older_term(seed: u64, mutant: Mutant) {
     });
     world.kill(first);
     world.kill(second);
-    // One of the others wins, and is cut off after the first batch of its term.
+    // One of the remaining nodes wins, and is isolated after the first batch of its term.
     let voted = |world: &World, node: NodeId| {
         // A vote that is only stored in advance belongs to a later term than the voter's.
         let has_voted = |other: &&NodeId| {
             let state = world.node(**other).disk.hard_state;
-            state.vote == Some(node) && state.term == world.member(**other).term()
+            state.vote == Some(node) && state.term == world.raft(**other).term()
         };
         rest.iter().filter(has_voted).count() == 3
     };
@@ -536,8 +535,8 @@ fn older_term(seed: u64, mutant: Mutant) {
     world.isolate(younger);
     world.run_for(5 * MS);
     world.kill(younger);
-    // A node with the old batch leads again. The other two store slowly, so the old batch reaches a majority before the
-    // new one.
+    // A node with the old batch leads again. The other two store slowly, so the old batch reaches a
+    // quorum before the new one.
     let slow: Vec<_> = rest.into_iter().filter(|node| *node != younger).collect();
     slow.iter()
         .for_each(|node| world.node_mut(*node).write_ns = 4 * MS);

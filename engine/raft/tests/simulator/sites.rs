@@ -1,4 +1,4 @@
-//! Stories of groups that move to another site. The numbers are those of the project's list of stories (docs/simulator.md).
+//! Site switches under faults.
 
 use crate::node::{Disk, MS};
 use crate::world::World;
@@ -21,15 +21,16 @@ fn two_sites(seed: u64) -> (World, NodeId, [NodeId; 2]) {
 }
 
 fn voters(world: &World, node: u64) -> Vec<u64> {
-    let membership = world.member(NodeId(node)).membership();
+    let membership = world.raft(NodeId(node)).membership();
     assert!(!membership.is_joint(), "node {node}: {membership:?}");
     membership.voters.iter().map(|voter| voter.0).collect()
 }
 
-/// S10. A group changed to new voters. It went on with these alone before a majority of the old ones had agreed, and the rest of the old
-/// ones, which had not heard of it, chose a leader of their own (camunda#61854).
+/// A cluster changed to new voters, and used only these before a quorum of the old ones had agreed.
+/// The remaining old voters, which had not received the change, elected a leader of their own
+/// (camunda#61854).
 #[test]
-fn s10_the_new_site_does_not_decide_before_the_old_one_has_agreed() {
+fn site_switch_needs_quorum_of_old_voters() {
     for seed in 0..SEEDS {
         let (mut world, leader, others) = two_sites(seed);
         for old in others {
@@ -53,14 +54,15 @@ fn s10_the_new_site_does_not_decide_before_the_old_one_has_agreed() {
     }
 }
 
-/// The leader dies at different moments of the move, and never comes back. Either site then leads, and all nodes agree which one votes.
+/// The leader dies at different points of the switch, and never returns. Either site then leads,
+/// and all nodes agree on the voters.
 #[test]
-fn a_move_whose_leader_dies_is_complete_or_undone() {
+fn site_switch_is_atomic_when_leader_dies() {
     for seed in 0..SEEDS {
         let (mut world, leader, _) = two_sites(seed);
-        // In every other run nobody hears of the move.
-        let is_heard = seed % 2 == 0;
-        if !is_heard {
+        // In every second run, no peer receives the change.
+        let is_replicated = seed % 2 == 0;
+        if !is_replicated {
             world.isolate(leader);
         }
         world.change(MembershipChange::SwitchSite).unwrap();
@@ -75,6 +77,6 @@ fn a_move_whose_leader_dies_is_complete_or_undone() {
             "{now:?}"
         );
         assert!(left.iter().all(|node| voters(&world, *node) == now));
-        assert_eq!(now == [4, 5, 6], is_heard, "seed {seed}");
+        assert_eq!(now == [4, 5, 6], is_replicated, "seed {seed}");
     }
 }

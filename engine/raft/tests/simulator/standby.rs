@@ -1,5 +1,4 @@
-//! Tests of policies, learners, nodes that lack removed batches, and groups in which too many nodes have forgotten
-//! something.
+//! Tests of policies, learners, nodes that need removed batches, and data loss on a quorum.
 
 use crate::node::{Disk, MS};
 use crate::world::World;
@@ -21,32 +20,43 @@ fn hang_disks(world: &mut World, ns: u64) {
 }
 
 #[test]
-fn each_policy_confirms_what_it_promises() {
+fn commit_follows_the_policy() {
     let (mut world, _, _) = serving(3, AcknowledgePolicy::Replicated);
     hang_disks(&mut world, 1_000 * MS);
     world.run_for(20 * MS);
-    let known = world.rules.committed();
+    let known = world.invariants.committed();
     world.run_for(20 * MS);
-    assert!(world.rules.committed() >= known + 10, "memory is enough");
-    // The group changes to `durable`. From now on, batches that are only in memory confirm nothing.
+    assert!(
+        world.invariants.committed() >= known + 10,
+        "memory is enough"
+    );
+    // The cluster changes to `durable`. From now on, batches that are only in memory are not
+    // committed.
     let change = MembershipChange::SetPolicy;
     world.change(change(AcknowledgePolicy::Durable)).unwrap();
     world.run_for(20 * MS);
-    let known = world.rules.committed();
+    let known = world.invariants.committed();
     world.run_for(50 * MS);
-    assert_eq!(world.rules.committed(), known);
+    assert_eq!(world.invariants.committed(), known);
     world.run_for(1_000 * MS);
-    assert!(world.rules.committed() > known + 50, "the disks are back");
+    assert!(
+        world.invariants.committed() > known + 50,
+        "the disks are back"
+    );
 
     world.change(change(AcknowledgePolicy::Replicated)).unwrap();
     world.run_for(20 * MS);
     hang_disks(&mut world, 1_000 * MS);
-    let known = world.rules.committed();
+    let known = world.invariants.committed();
     world.run_for(50 * MS);
-    assert!(world.rules.committed() > known + 30, "memory is enough");
+    assert!(
+        world.invariants.committed() > known + 30,
+        "memory is enough"
+    );
 }
 
-/// A standby in another place has the log. It does not count for a majority, so its failure does not stop the group.
+/// A learner replicates the log. It does not count towards a quorum, so its failure does not stop
+/// the cluster.
 #[test]
 fn a_learner_has_the_log_and_no_vote() {
     let (mut world, leader, others) = serving(3, AcknowledgePolicy::Durable);
@@ -55,20 +65,24 @@ fn a_learner_has_the_log_and_no_vote() {
     let membership = world.node(leader).disk.first_membership;
     world.add_node(standby, Disk::new(membership));
     world.run_for(100 * MS);
-    assert_eq!(world.member(standby).status().role, Role::Learner);
+    assert_eq!(world.raft(standby).status().role, Role::Learner);
     assert!(world.committed(standby) + 10 > world.committed(leader));
     others.iter().for_each(|node| world.kill(*node));
-    let known = world.rules.committed();
+    let known = world.invariants.committed();
     world.run_for(1_000 * MS);
-    assert!(world.rules.committed() <= known + 1, "one voter of three");
+    assert!(
+        world.invariants.committed() <= known + 1,
+        "one voter of three"
+    );
     assert_eq!(world.leader(), None);
     world.start(others[0]);
     world.run_until_serving(1_000 * MS);
     assert_ne!(world.leader(), Some(standby));
 }
 
-/// Story: a standby was 30 ms away, and the group wrote 20 batches each millisecond. It always lacked more batches than were permitted,
-/// so `cluster add --standby` never ended, and the group could not move to it.
+/// Regression: a standby was 30 ms away, and the cluster wrote 20 batches each millisecond. Its lag
+/// was always above the limit, so `cluster add --standby` never ended, and a site switch was
+/// impossible.
 #[test]
 fn a_distant_standby_of_a_busy_group_can_take_over() {
     let (mut world, leader, _) = serving(1, AcknowledgePolicy::Durable);
@@ -83,12 +97,12 @@ fn a_distant_standby_of_a_busy_group_can_take_over() {
     world.add_node(standby, Disk::new(membership));
     assert!(world.change(MembershipChange::SwitchSite).is_err());
     world.run_until(5_000 * MS, "the standby can take over", |world| {
-        world.member(leader).is_caught_up(standby)
+        world.raft(leader).is_caught_up(standby)
     });
     world.run_for(200 * MS);
-    let lacks = world.node(leader).disk.last() - world.node(standby).disk.last();
-    assert!(lacks > 500, "it lacks only {lacks} batches");
-    assert!(world.member(leader).is_caught_up(standby));
+    let lag = world.node(leader).disk.last() - world.node(standby).disk.last();
+    assert!(lag > 500, "the lag is only {lag} batches");
+    assert!(world.raft(leader).is_caught_up(standby));
     world.change(MembershipChange::SwitchSite).unwrap();
     world.run_until(1_000 * MS, "the standby leads", |world| {
         world.leader() == Some(standby)
@@ -96,35 +110,39 @@ fn a_distant_standby_of_a_busy_group_can_take_over() {
     world.run_until_serving(1_000 * MS);
 }
 
-/// A follower was away so long that the others have removed the segments which it needs. The leader reports this, and
-/// the follower continues as soon as it has got these batches in another way.
+/// A follower was down so long that its peers have removed the segments that it needs. The leader
+/// reports this, and the follower catches up after a state sync.
 #[test]
 fn a_follower_that_needs_removed_batches_gets_a_state_sync() {
     let (mut world, leader, others) = serving(3, AcknowledgePolicy::Durable);
-    let away = others[0];
-    world.kill(away);
+    let stopped = others[0];
+    world.kill(stopped);
     world.run_for(100 * MS);
     let trimmed = LogIndex(world.committed(leader) - 5);
     for node in [leader, others[1]] {
-        world.with_member(node, |member| member.handle_trimmed(trimmed));
+        world.with_raft(node, |raft| raft.handle_trimmed(trimmed));
     }
-    world.start(away);
+    world.start(stopped);
     world.run_for(100 * MS);
-    let status = world.member(leader).status();
-    let peer = status.peers.iter().find(|peer| peer.node == away).unwrap();
-    assert!(peer.needs_state_sync && world.committed(away) < trimmed.0);
-    // Its node takes the segments of another node.
-    world.kill(away);
+    let status = world.raft(leader).status();
+    let peer = status
+        .peers
+        .iter()
+        .find(|peer| peer.node == stopped)
+        .unwrap();
+    assert!(peer.needs_state_sync && world.committed(stopped) < trimmed.0);
+    // Simulates the state sync.
+    world.kill(stopped);
     let mut log = world.node(leader).disk.log.clone();
     log.truncate(world.committed(leader) as usize);
-    world.node_mut(away).disk.log = log;
-    world.start(away);
+    world.node_mut(stopped).disk.log = log;
+    world.start(stopped);
     world.run_for(100 * MS);
-    assert!(world.committed(away) + 10 > world.committed(leader));
+    assert!(world.committed(stopped) + 10 > world.committed(leader));
 }
 
-/// With the policy `replicated`, all nodes lost power. Nobody can know what is lost, so the group waits until an
-/// operator accepts the loss.
+/// With the policy `replicated`, all nodes lost power. The loss is unknown, so the cluster waits
+/// until an operator accepts it.
 #[test]
 fn a_cluster_whose_quorum_lost_data_waits_for_an_operator() {
     let (mut world, _, _) = serving(3, AcknowledgePolicy::Replicated);
@@ -135,34 +153,34 @@ fn a_cluster_whose_quorum_lost_data_waits_for_an_operator() {
     world.run_for(1_000 * MS);
     assert_eq!(world.leader(), None);
     for node in 1..=3 {
-        assert_eq!(world.member(NodeId(node)).status().role, Role::Recovering);
+        assert_eq!(world.raft(NodeId(node)).status().role, Role::Recovering);
     }
-    // Two nodes accept it. That is enough, because they are a majority.
+    // Two nodes accept the loss. That is enough, because they are a quorum.
     let longest = (1..=3)
         .map(NodeId)
         .max_by_key(|node| world.node(*node).disk.last());
     let longest = longest.unwrap();
     let second = NodeId(longest.0 % 3 + 1);
-    world.rules.accept_loss(&world.nodes, longest);
-    world.with_member(longest, |member| member.accept_loss());
-    world.with_member(second, |member| member.accept_loss());
+    world.invariants.accept_loss(&world.nodes, longest);
+    world.with_raft(longest, |raft| raft.accept_loss());
+    world.with_raft(second, |raft| raft.accept_loss());
     world.run_until_serving(1_000 * MS);
     world.run_for(100 * MS);
     let third = NodeId(6 - longest.0 - second.0);
     assert_eq!(
-        world.member(third).status().role,
+        world.raft(third).status().role,
         Role::Follower,
         "it has caught up"
     );
 }
 
 #[test]
-fn leadership_goes_where_the_operator_wants_it() {
+fn transfers_leadership_to_named_node() {
     let (mut world, leader, others) = serving(5, AcknowledgePolicy::Durable);
     for to in others {
         let from = world.leader().unwrap();
         world
-            .with_member(from, |member| member.transfer(Some(to)))
+            .with_raft(from, |raft| raft.transfer(Some(to)))
             .unwrap();
         let took = world.run_until(10 * MS, "it leads", |world| world.leader() == Some(to));
         assert!(took < 5 * MS);
@@ -171,7 +189,10 @@ fn leadership_goes_where_the_operator_wants_it() {
     let last = world.leader().unwrap();
     world.kill(leader);
     world.run_for(200 * MS);
-    let refused = world.with_member(last, |member| member.transfer(Some(leader)));
-    assert_eq!(refused, Err(lockstep_raft::TransferRefused::Silent(leader)));
+    let refused = world.with_raft(last, |raft| raft.transfer(Some(leader)));
+    assert_eq!(
+        refused,
+        Err(lockstep_raft::TransferRefused::Unresponsive(leader))
+    );
     assert_eq!(world.leader(), Some(last));
 }

@@ -1,4 +1,5 @@
-//! Recovery truncates the tail of a log, and cannot know whether that was a torn write or damage to an acknowledged batch.
+//! Recovery truncates the tail of a log, and cannot distinguish a torn write from corruption of an
+//! acknowledged batch.
 
 use crate::faults::{recover, try_seeds};
 use crate::node::MS;
@@ -15,7 +16,7 @@ fn serving(voters: u64, seed: u64) -> (World, NodeId, Vec<NodeId>) {
     (world, leader, followers.collect())
 }
 
-/// Story: one node was down, and the other two lost power. A bit had flipped in the follower's last batch, which recovery truncated.
+/// Regression: one node was down, and the other two lost power. A bit had flipped in the follower's last batch, which recovery truncated.
 /// That node voted for the one that had been down, and an acknowledged trade was lost.
 #[test]
 fn a_node_that_truncated_its_tail_waits_for_the_voter_with_the_last_copy() {
@@ -26,7 +27,7 @@ fn a_node_that_truncated_its_tail_waits_for_the_voter_with_the_last_copy() {
         world.run_for(20 * MS);
         world.cut_power(leader);
         world.tear_tail(damaged, 5);
-        assert!(world.node(damaged).disk.last() < world.rules.committed());
+        assert!(world.node(damaged).disk.last() < world.invariants.committed());
         for _restart in 0..2 {
             followers.iter().for_each(|node| world.start(*node));
             world.run_for(1_000 * MS);
@@ -34,7 +35,7 @@ fn a_node_that_truncated_its_tail_waits_for_the_voter_with_the_last_copy() {
             world.kill(damaged);
         }
         recover(&mut world);
-        let has_caught_up = |world: &mut World| !world.member(damaged).is_recovering();
+        let has_caught_up = |world: &mut World| !world.raft(damaged).is_recovering();
         world.run_until(1_000 * MS, "the restriction ends", has_caught_up);
     }
 }

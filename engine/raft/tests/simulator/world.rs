@@ -1,28 +1,28 @@
 //! The simulated world: nodes, disks, links and clocks, driven by one queue of events. The same seed gives the same run.
 
+use crate::invariants::Invariants;
 use crate::node::{Batch, Disk, MS, Process, US, chain};
 use crate::random::Random;
-use crate::rules::Rules;
 use lockstep_raft::message::Body;
 use lockstep_raft::{
     AcknowledgePolicy, HardState, LogIndex, Membership, MembershipChange, Message, NodeId, Refused,
 };
 use std::collections::BTreeMap;
 
-/// A fault planted in the node around the core, to check that the rules find it.
+/// A bug injected into the node around the Raft core, to check that the invariants detect it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
     None,
-    /// The node reports to the member that term and vote are stored before they are.
-    VoteSpokenBeforeStored,
-    /// The node reports to the member that batches are stored when they are only in memory.
+    /// The node reports term and vote as stored before they are.
+    VoteSentBeforeStored,
+    /// The node reports batches as stored when they are only in memory.
     DurableFromMemory,
-    /// The leader considers a batch committed when one other member has it, whatever the size of the group.
-    CommitWithoutMajority,
-    /// The leader considers a batch of an earlier term committed when a majority has it.
+    /// The leader commits a batch when one peer has it, whatever the size of the cluster.
+    CommitWithoutQuorum,
+    /// The leader commits a batch of an earlier term when a quorum has it.
     CommitOfOlderTerm,
-    /// A log buffer counts before its node remembers that it can forget.
-    MemoryCountsAtOnce,
+    /// A log buffer counts before the hard state records unsynced acknowledgements.
+    EarlyAckFromMemory,
 }
 
 #[derive(Clone, Debug)]
@@ -41,14 +41,14 @@ pub enum Event {
     },
     HardStateWritten(HardState),
     /// [`Disk::has_unsynced_acks`] is stored.
-    Noted {
+    UnsyncedAcksWritten {
         has_unsynced_acks: bool,
     },
-    EndDropped {
+    Truncated {
         after: u64,
     },
     SequencerStopped,
-    /// A command of a client for the leader of `term`.
+    /// A client's command for the leader of `term`.
     Input {
         term: u64,
     },
@@ -64,7 +64,7 @@ pub struct Node {
     /// How fast its clock is, in parts per thousand.
     pub clock_drift: i64,
     pub write_ns: u64,
-    /// Until this time, its disk answers nothing.
+    /// Until this time, its disk completes no write.
     pub disk_hangs_until: u64,
     /// Until this time, the process does nothing, and messages wait.
     pub frozen_until: u64,
@@ -75,7 +75,7 @@ pub struct Network {
     pub delay_least: u64,
     pub delay_most: u64,
     pub loss_percent: u64,
-    /// Whether messages of one link may overtake each other and arrive twice.
+    /// Whether messages on one link may be reordered and duplicated.
     pub reorders: bool,
 }
 
@@ -90,14 +90,14 @@ pub struct World {
     pub cut: Vec<(NodeId, NodeId)>,
     last_arrival: BTreeMap<(NodeId, NodeId), u64>,
     pub mutant: Mutant,
-    pub rules: Rules,
+    pub invariants: Invariants,
     /// Time between two batches of a leader's sequencer.
     pub batch_every: u64,
     next_value: u64,
     /// A hash of all events. Equal runs have equal hashes.
     pub trace: u64,
     pub refusals: Vec<(NodeId, Refused)>,
-    /// The longest time that a sequencer needs to notice that its term is over.
+    /// The longest time that a sequencer needs to stop after its term has ended.
     pub sequencer_stops_within: u64,
     shows_messages: bool,
 }
@@ -121,13 +121,13 @@ impl World {
             cut: Vec::new(),
             last_arrival: BTreeMap::new(),
             mutant: Mutant::None,
-            rules: Rules::default(),
+            invariants: Invariants::default(),
             batch_every: MS,
             next_value: 1,
             trace: 0,
             refusals: Vec::new(),
             sequencer_stops_within: 300 * US,
-            shows_messages: std::env::var_os("LOCKSTEP_GROUP_MESSAGES").is_some(),
+            shows_messages: std::env::var_os("LOCKSTEP_RAFT_MESSAGES").is_some(),
         };
         for id in ids {
             world.add_node(id, Disk::new(membership));
@@ -169,7 +169,7 @@ impl World {
             .insert((time.max(self.now), self.events), (node, start, event));
     }
 
-    // ---- Events of nodes.
+    // ---- Faults and restarts.
 
     pub fn start(&mut self, id: NodeId) {
         if self.node(id).process.is_some() {
@@ -185,7 +185,7 @@ impl World {
         self.pump(id);
     }
 
-    /// Ends the process. Its peers notice the reset, unless the machine is gone too.
+    /// Kills the process. Its peers receive a connection reset, unless the link is cut.
     pub fn kill(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         if node.process.take().is_none() {
@@ -208,7 +208,8 @@ impl World {
         }
     }
 
-    /// Cuts the machine's power. Any part of the unsynced data is lost, and no peer notices a reset.
+    /// Cuts the machine's power. Any part of the unsynced data is lost, and no peer receives a
+    /// reset.
     pub fn cut_power(&mut self, id: NodeId) {
         let mut random = self.random.clone();
         let node = self.node_mut(id);
@@ -282,7 +283,7 @@ impl World {
         while !done(self) {
             assert!(
                 self.step(end),
-                "RULE the group goes on: after {} ms still not: {what}\n{}",
+                "INVARIANT liveness: after {} ms still not: {what}\n{}",
                 ns / MS,
                 self.describe()
             );
@@ -310,12 +311,12 @@ impl World {
             return true;
         }
         self.trace = chain(self.trace, time, id.0);
-        self.happen(id, event);
+        self.dispatch(id, event);
         self.pump(id);
         true
     }
 
-    fn happen(&mut self, id: NodeId, event: Event) {
+    fn dispatch(&mut self, id: NodeId, event: Event) {
         let clock = self.clock(id);
         let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
         let Some(process) = &mut node.process else {
@@ -323,7 +324,7 @@ impl World {
         };
         match event {
             Event::Tick => {
-                process.member.tick(clock);
+                process.raft.tick(clock);
                 self.at(self.now + MS, id, Event::Tick);
             }
             Event::Message {
@@ -331,31 +332,31 @@ impl World {
                 bytes,
                 batches,
             } => self.receive(id, from, &bytes, &batches),
-            Event::LinkLost { peer } => process.member.handle_link_lost(peer),
+            Event::LinkLost { peer } => process.raft.handle_link_lost(peer),
             Event::Written { up_to } => {
                 process.is_writing = false;
                 node.disk.synced = node.disk.synced.max(up_to);
-                process.member.handle_stored(up_to * 64);
+                process.raft.handle_stored(up_to * 64);
             }
             Event::HardStateWritten(state) => {
                 node.disk.hard_state = state;
-                if self.mutant != Mutant::VoteSpokenBeforeStored {
-                    process.member.handle_hard_state_stored(state);
+                if self.mutant != Mutant::VoteSentBeforeStored {
+                    process.raft.handle_hard_state_stored(state);
                 }
             }
-            Event::Noted { has_unsynced_acks } => {
+            Event::UnsyncedAcksWritten { has_unsynced_acks } => {
                 node.disk.has_unsynced_acks = has_unsynced_acks;
-                process.is_noting = false;
+                process.is_writing_unsynced_acks = false;
             }
-            Event::EndDropped { after } => {
+            Event::Truncated { after } => {
                 if process.is_writing {
-                    self.at(self.now + 50 * US, id, Event::EndDropped { after });
+                    self.at(self.now + 50 * US, id, Event::Truncated { after });
                     return;
                 }
                 node.disk.log.truncate(after as usize);
                 node.disk.synced = node.disk.synced.min(after);
-                process.is_dropping = false;
-                process.member.handle_truncated();
+                process.is_truncating = false;
+                process.raft.handle_truncated();
             }
             Event::SequencerStopped => self.stop_sequencer(id),
             Event::Input { term } => self.take_input(id, term),
@@ -366,8 +367,8 @@ impl World {
         let clock = self.clock(id);
         let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
         let process = node.process.as_mut().unwrap();
-        let message = Message::decode(bytes).expect("a member's message");
-        match process.member.handle_message(from, &message, clock) {
+        let message = Message::decode(bytes).expect("a valid message");
+        match process.raft.handle_message(from, &message, clock) {
             Ok(None) => {}
             Ok(Some(taken)) => {
                 for batch in batches {
@@ -381,10 +382,8 @@ impl World {
                     );
                     node.disk.log.push(*batch);
                     match batch.membership {
-                        Some(next) => process
-                            .member
-                            .handle_appended_membership(batch.entry(), next),
-                        None => process.member.handle_appended(batch.entry()),
+                        Some(next) => process.raft.handle_appended_membership(batch.entry(), next),
+                        None => process.raft.handle_appended(batch.entry()),
                     }
                 }
             }
@@ -410,13 +409,16 @@ impl World {
 
     fn run_sequencer(&mut self, id: NodeId) {
         let process = self.process(id);
-        match process.member.poll_leadership() {
+        match process.raft.poll_leadership() {
             Some(term) => {
                 let ran = std::mem::replace(&mut process.sequencer_runs, true);
                 if process.begun != term.0 {
-                    assert!(!ran, "RULE a sequencer stops before another term begins");
+                    assert!(
+                        !ran,
+                        "INVARIANT sequencer-stops: it still runs when a new term begins"
+                    );
                     process.begun = term.0;
-                    self.rules.begin_leading(&self.nodes, id, term.0);
+                    self.invariants.begin_leading(&self.nodes, id, term.0);
                     self.append(id, term.0, None);
                     self.at(
                         self.now + self.batch_every,
@@ -425,13 +427,14 @@ impl World {
                     );
                 }
                 let published = LogIndex(self.committed(id));
-                while let Some(next) = self.process(id).member.poll_membership(published) {
+                while let Some(next) = self.process(id).raft.poll_membership(published) {
                     self.append(id, term.0, Some(next));
                 }
             }
             None if process.sequencer_runs && !process.sequencer_stops => {
                 process.sequencer_stops = true;
-                // The sequencer is another thread. It may finish a batch before it notices that the term is over.
+                // The sequencer is another thread. It may finish a batch before it detects that the
+                // term has ended.
                 let delay = self.random.range(0, self.sequencer_stops_within);
                 self.at(self.now + delay, id, Event::SequencerStopped);
             }
@@ -454,10 +457,8 @@ impl World {
         };
         node.disk.log.push(batch);
         match membership {
-            Some(next) => process
-                .member
-                .handle_appended_membership(batch.entry(), next),
-            None => process.member.handle_appended(batch.entry()),
+            Some(next) => process.raft.handle_appended_membership(batch.entry(), next),
+            None => process.raft.handle_appended(batch.entry()),
         }
         value
     }
@@ -467,22 +468,22 @@ impl World {
         let process = self.process(id);
         let begun = process.begun;
         process.sequencer_stops = false;
-        if process.member.poll_leadership().is_some() {
+        if process.raft.poll_leadership().is_some() {
             return;
         }
         process.sequencer_runs = false;
         if finishes_one {
             self.append(id, begun, None);
         }
-        self.process(id).member.handle_sequencer_stopped();
+        self.process(id).raft.handle_sequencer_stopped();
     }
 
     fn take_input(&mut self, id: NodeId, term: u64) {
         let process = self.process(id);
-        if process.member.term().0 != term || !process.member.is_leader() {
+        if process.raft.term().0 != term || !process.raft.is_leader() {
             return;
         }
-        if process.member.poll_leadership().is_some() {
+        if process.raft.poll_leadership().is_some() {
             self.append(id, term, None);
         }
         self.at(self.now + self.batch_every, id, Event::Input { term });
@@ -497,36 +498,37 @@ impl World {
 
     fn write(&mut self, id: NodeId) {
         let mutant = self.mutant;
-        if let Some(state) = self.process(id).member.poll_hard_state() {
+        if let Some(state) = self.process(id).raft.poll_hard_state() {
             let done = self.write_time(id);
             self.at(done, id, Event::HardStateWritten(state));
-            if mutant == Mutant::VoteSpokenBeforeStored {
-                self.process(id).member.handle_hard_state_stored(state);
+            if mutant == Mutant::VoteSentBeforeStored {
+                self.process(id).raft.handle_hard_state_stored(state);
             }
         }
-        let known = self.node(id).disk.has_unsynced_acks || mutant == Mutant::MemoryCountsAtOnce;
-        if !self.process(id).is_noting {
-            self.process(id).member.set_memory_counts(known);
+        let known = self.node(id).disk.has_unsynced_acks || mutant == Mutant::EarlyAckFromMemory;
+        if !self.process(id).is_writing_unsynced_acks {
+            self.process(id).raft.set_acks_from_memory(known);
         }
-        let has_unsynced_acks = self.process(id).member.has_unsynced_acks();
-        if has_unsynced_acks != self.node(id).disk.has_unsynced_acks && !self.process(id).is_noting
+        let has_unsynced_acks = self.process(id).raft.has_unsynced_acks();
+        if has_unsynced_acks != self.node(id).disk.has_unsynced_acks
+            && !self.process(id).is_writing_unsynced_acks
         {
-            self.process(id).is_noting = true;
+            self.process(id).is_writing_unsynced_acks = true;
             let done = self.write_time(id);
-            self.at(done, id, Event::Noted { has_unsynced_acks });
+            self.at(done, id, Event::UnsyncedAcksWritten { has_unsynced_acks });
         }
-        if let Some(after) = self.process(id).member.poll_truncation() {
-            self.process(id).is_dropping = true;
+        if let Some(after) = self.process(id).raft.poll_truncation() {
+            self.process(id).is_truncating = true;
             let done = self.write_time(id);
-            self.at(done, id, Event::EndDropped { after: after.0 });
+            self.at(done, id, Event::Truncated { after: after.0 });
         }
         let node = self.node(id);
         let (last, synced) = (node.disk.last(), node.disk.synced);
         let process = self.process(id);
-        if last > synced && !process.is_writing && !process.is_dropping {
+        if last > synced && !process.is_writing && !process.is_truncating {
             process.is_writing = true;
             if mutant == Mutant::DurableFromMemory {
-                process.member.handle_stored(last * 64);
+                process.raft.handle_stored(last * 64);
             }
             let done = self.write_time(id);
             self.at(done, id, Event::Written { up_to: last });
@@ -534,7 +536,7 @@ impl World {
     }
 
     fn send(&mut self, id: NodeId) {
-        while let Some(outgoing) = self.process(id).member.poll_message() {
+        while let Some(outgoing) = self.process(id).raft.poll_message() {
             let (to, message) = (outgoing.to, outgoing.message);
             let batches = match message.body {
                 Body::Append(append) => {
@@ -578,47 +580,41 @@ impl World {
         let mutant = self.mutant;
         let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
         let process = node.process.as_mut().unwrap();
-        let mut committed = process.member.poll_commit().index.0;
+        let mut committed = process.raft.poll_commit().index.0;
         assert!(
             committed >= process.committed || mutant != Mutant::None,
-            "the commit went back"
+            "the commit index decreased"
         );
         committed = committed.max(mutant_commit(mutant, process));
-        node.disk.has_data_loss &= process.member.is_recovering();
-        node.disk.has_truncated_tail &= process.member.is_recovering();
-        node.disk.is_damaged &= process.member.is_recovering();
+        node.disk.has_data_loss &= process.raft.is_recovering();
+        node.disk.has_truncated_tail &= process.raft.is_recovering();
+        node.disk.is_damaged &= process.raft.is_recovering();
         if committed > process.committed {
             let from = std::mem::replace(&mut process.committed, committed);
-            // A membership is valid only after the commit that it is part of.
-            let now = *process.member.membership();
+            // A membership takes effect only after the commit that it is part of.
+            let now = *process.raft.membership();
             let membership = std::mem::replace(&mut process.membership, now);
-            self.rules
+            self.invariants
                 .commit(&self.nodes, id, from + 1..=committed, membership);
         }
     }
 
-    // ---- Questions of tests.
+    // ---- Queries for tests.
 
     /// The node that leads in the latest term, if it may append.
     pub fn leader(&self) -> Option<NodeId> {
         let leads = |node: &&Node| {
             let process = node.process.as_ref();
-            node.frozen_until <= self.now
-                && process.is_some_and(|p| p.member.leadership().is_some())
+            node.frozen_until <= self.now && process.is_some_and(|p| p.raft.leadership().is_some())
         };
         let leaders = self.nodes.iter().filter(leads);
         leaders
-            .max_by_key(|node| node.process.as_ref().unwrap().member.term())
+            .max_by_key(|node| node.process.as_ref().unwrap().raft.term())
             .map(|node| node.id)
     }
 
-    pub fn member(&self, id: NodeId) -> &lockstep_raft::RaftNode {
-        &self
-            .node(id)
-            .process
-            .as_ref()
-            .expect("a running node")
-            .member
+    pub fn raft(&self, id: NodeId) -> &lockstep_raft::RaftNode {
+        &self.node(id).process.as_ref().expect("a running node").raft
     }
 
     pub fn committed(&self, id: NodeId) -> u64 {
@@ -627,7 +623,7 @@ impl World {
 
     /// Runs until a leader has committed a new batch. Returns the leader and the time that this took.
     pub fn run_until_serving(&mut self, ns: u64) -> (NodeId, u64) {
-        let known = self.rules.committed();
+        let known = self.invariants.committed();
         let took = self.run_until(ns, "a new batch is committed by a leader", |world| {
             let leader = world.leader();
             leader.is_some_and(|id| world.committed(id) > known)
@@ -637,29 +633,29 @@ impl World {
 
     pub fn change(&mut self, change: MembershipChange) -> Result<(), lockstep_raft::ChangeRefused> {
         let leader = self.leader().expect("a leader");
-        let term = self.member(leader).term().0;
-        let next = self.member(leader).propose_change(change)?;
+        let term = self.raft(leader).term().0;
+        let next = self.raft(leader).propose_change(change)?;
         self.append(leader, term, Some(next));
         self.pump(leader);
         Ok(())
     }
 
-    /// Calls a running member, and then gives its node time at once.
-    pub fn with_member<T>(
+    /// Calls the Raft core of a running node, and then runs one duty cycle.
+    pub fn with_raft<T>(
         &mut self,
         id: NodeId,
         call: impl FnOnce(&mut lockstep_raft::RaftNode) -> T,
     ) -> T {
-        let result = call(&mut self.process(id).member);
+        let result = call(&mut self.process(id).raft);
         self.pump(id);
         result
     }
 
     pub fn describe(&self) -> String {
         let lines = self.nodes.iter().map(|node| {
-            let member = node.process.as_ref().map(|p| &p.member);
+            let raft = node.process.as_ref().map(|p| &p.raft);
             format!(
-                "node {}: log {} synced {} {member:?}",
+                "node {}: log {} synced {} {raft:?}",
                 node.id,
                 node.disk.last(),
                 node.disk.synced
@@ -669,22 +665,22 @@ impl World {
     }
 }
 
-/// The commit index of a leader with a planted fault.
+/// The commit index of a mutant leader.
 fn mutant_commit(mutant: Mutant, process: &Process) -> u64 {
-    if !process.member.is_leader()
+    if !process.raft.is_leader()
         || !matches!(
             mutant,
-            Mutant::CommitWithoutMajority | Mutant::CommitOfOlderTerm
+            Mutant::CommitWithoutQuorum | Mutant::CommitOfOlderTerm
         )
     {
         return 0;
     }
-    let status = process.member.status();
+    let status = process.raft.status();
     let mut stored: Vec<_> = status.peers.iter().map(|peer| peer.stored.0).collect();
     stored.push(status.stored.0);
     stored.sort_unstable();
     match mutant {
-        Mutant::CommitWithoutMajority => stored[stored.len().saturating_sub(2)],
+        Mutant::CommitWithoutQuorum => stored[stored.len().saturating_sub(2)],
         _ => stored[(stored.len() - 1) / 2],
     }
 }

@@ -492,7 +492,7 @@ impl World {
                 "host {at} refuses the promotion: {}",
                 problem.message
             ));
-            let is_other = ["give the command there", "Promote another"]
+            let is_other = ["more records, which would be lost", "Promote another"]
                 .map(|why| problem.message.contains(why));
             if is_other.contains(&true) {
                 let left = self.left();

@@ -433,7 +433,7 @@ mod tests {
         let mut members = vec![member(1, true), member(2, true), member(6, true)];
         for other in &mut members[..2] {
             other.connected = false;
-            other.error = Some("it has another group key".to_owned());
+            other.error = Some("it has another cluster key".to_owned());
         }
         let mut view = ClusterView {
             node: 6,

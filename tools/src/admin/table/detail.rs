@@ -91,7 +91,7 @@ pub fn session(detail: &SessionDetail) -> String {
         ("connected", yes(session.connected)),
         ("next outbound", session.next_outbound.to_string()),
         ("open orders", session.open_orders.to_string()),
-        ("may enter", yes(session.order_entry)),
+        ("entry permitted", yes(session.order_entry)),
         ("order entry", session.entry.clone()),
         ("cancel on disconnect", yes(session.cancel_on_disconnect)),
         ("self-trade group", limit(session.self_trade_group)),

@@ -182,7 +182,7 @@ fn sessions(sessions: &[SessionView]) -> String {
         "epoch",
         "next",
         "orders",
-        "may enter",
+        "entry permitted",
         "entry",
         "cancel on disconnect",
         "self-trade group",

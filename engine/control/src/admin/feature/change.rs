@@ -119,8 +119,8 @@ impl CommandContext {
             }) => match current.needs_override(feature_of(name)?, symbol, *default) {
                 None => Ok(()),
                 Some(why) => refused(format!(
-                    "{}: {symbol} could not trade with the venue's {}. Set another value (`feature activate {name}=VALUE --symbol \
-                     {symbol}`), or raise the venue's first",
+                    "{}: {symbol} could not trade with the venue-wide value {}. Set another value (`feature activate {name}=VALUE --symbol \
+                     {symbol}`), or raise the venue-wide value first",
                     why.text(),
                     current.value(feature_of(name)?, None)
                 )),

@@ -172,7 +172,7 @@ impl Explainer<'_> {
                 )
             }
             (Refusal::FeatureInactive, Command::RevertFeature(wanted)) if wanted.planned => {
-                format!("no change of {name} is planned or awaiting confirmation")
+                format!("no change of {name} is scheduled or awaiting confirmation")
             }
             (Refusal::FeatureInactive, Command::FinaliseFeature(_)) => {
                 format!("{name} is not active: activate it first")
@@ -192,14 +192,16 @@ impl Explainer<'_> {
                 format!("{name} needs {needed}: finalise that first")
             }
             (Refusal::FeatureNeeds, _) => {
-                format!("{name} needs {needed}: activate that first, or plan it for the same time")
+                format!(
+                    "{name} needs {needed}: activate that first, or schedule it for the same time"
+                )
             }
             (Refusal::FeatureScope, _) if symbol.is_some() && !feature.per_instrument => {
                 format!("{name} applies to the whole venue: omit `--symbol`")
             }
             (Refusal::FeatureMember, Command::ActivateFeature(wanted)) => {
-                let lacks = super::blocking_node(&current.members, feature, &wanted.without);
-                lacks.map_or_else(
+                let blocker = super::blocking_node(&current.members, feature, &wanted.without);
+                blocker.map_or_else(
                     || general.to_owned(),
                     |member| members::explained(member, feature),
                 )
@@ -318,9 +320,9 @@ impl Explainer<'_> {
                 self.since(feature, planned.since),
             );
             lines.push(match is.planned {
-                Some(_) => format!("it replaces a change to {plan}, planned {since}"),
+                Some(_) => format!("it replaces a change to {plan}, scheduled {since}"),
                 None => {
-                    format!("the change to {plan} is cancelled; it was planned {since}")
+                    format!("the change to {plan} is cancelled; it was scheduled {since}")
                 }
             });
         }

@@ -27,7 +27,7 @@ impl CommandContext {
         let mut checked = check(&self.queries, &self.explainer(), wanted).await?;
         let current = FeatureSnapshot::now(&self.queries).await?;
         let user = |identity: &str| identity.split([' ', ':']).nth(1).map(str::to_owned);
-        let by_other = |asked: &PendingChange| user(&asked.by) != user(identity);
+        let by_other = |change: &PendingChange| user(&change.by) != user(identity);
         if checked.refusal.is_none()
             && current.needs_confirmation
             && current.pending.as_ref().is_some_and(by_other)

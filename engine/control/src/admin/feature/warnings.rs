@@ -98,7 +98,7 @@ pub(super) fn of_guard(
     } else if firms < guard.firms.into() {
         let required = guard.firms;
         format!(
-            "it requires {required} firms, and the venue has {firms}. `,firms=N` requires fewer"
+            "it requires {required} firms, and the venue has {firms}; lower the number with `,firms=N`"
         )
     } else {
         return None;

@@ -1,4 +1,4 @@
-//! Rules that must hold after every step, whatever failed.
+//! Invariants that must hold after every step, under any fault.
 
 use crate::node::{Batch, Disk};
 use crate::world::Node;
@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 #[derive(Default)]
-pub struct Rules {
+pub struct Invariants {
     leaders: BTreeMap<u64, NodeId>,
     /// The chain hash after each committed batch, from index 1.
     chains: Vec<u64>,
 }
 
-impl Rules {
-    /// The last batch that any node knows to be committed.
+impl Invariants {
+    /// The highest commit index of any node.
     pub fn committed(&self) -> u64 {
         self.chains.len() as u64
     }
@@ -28,24 +28,25 @@ impl Rules {
         self.leaders.len()
     }
 
-    /// There is only one leader in a term, and it has every committed batch.
+    /// Election safety and leader completeness: a term has at most one leader, and it has every
+    /// committed batch.
     pub fn begin_leading(&mut self, nodes: &[Node], id: NodeId, term: u64) {
         let other = self.leaders.insert(term, id);
         assert!(
             other.is_none(),
-            "RULE one leader a term: {other:?} and {id} lead term {term}"
+            "INVARIANT election-safety: {other:?} and {id} lead term {term}"
         );
         let disk = disk_of(nodes, id);
         if let Some(chain) = self.chains.last() {
             assert!(
                 disk.has(self.committed(), *chain, false),
-                "RULE committed batches stay: node {id} leads term {term} without batch {}",
+                "INVARIANT leader-completeness: node {id} leads term {term} without batch {}",
                 self.committed()
             );
         }
     }
 
-    /// Node `id` considers these batches committed. `membership` was valid before.
+    /// Checks batches that node `id` has committed. `membership` was in effect before them.
     pub fn commit(
         &mut self,
         nodes: &[Node],
@@ -54,17 +55,18 @@ impl Rules {
         membership: Membership,
     ) {
         let disk = disk_of(nodes, id);
-        // A new membership is valid when it is committed. Later batches may be committed by it or by the previous one.
+        // A new membership takes effect when it is committed. Later batches may be committed by it
+        // or by the previous one.
         let mut memberships = vec![membership];
         let mut policy = membership.policy;
         for index in batches {
             assert!(
                 index <= disk.last(),
-                "RULE a node has what it commits: {id} lacks {index}"
+                "INVARIANT commit-within-log: node {id} does not have batch {index}"
             );
             let batch = &disk.log[index as usize - 1];
             let next = batch.membership.map_or(policy, |next| next.policy);
-            // The batch that changes the policy has the better promise of both.
+            // The batch that changes the policy is committed under the stricter of both.
             let promised = match next {
                 AcknowledgePolicy::Durable => next,
                 AcknowledgePolicy::Replicated => policy,
@@ -73,7 +75,7 @@ impl Rules {
             match self.chains.get(index as usize - 1) {
                 Some(known) => assert_eq!(
                     *known, batch.chain,
-                    "RULE committed batches never change: {index} on node {id}"
+                    "INVARIANT state-machine-safety: {index} on node {id}"
                 ),
                 None => {
                     assert_eq!(self.committed() + 1, index);
@@ -81,8 +83,8 @@ impl Rules {
                     assert!(
                         memberships
                             .iter()
-                            .any(|members| is_at_majority(nodes, members, batch, promised)),
-                        "RULE confirmed batches are at a majority: {index} is not, of {memberships:?} by {promised:?}"
+                            .any(|members| is_on_quorum(nodes, members, batch, promised)),
+                        "INVARIANT quorum-durability: batch {index} is on no quorum of {memberships:?} under {promised:?}"
                     );
                 }
             }
@@ -91,8 +93,8 @@ impl Rules {
     }
 }
 
-/// Whether a confirmed batch is where the policy demands, so that it survives.
-fn is_at_majority(
+/// Whether a quorum has a committed batch, in memory or on disk as the policy requires.
+fn is_on_quorum(
     nodes: &[Node],
     members: &Membership,
     batch: &Batch,
@@ -101,10 +103,10 @@ fn is_at_majority(
     let holds = |voter: &NodeId| {
         let disk = disk_of(nodes, *voter);
         match policy {
-            // Its acknowledgement was under way when the disk lost the batch.
+            // Its acknowledgement was in flight when the disk lost the batch.
             _ if disk.is_damaged => true,
             AcknowledgePolicy::Durable => disk.has(batch.index, batch.chain, true),
-            // A node that lost its log buffer had the batch, and knows that it may have forgotten it.
+            // A node that lost its log buffer had the batch, and is restricted.
             AcknowledgePolicy::Replicated => {
                 disk.has(batch.index, batch.chain, false) || disk.has_data_loss
             }

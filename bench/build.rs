@@ -20,8 +20,8 @@ fn target_cpu() -> String {
 /// variable is only ever `debug` or `release`.
 fn profile() -> String {
     let out = std::env::var("OUT_DIR").unwrap_or_default();
-    let folder = std::path::Path::new(&out).ancestors().nth(3);
-    let name = folder.and_then(|folder| folder.file_name());
+    let directory = std::path::Path::new(&out).ancestors().nth(3);
+    let name = directory.and_then(|directory| directory.file_name());
     name.map_or("unknown".into(), |name| name.to_string_lossy().into_owned())
 }
 

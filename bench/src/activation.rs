@@ -220,9 +220,9 @@ mod tests {
     /// remains.
     #[test]
     fn small_run_activates_features_and_cleans_up() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let arguments = ActivationArgs {
-            dir: DirArgs::below(folder.path()),
+            dir: DirArgs::below(directory.path()),
             activations: 10,
             rate: 1_000,
             live_orders: 1_000,
@@ -234,7 +234,7 @@ mod tests {
         let counts = [report.with.count, report.without.count];
         assert_eq!(counts, [100, 100], "{report}");
         assert!(report.ratio > 0.0 && report.parts.len() == 5, "{report}");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 
     #[test]

@@ -120,14 +120,14 @@ fn measure(arguments: &CatchUpArgs, path: &Path) -> Result<CatchUpReport> {
     };
     let mut run = Run {
         binary: &binary,
-        group: Cluster::create(&binary, path, 1, &plan, "")?,
+        cluster: Cluster::create(&binary, path, 1, &plan, "")?,
         arguments,
     };
     run.pin(LEADER)?;
-    run.group.start(LEADER)?;
-    standby::await_serving(&run.group, LEADER)?;
-    standby::add(&mut run.group, LEADER, STANDBY + 1, true)?;
-    run.group.stop(STANDBY)?;
+    run.cluster.start(LEADER)?;
+    standby::await_serving(&run.cluster, LEADER)?;
+    standby::add(&mut run.cluster, LEADER, STANDBY + 1, true)?;
+    run.cluster.stop(STANDBY)?;
     run.pin(STANDBY)?;
     if let Some(core) = arguments.cores.get(STANDBY) {
         // The standby's worker threads must not take CPU time from the leader. A process inherits
@@ -138,14 +138,14 @@ fn measure(arguments: &CatchUpArgs, path: &Path) -> Result<CatchUpReport> {
     for _ in progress::track("rounds", 0..arguments.rounds) {
         rounds.push(run.round()?);
     }
-    run.group.stop(STANDBY)?;
-    run.group.stop(LEADER)?;
+    run.cluster.stop(STANDBY)?;
+    run.cluster.stop(LEADER)?;
     Ok(CatchUpReport::new(arguments, rounds))
 }
 
 struct Run<'a> {
     binary: &'a Path,
-    group: Cluster,
+    cluster: Cluster,
     arguments: &'a CatchUpArgs,
 }
 
@@ -160,30 +160,30 @@ impl Run<'_> {
     /// Pins a node to its core; call it before the node starts. A core can run only one agent
     /// thread.
     fn pin(&mut self, at: usize) -> Result<()> {
-        let folder = &mut self.group.nodes[at].folder;
+        let directory = &mut self.cluster.nodes[at].directory;
         if let Some(core) = self.arguments.cores.get(at) {
             let one_thread = format!("{}\ncore = {core}", lockstep_testkit::venue::ONE_THREAD);
-            folder.plan.more = folder.plan.more.replace(LAYOUT, &one_thread);
-            folder.write_config()?;
+            directory.plan.more = directory.plan.more.replace(LAYOUT, &one_thread);
+            directory.write_config()?;
         }
         Ok(())
     }
 
     fn applied(&self, at: usize) -> u64 {
-        self.group.nodes[at].counter(CounterId::AppliedSequence)
+        self.cluster.nodes[at].counter(CounterId::AppliedSequence)
     }
 
     fn round(&mut self) -> Result<Round> {
-        self.group.stop(STANDBY)?;
+        self.cluster.stop(STANDBY)?;
         let had = self.applied(STANDBY);
         self.fill(had + self.arguments.records)?;
         let echo_p99_ns = self.echo()?;
         let before = self.light()?;
         let goal = self.applied(LEADER);
-        let node = &mut self.group.nodes[STANDBY];
+        let node = &mut self.cluster.nodes[STANDBY];
         // Does not wait for the listener: the standby may already have a small log before it
         // listens.
-        node.process = Some(VenueProcess::spawn(self.binary, &node.folder, &[])?);
+        node.process = Some(VenueProcess::spawn(self.binary, &node.directory, &[])?);
         let run = &*self;
         // Excludes the standby's start-up and the replay of its own log.
         let (first, begun) = run.await_applied(had + 1)?;
@@ -247,7 +247,7 @@ impl Run<'_> {
 
     /// Runs the light load and measures the leader's CPU time.
     fn light(&self) -> Result<Light> {
-        let process = self.group.nodes[LEADER].process.as_ref();
+        let process = self.cluster.nodes[LEADER].process.as_ref();
         let process = process.map_or(0, |process| process.id());
         let (before_ns, begun) = (agents_ns(process), Instant::now());
         let p99_ns = load(&self.light_options()?)?;
@@ -286,8 +286,8 @@ impl Run<'_> {
     }
 
     fn options(&self, pace: Pace, duration: Duration) -> Result<LoadOptions> {
-        let node = &self.group.nodes[LEADER];
-        let logins = (1..=SESSIONS).map(|session| node.folder.login(session, 0));
+        let node = &self.cluster.nodes[LEADER];
+        let logins = (1..=SESSIONS).map(|session| node.directory.login(session, 0));
         let logins: Vec<Login> = logins.collect::<Result<_, _>>()?;
         Ok(LoadOptions {
             address: node.clients,
@@ -310,7 +310,7 @@ impl Run<'_> {
             resting_max: 1_000,
             core: self.leader_core(),
             idle: Idle::Park,
-            policy: node.folder.plan.policy.to_owned(),
+            policy: node.directory.plan.policy.to_owned(),
             server_layout: String::new(),
             counters: None,
             venue_pid: None,

@@ -498,8 +498,8 @@ mod tests {
 
     #[test]
     fn reads_concatenated_reports_and_rejects_other_files() {
-        let folder = tempfile::tempdir().expect("temporary folder");
-        let path = folder.path().join("a.json");
+        let directory = tempfile::tempdir().expect("temporary directory");
+        let path = directory.path().join("a.json");
         let one = report(1, 2, "local");
         std::fs::write(&path, format!("{one}\n{one:#}\n")).expect("written");
         assert_eq!(read(&path).expect("two reports").len(), 2);
@@ -511,7 +511,9 @@ mod tests {
                 "{error}"
             );
         }
-        let error = read(&folder.path().join("absent")).unwrap_err().to_string();
+        let error = read(&directory.path().join("absent"))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("absent: No such file"), "{error}");
     }
 }

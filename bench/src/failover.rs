@@ -128,11 +128,11 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
         Event::Promote => 1,
         _ => NODES,
     };
-    let mut group = Cluster::create(&binary, path, nodes, &plan, "")?;
-    (0..nodes).try_for_each(|at| group.start(at))?;
-    let clients = ReconnectingClients::new(&group.nodes[0].folder, group.addresses())?;
+    let mut cluster = Cluster::create(&binary, path, nodes, &plan, "")?;
+    (0..nodes).try_for_each(|at| cluster.start(at))?;
+    let clients = ReconnectingClients::new(&cluster.nodes[0].directory, cluster.addresses())?;
     let mut run = Run {
-        group,
+        cluster,
         clients,
         event: arguments.event,
         first_disconnect: Latency::new(),
@@ -153,15 +153,15 @@ fn measure(arguments: &FailoverArgs, path: &Path) -> Result<FailoverReport> {
     }
     // A clean shutdown removes the log buffers. The leader stops last, so that no other node starts
     // a term.
-    let nodes = run.group.nodes.len();
+    let nodes = run.cluster.nodes.len();
     for after in 1..=nodes {
-        run.group.stop((leader + after) % nodes)?;
+        run.cluster.stop((leader + after) % nodes)?;
     }
     Ok(run.report(arguments, plan.policy))
 }
 
 struct Run {
-    group: Cluster,
+    cluster: Cluster,
     clients: ReconnectingClients,
     event: Event,
     first_disconnect: Latency,
@@ -181,7 +181,7 @@ impl Run {
             _ => None,
         };
         let begun_ns = self.clients.begin();
-        match (self.event, &mut self.group.nodes[leader].process) {
+        match (self.event, &mut self.cluster.nodes[leader].process) {
             (Event::Kill, Some(process)) => process.kill_now()?,
             (Event::Freeze, Some(process)) => process.freeze()?,
             _ => {}
@@ -205,10 +205,10 @@ impl Run {
             .iter()
             .for_each(|ns| self.session_recovery.record(*ns));
         self.passwords_hashed += self.hashed(next).saturating_sub(hashed_before[next]);
-        match (self.event, &mut self.group.nodes[leader].process) {
+        match (self.event, &mut self.cluster.nodes[leader].process) {
             (Event::Kill, _) => {
-                self.group.kill(leader)?;
-                self.group.start(leader)?;
+                self.cluster.kill(leader)?;
+                self.cluster.start(leader)?;
             }
             (Event::Freeze, Some(process)) => process.thaw()?,
             _ => {}
@@ -218,19 +218,20 @@ impl Run {
     }
 
     fn hashed(&self, at: usize) -> u64 {
-        self.group.nodes[at].counter(CounterId::PasswordsHashed)
+        self.cluster.nodes[at].counter(CounterId::PasswordsHashed)
     }
 
     fn operator(&self, at: usize) -> Result<AdminClient> {
-        let folder = &self.group.nodes[at].folder;
-        Ok(AdminClient::connect(&folder.admin_socket())?)
+        let directory = &self.cluster.nodes[at].directory;
+        Ok(AdminClient::connect(&directory.admin_socket())?)
     }
 
     /// Trades until the node has caught up with the leader's current applied index.
     fn await_return(&mut self, node: usize, leader: usize) -> Result<()> {
-        let applied = |group: &Cluster, at: usize| group.nodes[at].counter(CounterId::AppliedIndex);
-        let (goal, until) = (applied(&self.group, leader), Instant::now() + TIMEOUT);
-        while applied(&self.group, node) < goal {
+        let applied =
+            |cluster: &Cluster, at: usize| cluster.nodes[at].counter(CounterId::AppliedIndex);
+        let (goal, until) = (applied(&self.cluster, leader), Instant::now() + TIMEOUT);
+        while applied(&self.cluster, node) < goal {
             if Instant::now() >= until {
                 bail!("node {} did not catch up within {TIMEOUT:?}", node + 1);
             }

@@ -20,9 +20,9 @@ use lockstep_pipeline::status::Status;
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::helper::start_helper;
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::ring::{Consumer, Producer};
+use lockstep_runtime::worker::start_worker;
 use lockstep_storage::recovery::{Finish, Recovered, recover};
 use lockstep_storage::snapshot::SnapshotAgent;
 use std::path::Path;
@@ -135,7 +135,7 @@ impl Harness {
             ..
         } = path.log;
         let done = Arc::new(AtomicBool::new(false));
-        let thread = start_helper(SegmentWorker::new(preparer, None), &platform, &done)?;
+        let thread = start_worker(SegmentWorker::new(preparer, None), &platform, &done)?;
         let preparer = Preparer {
             thread: Some(thread),
             done,

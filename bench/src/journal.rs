@@ -16,8 +16,8 @@ use crate::runner::table::{Table, cells, decimal};
 use crate::runner::{Report, file_error, progress};
 use anyhow::{Result, anyhow};
 use clap::Args;
-use lockstep_journal::folder::{
-    AcknowledgementPolicy, FormatOptions, HARD_STATE_NAME, JournalFolder, OpenOptions, format,
+use lockstep_journal::directory::{
+    AcknowledgementPolicy, FormatOptions, HARD_STATE_NAME, JournalDirectory, OpenOptions, format,
 };
 use lockstep_journal::log_buffer::Owner;
 use lockstep_journal::segment::{SegmentSupply, prepare_now};
@@ -293,7 +293,7 @@ struct TestJournal {
     writer: JournalWriter<DirectStorage>,
     body: Vec<u8>,
     log_buffer: PathBuf,
-    _folder: JournalFolder<DirectStorage>,
+    _opened: JournalDirectory<DirectStorage>,
     directory: PathBuf,
 }
 
@@ -310,8 +310,8 @@ impl TestJournal {
             policy,
             allow_volatile: true,
         };
-        let folder = JournalFolder::open(storage.clone(), open)?;
-        let meta = *folder.meta();
+        let opened = JournalDirectory::open(storage.clone(), open)?;
+        let meta = *opened.meta();
         prepare_now(&storage, &meta, 0)?;
         let log_buffer_id = LogBufferId::random().map_err(id_error)?;
         let log_buffer = LogBuffer::default_path(log_buffer_id);
@@ -319,7 +319,7 @@ impl TestJournal {
             path: log_buffer.clone(),
             log_buffer_id,
             owner: Owner {
-                folder: directory.clone(),
+                directory: directory.clone(),
                 hard_state: storage.file_id(HARD_STATE_NAME)?,
             },
             ring_length: RING_LENGTH,
@@ -330,9 +330,9 @@ impl TestJournal {
             boot_id: BootId::current().map_err(id_error)?,
         };
         let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[])?;
-        let appender = buffer.appender(meta.lineage)?;
+        let appender = buffer.appender(meta.timeline_id)?;
         let supply = SegmentSupply::new(1);
-        let writer = JournalWriter::new(&folder, Arc::clone(&buffer), policy, supply);
+        let writer = JournalWriter::new(&opened, Arc::clone(&buffer), policy, supply);
         let depth = depth as usize;
         Ok(Self {
             buffer,
@@ -340,7 +340,7 @@ impl TestJournal {
             writer: writer.with_options(WriterOptions { depth }),
             body: vec![0x5a; 1 << 20],
             log_buffer,
-            _folder: folder,
+            _opened: opened,
             directory,
         })
     }
@@ -490,13 +490,13 @@ mod tests {
     #[test]
     fn small_run_measures_every_size_and_cleans_up() {
         let test = std::env::current_exe().unwrap();
-        let folder = tempfile::tempdir_in(test.parent().unwrap()).unwrap();
+        let directory = tempfile::tempdir_in(test.parent().unwrap()).unwrap();
         let arguments = JournalArgs {
             size: 1 << 20,
             singles: 10,
             rounds: 1,
             depths: vec![1, 4],
-            dir: DirArgs::below(folder.path()),
+            dir: DirArgs::below(directory.path()),
             core: None,
             worker_core: None,
         };
@@ -507,6 +507,6 @@ mod tests {
         assert!(report.single.iter().all(|row| row.journal_p50_ns > 0));
         assert!(!report.driver.is_empty());
         assert!(report.to_string().contains("1048576"));
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 }

@@ -341,9 +341,9 @@ mod tests {
     /// Smoke test: both layouts produce the same messages, and no file remains.
     #[test]
     fn small_run_compares_layouts_and_cleans_up() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let arguments = LayoutArgs {
-            dir: DirArgs::below(folder.path()),
+            dir: DirArgs::below(directory.path()),
             commands: 1_000,
             rounds: 2,
             seed: 3,
@@ -353,14 +353,14 @@ mod tests {
         assert!(report.fused.count > 1_500, "most commands have a response");
         assert_eq!(report.fused.count, report.split.count);
         assert!(report.hand_off_ns > 0.0 && report.hand_offs_by_round.len() == 2);
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 
     #[test]
     fn rejects_missing_parent_directory() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let arguments = LayoutArgs {
-            dir: DirArgs::below(&folder.path().join("none")),
+            dir: DirArgs::below(&directory.path().join("none")),
             commands: 1_000,
             rounds: 1,
             seed: 3,

@@ -253,9 +253,9 @@ mod tests {
     /// Smoke test: both venues migrate their orders, and no file remains.
     #[test]
     fn small_run_migrates_idle_and_loaded_venue() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let arguments = MigrationArgs {
-            dir: DirArgs::below(folder.path()),
+            dir: DirArgs::below(directory.path()),
             live_orders: 5_000,
             rate: 1_000,
             rounds: 1,
@@ -275,6 +275,6 @@ mod tests {
         // With one round, the median is that round.
         assert_eq!(report.longest_idle_ns, report.idle[0].longest_batch_ns);
         assert!(report.before.count > 0 && report.during.count > 0);
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 }

@@ -20,7 +20,7 @@ use builder::{BuildOptions, JournalBuilder};
 use clap::Args;
 use flow::{Flow, FlowOptions};
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::folder::read_meta;
+use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::event::{Event, EventSink, NullSink};
@@ -175,10 +175,10 @@ pub fn run(arguments: &ReplayArgs) -> Result<ReplayReport> {
     arguments.dir.with(|dir| run_in(arguments, dir))
 }
 
-fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport> {
+fn run_in(arguments: &ReplayArgs, directory: &Path) -> Result<ReplayReport> {
     let mut counts = EventCounts::default();
-    let expected = make(arguments, folder, &mut counts)?;
-    let storage = DirectStorage::open(&folder.join("journal"))?;
+    let expected = make(arguments, directory, &mut counts)?;
+    let storage = DirectStorage::open(&directory.join("journal"))?;
     let meta = read_meta(&storage)?;
     let passes = Passes { storage, meta };
     let (mut touch, mut verify, mut apply, mut replay) = (vec![], vec![], vec![], vec![]);
@@ -211,11 +211,15 @@ fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport> {
     })
 }
 
-/// Creates the journal in `folder/journal`. Returns the resulting state.
-fn make(arguments: &ReplayArgs, folder: &Path, counts: &mut EventCounts) -> Result<StateMachine> {
+/// Creates the journal in `directory/journal`. Returns the resulting state.
+fn make(
+    arguments: &ReplayArgs,
+    directory: &Path,
+    counts: &mut EventCounts,
+) -> Result<StateMachine> {
     let mut builder = JournalBuilder::create(&BuildOptions {
-        folder: folder.join("journal"),
-        log_buffer: folder.join("log-buffer"),
+        directory: directory.join("journal"),
+        log_buffer: directory.join("log-buffer"),
         segment_data_length: SEGMENT_DATA_LENGTH,
         ring_length: RING_LENGTH,
     })?;
@@ -247,7 +251,7 @@ struct PassResult {
 
 struct Passes {
     storage: DirectStorage,
-    meta: lockstep_journal::folder::JournalMeta,
+    meta: lockstep_journal::directory::JournalMeta,
 }
 
 impl Passes {
@@ -358,13 +362,13 @@ mod tests {
     /// flow has all kinds of events.
     #[test]
     fn small_journal_is_generated_and_replayed() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let arguments = ReplayArgs {
             records: 20_000,
             rounds: 1,
             live_orders: 500,
             seed: 7,
-            dir: DirArgs::below(folder.path()),
+            dir: DirArgs::below(directory.path()),
             core: None,
         };
         let report = run(&arguments).unwrap();

@@ -194,9 +194,9 @@ mod tests {
     /// when the responses exceeded the ring's capacity.
     #[test]
     fn small_run_takes_snapshots_and_cleans_up() {
-        let mut folder = tempfile::tempdir().unwrap();
+        let mut directory = tempfile::tempdir().unwrap();
         let mut arguments = SnapshotsArgs {
-            dir: DirArgs::below(folder.path()),
+            dir: DirArgs::below(directory.path()),
             commands: 20_000,
             rounds: 1,
             live_orders: 12_000,
@@ -212,8 +212,8 @@ mod tests {
                         && arguments.commands < 5_000_000 =>
                 {
                     arguments.commands *= 4;
-                    folder = tempfile::tempdir().unwrap();
-                    arguments.dir = DirArgs::below(folder.path());
+                    directory = tempfile::tempdir().unwrap();
+                    arguments.dir = DirArgs::below(directory.path());
                 }
                 other => break other.unwrap(),
             }
@@ -231,6 +231,6 @@ mod tests {
             );
         }
         assert_eq!(report.rows.len(), 4);
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 }

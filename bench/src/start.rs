@@ -80,11 +80,11 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
     // The previous release writes the log, because it may be unable to read this release's.
     call(&previous, &[&make[..], &size].concat())?;
     copy(&log.join("journal"), &same.join("data/journal"))?;
-    let folders = [venue(&of_previous)?, venue(&same)?];
-    for (folder, binary) in folders.iter().zip([&previous, &binary]) {
+    let directories = [venue(&of_previous)?, venue(&same)?];
+    for (directory, binary) in directories.iter().zip([&previous, &binary]) {
         // A snapshot can be used only with the clients' streams, and the first start writes them.
-        serve_once(binary, folder)?;
-        let data = folder.data().display().to_string();
+        serve_once(binary, directory)?;
+        let data = directory.data().display().to_string();
         call(binary, &["snapshot", "take", "--in-process", &data])?;
     }
     let mut starts = [Vec::new(), Vec::new()];
@@ -92,7 +92,7 @@ fn measure(arguments: &StartArgs, path: &Path) -> Result<StartReport> {
     for round in progress::track("rounds", 0..usize::from(arguments.rounds)) {
         for offset in 0..2 {
             let at = (round + offset) % 2;
-            let (ms, orders) = start(&binary, &folders[at])?;
+            let (ms, orders) = start(&binary, &directories[at])?;
             starts[at].push(ms);
             live_orders[at] = orders;
         }
@@ -136,7 +136,7 @@ fn call(binary: &Path, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Copies the files of a folder.
+/// Copies the files of a directory.
 fn copy(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to).map_err(file_error(to))?;
     for entry in std::fs::read_dir(from).map_err(file_error(from))? {
@@ -151,38 +151,38 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 /// A configuration that defines nothing: the log has all definitions. The day of the log stays open.
 fn venue(path: &Path) -> Result<VenueDir> {
-    let folder = VenueDir::create(path, VenueOptions::default())?;
+    let directory = VenueDir::create(path, VenueOptions::default())?;
     let text = format!(
         "[data]\ndirectory = \"data\"\n\n[network]\nlisten = \"127.0.0.1:0\"\n\n\
          [acknowledge]\npolicy = \"local\"\nallow_volatile = true\n\n\
          [day]\nopening = \"operator\"\nafter_outage = \"trade\"\n\n{}\n",
         lockstep_testkit::venue::ONE_THREAD
     );
-    let config = folder.config();
+    let config = directory.config();
     std::fs::write(&config, text).map_err(file_error(&config))?;
-    Ok(folder)
+    Ok(directory)
 }
 
 /// Starts and stops a venue. Returns the start-up time in ms, the number of live orders, and the
 /// process's output.
-fn serve_once(binary: &Path, folder: &VenueDir) -> Result<(u64, u64, Vec<String>)> {
+fn serve_once(binary: &Path, directory: &VenueDir) -> Result<(u64, u64, Vec<String>)> {
     let begun = Instant::now();
     // The log's orders are from a past day.
-    let mut process = VenueProcess::spawn(binary, folder, &["--accept-clock"])?;
+    let mut process = VenueProcess::spawn(binary, directory, &["--accept-clock"])?;
     process.wait_listening()?;
     let ms = begun.elapsed().as_millis() as u64;
-    let orders = read_counter(&folder.counters(), CounterId::OpenOrders).unwrap_or(0);
+    let orders = read_counter(&directory.counters(), CounterId::OpenOrders).unwrap_or(0);
     Ok((ms, orders, process.stop()?.lines))
 }
 
 /// Starts from the snapshot. Returns the start-up time in ms and the number of live orders.
-fn start(binary: &Path, folder: &VenueDir) -> Result<(u64, u64)> {
-    let (ms, orders, output) = serve_once(binary, folder)?;
+fn start(binary: &Path, directory: &VenueDir) -> Result<(u64, u64)> {
+    let (ms, orders, output) = serve_once(binary, directory)?;
     let mut lines = output.iter();
     if !lines.any(|line| line.contains("from the snapshot after batch")) {
         bail!(
             "the start in {} did not use its snapshot; its output:\n{}",
-            folder.path.display(),
+            directory.path.display(),
             output.join("\n")
         );
     }

@@ -209,9 +209,9 @@ fn histograms_are_written_to_files() {
     options.resting_max = 10_000;
     options.duration = Duration::from_millis(50);
     let outcome = run(&options).expect("run");
-    let folder = tempfile::tempdir().expect("temporary folder");
+    let directory = tempfile::tempdir().expect("temporary directory");
     let paths = outcome
-        .write_hgrm_files(&folder.path().join("run"))
+        .write_hgrm_files(&directory.path().join("run"))
         .expect("written");
     let names: Vec<_> = paths
         .iter()

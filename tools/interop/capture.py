@@ -19,14 +19,14 @@ START_SECONDS_MAX = 20
 class Capture:
     """One capture of one port, from a `serve` start to its end."""
 
-    def __init__(self, folder, port, name):
-        self.file = Path(folder) / f"{name}.pcap"
+    def __init__(self, directory, port, name):
+        self.file = Path(directory) / f"{name}.pcap"
         self.port = port
         # -B: size of the kernel buffer in MiB, so that no packet is dropped on a busy machine.
         command = ["tshark", "-q", "-B", "16", "-i", "lo", "-f", f"tcp port {port}",
                    "-w", str(self.file)]
         print("running:", " ".join(command), flush=True)
-        self.log = open(Path(folder) / f"{name}.tshark.log", "w+")
+        self.log = open(Path(directory) / f"{name}.tshark.log", "w+")
         self.process = subprocess.Popen(command, stderr=self.log, stdout=subprocess.DEVNULL)
         began = time.monotonic()
         while not (self.file.exists() and self.file.stat().st_size > 0):

@@ -1,6 +1,6 @@
 """Tests `lockstep serve` with an independent client, and checks its traffic with an independent decoder.
 
-Usage: interop.py BINARY FOLDER. FOLDER is created again, and keeps the configuration, journal, log and
+Usage: interop.py BINARY DIRECTORY. DIRECTORY is created again, and keeps the configuration, journal, log and
 captures, which help to explain a failure. Prints one line for each scenario, then what was captured, then
 `N passed, N failed`.
 Exit code 0 only if nothing failed.
@@ -30,8 +30,8 @@ RUN_SECONDS_MAX = 900
 class CapturedVenue(Venue):
     """A venue whose traffic is captured from each start to its end."""
 
-    def __init__(self, binary, folder):
-        super().__init__(binary, folder)
+    def __init__(self, binary, directory):
+        super().__init__(binary, directory)
         self.captures = []
         self.starts = 0
 
@@ -40,7 +40,7 @@ class CapturedVenue(Venue):
         super().start(driver, policy, close_at)
         self.starts += 1
         print(f"serve {self.starts}: listening on {self.address} driver {self.driver}", flush=True)
-        self.captures.append(Capture(self.folder, self.address[1], f"start-{self.starts}"))
+        self.captures.append(Capture(self.directory, self.address[1], f"start-{self.starts}"))
         self.start_seconds = time.monotonic() - began
 
     def terminate(self):
@@ -102,11 +102,11 @@ def main():
     signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"FAIL: timed out after {RUN_SECONDS_MAX} s"))
     # It repeats, because the clean-up may hang too.
     signal.setitimer(signal.ITIMER_REAL, RUN_SECONDS_MAX, 60)
-    binary, folder = sys.argv[1], Path(sys.argv[2])
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
+    binary, directory = sys.argv[1], Path(sys.argv[2])
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
     ledger = Ledger()
-    venue = CapturedVenue(binary, folder)
+    venue = CapturedVenue(binary, directory)
     try:
         venue.start()
         desk = scenarios.Desk(venue, ledger)
@@ -122,7 +122,7 @@ def main():
         print("PASS tshark: nothing malformed, no expert error, sequence numbers unbroken")
     if failed:
         print("last lines of serve's log:")
-        print((venue.folder / "serve.log").read_text()[-1500:])
+        print((venue.directory / "serve.log").read_text()[-1500:])
     count_failed = len(failed) + bool(wrong)
     print(f"{len(scenarios.ALL) + 1 - count_failed} passed, {count_failed} failed")
     return 1 if count_failed else 0

@@ -1,4 +1,4 @@
-"""The venue under test: a child process `lockstep serve` with its own configuration and folder."""
+"""The venue under test: a child process `lockstep serve` with its own configuration and directory."""
 
 import os
 import re
@@ -26,9 +26,9 @@ PEER_TIMEOUT_MS = 5000
 class Venue:
     """Starts, stops and kills `serve`. The journal remains for the next start."""
 
-    def __init__(self, binary, folder):
+    def __init__(self, binary, directory):
         self.binary = str(binary)
-        self.folder = Path(folder)
+        self.directory = Path(directory)
         self.log_buffer = Path(f"/dev/shm/lockstep-interop-{os.getpid()}.log")
         self.process = None
         self.address = None
@@ -60,7 +60,7 @@ class Venue:
             "[journal]", f"segment_bytes = {4 << 20}", f"log_buffer_bytes = {4 << 20}",
             "[day]", *day,
             "[[thread]]", 'idle = "yield"',
-            'agents = ["gateway", "sequencer", "consensus", "engine"]',
+            'agents = ["order_entry", "sequencer", "consensus", "engine"]',
             "[[thread]]", 'idle = "park"', 'agents = ["journal", "stream"]',
         ]
         for number, code in FIRMS.items():
@@ -75,9 +75,9 @@ class Venue:
 
     def start(self, driver="auto", policy="durable", close_at=None):
         """Starts the venue and waits until it listens. `close_at` is in seconds after the venue's midnight."""
-        path = self.folder / "venue.toml"
+        path = self.directory / "venue.toml"
         path.write_text(self._configuration(driver, policy, close_at))
-        errors = open(self.folder / "serve.log", "a")
+        errors = open(self.directory / "serve.log", "a")
         self.output = []
         self.process = subprocess.Popen([self.binary, "serve", "--config", path, "--create-journal"],
                                         stdout=subprocess.PIPE, stderr=errors, text=True)
@@ -88,7 +88,7 @@ class Venue:
         while not listening.wait(0.05):
             if self.process.poll() is not None or time.monotonic() - began > START_SECONDS_MAX:
                 raise RuntimeError(f"serve did not start (exit {self.process.poll()}); its log:\n"
-                                   + (self.folder / "serve.log").read_text()[-2000:])
+                                   + (self.directory / "serve.log").read_text()[-2000:])
 
     def _read(self, listening):
         for line in self.process.stdout:

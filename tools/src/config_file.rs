@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(at(""), None);
     }
 
-    /// Story: each command parsed the 20,000 instruments of the file first, only to find the socket.
+    /// Regression: each command parsed the 20,000 instruments of the file first, only to find the socket.
     #[test]
     fn definitions_are_not_parsed() {
         let instrument = "[[instrument]]\nid = 1\n[instrument.schedule]\ntrading = \"09:30\"\n";

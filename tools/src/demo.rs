@@ -39,7 +39,7 @@ const SESSIONS: u32 = 6;
 /// The flow is the same in every run. Only the moment of the kill differs.
 const SEED: u64 = 20_260_102;
 /// Timeout for logins, catch-up and re-reading the day's streams.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Verification with fewer messages would be meaningless.
 const MESSAGES_MIN: u64 = 1_000;
 const TRADES_MIN: u64 = 50;
@@ -90,7 +90,7 @@ pub enum DemoError {
     #[error("VERIFICATION FAILED: {0}")]
     Clients(FlowError),
     #[error("{what} {}: {error}", path.display())]
-    Folder {
+    Directory {
         what: &'static str,
         path: PathBuf,
         error: std::io::Error,
@@ -183,7 +183,7 @@ struct Demo<'a> {
     stay: bool,
     load: Duration,
     allow_volatile: bool,
-    folder: VenueDir,
+    directory: VenueDir,
     // It must be dropped after the process that uses it, which `Demo::run` owns.
     _log_buffer: TempLogBuffer,
 }
@@ -191,7 +191,7 @@ struct Demo<'a> {
 impl<'a> Demo<'a> {
     fn new(binary: &'a Path, path: &'a Path, arguments: &DemoArguments) -> Result<Self, DemoError> {
         let what = "cannot determine the file system of";
-        let volatility = Volatility::of(path).map_err(|error| DemoError::Folder {
+        let volatility = Volatility::of(path).map_err(|error| DemoError::Directory {
             what,
             path: path.to_owned(),
             error,
@@ -222,14 +222,14 @@ impl<'a> Demo<'a> {
             stay: arguments.stay,
             load: arguments.duration,
             allow_volatile,
-            folder: VenueDir::create(path, plan)?,
+            directory: VenueDir::create(path, plan)?,
             _log_buffer: log_buffer,
         })
     }
 
     fn run(mut self) -> Result<(), DemoError> {
-        venue::format(self.binary, &self.folder)?;
-        let mut flow = Flow::new(&self.folder, SEED).map_err(DemoError::of_clients)?;
+        venue::format(self.binary, &self.directory)?;
+        let mut flow = Flow::new(&self.directory, SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
         for policy in ["durable", "local"] {
             self.crash(&mut flow, policy)?;
@@ -251,7 +251,7 @@ impl<'a> Demo<'a> {
         print_line(&format!(
             "trading until Ctrl-C; to see the order book, run this in another terminal:\n  {} admin --config {} show book AAPL",
             self.binary.display(),
-            self.folder.config().display()
+            self.directory.config().display()
         ));
         while !signals::stop_requested() {
             flow.trade(Duration::from_secs(60), STAY_RATE_PER_S, &mut |_| {
@@ -292,7 +292,7 @@ impl<'a> Demo<'a> {
         if let Some(ended) = killed.or_else(|| venue.map(VenueProcess::kill)) {
             ended?;
         }
-        flow.wait_down(PATIENCE).map_err(DemoError::of_clients)?;
+        flow.wait_down(TIMEOUT).map_err(DemoError::of_clients)?;
         let totals = flow.totals();
         print_line(&format!(
             "  SIGKILL under load: clients have received {} acknowledgements, {} requests are in flight",
@@ -319,7 +319,7 @@ impl<'a> Demo<'a> {
         trade_enough(flow)?;
         let recorded = flow.totals().acknowledgements;
         let same = flow
-            .reread_streams(venue.address, PATIENCE)
+            .reread_streams(venue.address, TIMEOUT)
             .map_err(DemoError::of_clients)?;
         print_line("verification");
         at_least("acknowledgements", recorded, MESSAGES_MIN)?;
@@ -335,7 +335,7 @@ impl<'a> Demo<'a> {
         print_line(&format!(
             "  each of {trades} trades was reported to one buyer and one seller with identical terms"
         ));
-        flow.log_out(PATIENCE).map_err(DemoError::of_clients)?;
+        flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
         Ok(venue.stop()?)
     }
 
@@ -346,10 +346,10 @@ impl<'a> Demo<'a> {
             return Err(VenueError::Ended { status, log }.into());
         }
         let started = Instant::now();
-        let replayed = audit::replay(&self.folder.journal())?;
+        let replayed = audit::replay(&self.directory.journal())?;
         let elapsed = started.elapsed();
         audit::compare_hashes(ended.state(), &replayed)?;
-        let in_child = audit::replay_in_child(self.binary, &self.folder.data())?;
+        let in_child = audit::replay_in_child(self.binary, &self.directory.data())?;
         audit::compare_hashes(Some(in_child), &replayed)?;
         print_line(&format!(
             "  the venue's state hash matches an independent replay: {} at sequence {}\n  \
@@ -423,15 +423,15 @@ impl<'a> Demo<'a> {
              data/journal   the log; `lockstep journal inspect | verify | replay`\n  data/streams   outbound messages of each session\n  \
              data/counters  `lockstep counters FILE`\n  serve.log      event log",
             self.path.display(),
-            self.folder.password
+            self.directory.password
         ));
     }
 
     fn start(&mut self, policy: &'static str) -> Result<VenueProcess, DemoError> {
-        self.folder.plan.policy = policy;
-        self.folder.write_config()?;
+        self.directory.plan.policy = policy;
+        self.directory.write_config()?;
         let started = Instant::now();
-        let venue = VenueProcess::start(self.binary, &self.folder)?;
+        let venue = VenueProcess::start(self.binary, &self.directory)?;
         for line in venue
             .lines()
             .iter()
@@ -451,7 +451,7 @@ impl<'a> Demo<'a> {
 
     fn connect(&self, flow: &mut Flow, venue: &VenueProcess) -> Result<(), DemoError> {
         let before = flow.totals();
-        flow.connect(venue.address, PATIENCE)
+        flow.connect(venue.address, TIMEOUT)
             .map_err(DemoError::of_clients)?;
         let after = flow.totals();
         let missed = after.acknowledgements - before.acknowledgements;
@@ -470,10 +470,10 @@ fn trade_enough(flow: &mut Flow) -> Result<(), DemoError> {
         |totals: &Totals| totals.acknowledgements < MESSAGES_MIN || totals.trades < TRADES_MIN;
     if is_short(&flow.totals()) {
         let mut keep_trading = |totals: &Totals| is_short(totals) && !signals::stop_requested();
-        let traded = flow.trade(PATIENCE, cluster::RATE_PER_S, &mut keep_trading);
+        let traded = flow.trade(TIMEOUT, cluster::RATE_PER_S, &mut keep_trading);
         traded.map_err(DemoError::of_clients)?;
     }
-    flow.settle(PATIENCE).map_err(DemoError::of_clients)
+    flow.settle(TIMEOUT).map_err(DemoError::of_clients)
 }
 
 fn at_least(what: &'static str, compared: u64, least: u64) -> Result<(), DemoError> {

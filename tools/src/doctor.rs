@@ -5,10 +5,10 @@
 //! bypass self-test needs capabilities: the same as the venue.
 
 mod bypass;
+mod cluster;
 mod cpu;
 mod disk;
 mod finding;
-mod group;
 mod host;
 mod kernel;
 mod memory;
@@ -18,8 +18,8 @@ use crate::config_file::ConfigFile;
 use crate::output::print;
 use bypass::BypassPlan;
 use clap::Args;
+use cluster::ClusterPlan;
 use finding::{Finding, Status};
-use group::GroupPlan;
 use host::Host;
 use lockstep_api::config::{BypassChoice, Config, DiskConfig, Idle, JournalConfig};
 use lockstep_control::disk_space::Levels;
@@ -60,7 +60,7 @@ struct Plan {
     interfaces: Vec<String>,
     bypass: BypassPlan,
     /// `None` for a single node, or without a configuration.
-    group: Option<GroupPlan>,
+    cluster: Option<ClusterPlan>,
 }
 
 impl Plan {
@@ -90,7 +90,7 @@ impl Plan {
                     false => BypassPlan::default(),
                 },
                 interfaces,
-                group: None,
+                cluster: None,
             });
         };
         let wants_bypass = arguments.bypass || config.network.bypass != BypassChoice::Off;
@@ -99,7 +99,7 @@ impl Plan {
         cores.sort_unstable();
         cores.dedup();
         Ok(Self {
-            group: GroupPlan::of_venue(&config),
+            cluster: ClusterPlan::of_venue(&config),
             cores,
             spins: pinned().any(|t| t.idle == Idle::Spin),
             busy_poll_us: config.network.busy_poll_us,
@@ -142,7 +142,7 @@ fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
     network::check(host, plan, &mut findings);
     bypass::check(&plan.bypass, &mut findings);
     disk::check(host, plan, &mut findings);
-    group::check(plan.group.as_ref(), &mut findings);
+    cluster::check(plan.cluster.as_ref(), &mut findings);
     findings
 }
 
@@ -189,7 +189,7 @@ mod tests {
             open_files: Requirement::new(1, 0),
             interfaces: vec!["lockstep-none".into()],
             bypass: BypassPlan::default(),
-            group: None,
+            cluster: None,
         };
         for finding in check(&host, &plan) {
             let uses_syscall =

@@ -106,8 +106,8 @@ fn abort_on_panic() {
 
 pub fn format(arguments: &FormatArguments) -> Result<(), Fatal> {
     let config = arguments.config.load()?;
-    let folder = lockstep_node::format_journal(&config, arguments.like.as_deref())?;
-    print_line(&format!("created the journal {}", folder.display()));
+    let directory = lockstep_node::format_journal(&config, arguments.like.as_deref())?;
+    print_line(&format!("created the journal {}", directory.display()));
     Ok(())
 }
 

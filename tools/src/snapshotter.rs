@@ -2,7 +2,7 @@
 
 use crate::journal::JournalArguments;
 use clap::Args;
-use lockstep_journal::folder::META_NAME;
+use lockstep_journal::directory::META_NAME;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -29,12 +29,12 @@ pub fn run(arguments: &SnapshotterArguments) -> Result<(), Fatal> {
     signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
     let directory = arguments.journal.directory.path()?;
     let nested = directory.join("journal");
-    let folder = if nested.join(META_NAME).is_file() {
+    let dir = if nested.join(META_NAME).is_file() {
         &nested
     } else {
         &directory
     };
-    let storage = DirectStorage::open(folder).map_err(|e| storage_fatal(&e))?;
+    let storage = DirectStorage::open(dir).map_err(|e| storage_fatal(&e))?;
     let options = FollowOptions {
         every_records: arguments.every_records,
         every: Duration::from_nanos(arguments.every),

@@ -38,7 +38,7 @@ fn tool(directory: &Path, arguments: &[&str]) -> Value {
     serde_json::from_str(&output.out).unwrap_or_else(|error| panic!("{error}: {}", output.out))
 }
 
-/// Copies the golden files. No test may write to the folder in the repository, not even a lock file.
+/// Copies the golden files. No test may write to the directory in the repository, not even a lock file.
 fn copy_of_golden(version: u16) -> TempDir {
     let directory = TempDir::new().unwrap();
     let journal = directory.path().join("journal");
@@ -172,7 +172,7 @@ fn another_format_is_refused_by_name() {
             let printed = output.out + &output.err;
             let version = format!("version {version}");
             let is_clear = printed.contains(&version) && printed.contains(remedy);
-            // Story: the message continued with "restore it from a copy", which does not help.
+            // Regression: the message continued with "restore it from a copy", which does not help.
             let is_clear = is_clear && !printed.contains("from a copy");
             assert!(is_clear, "{name} {command}: {printed}");
         }

@@ -5,7 +5,7 @@
 //! `LOCKSTEP_TEST_DATA` in `docs/testing.md`.
 
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::folder::read_meta;
+use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::event::NullSink;
@@ -22,7 +22,7 @@ const LOCKSTEP: &str = env!("CARGO_BIN_EXE_lockstep");
 struct Venue {
     child: Running,
     address: String,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 fn hashed(password: &str) -> String {
@@ -41,7 +41,7 @@ fn configuration(instruments: &str) -> String {
          [journal]\nsegment_bytes = 16777216\nlog_buffer_bytes = 16777216\n\
          [capacity]\nopen_orders_max = 65536\n\
          [[thread]]\nidle = \"yield\"\n\
-         agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]\n\
+         agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n\
          {instruments}\n"
     );
@@ -55,8 +55,8 @@ fn configuration(instruments: &str) -> String {
 
 impl Venue {
     fn start(instruments: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("venue.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("venue.toml");
         std::fs::write(&file, configuration(instruments)).unwrap();
         let mut child = Command::new(LOCKSTEP)
             .args(["serve", "--create-journal", "--config"])
@@ -68,7 +68,7 @@ impl Venue {
         Self {
             child,
             address,
-            folder,
+            directory,
         }
     }
 
@@ -128,7 +128,7 @@ fn replay_and_compare(file: &Path, instruments: &str, rows_min: &str) {
     );
     let live = venue.stop();
     assert_eq!(
-        replayed_hash(&venue.folder.path().join("data/journal")),
+        replayed_hash(&venue.directory.path().join("data/journal")),
         live
     );
 }

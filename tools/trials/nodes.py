@@ -1,4 +1,4 @@
-"""The group under test: one process `lockstep serve` for each node, in the node's network."""
+"""The cluster under test: one process `lockstep serve` for each node, in the node's network."""
 
 import json
 import os
@@ -15,23 +15,23 @@ WAIT_SECONDS_MAX = 30
 
 
 class Node:
-    def __init__(self, number, folder):
-        self.number, self.folder = number, folder
+    def __init__(self, number, directory):
+        self.number, self.directory = number, directory
         self.process = None
-        self.config = folder / "venue.toml"
-        self.log = folder / "serve.log"
+        self.config = directory / "venue.toml"
+        self.log = directory / "serve.log"
 
     @property
     def runs(self):
         return self.process is not None and self.process.poll() is None
 
 
-class Group:
-    def __init__(self, binary, folder, network, count, users, policy="durable", disk_mib=0):
-        self.binary, self.folder, self.network = str(binary), folder, network
+class Cluster:
+    def __init__(self, binary, directory, network, count, users, policy="durable", disk_mib=0):
+        self.binary, self.directory, self.network = str(binary), directory, network
         self.users, self.policy = users, policy
         self.nodes = {}
-        (folder / "cluster.key").write_bytes(os.urandom(32))
+        (directory / "cluster.key").write_bytes(os.urandom(32))
         made = subprocess.run([self.binary, "admin", "hash-password"], input=PASSWORD + "\n",
                               text=True, capture_output=True, check=True)
         self.password_hash = made.stdout.strip()
@@ -43,16 +43,16 @@ class Group:
             node = self._create(number)
             if disk_mib:
                 # It disappears with the namespace of this process.
-                (node.folder / "data").mkdir()
+                (node.directory / "data").mkdir()
                 subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={disk_mib}m", "none",
-                                node.folder / "data"], check=True)
+                                node.directory / "data"], check=True)
         self._configure()
         for node in self.nodes.values():
             self._command(node, "format")
 
     def _create(self, number):
-        node = self.nodes[number] = Node(number, self.folder / f"node-{number}")
-        node.folder.mkdir()
+        node = self.nodes[number] = Node(number, self.directory / f"node-{number}")
+        node.directory.mkdir()
         self.addresses.append((f"10.87.2.{number}", PORT))
         return node
 
@@ -65,7 +65,7 @@ class Group:
         node = self._create(len(self.addresses) + 1)
         self.network.add(node.number)
         self._configure()
-        meta = self.nodes[like].folder / "data" / "journal" / "journal.meta"
+        meta = self.nodes[like].directory / "data" / "journal" / "journal.meta"
         self._command(node, "format", "--like", meta).check_returncode()
         return node.number
 
@@ -92,7 +92,7 @@ class Group:
             # One host runs all nodes, so a healthy leader may be descheduled for a while.
             'heartbeat = "20ms"', 'election_timeout = "300ms"',
             "[[thread]]", 'idle = "park"', 'agents = ["consensus", "journal"]',
-            "[[thread]]", 'idle = "park"', 'agents = ["gateway", "sequencer", "engine", "stream"]',
+            "[[thread]]", 'idle = "park"', 'agents = ["order_entry", "sequencer", "engine", "stream"]',
         ]
         for number, code in enumerate(FIRMS, 1):
             parts += ["[[firm]]", f"id = {number}", f'code = "{code}"']
@@ -132,8 +132,8 @@ class Group:
     def orders(self, number):
         """Exports the table of order events from the log of a stopped node."""
         node = self.nodes[number]
-        out = node.folder / "export"
-        words = [self.binary, "journal", "export", node.folder / "data", "--format", "csv", "--table", "orders",
+        out = node.directory / "export"
+        words = [self.binary, "journal", "export", node.directory / "data", "--format", "csv", "--table", "orders",
                  "--out", out]
         subprocess.run(words, capture_output=True, check=True, timeout=WAIT_SECONDS_MAX)
         return out / "orders.csv"

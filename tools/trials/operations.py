@@ -17,24 +17,24 @@ class Operator:
     """Holds the membership that the commands so far must have produced."""
 
     def __init__(self, trial):
-        self.trial, self.group, self.random = trial, trial.group, trial.random
-        self.voters, self.standbys = set(self.group.nodes), set()
+        self.trial, self.cluster, self.random = trial, trial.cluster, trial.random
+        self.voters, self.standbys = set(self.cluster.nodes), set()
         self.commands, self.interrupted = 0, 0
 
     def any(self, nodes):
         return self.random.choice(sorted(nodes))
 
     def transfer(self):
-        self.run("transfer", self.any(self.voters - {self.group.leader()}))
+        self.run("transfer", self.any(self.voters - {self.cluster.leader()}))
 
     def policy(self):
-        policy = "durable" if self.group.view(self.group.leader())["policy"] == "replicated" else "replicated"
+        policy = "durable" if self.cluster.view(self.cluster.leader())["policy"] == "replicated" else "replicated"
         self.run("policy", policy)
-        assert self.group.view(self.group.leader())["policy"] == policy
+        assert self.cluster.view(self.cluster.leader())["policy"] == policy
 
     def add(self, *flags):
-        new = self.group.provision(like=self.group.leader())
-        self.group.start(new)
+        new = self.cluster.provision(like=self.cluster.leader())
+        self.cluster.start(new)
         (self.standbys if flags else self.voters).add(new)
         self.run("add", new, *flags)
 
@@ -45,22 +45,22 @@ class Operator:
         old = self.any(self.voters)
         self.voters.remove(old)
         self.run("remove", old)
-        self.group.decommission(old)
+        self.cluster.decommission(old)
 
     def remove_standby(self):
         old = self.any(self.standbys)
         self.standbys.remove(old)
         self.run("remove", old)
-        self.group.decommission(old)
+        self.cluster.decommission(old)
 
     def replace(self):
         """The old node is only partitioned, and returns when the fault heals: it must not form a quorum of the old membership."""
         old = self.any(self.voters)
-        new = self.group.provision(like=old)
-        self.group.start(new)
+        new = self.cluster.provision(like=old)
+        self.cluster.start(new)
         self.voters ^= {old, new}
         self.run("replace", old, "--by", new, isolated=old)
-        self.group.decommission(old)
+        self.cluster.decommission(old)
 
     def switch_site(self):
         self.voters, self.standbys = self.standbys, self.voters
@@ -69,7 +69,7 @@ class Operator:
     def run(self, *words, isolated=None):
         """Runs a command with a fault in its middle, and repeats it until it succeeds."""
         self.isolate(isolated)
-        leader = self.group.leader()
+        leader = self.cluster.leader()
         command = self.spawn(leader, words)
         self.await_log_lines(command, self.random.randint(1, 3))
         self.commands += 1
@@ -78,14 +78,14 @@ class Operator:
         self.isolate(isolated)
         failures = [self.outcome(command)]
         for _ in range(ATTEMPTS_MAX):
-            failures.append(self.outcome(self.spawn(self.group.leader(), words)))
+            failures.append(self.outcome(self.spawn(self.cluster.leader(), words)))
             if failures[-1] is None:
                 break
             if "transfer leadership first" in failures[-1]:
-                self.outcome(self.spawn(self.group.leader(), ["transfer"]))
+                self.outcome(self.spawn(self.cluster.leader(), ["transfer"]))
             time.sleep(0.2)
         else:
-            raise AssertionError(f"cluster {words} keeps failing: {failures[0]}, {failures[-1]}\n{self.group.tails()}")
+            raise AssertionError(f"cluster {words} keeps failing: {failures[0]}, {failures[-1]}\n{self.cluster.tails()}")
         self.trial.network.heal()
         self.await_membership(words)
         self.trial.trade(5)
@@ -96,14 +96,14 @@ class Operator:
             return
         self.trial.network.partition([node])
         while True:
-            view = self.group.view(self.group.leader())
+            view = self.cluster.view(self.cluster.leader())
             if view and view["node"] != node and not any(m["node"] == node and m["connected"] for m in view["members"]):
                 return
             time.sleep(0.1)
 
     def spawn(self, node, words):
-        config = self.group.nodes[node].config
-        return subprocess.Popen([self.group.binary, "cluster", *map(str, words), "--yes", "--config", config],
+        config = self.cluster.nodes[node].config
+        return subprocess.Popen([self.cluster.binary, "cluster", *map(str, words), "--yes", "--config", config],
                                 stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
 
     def outcome(self, command):
@@ -112,13 +112,13 @@ class Operator:
             _, error = command.communicate(timeout=COMMAND_SECONDS_MAX)
         except subprocess.TimeoutExpired:
             command.kill()
-            raise AssertionError(f"{command.args} hangs:\n{self.group.tails()}") from None
+            raise AssertionError(f"{command.args} hangs:\n{self.cluster.tails()}") from None
         return error.strip() if command.returncode else None
 
     def await_log_lines(self, command, count):
         """Aims the fault: nodes log each step of a command, so this returns just after a step, or when the command has exited."""
         def size():
-            return sum(node.log.stat().st_size for node in self.group.nodes.values())
+            return sum(node.log.stat().st_size for node in self.cluster.nodes.values())
         seen, until = size(), time.monotonic() + 2
         while count and command.poll() is None and time.monotonic() < until:
             if (now := size()) != seen:
@@ -127,24 +127,24 @@ class Operator:
 
     def fault(self, leader, words):
         """Injects one fault, holds it for up to three election timeouts, and heals it."""
-        group, network = self.group, self.trial.network
-        running = [number for number, node in group.nodes.items() if node.runs]
+        cluster, network = self.cluster, self.trial.network
+        running = [number for number, node in cluster.nodes.items() if node.runs]
         victims = self.random.choice([[leader], [leader], [self.any(running)], running, sorted(self.standbys) or [leader]])
         kinds = self.random.choice([["kill"], ["freeze"], ["partition"], ["partition", "kill"]])
         if "partition" in kinds:
             network.partition(victims)
         for node in victims:
             if "kill" in kinds:
-                group.kill(node)
+                cluster.kill(node)
             if "freeze" in kinds:
-                group.freeze(node)
+                cluster.freeze(node)
         print(f"  cluster {' '.join(map(str, words))}: {' and '.join(kinds)} {victims}", flush=True)
         time.sleep(self.random.uniform(0, 0.9))
         for node in victims:
             if "kill" in kinds:
-                group.start(node)
+                cluster.start(node)
             if "freeze" in kinds:
-                group.thaw(node)
+                cluster.thaw(node)
         network.heal()
 
     def await_membership(self, words):
@@ -152,11 +152,11 @@ class Operator:
         until = time.monotonic() + COMMAND_SECONDS_MAX
         for node, _, _ in expected:
             while True:
-                view = self.group.view(node)
+                view = self.cluster.view(node)
                 found = view and {(member["node"], member["voter"], member["standby"]) for member in view["members"]}
                 if found == expected:
                     break
-                assert time.monotonic() < until, f"after cluster {words} node {node} has {found}, not {expected}\n{self.group.tails()}"
+                assert time.monotonic() < until, f"after cluster {words} node {node} has {found}, not {expected}\n{self.cluster.tails()}"
                 time.sleep(0.05)
 
 

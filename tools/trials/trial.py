@@ -1,7 +1,7 @@
-"""Trials of a group with real processes: nodes are killed, frozen, partitioned and restarted while clients trade.
+"""Trials of a cluster with real processes: nodes are killed, frozen, partitioned and restarted while clients trade.
 
-Usage: trial.py BINARY FOLDER [TRIAL…] [--seed N]
-Needs root to create a network namespace for each node; otherwise it prints SKIP and the reason. FOLDER is recreated and keeps
+Usage: trial.py BINARY DIRECTORY [TRIAL…] [--seed N]
+Needs root to create a network namespace for each node; otherwise it prints SKIP and the reason. DIRECTORY is recreated and keeps
 journals, logs and histories.
 
 The names are those of published fault injection trials: isolated events, parallel events, changing variables, partition in
@@ -24,7 +24,7 @@ from pathlib import Path
 
 from checker import check_history
 from network import Network
-from nodes import PASSWORD, Group
+from nodes import PASSWORD, Cluster
 from operations import operator_commands
 from traders import History, Trader
 
@@ -37,20 +37,20 @@ TRIAL_SECONDS_MAX = 600
 
 
 class Trial:
-    """One group with its clients."""
+    """One cluster with its clients."""
 
-    def __init__(self, binary, folder, seed, nodes, policy="durable", disk_mib=0):
-        self.folder = folder
-        folder.mkdir()
+    def __init__(self, binary, directory, seed, nodes, policy="durable", disk_mib=0):
+        self.directory = directory
+        directory.mkdir()
         self.network = Network(range(1, nodes + 1))
-        self.group = Group(binary, folder, self.network, nodes, USERS, policy, disk_mib)
-        self.random = random.Random(f"{seed} {folder.name}")
+        self.cluster = Cluster(binary, directory, self.network, nodes, USERS, policy, disk_mib)
+        self.random = random.Random(f"{seed} {directory.name}")
 
     def __enter__(self):
-        for number in self.group.nodes:
-            self.group.start(number)
-        self.group.leader()
-        self.history = History(self.folder / "history.jsonl")
+        for number in self.cluster.nodes:
+            self.cluster.start(number)
+        self.cluster.leader()
+        self.history = History(self.directory / "history.jsonl")
         self.traders = [Trader(user, PASSWORD, self.group.addresses, self.history, seed)
                         for seed, user in enumerate(USERS)]
         for trader in self.traders:
@@ -66,18 +66,18 @@ class Trial:
             for trader in self.traders:
                 if trader.failure:
                     raise trader.failure
-            assert time.monotonic() < until, "clients get no responses:\n" + self.group.tails()
+            assert time.monotonic() < until, "clients get no responses:\n" + self.cluster.tails()
             time.sleep(0.01)
 
     def others(self, *nodes):
-        return [number for number in self.group.nodes if number not in nodes]
+        return [number for number in self.cluster.nodes if number not in nodes]
 
     def finish(self):
         """Returns the checker's counts."""
         self.network.heal()
-        for number, node in self.group.nodes.items():
+        for number, node in self.cluster.nodes.items():
             if not node.runs:
-                self.group.start(number)
+                self.cluster.start(number)
         self.trade()
         for trader in self.traders:
             trader.stopping.set()
@@ -88,40 +88,40 @@ class Trial:
             assert not trader.is_alive(), f"{trader.user} still waits for a response"
             trader.read_again()
         self.history.close()
-        self.group.await_converged()
-        leader = self.group.leader()
+        self.cluster.await_converged()
+        leader = self.cluster.leader()
         # The leader stops last. Otherwise it would transfer leadership, and its successor would begin a new term.
-        ends = {self.group.stop(number) for number in [*self.others(leader), leader]}
+        ends = {self.cluster.stop(number) for number in [*self.others(leader), leader]}
         assert len(ends) == 1, f"the nodes have ended with different states: {ends}"
-        logs = [self.group.orders(number) for number in self.group.nodes]
+        logs = [self.cluster.orders(number) for number in self.cluster.nodes]
         assert all(filecmp.cmp(logs[0], log, shallow=False) for log in logs), f"the logs differ: {logs}"
-        counts = check_history(self.folder / "history.jsonl", logs[0])
+        counts = check_history(self.directory / "history.jsonl", logs[0])
         assert counts["messages"] >= MESSAGES_MIN, f"too few messages for a meaningful check: {counts}"
         return counts
 
     def __exit__(self, *_):
         for trader in getattr(self, "traders", []):
             trader.stopping.set()
-        self.group.close()
+        self.cluster.close()
         self.network.close()
 
 
 def isolated_events(trial):
     """One fault at a time, at the leader and at a follower, with recovery in between."""
-    group = trial.group
+    cluster = trial.cluster
     for at_leader in (True, False):
         def victim():
-            leader = group.leader()
+            leader = cluster.leader()
             return leader if at_leader else trial.others(leader)[0]
         node = victim()
-        group.kill(node)
+        cluster.kill(node)
         trial.trade()
-        group.start(node)
+        cluster.start(node)
         trial.trade()
         node = victim()
-        group.freeze(node)
+        cluster.freeze(node)
         trial.trade()
-        group.thaw(node)
+        cluster.thaw(node)
         trial.trade()
         node = victim()
         trial.network.partition([node])
@@ -131,113 +131,113 @@ def isolated_events(trial):
 
 
 def parallel_events(trial):
-    """Two faults at once in a group of five."""
-    group = trial.group
-    leader = group.leader()
+    """Two faults at once in a cluster of five."""
+    cluster = trial.cluster
+    leader = cluster.leader()
     other = trial.others(leader)[0]
-    group.kill(leader)
+    cluster.kill(leader)
     trial.network.partition([other])
     trial.trade()
     trial.network.heal()
-    group.start(leader)
+    cluster.start(leader)
     trial.trade()
-    leader = group.leader()
+    leader = cluster.leader()
     first, second = trial.others(leader)[:2]
-    group.freeze(first)
-    group.kill(second)
+    cluster.freeze(first)
+    cluster.kill(second)
     trial.trade()
-    group.thaw(first)
-    group.start(second)
+    cluster.thaw(first)
+    cluster.start(second)
     trial.trade()
 
 
 def changing_variables(trial):
     """Many faults in random order, and never more than a minority at once."""
-    group = trial.group
+    cluster = trial.cluster
     for _ in range(8):
-        node = trial.random.choice(list(group.nodes))
+        node = trial.random.choice(list(cluster.nodes))
         kind = trial.random.choice(["kill", "freeze", "partition", "stop"])
         if kind == "partition":
             trial.network.partition([node])
             trial.trade(5)
             trial.network.heal()
         elif kind == "freeze":
-            group.freeze(node)
+            cluster.freeze(node)
             trial.trade(5)
-            group.thaw(node)
+            cluster.thaw(node)
         else:
-            group.kill(node) if kind == "kill" else group.stop(node)
+            cluster.kill(node) if kind == "kill" else cluster.stop(node)
             trial.trade(5)
-            group.start(node)
+            cluster.start(node)
         trial.trade(5)
 
 
 def halves_leader_in_minority(trial):
     """The leader and one follower are partitioned. The majority continues, and the old leader must acknowledge nothing."""
-    leader = trial.group.leader()
+    leader = trial.cluster.leader()
     trial.network.partition([leader, trial.others(leader)[0]])
     trial.trade(30)
-    assert trial.group.leader() != leader, "the leader in the minority still leads"
+    assert trial.cluster.leader() != leader, "the leader in the minority still leads"
 
 
 def halves_leader_in_majority(trial):
     """A minority without the leader cannot disrupt it, even when the partition heals."""
-    leader = trial.group.leader()
-    term = trial.group.view(leader)["term"]
+    leader = trial.cluster.leader()
+    term = trial.cluster.view(leader)["term"]
     trial.network.partition(trial.others(leader)[:2])
     trial.trade(30)
     trial.network.heal()
     trial.trade()
-    view = trial.group.view(leader)
+    view = trial.cluster.view(leader)
     assert (view["role"], view["term"]) == ("leader", term), f"the leader was disturbed: {view}"
 
 
 def links_in_one_direction(trial):
     """Links between nodes stall, break and heal in one direction. Another node must lead if the leader cannot work."""
-    network, group = trial.network, trial.group
+    network, cluster = trial.network, trial.cluster
     for seconds in (0.1, 0.5, 2):
         for is_leader_muted in (True, False):
-            leader = group.leader()
+            leader = cluster.leader()
             follower = trial.random.choice(trial.others(leader))
             network.mute(*(leader, follower) if is_leader_muted else (follower, leader))
             time.sleep(seconds)
             trial.trade(5)
             network.heal()
             trial.trade(5)
-    leader = group.leader()
+    leader = cluster.leader()
     network.mute(leader, *trial.others(leader))
     trial.trade()
-    assert group.leader() != leader, "a leader that cannot send is still the leader"
+    assert cluster.leader() != leader, "a leader that cannot send is still the leader"
     network.heal()
     trial.trade()
-    leader = group.leader()
+    leader = cluster.leader()
     for follower in trial.others(leader):
         network.mute(follower, leader)
     trial.trade()
-    assert group.leader() != leader, "a leader that cannot receive is still the leader"
+    assert cluster.leader() != leader, "a leader that cannot receive is still the leader"
 
 
 def stop_and_start(trial):
     """A rolling restart, as for an upgrade; then all nodes are killed at once."""
-    group = trial.group
-    for number in group.nodes:
-        group.stop(number)
+    cluster = trial.cluster
+    for number in cluster.nodes:
+        cluster.stop(number)
         trial.trade(5)
-        group.start(number)
+        cluster.start(number)
         trial.trade(5)
-    for number in group.nodes:
-        group.kill(number)
-    for number in group.nodes:
-        group.start(number)
+    for number in cluster.nodes:
+        cluster.kill(number)
+    for number in cluster.nodes:
+        cluster.start(number)
     trial.trade()
 
 
 def full_disk(trial):
     """The leader's disk fills up. Another node takes over, and clients keep trading after the full node has exited."""
-    group = trial.group
-    leader = group.leader()
-    node = group.nodes[leader]
-    filler = node.folder / "data" / "filler"
+    cluster = trial.cluster
+    leader = cluster.leader()
+    node = cluster.nodes[leader]
+    filler = node.directory / "data" / "filler"
     with open(filler, "wb", buffering=0) as file:
         for size in (1 << 20, 1 << 12):
             try:
@@ -251,12 +251,12 @@ def full_disk(trial):
         trial.trade()
     assert node.process.returncode == DISK_FULL, f"the node exited with {node.process.returncode}"
     trial.trade()
-    assert group.leader() != leader
+    assert cluster.leader() != leader
     filler.unlink()
-    group.start(leader)
+    cluster.start(leader)
 
 
-# Each trial with its group.
+# Each trial with its cluster.
 TRIALS = {
     "isolated_events": (isolated_events, {"nodes": 3}),
     "isolated_events_replicated": (isolated_events, {"nodes": 3, "policy": "replicated"}),
@@ -279,17 +279,17 @@ def time_out(*_):
     raise AssertionError(f"the trial did not end within {TRIAL_SECONDS_MAX} s")
 
 
-def run(binary, folder, chosen, seed):
+def run(binary, directory, chosen, seed):
     failed = 0
     signal.signal(signal.SIGALRM, time_out)
-    for name, (scenario, group) in TRIALS.items():
+    for name, (scenario, cluster) in TRIALS.items():
         if chosen and name not in chosen:
             continue
         began = time.monotonic()
         # It repeats, because the clean-up may hang too.
         signal.setitimer(signal.ITIMER_REAL, TRIAL_SECONDS_MAX, 60)
         try:
-            with Trial(binary, folder / name, seed, **group) as trial:
+            with Trial(binary, directory / name, seed, **cluster) as trial:
                 scenario(trial)
                 counts = trial.finish()
         except Exception as failure:    # a trial may fail in any way; the rest still run
@@ -298,14 +298,14 @@ def run(binary, folder, chosen, seed):
             traceback.print_exc()
         else:
             counts = ", ".join(f"{count} {what}" for what, count in counts.items())
-            print(f"PASS {name}, {group['nodes']} nodes, {time.monotonic() - began:.0f} s: {counts}", flush=True)
+            print(f"PASS {name}, {cluster['nodes']} nodes, {time.monotonic() - began:.0f} s: {counts}", flush=True)
     return failed
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("binary", type=Path)
-    parser.add_argument("folder", type=Path)
+    parser.add_argument("directory", type=Path)
     parser.add_argument("trials", nargs="*", choices=[[], *TRIALS])
     parser.add_argument("--seed", type=int, default=0, help="chooses the random faults and commands")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
@@ -319,9 +319,9 @@ def main():
             return 0
         words = ["unshare", "--net", "--mount", sys.executable, __file__, "--inside"]
         return subprocess.run([*words, *sys.argv[1:]]).returncode
-    shutil.rmtree(arguments.folder, ignore_errors=True)
-    arguments.folder.mkdir(parents=True)
-    return 1 if run(arguments.binary.absolute(), arguments.folder.absolute(), arguments.trials, arguments.seed) else 0
+    shutil.rmtree(arguments.directory, ignore_errors=True)
+    arguments.directory.mkdir(parents=True)
+    return 1 if run(arguments.binary.absolute(), arguments.directory.absolute(), arguments.trials, arguments.seed) else 0
 
 
 if __name__ == "__main__":

@@ -49,8 +49,8 @@ fn book_matches_published_generator() {
     let Some(source) = lockstep_testkit::test_data::file("workload/generate.cpp") else {
         return;
     };
-    let folder = tempfile::tempdir().expect("temporary folder");
-    let binary = folder.path().join("generate");
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let binary = directory.path().join("generate");
     let compiled = Command::new("timeout")
         .args(["10m", "g++", "-O1", "-o"])
         .arg(&binary)
@@ -62,7 +62,7 @@ fn book_matches_published_generator() {
     }
     assert!(compiled.success(), "g++ cannot compile the generator");
     for seed in ["11400714819323198485", "3", "99"] {
-        let file = folder.path().join("stream");
+        let file = directory.path().join("stream");
         let output = Command::new("timeout")
             .arg("10m")
             .arg(&binary)

@@ -74,7 +74,7 @@ pub struct BypassReport {
     pub setting: Setting,
     /// How kernel bypass uses the echo server's NIC. Empty if the server is remote; it prints this
     /// itself.
-    pub card: String,
+    pub nic: String,
     pub kernel: Summary,
     pub bypass: Summary,
     /// The longest round trip during a switch of the data path.
@@ -98,8 +98,8 @@ impl Report for BypassReport {
 
 impl fmt::Display for BypassReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.card.is_empty() {
-            writeln!(f, "{}", self.card)?;
+        if !self.nic.is_empty() {
+            writeln!(f, "{}", self.nic)?;
         }
         let mut table = Table::latencies([("kernel", &self.kernel), ("bypass", &self.bypass)]);
         let figures = |it: &Summary| [it.min, it.p50, it.p90, it.p99, it.p99_9, it.p99_99];
@@ -163,7 +163,7 @@ fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
     };
     let stop = AtomicBool::new(false);
     let both = || {
-        let (wire, card) = match args.cable.as_slice() {
+        let (wire, nic) = match args.cable.as_slice() {
             [venue, client] => {
                 let wire = VirtualWire::over_cable([venue, client]);
                 (wire.map_err(cable_error)?, venue.as_str())
@@ -179,15 +179,15 @@ fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
         let (ready, is_ready) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
             let server = scope.spawn(|| {
-                let created = Server::new(card, address);
+                let created = Server::new(nic, address);
                 // The other thread waits for this.
                 let _ = ready.send(created.as_ref().ok().map(Server::describe));
                 created.map(|mut server| server.serve(&stop))
             });
             let report = match is_ready.recv() {
-                Ok(Some(card)) => wire.as_client(|| {
+                Ok(Some(nic)) => wire.as_client(|| {
                     let report = measure(address, None, args)?;
-                    Ok(BypassReport { card, ..report })
+                    Ok(BypassReport { nic, ..report })
                 }),
                 // The server's own error is returned below.
                 _ => Err(io::ErrorKind::NotConnected.into()),
@@ -236,7 +236,7 @@ fn measure(
     );
     Ok(BypassReport {
         setting: Setting::new(client.driver(), "none", &layout),
-        card: String::new(),
+        nic: String::new(),
         kernel: times[0].summary(),
         bypass: times[1].summary(),
         change_ns_max: changes.summary().max,
@@ -276,7 +276,7 @@ mod tests {
     }
 
     /// Retries, because on a busy machine a round may be too short for the switch.
-    fn measure_until_valid(card: &str, cable: &[&str]) {
+    fn measure_until_valid(nic: &str, cable: &[&str]) {
         const TRIES: u32 = 20;
         let mut report = String::new();
         for _ in 0..TRIES {
@@ -286,12 +286,12 @@ mod tests {
                 assert!(ip.status().unwrap().success());
             }
             let args = BypassArgs {
-                cable: cable.iter().map(|&card| card.to_owned()).collect(),
+                cable: cable.iter().map(|&nic| nic.to_owned()).collect(),
                 ..args()
             };
             let measured = run(&args, &mut Vec::new(), &AtomicBool::new(false));
             let measured = measured.unwrap().unwrap();
-            assert!(measured.card.starts_with(card), "{measured}");
+            assert!(measured.nic.starts_with(nic), "{measured}");
             report = measured.to_string();
             if measured.invalid_reasons().is_empty() {
                 return assert!(report.contains("bypass / kernel"), "{report}");

@@ -178,8 +178,8 @@ fn neighbours_use_the_login_pattern() {
 /// Checks only the content of the files, not whether the run was valid.
 #[test]
 fn a_run_writes_its_page_and_its_interval_log() {
-    let folder = tempfile::tempdir().expect("temporary folder");
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let path = |name: &str| directory.path().join(name);
     let line = format!(
         "echo --sessions 3 --rate 2000 --profile bursts:10 --warm-up 20ms --duration 200ms --idle park \
          --server-idle park --html {} --hlog {}",
@@ -218,8 +218,8 @@ fn assert_page(page: &str) {
 /// server allowed one connection, and had not yet detected that the previous step's was closed.
 #[test]
 fn a_sweep_and_a_comparison_from_the_command_line() {
-    let folder = tempfile::tempdir().expect("temporary folder");
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let path = |name: &str| directory.path().join(name);
     let line = format!(
         "echo --sweep 200:450 --warm-up 20ms --duration 100ms --idle park --server-idle park --json --html {}",
         path("sweep.html").display()
@@ -243,8 +243,8 @@ fn a_sweep_and_a_comparison_from_the_command_line() {
 
 #[test]
 fn an_echo_run_from_the_command_line_is_complete() {
-    let folder = tempfile::tempdir().expect("temporary folder");
-    let prefix = folder.path().join("baseline");
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let prefix = directory.path().join("baseline");
     let line = format!(
         "echo --sessions 2 --idle-sessions 1 --rate 1000 --warm-up 20ms --duration 100ms --idle park \
          --server-idle park --json --hgrm {}",
@@ -256,20 +256,20 @@ fn an_echo_run_from_the_command_line_is_complete() {
     let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
     assert_eq!(report["counts"]["sent"], 120);
     assert_eq!(report["idle_sessions"], 1);
-    assert!(folder.path().join("baseline-all.hgrm").exists());
+    assert!(directory.path().join("baseline-all.hgrm").exists());
 }
 
 #[test]
 fn replay_market_reports_verdict() {
-    let folder = tempfile::tempdir().expect("temporary folder");
+    let directory = tempfile::tempdir().expect("temporary directory");
     let write =
-        |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("write");
+        |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("write");
     write("X_message_1.csv", "1.0,7,0,0,-1,1\n2.0,1,5,10,10000,1\n");
     write("X_orderbook_1.csv", "10500,5,10000,1\n10500,5,10000,11\n");
     let verdict = |options: &str| {
         let line = format!(
             "replay-market {options} {}",
-            folder.path().join("X_message_1.csv").display()
+            directory.path().join("X_message_1.csv").display()
         );
         let mut out = Vec::new();
         let verdict = run_to(&parse(&line).expect("valid"), &mut out).expect("run");

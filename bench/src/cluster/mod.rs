@@ -153,7 +153,7 @@ fn measure(
     stream: &Stream,
     policy: &'static str,
     rounds: u32,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<CommitLatency> {
     let addresses: Vec<_> = free_addresses(2)?;
     let placements = Placement::two(&arguments.cores);
@@ -170,14 +170,14 @@ fn measure(
     };
     let work = |at: usize| -> Result<Option<Times>> {
         placements[at].enter()?;
-        let folder = folder.join(format!("node-{}", at + 1));
-        let config = config(&folder, at + 1, &addresses, policy)?;
-        let disk = DirectStorage::create(&folder)?;
+        let directory = directory.join(format!("node-{}", at + 1));
+        let config = config(&directory, at + 1, &addresses, policy)?;
+        let disk = DirectStorage::create(&directory)?;
         let sockets = Sockets::new(&config.network);
         let driver = sockets.for_nodes().driver(&limits(1))?;
-        let node = Node::new(&config, &disk, sockets, ThisMachine::shared(), &folder)?;
+        let node = Node::new(&config, &disk, sockets, ThisMachine::shared(), &directory)?;
         let echo = Echo::new(driver, bytes, HEAD_LENGTH)?;
-        let raw = Raw::create(&folder.join("raw"), 1 << 20)?;
+        let raw = Raw::create(&directory.join("raw"), 1 << 20)?;
         let mut side = MeasuringSide {
             at,
             node,

@@ -7,7 +7,7 @@ use lockstep_cluster::protocol::capabilities;
 use lockstep_cluster::startup::{LogEnds, SharedParts};
 use lockstep_cluster::{AdminRequester, ClusterTime, LinkCounters};
 use lockstep_journal::LogBuffer;
-use lockstep_journal::folder::{FormatOptions, format};
+use lockstep_journal::directory::{FormatOptions, format};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
@@ -22,8 +22,8 @@ use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::helper::{Helper, Wake};
 use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_storage::recovery::Finish;
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -68,7 +68,7 @@ pub(super) struct Node<S: Storage> {
     pub engine: EngineAgent,
     pub ends: Ends,
     pub buffer: Arc<LogBuffer>,
-    helpers: Vec<Box<dyn Helper>>,
+    workers: Vec<Box<dyn Worker>>,
     platform: SharedPlatform,
     /// Never used, but consensus polls the other end.
     _requests: AdminRequester,
@@ -78,20 +78,20 @@ pub(super) struct Node<S: Storage> {
 
 impl<S: Storage> Node<S> {
     /// Starts a node with a new journal on the empty disk `data`. Call it on the thread that will
-    /// run the agents. The counters file is created in `folder`.
+    /// run the agents. The counters file is created in `directory`.
     pub fn new<N: Network + 'static>(
         config: &Config,
         data: &S,
         network: N,
         platform: SharedPlatform,
-        folder: &Path,
+        directory: &Path,
     ) -> Result<Self> {
         let key = SealKey::new(KEY);
         let key = key.map_err(|e| Fatal::new(ExitCode::Configuration, e.to_string()))?;
         let mut options = FormatOptions::new_cluster(0)?;
-        (options.cluster_id, options.lineage) = lockstep_cluster::startup::ids(&key);
+        (options.cluster_id, options.timeline_id) = lockstep_cluster::startup::ids(&key);
         options.segment_data_length = config.journal.segment_bytes;
-        format(&data.create_folder(JOURNAL_DIRECTORY)?, &options)?;
+        format(&data.create_directory(JOURNAL_DIRECTORY)?, &options)?;
         let mut parts = Parts {
             platform: Arc::clone(&platform),
             network,
@@ -107,7 +107,7 @@ impl<S: Storage> Node<S> {
             committed: log.committed,
             tail: log.tail,
         };
-        let counters = Counters::create(&folder.join("counters"))?;
+        let counters = Counters::create(&directory.join("counters"))?;
         let machine = recovered.machine;
         let path = OrderPath::new(config, machine, log, 1, None, &platform, &counters)?;
         let Some((log, digests)) = path.replica else {
@@ -134,8 +134,8 @@ impl<S: Storage> Node<S> {
         let LogAccess {
             buffer, preparer, ..
         } = path.log;
-        let mut helpers = built.helpers;
-        helpers.push(Box::new(SegmentWorker::new(preparer, None)));
+        let mut workers = built.workers;
+        workers.push(Box::new(SegmentWorker::new(preparer, None)));
         let mut node = Self {
             sequencer: Box::new(path.sequencer),
             consensus: (built.agent)()?,
@@ -143,7 +143,7 @@ impl<S: Storage> Node<S> {
             engine: path.engine,
             ends: Ends::new(path.ends),
             buffer,
-            helpers,
+            workers,
             platform,
             _requests: built.requests,
             _finish: recovered.finish,
@@ -164,8 +164,8 @@ impl<S: Storage> Node<S> {
     pub fn run_workers(&mut self) -> bool {
         let now = self.now();
         let mut has_more = false;
-        for helper in &mut self.helpers {
-            has_more |= matches!(helper.do_work(now), Wake::AtOnce | Wake::Paced);
+        for worker in &mut self.workers {
+            has_more |= matches!(worker.do_work(now), Wake::AtOnce | Wake::Paced);
         }
         has_more
     }

@@ -44,10 +44,10 @@ struct Trio {
     spent_ns: Vec<u64>,
 }
 
-pub(super) fn measure(folder: &Path, batches: u32) -> Result<Work> {
+pub(super) fn measure(directory: &Path, batches: u32) -> Result<Work> {
     let records = batches as usize * BATCH_RECORDS;
     let stream = harness::commands(records as u32, LIVE_ORDERS, 1)?;
-    let mut trio = Trio::new(folder)?;
+    let mut trio = Trio::new(directory)?;
     let leader = trio.await_leader()?;
     let prefill = stream.prefill;
     trio.run(leader, &stream, 0, prefill)?;
@@ -71,7 +71,7 @@ fn host(at: usize) -> IpAddr {
 }
 
 impl Trio {
-    fn new(folder: &Path) -> Result<Self> {
+    fn new(directory: &Path) -> Result<Self> {
         let network = MemoryNetwork::new(1);
         let nodes: Vec<_> = (0..NODES).map(|at| SocketAddr::new(host(at), 9)).collect();
         let mut trio = Self {
@@ -82,16 +82,22 @@ impl Trio {
             spent_ns: Vec::new(),
         };
         for at in 0..NODES {
-            let folder = folder.join(format!("work-{}", at + 1));
-            std::fs::create_dir(&folder)?;
-            let config = config(&folder, at + 1, &nodes, "replicated")?;
-            let machine = Arc::new(SimulatedMachine::new(at as u64 + 1, BEGIN_NS, &folder));
+            let directory = directory.join(format!("work-{}", at + 1));
+            std::fs::create_dir(&directory)?;
+            let config = config(&directory, at + 1, &nodes, "replicated")?;
+            let machine = Arc::new(SimulatedMachine::new(at as u64 + 1, BEGIN_NS, &directory));
             let network = MemoryHost {
                 network: trio.network.clone(),
                 address: host(at),
             };
             let disk = MemoryStorage::new();
-            let node = Node::new(&config, &disk, network, Arc::clone(&machine) as _, &folder)?;
+            let node = Node::new(
+                &config,
+                &disk,
+                network,
+                Arc::clone(&machine) as _,
+                &directory,
+            )?;
             trio.machines.push(machine);
             trio.nodes.push(node);
         }

@@ -15,17 +15,17 @@ impl Run {
     /// Adds a standby, kills the leader, and promotes the standby. Returns the standby's index. The
     /// clock starts at the promotion command.
     pub(super) fn lose_site(&mut self, leader: usize, number: u32) -> Result<usize> {
-        let standby = standby::add(&mut self.group, leader, leader + 2, true)?;
-        let nodes = [leader, standby].map(|at| self.group.nodes[at].clients);
+        let standby = standby::add(&mut self.cluster, leader, leader + 2, true)?;
+        let nodes = [leader, standby].map(|at| self.cluster.nodes[at].clients);
         self.clients.set_nodes(nodes.to_vec());
         self.clients.begin();
         let calm = CALM_MS + u64::from(number) * 37 % 100;
         self.clients.trade(Duration::from_millis(calm))?;
         // Without `--accept-loss`, a standby that lags is not promoted.
         std::thread::sleep(SETTLE);
-        standby::await_caught_up(&self.group, leader, standby)?;
-        let mut operator = standby::operator(&self.group, standby)?;
-        self.group.kill(leader)?;
+        standby::await_caught_up(&self.cluster, leader, standby)?;
+        let mut operator = standby::operator(&self.cluster, standby)?;
+        self.cluster.kill(leader)?;
         let until = Instant::now() + TIMEOUT;
         let begun_ns = loop {
             // The clients keep trying to reconnect.

@@ -90,8 +90,8 @@ impl Writer {
         self.message(b'U', locate, &fields);
     }
 
-    fn save(&self, folder: &tempfile::TempDir) -> PathBuf {
-        let path = folder.path().join("made.itch");
+    fn save(&self, directory: &tempfile::TempDir) -> PathBuf {
+        let path = directory.path().join("made.itch");
         std::fs::write(&path, &self.bytes).expect("written");
         path
     }
@@ -251,10 +251,10 @@ fn recorded(seed: u64, events: usize) -> Recorder {
 
 #[test]
 fn reproduces_a_venue_file_without_lanes() {
-    let folder = tempfile::tempdir().expect("temporary folder");
+    let directory = tempfile::tempdir().expect("temporary directory");
     for seed in 1..=4 {
         let recorder = recorded(seed, 8_000);
-        let path = recorder.writer.save(&folder);
+        let path = recorder.writer.save(&directory);
         let needs = needs(&path, u64::MAX).expect("valid");
         assert!(needs.survey.out_of_priority.is_empty());
         assert_eq!(needs.instruments.len(), 2);
@@ -305,7 +305,7 @@ fn reproduces_the_sample_file() {
 /// A file that no matching engine has written: crossing orders, executions in the wrong order, unknown orders.
 #[test]
 fn reproduces_impossible_events_in_lanes() {
-    let folder = tempfile::tempdir().expect("temporary folder");
+    let directory = tempfile::tempdir().expect("temporary directory");
     let mut writer = Writer::default();
     writer.add(1, 1, Side::Buy, 100, 10_000);
     writer.add(1, 2, Side::Buy, 100, 10_000);
@@ -325,7 +325,7 @@ fn reproduces_impossible_events_in_lanes() {
     writer.delete(1, 9);
     writer.cancel(1, 2, 60); // everything that is left
     writer.message(b'?', 1, &[b"unknown"]);
-    let path = writer.save(&folder);
+    let path = writer.save(&directory);
     let needs = needs(&path, u64::MAX).expect("valid");
     let mut venue = venue(&needs);
     let report = replay(&path, &needs, &mut venue);
@@ -364,14 +364,14 @@ fn reproduces_impossible_events_in_lanes() {
 /// priority, and reported its execution as a mismatch.
 #[test]
 fn an_order_whose_replacement_is_skipped_keeps_its_priority() {
-    let folder = tempfile::tempdir().expect("temporary folder");
+    let directory = tempfile::tempdir().expect("temporary directory");
     let mut writer = Writer::default();
     writer.add(1, 1, Side::Buy, 100, 10_000);
     writer.add(1, 2, Side::Buy, 100, 10_000);
     writer.add(1, 3, Side::Buy, 100, 9_000);
     writer.replace(1, 1, 3, 50, 9_500);
     writer.execute(1, 2, 10);
-    let path = writer.save(&folder);
+    let path = writer.save(&directory);
     let needs = needs(&path, u64::MAX).expect("valid");
     let report = replay(&path, &needs, &mut venue(&needs));
     assert!(report.is_clean(), "{report}");
@@ -431,8 +431,8 @@ impl VenueLink for Faulty {
 
 #[test]
 fn detects_every_injected_fault() {
-    let folder = tempfile::tempdir().expect("temporary folder");
-    let path = recorded(9, 4_000).writer.save(&folder);
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let path = recorded(9, 4_000).writer.save(&directory);
     let needs = needs(&path, u64::MAX).expect("valid");
     let run_with = |letter, fault, left| {
         let mut faulty = Faulty {
@@ -482,10 +482,10 @@ fn a_silent_venue_ends_the_replay() {
             Ok(0)
         }
     }
-    let folder = tempfile::tempdir().expect("temporary folder");
+    let directory = tempfile::tempdir().expect("temporary directory");
     let mut writer = Writer::default();
     writer.add(1, 1, Side::Buy, 1, 100);
-    let path = writer.save(&folder);
+    let path = writer.save(&directory);
     let needs = needs(&path, u64::MAX).expect("valid");
     let report = replay(&path, &needs, &mut Silent);
     assert_eq!(report.ended, Ended::Silent { row: 1 });

@@ -224,8 +224,8 @@ mod tests {
 
     #[test]
     fn reports_counter_increases_without_gauges() {
-        let folder = tempfile::tempdir().expect("temporary folder");
-        let path = folder.path().join("counters");
+        let directory = tempfile::tempdir().expect("temporary directory");
+        let path = directory.path().join("counters");
         let counters = Counters::create(&path).expect("file");
         let set = |id, to: u64| counters.counter(id).set(to);
         set(CounterId::Batches, 10);

@@ -168,12 +168,12 @@ impl VenueThreads {
         self.threads.iter().filter(|thread| thread.is_pinned)
     }
 
-    /// The venue's helpers that ran, most frequent first.
-    pub fn helpers(&self) -> Vec<&ThreadCost> {
-        let is_helper = |thread: &&ThreadCost| !thread.name.starts_with(AGENTS) && thread.runs > 0;
-        let mut helpers: Vec<_> = self.threads.iter().filter(is_helper).collect();
-        helpers.sort_by_key(|thread| std::cmp::Reverse(thread.runs));
-        helpers
+    /// The venue's workers that ran, most frequent first.
+    pub fn workers(&self) -> Vec<&ThreadCost> {
+        let is_worker = |thread: &&ThreadCost| !thread.name.starts_with(AGENTS) && thread.runs > 0;
+        let mut workers: Vec<_> = self.threads.iter().filter(is_worker).collect();
+        workers.sort_by_key(|thread| std::cmp::Reverse(thread.runs));
+        workers
     }
 
     fn pinned_agents(&self) -> impl Iterator<Item = &ThreadCost> {
@@ -227,8 +227,8 @@ fn threads_of(process: u32) -> io::Result<Vec<ThreadSample>> {
         let Some(thread) = entry.file_name().to_str().and_then(|id| id.parse().ok()) else {
             continue;
         };
-        let folder = entry.path();
-        let read = |name: &str| fs::read_to_string(folder.join(name));
+        let directory = entry.path();
+        let read = |name: &str| fs::read_to_string(directory.join(name));
         // A thread that has just exited is not one of the venue's agents.
         let (Ok(status), Ok(stat)) = (read("status"), read("stat")) else {
             continue;
@@ -299,10 +299,10 @@ impl fmt::Display for VenueThreads {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_pinned(f, self.pinned_agents())?;
         let mut table = Table::new(["worker thread", "core", "runs", "total µs"]);
-        for it in self.helpers() {
+        for it in self.workers() {
             table.row(cells![it.name, it.core, it.runs, it.ran_ns / 1000]);
         }
-        if self.helpers().is_empty() {
+        if self.workers().is_empty() {
             writeln!(f, "no worker thread ran")?;
         } else {
             write!(f, "{table}")?;

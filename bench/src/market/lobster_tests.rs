@@ -131,11 +131,11 @@ fn derives_orderbook_path_and_symbol() {
 
 #[test]
 fn compressed_files_are_read_and_damaged_ones_are_typed_errors() {
-    let folder = tempfile::tempdir().expect("temporary folder");
+    let directory = tempfile::tempdir().expect("temporary directory");
     let write = |name: &str, text: &str| {
         let mut packed = Vec::new();
         lzma_rs::xz_compress(&mut text.as_bytes(), &mut packed).expect("compress");
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, &packed).expect("write");
         (path, packed)
     };

@@ -4,8 +4,8 @@
 //! node's, and a replay can verify them.
 
 use lockstep_core::{ApplyError, Capacity, StateMachine};
-use lockstep_journal::folder::{
-    AcknowledgementPolicy, FolderError, FormatOptions, HardState, OpenOptions, format,
+use lockstep_journal::directory::{
+    AcknowledgementPolicy, DirectoryError, FormatOptions, HardState, OpenOptions, format,
 };
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::SegmentPreparer;
@@ -31,7 +31,7 @@ pub const BATCH_STEP_NS: u64 = 40_000;
 #[derive(Debug, Error)]
 pub enum BuildError {
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] DirectoryError),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
@@ -53,7 +53,7 @@ pub enum BuildError {
 #[derive(Clone, Debug)]
 pub struct BuildOptions {
     /// An empty or nonexistent directory.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub log_buffer: PathBuf,
     pub segment_data_length: u64,
     pub ring_length: u64,
@@ -135,9 +135,9 @@ pub struct JournalBuilder {
 }
 
 impl JournalBuilder {
-    /// Formats the folder and begins the log with a term start.
+    /// Formats the directory and begins the log with a term start.
     pub fn create(options: &BuildOptions) -> Result<Self, BuildError> {
-        let storage = DirectStorage::create(&options.folder)?;
+        let storage = DirectStorage::create(&options.directory)?;
         let mut wanted = FormatOptions::new_cluster(BEGIN_NS).map_err(BuildError::Name)?;
         wanted.segment_data_length = options.segment_data_length;
         format(&storage, &wanted)?;
@@ -157,7 +157,9 @@ impl JournalBuilder {
         };
         let mut journal = Journal::open(&storage, &start)?;
         store_term(&mut journal, 1)?;
-        let appender = journal.buffer.appender(journal.folder.meta().lineage)?;
+        let appender = journal
+            .buffer
+            .appender(journal.directory.meta().timeline_id)?;
         let (writer, preparer) = (journal.writer(), journal.preparer());
         let mut builder = Self {
             journal,
@@ -175,8 +177,8 @@ impl JournalBuilder {
         Ok(builder)
     }
 
-    pub fn folder(&self) -> &Path {
-        self.journal.folder.storage().folder()
+    pub fn directory(&self) -> &Path {
+        self.journal.directory.storage().directory()
     }
 
     /// The end of the log, which the next batch continues.

@@ -89,7 +89,7 @@ impl Snapshotter {
             return Ok(());
         };
         let name = snapshot::snapshot_name(newest);
-        self.bytes = std::fs::metadata(self.storage.folder().join(name))?.len();
+        self.bytes = std::fs::metadata(self.storage.directory().join(name))?.len();
         for index in indices {
             let name = snapshot::snapshot_name(index);
             self.storage.delete(&name)?;

@@ -53,7 +53,7 @@ pub fn run(arguments: &RestoreArgs) -> Result<RestoreReport> {
 fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     let binary = std::env::current_exe()?;
     let (data, copy) = (path.join("data"), path.join("copy"));
-    let [of_data, of_copy] = [&data, &copy].map(|folder| folder.display().to_string());
+    let [of_data, of_copy] = [&data, &copy].map(|directory| directory.display().to_string());
     let (records, orders) = (
         arguments.records.to_string(),
         arguments.live_orders.to_string(),
@@ -64,11 +64,11 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     ];
     let size = ["--records", &records, "--live-orders", &orders];
     call(&binary, &[&make[..], &size].concat())?;
-    let folder = venue(path)?;
-    let config = folder.config();
+    let directory = venue(path)?;
+    let config = directory.config();
     let text = fs::read_to_string(&config).map_err(file_error(&config))?;
     fs::write(&config, text + BACKUP_CONFIG).map_err(file_error(&config))?;
-    let applied = copy_all(&binary, &folder)?;
+    let applied = copy_all(&binary, &directory)?;
     fs::remove_dir_all(&data).map_err(file_error(&data))?;
 
     progress::status("restoring".to_owned());
@@ -86,14 +86,14 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     ])?;
     let verify = timed(&["journal", "verify", &of_data])?;
     let begun = Instant::now();
-    let process = start(&binary, &folder)?;
+    let process = start(&binary, &directory)?;
     let start = begun.elapsed();
-    let restored = read_counter(&folder.counters(), CounterId::AppliedSequence).unwrap_or(0);
+    let restored = read_counter(&directory.counters(), CounterId::AppliedSequence).unwrap_or(0);
     process.stop()?;
     if restored < applied {
         bail!("the restored venue ends at record {restored}, but its backup had {applied}");
     }
-    let bytes = size_of_folder(&copy);
+    let bytes = size_of_directory(&copy);
     let all = restore + verify + start;
     Ok(RestoreReport {
         setting: Setting::new("auto", "local", "one thread, parked"),
@@ -106,17 +106,17 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     })
 }
 
-fn start(binary: &Path, folder: &VenueDir) -> Result<VenueProcess> {
+fn start(binary: &Path, directory: &VenueDir) -> Result<VenueProcess> {
     // The log's orders are from a past day.
-    let mut process = VenueProcess::spawn(binary, folder, &["--accept-clock"])?;
+    let mut process = VenueProcess::spawn(binary, directory, &["--accept-clock"])?;
     process.wait_listening()?;
     Ok(process)
 }
 
 /// Runs the venue until its backup has caught up. Returns its last record.
-fn copy_all(binary: &Path, folder: &VenueDir) -> Result<u64> {
-    let mut process = start(binary, folder)?;
-    let counter = |id| read_counter(&folder.counters(), id).unwrap_or(0);
+fn copy_all(binary: &Path, directory: &VenueDir) -> Result<u64> {
+    let mut process = start(binary, directory)?;
+    let counter = |id| read_counter(&directory.counters(), id).unwrap_or(0);
     let applied = counter(CounterId::AppliedSequence);
     while counter(CounterId::BackupSequence) < applied && process.is_running()? {
         std::thread::sleep(PAUSE);
@@ -125,10 +125,10 @@ fn copy_all(binary: &Path, folder: &VenueDir) -> Result<u64> {
     Ok(applied)
 }
 
-fn size_of_folder(folder: &Path) -> u64 {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn size_of_directory(directory: &Path) -> u64 {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let size = |entry: fs::DirEntry| match entry.path().is_dir() {
-        true => size_of_folder(&entry.path()),
+        true => size_of_directory(&entry.path()),
         false => entry.metadata().map_or(0, |file| file.len()),
     };
     entries.map(size).sum()

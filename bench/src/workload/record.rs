@@ -228,8 +228,8 @@ mod tests {
 
     #[test]
     fn files_are_read_whole_or_refused_with_the_record() {
-        let folder = tempfile::tempdir().expect("temporary folder");
-        let path = folder.path().join("w.bin");
+        let directory = tempfile::tempdir().expect("temporary directory");
+        let path = directory.path().join("w.bin");
         let mut bytes = [RECORD.to_bytes(), RECORD.to_bytes()].concat();
         std::fs::write(&path, &bytes).expect("write");
         assert_eq!(read_file(&path).expect("valid"), [RECORD, RECORD]);
@@ -243,7 +243,7 @@ mod tests {
             Err(WorkloadError::Length { length: 40, .. })
         ));
         assert!(matches!(
-            read_file(&folder.path().join("none")),
+            read_file(&directory.path().join("none")),
             Err(WorkloadError::Read { .. })
         ));
     }

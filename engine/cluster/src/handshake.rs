@@ -12,7 +12,7 @@
 use crate::fencing::timeline::TimelineRank;
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::members;
-use lockstep_journal::folder::{Acknowledged, NodeIds, NodeStart, StoredMembership};
+use lockstep_journal::directory::{Acknowledged, NodeIds, NodeStart, StoredMembership};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::{ClusterId, JournalId};
 use lockstep_raft::{AcknowledgePolicy, NodeId, NodeSet};
@@ -135,7 +135,7 @@ fn reason(number: u8) -> &'static str {
         8 => "it has another cluster key",
         9 => "another node with this id is already connected; stop this one",
         11 => "its configuration has another `acknowledge.policy`",
-        12 => "its group has other members than our configuration names",
+        12 => "its cluster has other members than our configuration names",
         13 | 14 => {
             "it is on another timeline, because an operator has force-promoted a node (docs/disaster.md)"
         }
@@ -153,9 +153,9 @@ pub struct Identity {
     /// The length of the log buffer, in bytes.
     pub ring_length: u64,
     /// This node's view of the membership.
-    pub group: StoredMembership,
+    pub membership: StoredMembership,
     /// This node's timeline; `None`: it has never been part of a cluster.
-    pub lineage: Option<u64>,
+    pub timeline_id: Option<u64>,
     /// See [`TimelineRank::records_log2`].
     pub records_log2: u8,
     /// The incarnation of this process.
@@ -187,7 +187,7 @@ pub struct Hello {
     pub known_start: NodeStart,
     /// How far the sender has seen the receiver acknowledge the log.
     pub acknowledged: Acknowledged,
-    lineage: Option<u64>,
+    timeline_id: Option<u64>,
     records_log2: u8,
 }
 
@@ -210,8 +210,10 @@ impl Hello {
         let starts = [self.start, self.known_start];
         let starts = starts.into_iter().flat_map(|s| [s.generation, s.id]);
         let numbers = [self.membership_index].into_iter().chain(self.voters);
-        let lineage = self.lineage.map_or(0, |number| number.saturating_add(1));
-        let numbers = numbers.chain(starts).chain([lineage]);
+        let timeline_id = self
+            .timeline_id
+            .map_or(0, |number| number.saturating_add(1));
+        let numbers = numbers.chain(starts).chain([timeline_id]);
         let numbers = numbers.chain([self.acknowledged.term, self.acknowledged.index]);
         for (slot, number) in bytes[96..].chunks_exact_mut(8).zip(numbers) {
             slot.copy_from_slice(&number.to_le_bytes());
@@ -255,7 +257,7 @@ impl Hello {
                 generation: number(176),
                 id: number(184),
             },
-            lineage: number(192).checked_sub(1),
+            timeline_id: number(192).checked_sub(1),
             acknowledged: Acknowledged {
                 term: number(200),
                 index: number(208),
@@ -275,15 +277,15 @@ pub fn refusal(why: &HandshakeError, identity: &Identity) -> [u8; HELLO_LENGTH] 
     bytes[10] = why.number();
     match why {
         HandshakeError::NotAMember(_) => {
-            bytes[96..104].copy_from_slice(&identity.group.index.to_le_bytes());
+            bytes[96..104].copy_from_slice(&identity.membership.index.to_le_bytes());
         }
         HandshakeError::OlderTimeline => {
             let TimelineRank {
-                lineage,
+                timeline_id,
                 records_log2,
             } = identity.timeline_rank();
             bytes[62] = records_log2;
-            bytes[192..200].copy_from_slice(&lineage.saturating_add(1).to_le_bytes());
+            bytes[192..200].copy_from_slice(&timeline_id.saturating_add(1).to_le_bytes());
         }
         _ => {}
     }
@@ -326,7 +328,7 @@ impl Hello {
 
     pub fn timeline_rank(&self) -> TimelineRank {
         TimelineRank {
-            lineage: self.lineage.unwrap_or_default(),
+            timeline_id: self.timeline_id.unwrap_or_default(),
             records_log2: self.records_log2,
         }
     }
@@ -348,14 +350,14 @@ impl Identity {
             segment_data_length: self.segment_data_length,
             version: BuildVersion::of_this_binary(),
             random,
-            policy: policy_number(&self.group),
+            policy: policy_number(&self.membership),
             ring_blocks: u32::try_from(self.ring_length / BLOCK_LENGTH).unwrap_or(u32::MAX),
-            membership_index: self.group.index,
-            voters: self.group.voters,
+            membership_index: self.membership.index,
+            voters: self.membership.voters,
             start: self.start,
             known_start,
             acknowledged: Acknowledged::default(),
-            lineage: self.lineage,
+            timeline_id: self.timeline_id,
             records_log2: self.records_log2,
         }
     }
@@ -363,7 +365,7 @@ impl Identity {
     /// The rank of this node's timeline.
     pub fn timeline_rank(&self) -> TimelineRank {
         TimelineRank {
-            lineage: self.lineage.unwrap_or_default(),
+            timeline_id: self.timeline_id.unwrap_or_default(),
             records_log2: self.records_log2,
         }
     }
@@ -389,7 +391,7 @@ impl Identity {
             Err(HandshakeError::OtherCluster)
         } else if found != ours {
             Err(HandshakeError::SegmentLength { ours, found })
-        } else if let (Some(ours), Some(theirs)) = (self.lineage, hello.lineage)
+        } else if let (Some(ours), Some(theirs)) = (self.timeline_id, hello.timeline_id)
             && ours != theirs
         {
             // This precedes the checks of ids and members: since the split, both timelines may have
@@ -402,17 +404,19 @@ impl Identity {
             }
         } else if hello.from == self.node {
             Err(HandshakeError::SameNodeId(hello.from))
-        } else if self.lineage.is_some()
-            && hello.lineage.is_none()
+        } else if self.timeline_id.is_some()
+            && hello.timeline_id.is_none()
             && !self.admits(hello.from, hello.membership_index)
         {
             // A new node connects to an established cluster, and lists itself as a member only
             // because its configuration does.
             Err(HandshakeError::NotAMember(hello.from))
-        } else if hello.membership_index == self.group.index && hello.voters != self.group.voters {
+        } else if hello.membership_index == self.membership.index
+            && hello.voters != self.membership.voters
+        {
             Err(HandshakeError::OtherMembers(members::set(&hello.voters)))
-        } else if hello.membership_index == self.group.index
-            && hello.policy != policy_number(&self.group)
+        } else if hello.membership_index == self.membership.index
+            && hello.policy != policy_number(&self.membership)
         {
             Err(HandshakeError::OtherPolicy)
         } else if !self.admits(hello.from, hello.membership_index) {
@@ -426,13 +430,13 @@ impl Identity {
 
     /// Whether both nodes have the same timeline, or one of them has none yet.
     pub fn has_timeline_of(&self, hello: &Hello) -> bool {
-        let both = self.lineage.zip(hello.lineage);
+        let both = self.timeline_id.zip(hello.timeline_id);
         both.is_none_or(|(ours, theirs)| ours == theirs)
     }
 
     /// Whether a node is a member, or may be one because it has a later membership than this node.
     pub fn admits(&self, node: NodeId, membership_index: u64) -> bool {
-        members::is_member(&self.group, node) || membership_index > self.group.index
+        members::is_member(&self.membership, node) || membership_index > self.membership.index
     }
 
     /// The MAC that authenticates this node. `connecting` and `listening`: the hellos of both
@@ -488,8 +492,8 @@ pub fn are_equal(expected: &[u8; MAC_LENGTH], mac: &[u8]) -> bool {
     subtle::ConstantTimeEq::ct_eq(&expected[..], mac).into()
 }
 
-fn policy_number(group: &StoredMembership) -> u8 {
-    match members::policy(group) {
+fn policy_number(membership: &StoredMembership) -> u8 {
+    match members::policy(membership) {
         AcknowledgePolicy::Durable => 1,
         AcknowledgePolicy::Replicated => 2,
     }
@@ -518,17 +522,17 @@ mod tests {
             journal_id: JournalId([node as u8; 16]),
             segment_data_length: 1 << 20,
             ring_length: 1 << 20,
-            group: StoredMembership {
+            membership: StoredMembership {
                 voters: [1, 2, 3, 0, 0, 0, 0],
                 ..StoredMembership::default()
             },
-            lineage: Some(0),
+            timeline_id: Some(0),
             records_log2: 0,
             start: NodeStart {
                 generation: 3,
                 id: node,
             },
-            key: SealKey::new(b"a key of the group").unwrap(),
+            key: SealKey::new(b"a key of the cluster").unwrap(),
         }
     }
 
@@ -540,8 +544,14 @@ mod tests {
         assert_eq!(hello.ring_length(), Some(1 << 20));
         assert_eq!(identity(2).check(&hello), Ok(()));
         // A new node has no timeline yet.
-        let lineage = None;
-        assert_eq!(identity(2).check(&Hello { lineage, ..hello }), Ok(()));
+        let timeline_id = None;
+        assert_eq!(
+            identity(2).check(&Hello {
+                timeline_id,
+                ..hello
+            }),
+            Ok(())
+        );
         // After a membership change, one of two nodes has it first.
         let later = Hello {
             from: NodeId(4),
@@ -568,7 +578,7 @@ mod tests {
         check(|h| h.to.0 = 3, HandshakeError::WrongNode(NodeId(3)));
         check(|h| h.refusal = 9, HandshakeError::ByPeer(9));
         check(|h| h.policy = 2, HandshakeError::OtherPolicy);
-        check(|h| h.lineage = Some(7), HandshakeError::OlderTimeline);
+        check(|h| h.timeline_id = Some(7), HandshakeError::OlderTimeline);
         let voters = NodeSet::new(&[1, 2, 3, 4, 5].map(NodeId)).unwrap();
         let refused = HandshakeError::OtherMembers(voters);
         check(|h| h.voters = [1, 2, 3, 4, 5, 0, 0], refused);
@@ -591,9 +601,9 @@ mod tests {
     /// connected to fence the old site. It was refused as a duplicate id, and both sites traded.
     #[test]
     fn newer_timeline_fences_despite_duplicate_ids() {
-        let lineage = Some(next_timeline(0, 0, 7));
+        let timeline_id = Some(next_timeline(0, 0, 7));
         let newer = Identity {
-            lineage,
+            timeline_id,
             ..identity(1)
         };
         let old = identity(1);
@@ -622,7 +632,7 @@ mod tests {
         assert_eq!(check(Side::Listening, &listening, &mac), refused);
         assert_eq!(check(Side::Connecting, &listening, &mac[..31]), refused);
         let other = Identity {
-            key: SealKey::new(b"a key of another group").unwrap(),
+            key: SealKey::new(b"a key of another cluster").unwrap(),
             ..identity(1)
         };
         let mac = other.mac(Side::Connecting, &connecting, &listening);
@@ -635,7 +645,7 @@ mod tests {
     fn refusal_discloses_nothing_and_removal_is_authenticated() {
         let (one, mut two) = (identity(1), identity(2));
         let hello = one.hello(NodeId(2), [5; 16], NodeStart::default());
-        two.group.index = 77;
+        two.membership.index = 77;
         for why in [HandshakeError::OtherCluster, HandshakeError::OtherKey] {
             let bytes = refusal(&why, &two);
             let claimed = bytes[11..].iter().filter(|byte| **byte != 0).count();

@@ -81,7 +81,7 @@ impl Lifecycle {
 
     /// `Promoting` → `Running`: the hard state on disk names `timeline`.
     pub fn finish_promotion(&mut self, timeline: u64) {
-        let is_legal = matches!(&self.state, State::Promoting(p) if p.lineage == timeline);
+        let is_legal = matches!(&self.state, State::Promoting(p) if p.timeline_id == timeline);
         self.assert_legal("finish_promotion", is_legal);
         self.state = State::Running;
     }

@@ -13,14 +13,14 @@ use crate::replication::catch_up::CatchUpReader;
 use crate::replication::hard_state::{HardStateWriter, PersistentState};
 use crate::transport::{LinkCounters, PeerEndpoint};
 use lockstep_api::config::Config;
-use lockstep_journal::folder::{
+use lockstep_journal::directory::{
     AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN,
 };
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::state_sync::StateSyncSender;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
-use lockstep_journal::{ClusterId, Lineage, LogBuffer, LogTail};
+use lockstep_journal::{ClusterId, LogBuffer, LogTail, TimelineId};
 use lockstep_net::Waker;
 use lockstep_pipeline::addresses::NodeAddress;
 use lockstep_pipeline::digests::DigestHistory;
@@ -34,8 +34,8 @@ use lockstep_raft::{
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::helper::Helper;
 use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::worker::Worker;
 use lockstep_storage::drill::Drill;
 use lockstep_storage::recovery::ReplicaLog;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ const CLUSTER_KEY_LENGTH_MIN: usize = 32;
 #[allow(missing_debug_implementations)]
 pub struct Prepared {
     pub parts: ReplicaParts,
-    pub helpers: Vec<Box<dyn Helper>>,
+    pub workers: Vec<Box<dyn Worker>>,
     pub requests: AdminRequester,
 }
 
@@ -119,35 +119,35 @@ pub fn prepare<S: Storage>(
     let is_member_in_log = logged.contains(&NodeId(this.node));
     let mut assumed = configured_membership(config);
     // The hard state of a restored node names no members, and neither does the snapshot that it starts from.
-    if is_member_in_log && !stored.group.is_cluster() && recovered.members.is_none() {
+    if is_member_in_log && !stored.membership.is_cluster() && recovered.members.is_none() {
         recovered.members = last_membership(ends, log).unwrap_or_else(|error| {
             tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.nodes` is used");
             None
         });
-        assumed.lineage = last_timeline(ends, log).map_err(|e| read_fatal(&e))?;
+        assumed.timeline_id = last_timeline(ends, log).map_err(|e| read_fatal(&e))?;
         assumed.highest_node = logged
             .iter()
             .copied()
             .fold(assumed.highest_node, NodeId::max);
     }
     let (changed_at, membership) = membership(assumed, &recovered)?;
-    let lineage = log.meta.lineage.numbered(membership.lineage);
-    let truncate_after = match stored.group.is_cluster() || is_member_in_log {
-        true => truncate_after(changed_at, lineage, ends, log)?,
+    let timeline_id = log.meta.timeline_id.numbered(membership.timeline_id);
+    let truncate_after = match stored.membership.is_cluster() || is_member_in_log {
+        true => truncate_after(changed_at, timeline_id, ends, log)?,
         false => None,
     };
     let previous_id = previous_node_id(config);
-    let may_bootstrap = may_bootstrap(config, previous_id, stored.group.is_cluster())?;
+    let may_bootstrap = may_bootstrap(config, previous_id, stored.membership.is_cluster())?;
     let superseded_by = marker::read(&log.storage)?;
     // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
-    let was_single = !stored.group.is_cluster()
+    let was_single = !stored.membership.is_cluster()
         && logged.is_empty()
         && stored.members.highest() == 0
         && ends.tail.index != 0;
     let is_only_copy = was_single || membership.nodes() == [NodeId(this.node)];
     let loss_term = resolve_loss(&mut recovered, ends.tail.term, is_only_copy);
     let state = log_state((changed_at, membership), &recovered, ends, log)?;
-    recovered.follower.set_lineage(lineage);
+    recovered.follower.set_timeline(timeline_id);
     let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
     let (writer, to_writer) =
         HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced);
@@ -181,9 +181,9 @@ pub fn prepare<S: Storage>(
             journal_id: log.meta.journal_id,
             segment_data_length: log.meta.segment_data_length,
             ring_length: log.buffer.identity().ring_length,
-            group: current,
-            lineage: members::has_timeline(&stored.group, NodeId(this.node))
-                .then_some(membership.lineage),
+            membership: current,
+            timeline_id: members::has_timeline(&stored.membership, NodeId(this.node))
+                .then_some(membership.timeline_id),
             records_log2: 0,
             start,
             key,
@@ -213,7 +213,7 @@ pub fn prepare<S: Storage>(
                 has_unsynced_acks: stored.policy != Some(AcknowledgementPolicy::Durable),
                 loss_term,
                 journals: stored.members,
-                group: stored.group,
+                membership: stored.membership,
                 fenced,
             },
             clean_inputs: None,
@@ -229,7 +229,7 @@ pub fn prepare<S: Storage>(
             nodes: fenced,
             marker: marker::Marker::new(&log.storage),
             previous_id,
-            first_timeline: log.meta.lineage,
+            first_timeline: log.meta.timeline_id,
         },
         admin: AdminLink {
             requests: from_admin,
@@ -246,7 +246,7 @@ pub fn prepare<S: Storage>(
     };
     Ok(Prepared {
         parts,
-        helpers: vec![Box::new(writer), Box::new(reader)],
+        workers: vec![Box::new(writer), Box::new(reader)],
         requests,
     })
 }
@@ -283,7 +283,7 @@ fn membership<S: Storage>(
     configured: Membership,
     recovered: &ReplicaLog<S>,
 ) -> Result<(u64, Membership), Fatal> {
-    let stored = recovered.hard_state.state().group;
+    let stored = recovered.hard_state.state().membership;
     let (index, membership) = match (&recovered.members, members::of_stored(&stored)) {
         (Some((index, records)), _) if *index > stored.index => {
             let kind = BatchKind::Membership as u8;
@@ -296,7 +296,7 @@ fn membership<S: Storage>(
     };
     if membership.policy != configured.policy {
         tracing::warn!(
-            group = ?membership.policy,
+            cluster = ?membership.policy,
             file = ?configured.policy,
             "cluster: `acknowledge.policy` differs from the cluster's stored policy, which takes precedence; correct the file. \
             `lockstep cluster policy` changes the stored policy"
@@ -346,8 +346,8 @@ fn last_membership<S: Storage>(
 /// The timeline of the last committed batch. A journal that began with a state sync may not contain the promotion that started it.
 fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, ReadError> {
     let last = committed_from(ends.committed.index, ends, log)?.peek()?;
-    let [first, _] = halves(log.meta.lineage.0);
-    Ok(last.map_or(0, |header| halves(header.lineage.0)[0] ^ first))
+    let [first, _] = halves(log.meta.timeline_id.0);
+    Ok(last.map_or(0, |header| halves(header.timeline_id.0)[0] ^ first))
 }
 
 /// All members except this node. A joining node also uses the nodes of its configuration, until it
@@ -423,7 +423,7 @@ fn log_state<S: Storage>(
 /// those batches, and with them this node would win elections that it must lose.
 fn truncate_after<S: Storage>(
     changed_at: u64,
-    lineage: Lineage,
+    timeline_id: TimelineId,
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<Option<LogIndex>, Fatal> {
@@ -436,8 +436,8 @@ fn truncate_after<S: Storage>(
     while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
         let header = &batch.header;
         // Older releases did not write the timeline into a cluster's batches.
-        let is_known = header.lineage != Lineage::ZERO;
-        if is_known && header.lineage != lineage && header.index > changed_at {
+        let is_known = header.timeline_id != TimelineId::ZERO;
+        if is_known && header.timeline_id != timeline_id && header.index > changed_at {
             return Ok(Some(LogIndex(header.index - 1)));
         }
     }
@@ -488,7 +488,7 @@ fn tail<S: Storage>(
 
 /// Derives the cluster id and the first timeline id from the key. So all journals of a cluster
 /// match, wherever they are formatted.
-pub fn ids(key: &SealKey) -> (ClusterId, Lineage) {
+pub fn ids(key: &SealKey) -> (ClusterId, TimelineId) {
     let id = |what: &[u8]| {
         let mut id = [0; 16];
         id.copy_from_slice(&key.mac(what)[..16]);
@@ -496,7 +496,7 @@ pub fn ids(key: &SealKey) -> (ClusterId, Lineage) {
     };
     (
         ClusterId(id(b"id of the cluster")),
-        Lineage(id(b"first lineage")),
+        TimelineId(id(b"first lineage")),
     )
 }
 

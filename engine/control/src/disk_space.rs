@@ -87,7 +87,7 @@ struct GrowthInput {
 
 #[derive(Debug)]
 struct JournalVolume<S> {
-    folder: S,
+    directory: S,
     segment_bytes: u64,
     /// True if segments are moved to an archive, so that the log does not grow without end.
     is_archived: bool,
@@ -95,42 +95,47 @@ struct JournalVolume<S> {
 
 impl<S: Storage> Volume for JournalVolume<S> {
     fn describe(&self) -> String {
-        self.folder.describe()
+        self.directory.describe()
     }
 
     fn space(&self) -> Option<DiskSpace> {
-        self.folder.space().ok()
+        self.directory.space().ok()
     }
 
     fn day_growth(&self, input: &GrowthInput) -> u64 {
         let since_ns = input.wall_ns.saturating_sub(DAY_NS);
         match self.is_archived {
             true => 0,
-            false => log_growth(&self.folder, input.position, self.segment_bytes, since_ns),
+            false => log_growth(
+                &self.directory,
+                input.position,
+                self.segment_bytes,
+                since_ns,
+            ),
         }
     }
 }
 
 #[derive(Debug)]
 struct StreamsVolume<S> {
-    folder: S,
+    directory: S,
     keep_days: usize,
 }
 
 impl<S: Storage> Volume for StreamsVolume<S> {
     fn describe(&self) -> String {
-        self.folder.describe()
+        self.directory.describe()
     }
 
     fn space(&self) -> Option<DiskSpace> {
-        self.folder.space().ok()
+        self.directory.space().ok()
     }
 
     /// Streams grow only at first. Later one day is removed for each new one.
     fn day_growth(&self, _: &GrowthInput) -> u64 {
-        let days = day_directories(&self.folder).unwrap_or_default();
+        let days = day_directories(&self.directory).unwrap_or_default();
         match days.first() {
-            Some(today) if date_count(&days) <= self.keep_days => day_bytes(&self.folder, today),
+            Some(today) if date_count(&days) <= self.keep_days => day_bytes(&self.directory, today),
             _ => 0,
         }
     }
@@ -202,12 +207,12 @@ impl SpaceMonitor {
         let segment_bytes = log.meta.segment_data_length;
         let volumes: [Box<dyn Volume>; 2] = [
             Box::new(JournalVolume {
-                folder: log.storage.clone(),
+                directory: log.storage.clone(),
                 segment_bytes,
                 is_archived: config.archive.directory.is_some(),
             }),
             Box::new(StreamsVolume {
-                folder: streams.clone(),
+                directory: streams.clone(),
                 keep_days: config.streams.keep_days as usize,
             }),
         ];
@@ -282,7 +287,7 @@ impl SpaceMonitor {
         if self.is_cancel_only && (has_changed || now.monotonic_ns >= self.next_warning_ns) {
             self.next_warning_ns = now.monotonic_ns + REPEAT_NS;
             tracing::error!(
-                folder = %self.volumes[measurement.fullest].describe(),
+                directory = %self.volumes[measurement.fullest].describe(),
                 free_mib = measurement.free >> 20,
                 "disk space: this node will stop when its disk is full, and would refuse new orders as leader; free space now \
                  (operations.md, \"Alarm: disk space\")"
@@ -325,13 +330,13 @@ impl SpaceMonitor {
             days_left,
         } = *measurement;
         // Formatted only if it is logged, so that a check allocates nothing.
-        let folder = || self.volumes[fullest].describe();
+        let directory = || self.volumes[fullest].describe();
         let few_days = days_left.is_some_and(|days| days < self.levels.warn_days);
         let is_low = free < self.levels.warn || few_days;
         let free_mib = free >> 20;
         if changed && !self.is_cancel_only {
             tracing::warn!(
-                folder = %folder(),
+                directory = %directory(),
                 free_mib,
                 "disk space: recovered, accepting new orders again"
             );
@@ -343,7 +348,7 @@ impl SpaceMonitor {
             if self.is_cancel_only {
                 let wanted_mib = (self.levels.cancel_only + self.levels.cancel_only / 2) >> 20;
                 tracing::error!(
-                    folder = %folder(),
+                    directory = %directory(),
                     free_mib,
                     wanted_mib,
                     "disk space: CANCEL-ONLY, new orders are refused until space is available; free space now \
@@ -351,7 +356,7 @@ impl SpaceMonitor {
                 );
             } else {
                 tracing::warn!(
-                    folder = %folder(),
+                    directory = %directory(),
                     free_mib,
                     days_left,
                     "disk space is running out; free space, or configure `[archive]` to move old segments \
@@ -365,8 +370,8 @@ impl SpaceMonitor {
 fn is_watched(volume: &dyn Volume) -> bool {
     let is_watched = volume.space().is_some();
     if !is_watched {
-        let folder = volume.describe();
-        tracing::warn!(%folder, "cannot read free disk space; this directory is not monitored");
+        let directory = volume.describe();
+        tracing::warn!(%directory, "cannot read free disk space; this directory is not monitored");
     }
     is_watched
 }
@@ -381,11 +386,11 @@ fn time_to_fill(space: u64, grown: u64, elapsed: Duration) -> Duration {
 }
 
 /// Bytes of the log in segments written since `since_ns`, excluding preallocated segments.
-fn log_growth<S: Storage>(folder: &S, position: u64, segment_bytes: u64, since_ns: u64) -> u64 {
-    let names = folder.list().unwrap_or_default();
+fn log_growth<S: Storage>(directory: &S, position: u64, segment_bytes: u64, since_ns: u64) -> u64 {
+    let names = directory.list().unwrap_or_default();
     let written = names.iter().filter_map(|name| {
         let begin = segment_number(name)? * segment_bytes;
-        let modified_ns = folder.stat(name).ok()?.modified_ns;
+        let modified_ns = directory.stat(name).ok()?.modified_ns;
         (modified_ns >= since_ns).then(|| position.saturating_sub(begin).min(segment_bytes))
     });
     written.sum()
@@ -464,13 +469,13 @@ mod tests {
     /// would be full in a week.
     #[test]
     fn growth_excludes_preallocated_segments() {
-        let folder = MemoryStorage::new();
-        folder.set_now_ns(3 * DAY_NS);
+        let directory = MemoryStorage::new();
+        directory.set_now_ns(3 * DAY_NS);
         for name in [0, 1, 2, 3].map(lockstep_journal::segment::segment_name) {
-            folder.put(&name, b"");
+            directory.put(&name, b"");
         }
-        folder.put("hard.state", b"");
-        let growth = |since_ns| log_growth(&folder, 2_500, 1_000, since_ns);
+        directory.put("hard.state", b"");
+        let growth = |since_ns| log_growth(&directory, 2_500, 1_000, since_ns);
         assert_eq!(growth(2 * DAY_NS), 2_500);
         assert_eq!(growth(4 * DAY_NS), 0);
     }

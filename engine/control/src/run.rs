@@ -14,18 +14,18 @@ use lockstep_record::{LogIndex, Term};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::clock::ClockWatch;
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::helper::{Helper, Wake};
 use lockstep_runtime::poll::SharedInterests;
 use lockstep_runtime::signals;
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::task::{Steps, Task};
+use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_storage::recovery::Unlogged;
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Time between two checks of schedule, clock and disks. Signals and requests on the admin socket wake the helper at
+/// Time between two checks of schedule, clock and disks. Signals and requests on the admin socket wake the worker at
 /// once.
 const PERIOD: Duration = Duration::from_secs(1);
 /// Time between two checks while a change of the day is near, or while the log fills the disk quickly.
@@ -37,15 +37,15 @@ const TERM_PAUSE: Duration = Duration::from_millis(5);
 /// Poll interval for leadership at startup.
 const LEAD_PAUSE: Duration = Duration::from_millis(1);
 
-/// The operator's helper.
+/// The operator's worker.
 #[derive(Debug)]
-pub struct OperatorHelper {
+pub struct OperatorWorker {
     task: Task,
     sleeper: Sleeper,
     interests: SharedInterests,
 }
 
-/// The parts from which the helper is built.
+/// The parts from which the worker is built.
 #[derive(Debug)]
 pub struct OperatorParts {
     pub context: CommandContext,
@@ -61,11 +61,11 @@ pub struct OperatorParts {
     pub stop: Arc<Stop>,
     /// The steps with which `context` waits.
     pub steps: Steps,
-    /// Signals and the stop wake the helper through it.
+    /// Signals and the stop wake the worker through it.
     pub sleeper: Sleeper,
 }
 
-impl OperatorHelper {
+impl OperatorWorker {
     pub fn new(parts: OperatorParts) -> Self {
         let interests = parts.server.as_ref().map(AdminServer::interests);
         let (context, steps) = (parts.context, parts.steps.clone());
@@ -86,7 +86,7 @@ impl OperatorHelper {
     }
 }
 
-impl Helper for OperatorHelper {
+impl Worker for OperatorWorker {
     fn name(&self) -> &'static str {
         "operator"
     }
@@ -110,7 +110,7 @@ impl Helper for OperatorHelper {
     }
 }
 
-/// Passes commands to the helper without the admin socket, for tests and the simulator.
+/// Passes commands to the worker without the admin socket, for tests and the simulator.
 #[derive(Clone, Debug, Default)]
 pub struct Commands(Arc<Mutex<VecDeque<QueuedCommand>>>);
 

@@ -340,7 +340,7 @@ mod tests {
         assert!(s.is_due_by(MIDNIGHT + 2 * HOUR));
     }
 
-    /// Story: clocks went back and the operator corrected the offset. The schedule compared midnights and found that of
+    /// Regression: clocks went back and the operator corrected the offset. The schedule compared midnights and found that of
     /// the open day an hour too early. It closed the day in the middle of trading, and opened none until the next date.
     #[test]
     fn another_time_zone_does_not_end_the_day() {
@@ -352,7 +352,7 @@ mod tests {
         assert_eq!(kinds(&mut s, MIDNIGHT + 23 * HOUR), CLOSE_AND_OPEN);
     }
 
-    /// Story: a day that was opened in the evening for the next date was closed at midnight, and the next date had no
+    /// Regression: a day that was opened in the evening for the next date was closed at midnight, and the next date had no
     /// day.
     #[test]
     fn a_day_opened_in_the_evening_for_tomorrow_runs_through_midnight() {
@@ -404,7 +404,7 @@ mod tests {
         assert!(next_day.is_empty(), "only an operator closes it");
     }
 
-    /// Story: an operator entered a half day whose close had passed. The reload closed the day at once, and cancelled
+    /// Regression: an operator entered a half day whose close had passed. The reload closed the day at once, and cancelled
     /// all day orders.
     #[test]
     fn an_edit_of_the_calendar_closes_no_day_at_once() {

@@ -29,7 +29,7 @@ pub fn run_thread(
     }
     affinity::take_nice(config.nice);
     // Order entry needs capabilities to attach kernel bypass, and drops them afterwards.
-    if !config.agents.contains(&AgentName::Gateway) {
+    if !config.agents.contains(&AgentName::OrderEntry) {
         capabilities::restrict(Retain::Nothing);
     }
     if let Err(fatal) = run_stages(config.idle, agents, stop, platform) {
@@ -179,7 +179,7 @@ mod tests {
         }
     }
 
-    /// Story: an idle venue woke 2,000 times a second to check for work.
+    /// Regression: an idle venue woke 2,000 times a second to check for work.
     #[test]
     fn park_timeout_grows_when_idle_and_resets_after_work() {
         let (sender, parked) = std::sync::mpsc::channel();

@@ -10,13 +10,13 @@ pub mod stage;
 pub mod stepped;
 
 use crate::host::run_thread;
-use crate::pipeline::{HelperParts, Parts, Pipeline};
+use crate::pipeline::{Parts, Pipeline, WorkerParts};
 use crate::stage::MakeAgent;
 use lockstep_api::config::{
     AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory,
 };
 use lockstep_control::admin::AdminServer;
-use lockstep_journal::folder::{self, FormatOptions, JournalMeta};
+use lockstep_journal::directory::{self, FormatOptions, JournalMeta};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_order_entry::{Network, Sockets};
 use lockstep_pipeline::journal;
@@ -26,13 +26,13 @@ use lockstep_runtime::capabilities::{self, Retain};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::helper::Helper;
-use lockstep_runtime::helper::start_helper;
 use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::system_time_ns;
 use lockstep_runtime::platform::{SharedPlatform, ThisMachine};
 use lockstep_runtime::sleeper::Sleeper;
+use lockstep_runtime::worker::Worker;
+use lockstep_runtime::worker::start_worker;
 use lockstep_runtime::{affinity, mlock, signals};
 use lockstep_storage::archiver::ArchiverParts;
 use lockstep_storage::recovery::Finish;
@@ -83,7 +83,7 @@ pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, F
     let mut options = FormatOptions::new_cluster(system_time_ns())
         .map_err(|e| Fatal::new(ExitCode::Io, format!("random ids: {e}")))?;
     if let Some(key) = lockstep_cluster::startup::read_key(config)? {
-        (options.cluster_id, options.lineage) = lockstep_cluster::startup::ids(&key);
+        (options.cluster_id, options.timeline_id) = lockstep_cluster::startup::ids(&key);
     }
     options.segment_data_length = config.journal.segment_bytes;
     if let Some(like) = like {
@@ -95,10 +95,10 @@ pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, F
             let what = format!("{}: {e}; expected a `journal.meta` file", like.display());
             Fatal::new(ExitCode::JournalMissing, what)
         })?;
-        (options.cluster_id, options.lineage) = (meta.cluster_id, meta.lineage);
+        (options.cluster_id, options.timeline_id) = (meta.cluster_id, meta.timeline_id);
         options.segment_data_length = meta.segment_data_length;
     }
-    folder::format(&storage, &options).map_err(|e| journal::directory_fatal(&e))?;
+    directory::format(&storage, &options).map_err(|e| journal::directory_fatal(&e))?;
     Ok(path)
 }
 
@@ -111,14 +111,15 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// files, including its event log, so that the running process is not affected.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
-    let folder = journal_directory(config);
-    if !folder.join(folder::LOCK_NAME).is_file() {
+    let directory = journal_directory(config);
+    if !directory.join(directory::LOCK_NAME).is_file() {
         return Ok(());
     }
     let until = Instant::now() + STALE_LOCK_TIMEOUT;
     let process = loop {
         // Recovery reports any other problem with the directory, with a better message.
-        let lock = DirectStorage::open(&folder).and_then(|storage| storage.lock(folder::LOCK_NAME));
+        let lock =
+            DirectStorage::open(&directory).and_then(|storage| storage.lock(directory::LOCK_NAME));
         let Err(StorageError::Locked { process, .. }) = lock else {
             return Ok(());
         };
@@ -138,7 +139,7 @@ pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
         .nth(1)
         .is_some_and(|word| word == "journal");
     let what = match is_tool {
-        true => format!("{} is in use by {process}", folder.display()),
+        true => format!("{} is in use by {process}", directory.display()),
         false => format!("this venue is already running as {process}"),
     };
     let command = match command.as_str() {
@@ -206,7 +207,7 @@ impl Node {
         lockstep_cluster::state_sync::refuse_incomplete(&data)?;
         let mut recovered = parts.recover(config, &data)?;
         recovered.streams.keep_open(descriptors.open_writers_max);
-        let are_workers_isolated = keep_helpers_off_pinned_cores(config);
+        let are_workers_isolated = keep_workers_off_pinned_cores(config);
         if let Err(error) = mlock::prefault_binary() {
             tracing::warn!(%error, "cannot prefault the binary; its code is paged in on first use");
         }
@@ -219,13 +220,13 @@ impl Node {
         })?;
         parts.network.count(&counters);
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the main thread"))?;
-        let helper_parts = HelperParts {
+        let worker_parts = WorkerParts {
             admin: bind_admin(config, report)?,
             archiver: ArchiverParts::open(config)?,
             segments_nice: segments_nice(config, are_workers_isolated),
         };
         let bypass = parts.network.bypass();
-        let pipeline = Pipeline::new(config, recovered, parts, helper_parts, &counters)?;
+        let pipeline = Pipeline::new(config, recovered, parts, worker_parts, &counters)?;
         let wakers = vec![sleeper.waker(), pipeline.operator_waker];
         signals::wake(wakers.clone());
         pipeline.stop.wake_on_request(wakers);
@@ -234,17 +235,17 @@ impl Node {
             .map_err(|e| thread_fatal("housekeeping", &e))?;
         let agents_done = Arc::<AtomicBool>::default();
         let mut worker_threads = Vec::new();
-        for helper in pipeline
-            .helpers
+        for worker in pipeline
+            .workers
             .into_iter()
             .chain([Box::new(housekeeping) as _])
         {
-            let name = helper.name();
-            let started = start_helper(helper, &platform, &agents_done);
+            let name = worker.name();
+            let started = start_worker(worker, &platform, &agents_done);
             worker_threads.push(started.map_err(|e| thread_fatal(name, &e))?);
         }
         let agents = pipeline.agents.into_iter().map(|(name, make)| match name {
-            AgentName::Gateway => (name, restricting_capabilities(make, bypass.clone())),
+            AgentName::OrderEntry => (name, restricting_capabilities(make, bypass.clone())),
             _ => (name, make),
         });
         let agents = start_threads(config, agents.collect(), &pipeline.stop, &platform)?;
@@ -319,7 +320,7 @@ fn join(threads: Vec<JoinHandle<()>>, stop: &Stop) {
 
 /// Restricts this thread to cores without pinned agents. Worker threads inherit the affinity, so
 /// this must run before any of them starts. Returns whether such a core exists.
-fn keep_helpers_off_pinned_cores(config: &Config) -> bool {
+fn keep_workers_off_pinned_cores(config: &Config) -> bool {
     let pinned: Vec<u32> = config.threads.iter().filter_map(|t| t.core).collect();
     if pinned.is_empty() {
         return false;
@@ -331,7 +332,7 @@ fn keep_helpers_off_pinned_cores(config: &Config) -> bool {
             ?pinned,
             "all cores are pinned to agents: worker threads will preempt them"
         ),
-        Err(error) => tracing::warn!(%error, "helper threads may run on the agents' cores"),
+        Err(error) => tracing::warn!(%error, "worker threads may run on the agents' cores"),
     }
     false
 }
@@ -355,12 +356,12 @@ fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
 
 /// Drops capabilities as soon as order entry has created its driver. It is the first agent of its
 /// thread, so the io_uring workers of the other agents do not inherit them.
-fn restricting_capabilities(gateway: MakeAgent, bypass: Option<BypassRequests>) -> MakeAgent {
+fn restricting_capabilities(order_entry: MakeAgent, bypass: Option<BypassRequests>) -> MakeAgent {
     Box::new(move || {
-        let gateway = gateway()?;
+        let order_entry = order_entry()?;
         let attached = bypass.as_ref().and_then(BypassRequests::report);
         capabilities::restrict(attached.map_or(Retain::Nothing, |_| Retain::Fallback));
-        Ok(gateway)
+        Ok(order_entry)
     })
 }
 

@@ -5,7 +5,7 @@
 
 use lockstep_api::config::{AcknowledgementPolicy, AfterOutage, Config};
 use lockstep_core::StateMachine;
-use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_journal::writer::WriterOptions;
@@ -94,7 +94,7 @@ impl<S: Storage> OrderPath<S> {
             created.map_err(|e| Fatal::new(ExitCode::Setup, format!("{what}: {e}")))
         };
         let network = &config.network;
-        let (ingress, from_gateway) =
+        let (ingress, from_order_entry) =
             new_ring(network.ingress_ring_bytes as usize, 1, "ingress ring")?;
         let (operator, from_operator) = new_ring(OPERATOR_RING_BYTES, 1, "operator ring")?;
         let (to_clients, egress) = new_ring(
@@ -121,7 +121,7 @@ impl<S: Storage> OrderPath<S> {
         let sequencer = Sequencer::new(
             log.appender,
             BatchClock::new(Arc::clone(platform), Timestamp(log.tail.timestamp)),
-            from_operator.into_iter().chain(from_gateway).collect(),
+            from_operator.into_iter().chain(from_order_entry).collect(),
             batch_limits,
             Arc::clone(&status),
             counters,

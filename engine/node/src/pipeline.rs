@@ -7,7 +7,7 @@ mod builder;
 mod parts;
 mod venue;
 
-pub use parts::{HelperParts, Parts};
+pub use parts::{Parts, WorkerParts};
 
 use crate::path::OrderPath;
 use crate::stage::MakeAgent;
@@ -26,8 +26,8 @@ use lockstep_runtime::agent::Stop;
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::helper::Helper;
 use lockstep_runtime::sleeper::Sleeper;
+use lockstep_runtime::worker::Worker;
 use lockstep_storage::recovery::{Finish, Recovered};
 use lockstep_storage::snapshot::SnapshotRequest;
 use parts::setup_fatal;
@@ -38,7 +38,7 @@ use venue::Venue;
 pub struct Pipeline<S: Storage = DirectStorage> {
     /// The agents, in pipeline order.
     pub agents: Vec<(AgentName, MakeAgent)>,
-    pub helpers: Vec<Box<dyn Helper>>,
+    pub workers: Vec<Box<dyn Worker>>,
     /// Executes commands as the admin socket does.
     pub commands: Commands,
     /// Wakes the control worker.
@@ -63,13 +63,19 @@ impl<S: Storage> Pipeline<S> {
         config: &Config,
         recovered: Recovered<S>,
         mut parts: Parts<N>,
-        helper_parts: HelperParts<S>,
+        worker_parts: WorkerParts<S>,
         counters: &Counters,
     ) -> Result<Self, Fatal> {
         let time = cluster_time(config, &mut parts);
         let platform = Arc::clone(&parts.platform);
         let wakers = Wakers::new(config)?;
-        let venue = Venue::new(config, &recovered, &parts, wakers.gateway.clone(), counters)?;
+        let venue = Venue::new(
+            config,
+            &recovered,
+            &parts,
+            wakers.order_entry.clone(),
+            counters,
+        )?;
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the control worker"))?;
         let operator_waker = sleeper.waker();
         let cluster = time.map(|time| {
@@ -94,7 +100,7 @@ impl<S: Storage> Pipeline<S> {
             counters,
         )?;
         let mut node = Builder::new(config, counters, &platform, path.ends.status);
-        let mut archiver = helper_parts.archiver;
+        let mut archiver = worker_parts.archiver;
         archiver.archive = usable_archive(&path.log.storage, archiver.archive)?;
         path.log.archive.clone_from(&archiver.archive);
         path.log.streams = Some(streams.root().clone());
@@ -112,9 +118,9 @@ impl<S: Storage> Pipeline<S> {
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
         node.add_archiver(&path.log, archiver, streams.root().clone())?;
         node.add_backup(&path.log);
-        node.add_helper(SegmentWorker::new(
+        node.add_worker(SegmentWorker::new(
             path.log.preparer,
-            helper_parts.segments_nice,
+            worker_parts.segments_nice,
         ));
         node.add_agent(AgentName::Sequencer, path.sequencer);
         node.add_agent(AgentName::Journal, path.journal);
@@ -126,14 +132,14 @@ impl<S: Storage> Pipeline<S> {
             engine_waker: wakers.engine(),
             cluster,
             bypass: parts.network.bypass(),
-            server: helper_parts.admin,
+            server: worker_parts.admin,
             skips: Skips::new(unlogged),
             sleeper,
         };
         let order_entry = OrderEntryEnds {
             ingress: path.ends.ingress,
             egress: path.ends.egress,
-            waker: wakers.gateway,
+            waker: wakers.order_entry,
         };
         node.add_order_entry(parts, order_entry, venue.sessions, (streams, reader))?;
         let commands = node.add_control(control, venue.control);
@@ -141,7 +147,7 @@ impl<S: Storage> Pipeline<S> {
         node.agents.sort_by_key(|(name, _)| *name);
         Ok(Self {
             agents: node.agents,
-            helpers: node.helpers,
+            workers: node.workers,
             commands,
             operator_waker,
             status: node.status,
@@ -182,7 +188,7 @@ fn usable_archive<S: Storage>(journal: &S, archive: Option<S>) -> Result<Option<
 /// The waker of the order entry thread, if that thread parks and depends on another one. Without
 /// it, acknowledgements would wait for the park timeout.
 struct Wakers {
-    gateway: Option<Waker>,
+    order_entry: Option<Waker>,
     /// Whether the engine runs on the order entry thread.
     is_shared: bool,
 }
@@ -190,25 +196,28 @@ struct Wakers {
 impl Wakers {
     fn new(config: &Config) -> Result<Self, Fatal> {
         let mut threads = config.threads.iter();
-        let thread = threads.find(|t| t.agents.contains(&AgentName::Gateway));
+        let thread = threads.find(|t| t.agents.contains(&AgentName::OrderEntry));
         let hosts = |name| thread.is_some_and(|t| t.agents.contains(&name));
         let is_shared = hosts(AgentName::Engine);
         let parks = thread.is_some_and(|t| t.idle == Idle::Park);
-        let gateway = (parks && !(is_shared && hosts(AgentName::Consensus))).then(Waker::new);
-        let gateway = gateway
+        let order_entry = (parks && !(is_shared && hosts(AgentName::Consensus))).then(Waker::new);
+        let order_entry = order_entry
             .transpose()
             .map_err(setup_fatal("eventfd of order entry"))?;
-        Ok(Self { gateway, is_shared })
+        Ok(Self {
+            order_entry,
+            is_shared,
+        })
     }
 
     /// Returns the waker with which the engine wakes order entry on another thread.
     fn by_engine(&self) -> Option<Waker> {
-        self.gateway.clone().filter(|_| !self.is_shared)
+        self.order_entry.clone().filter(|_| !self.is_shared)
     }
 
     /// Returns the waker with which consensus and control wake an engine that shares the order
     /// entry thread.
     fn engine(&self) -> Option<Waker> {
-        self.gateway.clone().filter(|_| self.is_shared)
+        self.order_entry.clone().filter(|_| self.is_shared)
     }
 }

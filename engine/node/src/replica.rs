@@ -11,8 +11,8 @@ use lockstep_order_entry::Network;
 use lockstep_pipeline::consensus_agent::ConsensusParts;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::helper::Helper;
 use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::worker::Worker;
 use lockstep_storage::recovery::ReplicaLog;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use std::sync::Arc;
 #[allow(missing_debug_implementations)]
 pub struct ReplicaAgent {
     pub agent: MakeAgent,
-    pub helpers: Vec<Box<dyn Helper>>,
+    pub workers: Vec<Box<dyn Worker>>,
     /// Carries admin requests to the agent.
     pub requests: AdminRequester,
 }
@@ -44,7 +44,7 @@ pub fn build<S: Storage, N: Network + 'static>(
     let (status, host) = (Arc::clone(&consensus.status), (Arc::clone(&platform), key));
     let Prepared {
         parts,
-        helpers,
+        workers,
         requests,
     } = startup::prepare(config, status, recovered, ends, &files, shared, host)?;
     let limits = parts.driver_limits();
@@ -61,7 +61,7 @@ pub fn build<S: Storage, N: Network + 'static>(
     });
     Ok(ReplicaAgent {
         agent,
-        helpers,
+        workers,
         requests,
     })
 }

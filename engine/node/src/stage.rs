@@ -22,7 +22,7 @@ fn stop_order(name: AgentName) -> usize {
         AgentName::Consensus => 2,
         AgentName::Engine => 3,
         AgentName::Stream => 4,
-        AgentName::Gateway => 5,
+        AgentName::OrderEntry => 5,
         AgentName::Snapshot => 6,
     }
 }

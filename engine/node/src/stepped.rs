@@ -11,27 +11,27 @@ use lockstep_journal::storage::Storage;
 use lockstep_pipeline::status::{FinalState, Status};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::helper::{Helper, Wake};
+use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_storage::recovery::Finish;
 use lockstep_storage::snapshot::SnapshotRequest;
 use std::sync::Arc;
 
 /// A worker and its next wake-up time.
 pub struct SteppedWorker {
-    helper: Box<dyn Helper>,
+    worker: Box<dyn Worker>,
     /// `None` once the worker has finished.
     due_ns: Option<u64>,
 }
 
 impl std::fmt::Debug for SteppedWorker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "SteppedWorker({})", self.helper.name())
+        write!(f, "SteppedWorker({})", self.worker.name())
     }
 }
 
 impl SteppedWorker {
     pub fn name(&self) -> &'static str {
-        self.helper.name()
+        self.worker.name()
     }
 
     /// The next wake-up time on the monotonic clock. A simulation may skip ahead to it.
@@ -48,7 +48,7 @@ impl SteppedWorker {
     /// Runs one step.
     pub fn do_work(&mut self, now: Now) {
         if self.due_ns.is_some() {
-            self.due_ns = match self.helper.do_work(now) {
+            self.due_ns = match self.worker.do_work(now) {
                 Wake::AtOnce | Wake::Paced | Wake::WhenWoken => Some(now.monotonic_ns),
                 Wake::After(pause) => Some(now.monotonic_ns + pause.as_nanos() as u64),
                 Wake::Over => None,
@@ -62,7 +62,7 @@ impl SteppedWorker {
 pub struct SteppedNode<S: Storage> {
     /// The agents, in pipeline order.
     pub agents: Vec<Stage>,
-    pub helpers: Vec<SteppedWorker>,
+    pub workers: Vec<SteppedWorker>,
     pub commands: Commands,
     pub status: Arc<Status>,
     pub snapshot_request: Arc<SnapshotRequest>,
@@ -75,15 +75,15 @@ impl<S: Storage> SteppedNode<S> {
     pub fn new(pipeline: Pipeline<S>) -> Result<Self, Fatal> {
         let agents = pipeline.agents.into_iter();
         let agents = agents.map(|(name, make)| Ok(Stage::new(name, make()?)));
-        let helpers = pipeline.helpers.into_iter().map(|helper| SteppedWorker {
-            helper,
+        let workers = pipeline.workers.into_iter().map(|worker| SteppedWorker {
+            worker,
             due_ns: Some(0),
         });
         let agents: Vec<Stage> = agents.collect::<Result<_, Fatal>>()?;
         pipeline.stop.expect(agents.len());
         Ok(Self {
             agents,
-            helpers: helpers.collect(),
+            workers: workers.collect(),
             commands: pipeline.commands,
             status: pipeline.status,
             snapshot_request: pipeline.snapshot_request,
@@ -98,8 +98,8 @@ impl<S: Storage> SteppedNode<S> {
         for agent in &mut self.agents {
             work += agent.do_work(now, &self.stop)?;
         }
-        for helper in self.helpers.iter_mut().filter(|h| h.is_due(now)) {
-            helper.do_work(now);
+        for worker in self.workers.iter_mut().filter(|h| h.is_due(now)) {
+            worker.do_work(now);
         }
         Ok(work)
     }
@@ -119,7 +119,7 @@ impl<S: Storage> SteppedNode<S> {
             "the node is still running: stop or drop it"
         );
         // Closes their files, as a process exit would.
-        drop((self.agents, self.helpers));
+        drop((self.agents, self.workers));
         self.finish.after_clean_stop()?;
         Ok(self.status.final_state())
     }

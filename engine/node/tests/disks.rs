@@ -1,6 +1,6 @@
 //! A fault of one disk loses no acknowledged order, and a power loss on all nodes needs no operator.
 
-use super::harness::{Group, Node};
+use super::harness::{Cluster, Node};
 use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
 use super::site::{STANDBY, Venue};
 use super::stepped::Client;
@@ -13,132 +13,136 @@ use std::time::Duration;
 /// Longer than any election, and than the time until peers have stored an acknowledgement.
 const LONG: Duration = Duration::from_secs(2);
 
-fn trading(mut group: Group) -> (Group, [Client; 2], [usize; 3]) {
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    let leader = group.leader().unwrap();
-    (group, clients, [0, 1, 2].map(|after| (leader + after) % 3))
+fn trading(mut cluster: Cluster) -> (Cluster, [Client; 2], [usize; 3]) {
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
+    (
+        cluster,
+        clients,
+        [0, 1, 2].map(|after| (leader + after) % 3),
+    )
 }
 
 /// Cuts the power, and flips a bit at this offset from the last byte of the log: 0 corrupts the
 /// last batch, 1,000 simulates a torn write.
 fn lose_power_and_flip(node: &mut Node, after_end: usize) {
     node.lose_power();
-    let journal = node.disk.open_folder(JOURNAL_DIRECTORY).unwrap();
+    let journal = node.disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let mut bytes = journal.get(&segment_name(0)).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[last + after_end] ^= 1;
     journal.put(&segment_name(0), &bytes);
 }
 
-fn has_problem(group: &mut Group, at: usize, name: &str) -> bool {
-    let problems = &group.view(at).members[at].problems;
+fn has_problem(cluster: &mut Cluster, at: usize, name: &str) -> bool {
+    let problems = &cluster.view(at).members[at].problems;
     problems.iter().any(|problem| problem == name)
 }
 
 /// Asserts that no leader is elected and that the node reports the reason, even after a restart.
 #[track_caller]
-fn assert_waits(group: &mut Group, at: usize, problem: &str) {
+fn assert_waits(cluster: &mut Cluster, at: usize, problem: &str) {
     for _ in 0..2 {
-        group.nodes[at].start();
-        group.run_for(LONG);
+        cluster.nodes[at].start();
+        cluster.run_for(LONG);
         assert_eq!(
-            group.view(at).leader,
+            cluster.view(at).leader,
             None,
             "elected without an acknowledged order"
         );
-        assert!(has_problem(group, at, problem));
-        group.stop(at);
+        assert!(has_problem(cluster, at, problem));
+        cluster.stop(at);
     }
-    group.nodes[at].start();
+    cluster.nodes[at].start();
 }
 
 /// The clients resume at their last sequence numbers, so this fails if a message was lost.
 #[track_caller]
-fn assert_resumes(group: &mut Group, clients: [Client; 2], trades: u32) {
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, trades);
-    group.await_convergence();
-    group.run_for(Duration::from_millis(300));
-    for at in 0..group.nodes.len() {
-        if group.nodes[at].running.is_some() {
-            assert_ne!(group.view(at).role, NodeRole::Recovering);
+fn assert_resumes(cluster: &mut Cluster, clients: [Client; 2], trades: u32) {
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, trades);
+    cluster.await_convergence();
+    cluster.run_for(Duration::from_millis(300));
+    for at in 0..cluster.nodes.len() {
+        if cluster.nodes[at].running.is_some() {
+            assert_ne!(cluster.view(at).role, NodeRole::Recovering);
         }
     }
 }
 
-/// Story: one node was down for maintenance, and the other two lost power. A bit had flipped in the follower's last batch. Recovery
+/// Regression: one node was down for maintenance, and the other two lost power. A bit had flipped in the follower's last batch. Recovery
 /// truncated it as a torn write, the follower voted, and the last trade was lost although the leader's disk had it.
 #[test]
 fn a_node_that_truncated_its_tail_votes_only_when_all_voters_are_present() {
-    let (mut group, mut clients, [leader, damaged, behind]) = trading(Group::new());
-    group.stop(behind);
-    group.trade(&mut clients, 2);
-    group.nodes[leader].lose_power();
-    lose_power_and_flip(&mut group.nodes[damaged], 0);
-    group.nodes[behind].start();
-    assert_waits(&mut group, damaged, MemberView::TRUNCATED_TAIL);
-    group.nodes[leader].start();
-    assert_resumes(&mut group, clients, 3);
+    let (mut cluster, mut clients, [leader, damaged, behind]) = trading(Cluster::new());
+    cluster.stop(behind);
+    cluster.trade(&mut clients, 2);
+    cluster.nodes[leader].lose_power();
+    lose_power_and_flip(&mut cluster.nodes[damaged], 0);
+    cluster.nodes[behind].start();
+    assert_waits(&mut cluster, damaged, MemberView::TRUNCATED_TAIL);
+    cluster.nodes[leader].start();
+    assert_resumes(&mut cluster, clients, 3);
 }
 
-/// Story: a follower's volume was rolled back to a snapshot taken while it ran. Its peers had stored only its last start, which was
+/// Regression: a follower's volume was rolled back to a snapshot taken while it ran. Its peers had stored only its last start, which was
 /// the same. It voted, and 101 of 206 acknowledged trades were lost.
 #[test]
 fn a_node_that_is_behind_its_acknowledgements_does_not_vote() {
-    let (mut group, mut clients, [leader, rolled_back, witness]) = trading(Group::new());
-    group.run_for(LONG);
-    let snapshot = group.nodes[rolled_back].disk.copy();
-    group.trade(&mut clients, 2);
-    group.run_for(LONG);
-    group.nodes[witness].lose_power();
-    group.trade(&mut clients, 3);
-    group.nodes[leader].lose_power();
-    group.nodes[rolled_back].lose_power();
-    group.nodes[rolled_back].disk = snapshot;
-    group.nodes[witness].start();
-    assert_waits(&mut group, rolled_back, MemberView::DATA_LOSS);
-    group.nodes[leader].start();
-    assert_resumes(&mut group, clients, 4);
+    let (mut cluster, mut clients, [leader, rolled_back, witness]) = trading(Cluster::new());
+    cluster.run_for(LONG);
+    let snapshot = cluster.nodes[rolled_back].disk.copy();
+    cluster.trade(&mut clients, 2);
+    cluster.run_for(LONG);
+    cluster.nodes[witness].lose_power();
+    cluster.trade(&mut clients, 3);
+    cluster.nodes[leader].lose_power();
+    cluster.nodes[rolled_back].lose_power();
+    cluster.nodes[rolled_back].disk = snapshot;
+    cluster.nodes[witness].start();
+    assert_waits(&mut cluster, rolled_back, MemberView::DATA_LOSS);
+    cluster.nodes[leader].start();
+    assert_resumes(&mut cluster, clients, 4);
 }
 
 #[test]
 fn a_power_loss_with_torn_tails_and_new_device_numbers_needs_no_operator() {
     for torn in 1..=3 {
-        let (mut group, clients, nodes) = trading(Group::new());
-        group.run_for(LONG);
+        let (mut cluster, clients, nodes) = trading(Cluster::new());
+        cluster.run_for(LONG);
         for (count, at) in nodes.into_iter().enumerate() {
             match count < torn {
-                true => lose_power_and_flip(&mut group.nodes[at], 1_000),
-                false => group.nodes[at].lose_power(),
+                true => lose_power_and_flip(&mut cluster.nodes[at], 1_000),
+                false => cluster.nodes[at].lose_power(),
             }
-            group.nodes[at].disk.renumber_device();
+            cluster.nodes[at].disk.renumber_device();
         }
-        group.nodes[nodes[0]].start();
+        cluster.nodes[nodes[0]].start();
         assert!(has_problem(
-            &mut group,
+            &mut cluster,
             nodes[0],
             MemberView::TRUNCATED_TAIL
         ));
-        nodes[1..].iter().for_each(|at| group.nodes[*at].start());
-        assert_resumes(&mut group, clients, 2);
+        nodes[1..].iter().for_each(|at| cluster.nodes[*at].start());
+        assert_resumes(&mut cluster, clients, 2);
     }
 }
 
 #[test]
 fn accepting_loss_recovers_without_lost_voter() {
-    let (mut group, _, [lost, torn, other]) = trading(Group::new());
-    group.nodes[lost].lose_power();
-    group.nodes[other].lose_power();
-    lose_power_and_flip(&mut group.nodes[torn], 1_000);
-    group.nodes[torn].start();
-    group.nodes[other].start();
-    group.run_for(LONG);
-    assert_eq!(group.view(torn).leader, None);
-    let accepts = |at| matches!(group.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
+    let (mut cluster, _, [lost, torn, other]) = trading(Cluster::new());
+    cluster.nodes[lost].lose_power();
+    cluster.nodes[other].lose_power();
+    lose_power_and_flip(&mut cluster.nodes[torn], 1_000);
+    cluster.nodes[torn].start();
+    cluster.nodes[other].start();
+    cluster.run_for(LONG);
+    assert_eq!(cluster.view(torn).leader, None);
+    let accepts = |at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
     assert!([torn, other].into_iter().any(accepts));
-    group.await_leader();
+    cluster.await_leader();
 }
 
 /// The log buffer survives a process kill and still holds the unsynced acknowledgements, so no data
@@ -146,38 +150,38 @@ fn accepting_loss_recovers_without_lost_voter() {
 #[test]
 fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
     let replicated =
-        Group::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
-    let (mut group, mut clients, [leader, slow, _]) = trading(replicated);
-    group.run_for(LONG);
-    group.nodes[slow].hanging = Some(AgentName::Journal);
-    group.trade(&mut clients, 2);
-    group.run_for(LONG);
-    group.nodes[leader].running = None;
-    (group.nodes[slow].running, group.nodes[slow].hanging) = (None, None);
-    group.nodes[slow].start();
-    assert_resumes(&mut group, clients, 3);
+        Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
+    let (mut cluster, mut clients, [leader, slow, _]) = trading(replicated);
+    cluster.run_for(LONG);
+    cluster.nodes[slow].hanging = Some(AgentName::Journal);
+    cluster.trade(&mut clients, 2);
+    cluster.run_for(LONG);
+    cluster.nodes[leader].running = None;
+    (cluster.nodes[slow].running, cluster.nodes[slow].hanging) = (None, None);
+    cluster.nodes[slow].start();
+    assert_resumes(&mut cluster, clients, 3);
 }
 
-/// Story: after a site switch, the sole voter's last batch was damaged in a power loss. Its own vote was unanimous, so it replaced
+/// Regression: after a site switch, the sole voter's last batch was damaged in a power loss. Its own vote was unanimous, so it replaced
 /// the batch in the same session, although clients had the acknowledgement and the standbys had the batch.
 #[test]
 fn a_sole_voter_does_not_replace_a_truncated_batch_that_a_standby_has_as_committed() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.leader().unwrap();
-    let moved = venue.group.command(leader, switch_to(4));
+    let leader = venue.cluster.leader().unwrap();
+    let moved = venue.cluster.command(leader, switch_to(4));
     assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
     venue.await_standby();
     venue.log_in_at(STANDBY);
-    venue.group.run_for(LONG);
+    venue.cluster.run_for(LONG);
     venue.trade();
-    let group = &mut venue.group;
-    let committed = group.view(STANDBY).committed;
-    group.run("the commit at a standby", |group| {
-        group.nodes[0].status().unwrap().commit_index().0 == committed
+    let cluster = &mut venue.cluster;
+    let committed = cluster.view(STANDBY).committed;
+    cluster.run("the commit at a standby", |cluster| {
+        cluster.nodes[0].status().unwrap().commit_index().0 == committed
     });
-    lose_power_and_flip(&mut group.nodes[STANDBY], 0);
-    group.nodes[STANDBY].start();
-    group.run_for(3 * LONG);
-    assert_eq!(group.view(STANDBY).leader, None);
-    assert!(has_problem(group, STANDBY, MemberView::DATA_LOSS));
+    lose_power_and_flip(&mut cluster.nodes[STANDBY], 0);
+    cluster.nodes[STANDBY].start();
+    cluster.run_for(3 * LONG);
+    assert_eq!(cluster.view(STANDBY).leader, None);
+    assert!(has_problem(cluster, STANDBY, MemberView::DATA_LOSS));
 }

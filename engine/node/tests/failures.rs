@@ -1,6 +1,6 @@
 //! Replicas lose a disk or their memory, hang, or diverge.
 
-use super::harness::Group;
+use super::harness::Cluster;
 use super::recovery::ACCEPT_ANY_LOSS;
 use super::stepped::formatted;
 use lockstep_api::admin::protocol::{
@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY, ThreadConfig};
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::folder;
+use lockstep_journal::directory;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::fatal::ExitCode;
@@ -18,27 +18,27 @@ use std::time::Duration;
 
 const MS: usize = 1;
 
-fn run_steps(group: &mut Group, steps: usize) {
-    (0..steps).for_each(|_| group.step());
+fn run_steps(cluster: &mut Cluster, steps: usize) {
+    (0..steps).for_each(|_| cluster.step());
 }
 
 /// Regression: a node with a replaced disk rejoined under its old id with an empty journal, and its
 /// vote elected a node that lacked the newest orders.
 #[test]
 fn node_with_empty_disk_cannot_reuse_its_id() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    let leader = group.leader().unwrap();
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    let leader = cluster.leader().unwrap();
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    group.nodes[lost].lose_power();
-    group.nodes[lost].disk = formatted(1, 77);
-    group.nodes[lost].may_exit = true;
-    group.nodes[lost].start();
-    group.run("the new node to exit", |group| {
-        group.nodes[lost].exit.is_some()
+    cluster.nodes[lost].lose_power();
+    cluster.nodes[lost].disk = formatted(1, 77);
+    cluster.nodes[lost].may_exit = true;
+    cluster.nodes[lost].start();
+    cluster.run("the new node to exit", |cluster| {
+        cluster.nodes[lost].exit.is_some()
     });
-    let fatal = group.nodes[lost].exit.take().unwrap();
+    let fatal = cluster.nodes[lost].exit.take().unwrap();
     assert_eq!(fatal.code, ExitCode::OtherJournal);
     assert!(
         fatal.message.contains("lockstep cluster replace"),
@@ -46,61 +46,61 @@ fn node_with_empty_disk_cannot_reuse_its_id() {
     );
 
     // A single remaining peer is enough to reject it.
-    group.nodes[other].running = None;
-    group.nodes[lost].start();
-    group.run("the new node to exit", |group| {
-        group.nodes[lost].exit.is_some()
+    cluster.nodes[other].running = None;
+    cluster.nodes[lost].start();
+    cluster.run("the new node to exit", |cluster| {
+        cluster.nodes[lost].exit.is_some()
     });
-    group.nodes[other].start();
-    group.run("a leader", |group| group.leader().is_some());
+    cluster.nodes[other].start();
+    cluster.run("a leader", |cluster| cluster.leader().is_some());
 }
 
 /// Two nodes cannot know whether the third had an earlier journal, so bootstrapping waits until
 /// every pair has completed a handshake.
 #[test]
 fn bootstrap_waits_for_all_nodes() {
-    let mut group = Group::new();
-    group.nodes[2].running = None;
-    run_steps(&mut group, 2_000 * MS);
-    assert_eq!(group.leader(), None);
-    let view = group.view(0);
+    let mut cluster = Cluster::new();
+    cluster.nodes[2].running = None;
+    run_steps(&mut cluster, 2_000 * MS);
+    assert_eq!(cluster.leader(), None);
+    let view = cluster.view(0);
     assert_eq!(view.members[0].problems, ["bootstrapping"]);
-    group.nodes[2].start();
-    group.run("a leader", |group| group.leader().is_some());
+    cluster.nodes[2].start();
+    cluster.run("a leader", |cluster| cluster.leader().is_some());
     // From now on a quorum is enough, even after a restart.
-    run_steps(&mut group, 100 * MS);
-    (0..3).for_each(|at| group.nodes[at].running = None);
-    (0..2).for_each(|at| group.nodes[at].start());
-    group.run("a leader", |group| group.leader().is_some());
+    run_steps(&mut cluster, 100 * MS);
+    (0..3).for_each(|at| cluster.nodes[at].running = None);
+    (0..2).for_each(|at| cluster.nodes[at].start());
+    cluster.run("a leader", |cluster| cluster.leader().is_some());
 }
 
 /// A power loss on all nodes loses the unsynced acknowledgements, and the cluster must not hide
 /// that.
 #[test]
 fn possible_data_loss_blocks_election_until_accepted() {
-    let mut group = Group::with(|config| {
+    let mut cluster = Cluster::with(|config| {
         config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     });
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    run_steps(&mut group, 200 * MS);
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    run_steps(&mut cluster, 200 * MS);
 
     // A single node that loses power catches up automatically.
-    let one = (group.leader().unwrap() + 1) % 3;
-    group.nodes[one].lose_power();
-    group.nodes[one].start();
-    group.trade(&mut clients, 2);
-    group.await_convergence();
-    run_steps(&mut group, 200 * MS);
-    assert_eq!(group.view(one).role, NodeRole::Follower);
+    let one = (cluster.leader().unwrap() + 1) % 3;
+    cluster.nodes[one].lose_power();
+    cluster.nodes[one].start();
+    cluster.trade(&mut clients, 2);
+    cluster.await_convergence();
+    run_steps(&mut cluster, 200 * MS);
+    assert_eq!(cluster.view(one).role, NodeRole::Follower);
 
-    group.nodes.iter_mut().for_each(|node| {
+    cluster.nodes.iter_mut().for_each(|node| {
         node.lose_power();
         node.start();
     });
-    run_steps(&mut group, 4_000 * MS);
-    assert_eq!(group.leader(), None);
-    let view = group.view(0);
+    run_steps(&mut cluster, 4_000 * MS);
+    assert_eq!(cluster.leader(), None);
+    let view = cluster.view(0);
     let has_data_loss =
         |problems: &Vec<String>| problems.iter().any(|name| name == "possible data loss");
     assert!(
@@ -112,22 +112,22 @@ fn possible_data_loss_blocks_election_until_accepted() {
     let last = |at: usize| view.members[at].last.unwrap();
     let longest = (0..3).max_by_key(|at| last(*at)).unwrap();
     for shorter in (0..3).filter(|at| last(*at) < last(longest)) {
-        let Outcome::Error(refused) = group.command(shorter, ACCEPT_ANY_LOSS) else {
+        let Outcome::Error(refused) = cluster.command(shorter, ACCEPT_ANY_LOSS) else {
             panic!("more was lost than necessary");
         };
         assert_eq!(refused.code, ProblemCode::Refused);
     }
     // Regression: the flag was a boolean here, and accepted any loss.
     let records = AcceptedLoss::Records(u64::MAX);
-    let limited = group.command(longest, Command::AcceptLoss(AcceptLoss { records }));
+    let limited = cluster.command(longest, Command::AcceptLoss(AcceptLoss { records }));
     let is_refused = matches!(&limited, Outcome::Error(reason) if reason.message.contains("--accept-loss unknown"));
     assert!(is_refused, "{limited:?}");
-    let accepted = group.command(longest, ACCEPT_ANY_LOSS);
+    let accepted = cluster.command(longest, ACCEPT_ANY_LOSS);
     assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 3);
-    group.await_convergence();
-    let Outcome::Error(refused) = group.command(0, ACCEPT_ANY_LOSS) else {
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 3);
+    cluster.await_convergence();
+    let Outcome::Error(refused) = cluster.command(0, ACCEPT_ANY_LOSS) else {
         panic!("a loss was accepted without need");
     };
     assert_eq!(refused.code, ProblemCode::Refused);
@@ -182,92 +182,95 @@ fn flipped_in_book(machine: StateMachine) -> StateMachine {
 /// because no event touched the order, and the node with the wrong price later became leader.
 #[test]
 fn scrub_detects_bit_flip_before_order_trades() {
-    let mut group = Group::with(|config| {
+    let mut cluster = Cluster::with(|config| {
         let thread = config.threads[0].clone();
         config.threads.push(ThreadConfig {
             agents: vec![AgentName::Snapshot],
             ..thread
         });
     });
-    let [mut alice, _] = group.log_in(Default::default());
+    let [mut alice, _] = cluster.log_in(Default::default());
     alice.named_order(1, b'B', *b"a resting ordr");
-    group.run("an order", |_| alice.poll().ends_with(b"A"));
-    group.await_convergence();
-    let passes = |group: &Group, at: usize| group.nodes[at].counter(CounterId::ScrubPasses);
-    group.run("two passes of each node", |group| {
-        (0..3).all(|at| passes(group, at) >= 2)
+    cluster.run("an order", |_| alice.poll().ends_with(b"A"));
+    cluster.await_convergence();
+    let passes = |cluster: &Cluster, at: usize| cluster.nodes[at].counter(CounterId::ScrubPasses);
+    cluster.run("two passes of each node", |cluster| {
+        (0..3).all(|at| passes(cluster, at) >= 2)
     });
-    let wrong = (group.leader().unwrap() + 1) % 3;
-    group.nodes[wrong].running = None;
-    group.nodes[wrong].start_with(flipped_in_book);
-    group.nodes[wrong].may_exit = true;
-    let found = group.run("the wrong node to exit", |group| {
-        group.nodes[wrong].exit.is_some()
+    let wrong = (cluster.leader().unwrap() + 1) % 3;
+    cluster.nodes[wrong].running = None;
+    cluster.nodes[wrong].start_with(flipped_in_book);
+    cluster.nodes[wrong].may_exit = true;
+    let found = cluster.run("the wrong node to exit", |cluster| {
+        cluster.nodes[wrong].exit.is_some()
     });
     assert!(found < Duration::from_secs(5), "{found:?}");
-    let fatal = group.nodes[wrong].exit.take().unwrap();
+    let fatal = cluster.nodes[wrong].exit.take().unwrap();
     assert_eq!(fatal.code, ExitCode::Diverged);
     assert!(fatal.message.contains("a session from 1 on"), "{fatal}");
-    group.nodes[wrong].start();
-    group.await_convergence();
-    let before = passes(&group, wrong);
-    group.run("a further pass", |group| passes(group, wrong) > before);
+    cluster.nodes[wrong].start();
+    cluster.await_convergence();
+    let before = passes(&cluster, wrong);
+    cluster.run("a further pass", |cluster| passes(cluster, wrong) > before);
 }
 
 /// Regression: divergence was detected only at the node's next start. Until then it could lead and
 /// serve clients.
 #[test]
 fn diverged_node_exits_before_serving_clients() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    let wrong = (group.leader().unwrap() + 1) % 3;
-    let halt = |group: &mut Group| {
-        group.nodes[wrong].may_exit = true;
-        group.run("the wrong node to exit", |group| {
-            group.nodes[wrong].exit.is_some()
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let wrong = (cluster.leader().unwrap() + 1) % 3;
+    let halt = |cluster: &mut Cluster| {
+        cluster.nodes[wrong].may_exit = true;
+        cluster.run("the wrong node to exit", |cluster| {
+            cluster.nodes[wrong].exit.is_some()
         });
-        let fatal = group.nodes[wrong].exit.take().unwrap();
+        let fatal = cluster.nodes[wrong].exit.take().unwrap();
         assert_eq!(fatal.code, ExitCode::Diverged);
         assert!(fatal.message.contains("the same after batch"), "{fatal}");
     };
-    group.nodes[wrong].running = None;
-    group.nodes[wrong].start_with(flipped);
-    halt(&mut group);
-    group.trade(&mut clients, 2);
+    cluster.nodes[wrong].running = None;
+    cluster.nodes[wrong].start_with(flipped);
+    halt(&mut cluster);
+    cluster.trade(&mut clients, 2);
 
     // The diverged node may be elected before a third digest breaks the tie. It must not serve
     // clients.
-    group.nodes[wrong].start();
-    group.await_convergence();
+    cluster.nodes[wrong].start();
+    cluster.await_convergence();
     let others = [(wrong + 1) % 3, (wrong + 2) % 3];
-    (0..3).for_each(|at| group.nodes[at].running = None);
-    group.nodes[wrong].start_with(flipped);
-    group.nodes[others[0]].start();
+    (0..3).for_each(|at| cluster.nodes[at].running = None);
+    cluster.nodes[wrong].start_with(flipped);
+    cluster.nodes[others[0]].start();
     for _ in 0..3_000 {
-        group.step();
+        cluster.step();
         assert_eq!(
-            group.leader(),
+            cluster.leader(),
             None,
             "clients were served by one of two nodes that differ"
         );
     }
-    group.nodes[others[1]].start();
-    halt(&mut group);
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 3);
-    group.nodes[wrong].start();
-    group.await_convergence();
+    cluster.nodes[others[1]].start();
+    halt(&mut cluster);
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 3);
+    cluster.nodes[wrong].start();
+    cluster.await_convergence();
 }
 
 /// Stops a node and takes a snapshot of its state. Returns the index of the last batch in it.
-pub fn stop_with_snapshot(group: &mut Group, at: usize) -> u64 {
-    let committed = group.nodes[at].status().unwrap().commit_index();
+pub fn stop_with_snapshot(cluster: &mut Cluster, at: usize) -> u64 {
+    let committed = cluster.nodes[at].status().unwrap().commit_index();
     // A snapshot is usable only if the stream files are complete.
-    group.stop(at);
-    let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
-    let meta = folder::read_meta(&journal).unwrap();
+    cluster.stop(at);
+    let journal = cluster.nodes[at]
+        .disk
+        .open_directory(JOURNAL_DIRECTORY)
+        .unwrap();
+    let meta = directory::read_meta(&journal).unwrap();
     let mut report = |line: &str| panic!("{line}");
     let shadow = Shadow::start(&journal, &meta, Capacity::default(), &mut report);
     let mut shadow = shadow.unwrap();
@@ -281,27 +284,27 @@ pub fn stop_with_snapshot(group: &mut Group, at: usize) -> u64 {
 /// every batch.
 #[test]
 fn follower_catches_up_from_before_peers_snapshots() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    let down = (group.leader().unwrap() + 1) % 3;
-    let left_at = group.nodes[down].status().unwrap().commit_index();
-    group.nodes[down].running = None;
-    (2..=5).for_each(|trades| group.trade(&mut clients, trades));
-    group.await_convergence();
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let down = (cluster.leader().unwrap() + 1) % 3;
+    let left_at = cluster.nodes[down].status().unwrap().commit_index();
+    cluster.nodes[down].running = None;
+    (2..=5).for_each(|trades| cluster.trade(&mut clients, trades));
+    cluster.await_convergence();
     for at in (0..3).filter(|at| *at != down) {
-        let taken_at = stop_with_snapshot(&mut group, at);
+        let taken_at = stop_with_snapshot(&mut cluster, at);
         assert!(
             taken_at > left_at.0 + 1,
             "the snapshot is later than what the node has"
         );
-        group.nodes[at].start();
+        cluster.nodes[at].start();
     }
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 6);
-    group.nodes[down].start();
-    group.await_convergence();
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 6);
+    cluster.nodes[down].start();
+    cluster.await_convergence();
 }
 
 /// Regression: the leader's disk or engine hung while its heartbeats continued, and no failover
@@ -309,23 +312,23 @@ fn follower_catches_up_from_before_peers_snapshots() {
 #[test]
 fn leader_with_hung_agent_transfers_leadership() {
     for part in [AgentName::Journal, AgentName::Engine] {
-        let mut group = Group::new();
-        let mut clients = group.log_in(Default::default());
-        group.trade(&mut clients, 1);
-        let before = group.leader().unwrap();
-        group.nodes[before].hanging = Some(part);
+        let mut cluster = Cluster::new();
+        let mut clients = cluster.log_in(Default::default());
+        cluster.trade(&mut clients, 1);
+        let before = cluster.leader().unwrap();
+        cluster.nodes[before].hanging = Some(part);
         let [buyer, _] = &mut clients;
         buyer.order(2, b'B');
         buyer.poll();
-        let gap = group.run("another leader", |group| {
-            group.leader().is_some_and(|leader| leader != before)
+        let gap = cluster.run("another leader", |cluster| {
+            cluster.leader().is_some_and(|leader| leader != before)
         });
         assert!(gap.as_millis() < 600, "{part:?}: {gap:?}");
         let messages = clients.map(|client| client.messages);
-        let mut clients = group.log_in(messages);
+        let mut clients = cluster.log_in(messages);
         // The client resends the in-doubt order.
-        group.trade(&mut clients, 2);
-        group.nodes[before].hanging = None;
-        group.await_convergence();
+        cluster.trade(&mut clients, 2);
+        cluster.nodes[before].hanging = None;
+        cluster.await_convergence();
     }
 }

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 /// A thread layout with the snapshot agent, which runs feature checks against open orders.
 const WITH_SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\n\
-    agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]\n\
+    agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]\n\
     [[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]\n";
 
 struct Venue {
@@ -280,7 +280,7 @@ fn implausible_value_or_guard_is_refused_or_warned_about() {
     assert_eq!(check(&mut venue, "100"), "null");
 }
 
-/// Story: one operator removed a limit with `revert --default` where every activation needed two.
+/// Regression: one operator removed a limit with `revert --default` where every activation needed two.
 #[test]
 fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {
     let mut venue = Venue::new("");

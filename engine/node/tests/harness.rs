@@ -28,7 +28,7 @@ fn host(id: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, id)
 }
 
-const KEY: &[u8] = b"the key of this group";
+const KEY: &[u8] = b"the key of this cluster";
 
 pub struct Node {
     pub id: u8,
@@ -40,7 +40,7 @@ pub struct Node {
     /// An agent that is not stepped, as if its disk or core had hung.
     pub hanging: Option<AgentName>,
     /// The name of a worker that is not stepped.
-    pub hanging_helper: Option<&'static str>,
+    pub hanging_worker: Option<&'static str>,
     /// Whether a fatal exit is expected. Otherwise it fails the test.
     pub may_exit: bool,
     /// The error with which the node exited.
@@ -66,7 +66,7 @@ fn note_poison(disk: &MemoryStorage, machine: &SimulatedMachine, panic: Box<dyn 
         boot: machine.boot_id().unwrap(),
         why: "an injected panic".to_owned(),
     };
-    let journal = disk.open_folder(JOURNAL_DIRECTORY).unwrap();
+    let journal = disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     write_poison(&journal, &poison).unwrap();
 }
 
@@ -109,7 +109,7 @@ impl Node {
             },
             running: None,
             hanging: None,
-            hanging_helper: None,
+            hanging_worker: None,
             may_exit: false,
             exit: None,
             memory,
@@ -182,10 +182,10 @@ impl Node {
                 return;
             }
         };
-        let hanging = self.hanging_helper;
-        let due = running.helpers.iter_mut().filter(|h| h.is_due(now));
-        let due = due.filter(|helper| Some(helper.name()) != hanging);
-        due.for_each(|helper| helper.do_work(now));
+        let hanging = self.hanging_worker;
+        let due = running.workers.iter_mut().filter(|h| h.is_due(now));
+        let due = due.filter(|worker| Some(worker.name()) != hanging);
+        due.for_each(|worker| worker.do_work(now));
         if let Some(fatal) = failed {
             assert!(self.may_exit, "node {}: {fatal}", self.id);
             (self.running, self.exit) = (None, Some(fatal));
@@ -209,13 +209,13 @@ impl Node {
     }
 }
 
-pub struct Group {
+pub struct Cluster {
     pub network: MemoryNetwork,
     pub nodes: Vec<Node>,
     now: Duration,
 }
 
-impl Group {
+impl Cluster {
     pub fn new() -> Self {
         Self::with(|_| ())
     }
@@ -305,7 +305,7 @@ impl Group {
     /// Waits for a leader that serves clients.
     #[track_caller]
     pub fn await_leader(&mut self) -> usize {
-        self.run("a leader", |group| group.leader().is_some());
+        self.run("a leader", |cluster| cluster.leader().is_some());
         self.leader().unwrap()
     }
 
@@ -322,7 +322,7 @@ impl Group {
         let mut clients = [("ALICE", alice), ("BOB", bob)]
             .map(|(user, messages)| Client::connect(&self.network, address, user, messages));
         let mut refused_after = [None; 2];
-        self.run("logins", |group| {
+        self.run("logins", |cluster| {
             for (at, user) in ["ALICE", "BOB"].into_iter().enumerate() {
                 clients[at].poll();
                 if clients[at].text == "S" {
@@ -330,7 +330,7 @@ impl Group {
                     refused_after[at] = Some(messages.len());
                     let first = ([b' '; 10], 1);
                     clients[at] =
-                        Client::connect_to(&group.network, address, user, first, messages);
+                        Client::connect_to(&cluster.network, address, user, first, messages);
                 }
             }
             clients.iter().all(|client| client.is_logged_in)
@@ -362,8 +362,8 @@ impl Group {
 
     /// Waits until all running nodes have the same applied index and digest.
     pub fn await_convergence(&mut self) {
-        self.run("convergence", |group| {
-            let applied = group
+        self.run("convergence", |cluster| {
+            let applied = cluster
                 .nodes
                 .iter()
                 .filter_map(Node::status)
@@ -404,8 +404,8 @@ impl Group {
 
     pub fn stop(&mut self, at: usize) -> FinalState {
         self.nodes[at].running.as_ref().unwrap().stop.request();
-        self.run("a clean stop", |group| {
-            group.nodes[at].running.as_ref().unwrap().is_stopped()
+        self.run("a clean stop", |cluster| {
+            cluster.nodes[at].running.as_ref().unwrap().is_stopped()
         });
         self.nodes[at]
             .running

@@ -1,7 +1,7 @@
 //! Nodes restart with a different data directory, configuration or policy. No acknowledged order
 //! may be lost.
 
-use super::harness::Group;
+use super::harness::Cluster;
 use super::recovery::ACCEPT_ANY_LOSS;
 use lockstep_api::admin::protocol::{NodeRole, Outcome};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName};
@@ -11,10 +11,10 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(2);
 
 #[track_caller]
-fn assert_no_leader(group: &mut Group) {
-    group.run_for(LONG);
+fn assert_no_leader(cluster: &mut Cluster) {
+    cluster.run_for(LONG);
     assert_eq!(
-        group.leader(),
+        cluster.leader(),
         None,
         "elected without an acknowledged order"
     );
@@ -24,61 +24,61 @@ fn assert_no_leader(group: &mut Group) {
 /// acknowledged since, and its vote elected a node that lacked the order too.
 #[test]
 fn restored_node_neither_votes_nor_counts_until_caught_up() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    let leader = group.leader().unwrap();
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
     let (restored, behind) = ((leader + 1) % 3, (leader + 2) % 3);
-    let backup = group.nodes[restored].disk.backup();
-    group.nodes[behind].running = None;
-    group.trade(&mut clients, 2);
+    let backup = cluster.nodes[restored].disk.backup();
+    cluster.nodes[behind].running = None;
+    cluster.trade(&mut clients, 2);
 
-    group.nodes[leader].running = None;
-    group.nodes[restored].lose_power();
-    group.nodes[restored].disk = backup;
-    group.nodes[restored].start();
-    group.nodes[behind].start();
-    assert_no_leader(&mut group);
-    assert_eq!(group.view(restored).role, NodeRole::Recovering);
+    cluster.nodes[leader].running = None;
+    cluster.nodes[restored].lose_power();
+    cluster.nodes[restored].disk = backup;
+    cluster.nodes[restored].start();
+    cluster.nodes[behind].start();
+    assert_no_leader(&mut cluster);
+    assert_eq!(cluster.view(restored).role, NodeRole::Recovering);
 
-    group.nodes[leader].start();
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 3);
-    group.await_convergence();
+    cluster.nodes[leader].start();
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 3);
+    cluster.await_convergence();
     // From now on it counts towards the quorum again.
-    group.run_for(LONG);
-    let third = (0..3).find(|at| *at != restored && Some(*at) != group.leader());
-    group.nodes[third.unwrap()].running = None;
-    group.trade(&mut clients, 4);
+    cluster.run_for(LONG);
+    let third = (0..3).find(|at| *at != restored && Some(*at) != cluster.leader());
+    cluster.nodes[third.unwrap()].running = None;
+    cluster.trade(&mut clients, 4);
 }
 
 /// All hosts were replaced at once and their data directories copied. No node can verify that its
 /// copy is current, so an operator confirms it, and nothing is lost.
 #[test]
 fn copied_cluster_resumes_after_operator_confirms() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    let leader = group.leader().unwrap();
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    let leader = cluster.leader().unwrap();
     for at in [1, 2, 3].map(|after| (leader + after) % 3) {
-        group.stop(at);
+        cluster.stop(at);
     }
-    for node in &mut group.nodes {
+    for node in &mut cluster.nodes {
         node.lose_power();
         node.disk = node.disk.backup();
         node.start();
     }
-    group.run_for(LONG);
-    assert_eq!(group.leader(), None);
-    let accepts = |at| matches!(group.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
+    cluster.run_for(LONG);
+    assert_eq!(cluster.leader(), None);
+    let accepts = |at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
     assert!(
         (0..3).any(accepts),
         "one of them has the longest log, or all are equal"
     );
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 2);
-    group.await_convergence();
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 2);
+    cluster.await_convergence();
 }
 
 /// Regression: a one-node cluster waited forever for a peer to sync from, after its directory was
@@ -89,20 +89,20 @@ fn one_node_cluster_resumes_from_its_own_log() {
         AcknowledgementPolicy::Durable,
         AcknowledgementPolicy::Replicated,
     ] {
-        let mut group = Group::of(&[1], |config| config.acknowledge.policy = policy);
-        let mut clients = group.log_in(Default::default());
-        group.trade(&mut clients, 1);
-        group.run_for(LONG);
+        let mut cluster = Cluster::of(&[1], |config| config.acknowledge.policy = policy);
+        let mut clients = cluster.log_in(Default::default());
+        cluster.trade(&mut clients, 1);
+        cluster.run_for(LONG);
         for trades in 2..4 {
-            let node = &mut group.nodes[0];
+            let node = &mut cluster.nodes[0];
             node.lose_power();
             if trades == 2 {
                 node.disk = node.disk.backup();
             }
             node.start();
-            clients = group.log_in(clients.map(|client| client.messages));
-            group.trade(&mut clients, trades);
-            group.run_for(LONG);
+            clients = cluster.log_in(clients.map(|client| client.messages));
+            cluster.trade(&mut clients, trades);
+            cluster.run_for(LONG);
         }
     }
 }
@@ -112,30 +112,30 @@ fn one_node_cluster_resumes_from_its_own_log() {
 /// of five, and the entries that they lacked were lost.
 #[test]
 fn node_only_in_configuration_has_no_vote() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    let leader = group.leader().unwrap();
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
     let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
-    group.stop(first);
-    group.trade(&mut clients, 2);
-    group.stop(second);
-    group.stop(leader);
+    cluster.stop(first);
+    cluster.trade(&mut clients, 2);
+    cluster.stop(second);
+    cluster.stop(leader);
 
     let members = [1, 2, 3, 4, 5];
-    group.add(4, &members);
-    group.add(5, &members);
-    let written = group.nodes[3].config.cluster.nodes.clone();
-    for node in &mut group.nodes[..3] {
+    cluster.add(4, &members);
+    cluster.add(5, &members);
+    let written = cluster.nodes[3].config.cluster.nodes.clone();
+    for node in &mut cluster.nodes[..3] {
         node.config.cluster.nodes.clone_from(&written);
     }
-    group.nodes[first].start();
-    assert_no_leader(&mut group);
+    cluster.nodes[first].start();
+    assert_no_leader(&mut cluster);
 
-    group.nodes[second].start();
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 3);
+    cluster.nodes[second].start();
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 3);
 }
 
 /// Regression: under `replicated`, a node lost power and an unsynced order. The operator restarted
@@ -143,31 +143,31 @@ fn node_only_in_configuration_has_no_vote() {
 /// order too.
 #[test]
 fn policy_change_does_not_clear_possible_data_loss() {
-    let mut group = Group::with(|config| {
+    let mut cluster = Cluster::with(|config| {
         config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     });
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    group.run_for(LONG);
-    let leader = group.leader().unwrap();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    cluster.run_for(LONG);
+    let leader = cluster.leader().unwrap();
     let (lossy, behind) = ((leader + 1) % 3, (leader + 2) % 3);
-    group.nodes[behind].running = None;
-    group.nodes[lossy].hanging = Some(AgentName::Journal);
-    group.trade(&mut clients, 2);
+    cluster.nodes[behind].running = None;
+    cluster.nodes[lossy].hanging = Some(AgentName::Journal);
+    cluster.trade(&mut clients, 2);
 
-    group.nodes[lossy].lose_power();
-    group.nodes[lossy].hanging = None;
-    group.nodes[leader].running = None;
-    for node in &mut group.nodes {
+    cluster.nodes[lossy].lose_power();
+    cluster.nodes[lossy].hanging = None;
+    cluster.nodes[leader].running = None;
+    for node in &mut cluster.nodes {
         node.config.acknowledge.policy = AcknowledgementPolicy::Durable;
     }
-    group.nodes[lossy].start();
-    group.nodes[behind].start();
-    assert_no_leader(&mut group);
-    group.nodes[leader].start();
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 3);
+    cluster.nodes[lossy].start();
+    cluster.nodes[behind].start();
+    assert_no_leader(&mut cluster);
+    cluster.nodes[leader].start();
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 3);
 }
 
 /// Regression: a data directory was overwritten in place with an older copy, so nothing marked it
@@ -175,50 +175,56 @@ fn policy_change_does_not_clear_possible_data_loss() {
 /// peers can detect the rollback.
 #[test]
 fn peers_detect_in_place_rollback() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    let leader = group.leader().unwrap();
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
     let (restored, behind) = ((leader + 1) % 3, (leader + 2) % 3);
-    group.stop(restored);
-    let backup = group.nodes[restored].disk.copy();
-    group.nodes[restored].start();
-    group.run_for(LONG);
-    group.nodes[behind].running = None;
-    group.trade(&mut clients, 2);
-    group.stop(restored);
-    group.nodes[leader].running = None;
+    cluster.stop(restored);
+    let backup = cluster.nodes[restored].disk.copy();
+    cluster.nodes[restored].start();
+    cluster.run_for(LONG);
+    cluster.nodes[behind].running = None;
+    cluster.trade(&mut clients, 2);
+    cluster.stop(restored);
+    cluster.nodes[leader].running = None;
 
-    group.nodes[restored].disk = backup;
-    group.nodes[restored].start();
-    group.nodes[behind].start();
-    assert_no_leader(&mut group);
-    group.nodes[leader].start();
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 3);
-    group.await_convergence();
+    cluster.nodes[restored].disk = backup;
+    cluster.nodes[restored].start();
+    cluster.nodes[behind].start();
+    assert_no_leader(&mut cluster);
+    cluster.nodes[leader].start();
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 3);
+    cluster.await_convergence();
 }
 
 /// Regression: node 3's configuration omitted node 1, which it had to dial. That went unnoticed
 /// until node 2 died and quorum was lost.
 #[test]
 fn node_learns_addresses_from_peers() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    group.stop(2);
-    let members = &mut group.nodes[2].config.cluster.nodes;
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    cluster.stop(2);
+    let members = &mut cluster.nodes[2].config.cluster.nodes;
     members.retain(|member| member.node != 1);
-    group.nodes[2].start();
-    group.run_for(LONG);
-    assert!(group.view(2).members.iter().all(|member| member.connected));
-    let named = group.view(2).members[0].clients.clone();
-    assert_eq!(named, group.view(1).members[0].clients);
-    group.nodes[1].running = None;
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 2);
+    cluster.nodes[2].start();
+    cluster.run_for(LONG);
+    assert!(
+        cluster
+            .view(2)
+            .members
+            .iter()
+            .all(|member| member.connected)
+    );
+    let named = cluster.view(2).members[0].clients.clone();
+    assert_eq!(named, cluster.view(1).members[0].clients);
+    cluster.nodes[1].running = None;
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 2);
 }
 
 /// Regression: a node had just started and acknowledged an order, and its peers crashed before
@@ -226,30 +232,30 @@ fn node_learns_addresses_from_peers() {
 /// only once a quorum has persisted its start.
 #[test]
 fn node_counts_only_after_peers_persist_its_start() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    let leader = group.leader().unwrap();
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
     let (started, hanging) = ((leader + 1) % 3, (leader + 2) % 3);
-    group.stop(started);
+    cluster.stop(started);
     for at in [leader, hanging] {
-        group.nodes[at].hanging_helper = Some("hard-state");
+        cluster.nodes[at].hanging_worker = Some("hard-state");
     }
     // Now the quorum depends on the restarted node.
-    group.nodes[hanging].hanging = Some(AgentName::Journal);
-    group.nodes[started].start();
+    cluster.nodes[hanging].hanging = Some(AgentName::Journal);
+    cluster.nodes[started].start();
     let [buyer, seller] = &mut clients;
     let received = buyer.poll().len();
     buyer.order(2, b'B');
     seller.order(2, b'S');
-    group.run_for(Duration::from_millis(200));
+    cluster.run_for(Duration::from_millis(200));
     assert_eq!(
         buyer.poll().len(),
         received,
         "a rollback would go undetected"
     );
 
-    group.nodes[leader].hanging_helper = None;
-    group.run("the acknowledgement", |_| buyer.poll().len() > received);
+    cluster.nodes[leader].hanging_worker = None;
+    cluster.run("the acknowledgement", |_| buyer.poll().len() > received);
 }

@@ -5,7 +5,7 @@
 //! encoder.
 
 use super::fencing::fenced_nodes;
-use super::harness::Group;
+use super::harness::Cluster;
 use super::site::{STANDBY, Venue};
 use super::stepped::CLIENTS;
 use lockstep_api::config::AgentName;
@@ -61,14 +61,14 @@ struct RawPeer {
 }
 
 /// Returns the address on which a node listens for peers.
-fn address(group: &Group, at: usize) -> SocketAddr {
-    let member = group.nodes[at].config.cluster.this_node();
+fn address(cluster: &Cluster, at: usize) -> SocketAddr {
+    let member = cluster.nodes[at].config.cluster.this_node();
     member.unwrap().address
 }
 
 impl RawPeer {
-    fn new(group: &Group, at: usize) -> Self {
-        Self::with(group.network.connect(CLIENTS, address(group, at)))
+    fn new(cluster: &Cluster, at: usize) -> Self {
+        Self::with(cluster.network.connect(CLIENTS, address(cluster, at)))
     }
 
     fn with(stream: MemoryStream) -> Self {
@@ -79,9 +79,9 @@ impl RawPeer {
         }
     }
 
-    fn send(&mut self, group: &mut Group, bytes: &[u8]) {
+    fn send(&mut self, cluster: &mut Cluster, bytes: &[u8]) {
         let mut sent = 0;
-        group.run("the bytes to be sent", |_| {
+        cluster.run("the bytes to be sent", |_| {
             match self.stream.write(&bytes[sent..]) {
                 Ok(length) => sent += length,
                 Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock),
@@ -99,35 +99,35 @@ impl RawPeer {
         }
     }
 
-    fn receive(&mut self, group: &mut Group, length: usize) {
-        group.run("a response", |_| {
+    fn receive(&mut self, cluster: &mut Cluster, length: usize) {
+        cluster.run("a response", |_| {
             self.poll();
             self.received.len() >= length
         });
     }
 
-    fn await_close(&mut self, group: &mut Group) {
-        group.run("the connection to close", |_| {
+    fn await_close(&mut self, cluster: &mut Cluster) {
+        cluster.run("the connection to close", |_| {
             self.poll();
             self.is_closed
         });
     }
 }
 
-fn refused(group: &Group, at: usize) -> u64 {
-    group.nodes[at].counter(CounterId::PeerRejections)
+fn refused(cluster: &Cluster, at: usize) -> u64 {
+    cluster.nodes[at].counter(CounterId::PeerRejections)
 }
 
-const KEY: &[u8] = b"the key of this group";
+const KEY: &[u8] = b"the key of this cluster";
 
 /// A port scanner, a node of another cluster, an outdated key or a replayed handshake must not
 /// cause an election, and must be easy to diagnose.
 #[test]
 fn invalid_handshakes_are_refused_with_reason_and_counted() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    let (leader, term) = (group.leader().unwrap(), group.view(0).term);
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    let (leader, term) = (cluster.leader().unwrap(), cluster.view(0).term);
     let changed = |change: fn(&mut Vec<u8>)| {
         let mut hello = hello(2, 1);
         change(&mut hello);
@@ -150,10 +150,10 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
         ("a fenced timeline", changed(|h| h[192] = 9), Some(13)),
     ];
     for (what, bytes, reason) in cases {
-        let before = refused(&group, 0);
-        let mut peer = RawPeer::new(&group, 0);
-        peer.send(&mut group, &bytes);
-        peer.await_close(&mut group);
+        let before = refused(&cluster, 0);
+        let mut peer = RawPeer::new(&cluster, 0);
+        peer.send(&mut cluster, &bytes);
+        peer.await_close(&mut cluster);
         let code = peer.received.get(..HELLO).map(|refusal| refusal[10]);
         assert_eq!(code, reason, "{what}");
         // Regression: a refusal disclosed the cluster id, journal id and membership, which an
@@ -162,35 +162,38 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
         let disclosed: u32 = disclosed.map(|byte| u32::from(*byte)).sum();
         // Only a node on an older timeline gets more: the current timeline.
         assert_eq!(disclosed, u32::from(reason == Some(13)), "{what}");
-        assert_eq!(refused(&group, 0), before + 1, "{what}");
+        assert_eq!(refused(&cluster, 0), before + 1, "{what}");
     }
-    group.trade(&mut clients, 2);
-    assert_eq!((group.leader(), group.view(0).term), (Some(leader), term));
+    cluster.trade(&mut clients, 2);
+    assert_eq!(
+        (cluster.leader(), cluster.view(0).term),
+        (Some(leader), term)
+    );
 }
 
 /// Regression: an attacker took over the address of a stopped node. The peers connected and sent
 /// their MAC first, which allowed an offline dictionary attack on the cluster key.
 #[test]
 fn impostor_gets_no_mac_for_offline_attack() {
-    let mut group = Group::new();
-    group.await_leader();
-    group.nodes[0].running = None;
-    let listener = group.network.listen(address(&group, 0), 8).unwrap();
+    let mut cluster = Cluster::new();
+    cluster.await_leader();
+    cluster.nodes[0].running = None;
+    let listener = cluster.network.listen(address(&cluster, 0), 8).unwrap();
     let mut stream = None;
-    group.run("another node", |_| {
+    cluster.run("another node", |_| {
         stream = stream.take().or_else(|| listener.accept().ok());
         stream.is_some()
     });
     let mut impostor = RawPeer::with(stream.unwrap());
-    impostor.receive(&mut group, HELLO);
+    impostor.receive(&mut cluster, HELLO);
     let theirs = impostor.received.clone();
     let mut ours = hello(1, u64::from(theirs[16]));
     // The impostor echoes the cluster id from the peer's hello.
     ours[32..48].copy_from_slice(&theirs[32..48]);
-    let guessed = SealKey::new(b"a password of the group").unwrap();
+    let guessed = SealKey::new(b"a password of the cluster").unwrap();
     let mac = guessed.mac(&[&[2], &theirs[..], &ours].concat());
-    impostor.send(&mut group, &[&ours[..], &mac].concat());
-    impostor.await_close(&mut group);
+    impostor.send(&mut cluster, &[&ours[..], &mac].concat());
+    impostor.await_close(&mut cluster);
     let refusal = &impostor.received[HELLO..];
     assert_eq!((refusal.len(), refusal[10]), (HELLO, 8), "another key");
     assert!(refusal[11..].iter().all(|byte| *byte == 0));
@@ -199,34 +202,34 @@ fn impostor_gets_no_mac_for_offline_attack() {
 /// Node 3 is down and is impersonated: first without the key, then by a faulty peer that has it.
 #[test]
 fn faulty_or_forged_peer_loses_only_its_connection() {
-    let mut group = Group::new();
-    group.run("a leader", |group| group.leader().is_some());
-    group.nodes[2].running = None;
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    let (leader, term) = (group.leader().unwrap(), group.view(0).term);
-    let handshake = |group: &mut Group, key: &[u8]| {
-        let mut peer = RawPeer::new(group, 0);
+    let mut cluster = Cluster::new();
+    cluster.run("a leader", |cluster| cluster.leader().is_some());
+    cluster.nodes[2].running = None;
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    let (leader, term) = (cluster.leader().unwrap(), cluster.view(0).term);
+    let handshake = |cluster: &mut Cluster, key: &[u8]| {
+        let mut peer = RawPeer::new(cluster, 0);
         let ours = hello(3, 1);
-        peer.send(group, &ours);
-        peer.receive(group, HELLO + 32);
+        peer.send(cluster, &ours);
+        peer.receive(cluster, HELLO + 32);
         let response = mac(key, &ours, &peer.received[..HELLO]);
-        peer.send(group, &response);
+        peer.send(cluster, &response);
         (peer, response)
     };
-    let before = refused(&group, 0);
-    let (mut peer, _) = handshake(&mut group, b"the key of another group");
-    peer.await_close(&mut group);
+    let before = refused(&cluster, 0);
+    let (mut peer, _) = handshake(&mut cluster, b"the key of another cluster");
+    peer.await_close(&mut cluster);
     assert_eq!(peer.received[HELLO + 32 + 10], 8, "another key");
 
-    let (peer, old_mac) = handshake(&mut group, KEY);
+    let (peer, old_mac) = handshake(&mut cluster, KEY);
     drop(peer);
-    (0..50).for_each(|_| group.step());
-    let mut peer = RawPeer::new(&group, 0);
-    peer.send(&mut group, &[hello(3, 1), old_mac].concat());
-    peer.await_close(&mut group);
-    assert_eq!(peer.received[HELLO + 32 + 10], 8, "a replayed greeting");
-    assert_eq!(refused(&group, 0), before + 2);
+    (0..50).for_each(|_| cluster.step());
+    let mut peer = RawPeer::new(&cluster, 0);
+    peer.send(&mut cluster, &[hello(3, 1), old_mac].concat());
+    peer.await_close(&mut cluster);
+    assert_eq!(peer.received[HELLO + 32 + 10], 8, "a replayed handshake");
+    assert_eq!(refused(&cluster, 0), before + 2);
 
     // A valid heartbeat with this term would depose the leader. None of these malformed ones may.
     let mut message = [0; 64];
@@ -251,18 +254,21 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
         ("garbage", vec![0x5A; 999]),
     ];
     for (what, bytes) in cases {
-        let before = refused(&group, 0);
-        let (mut peer, _) = handshake(&mut group, KEY);
-        peer.send(&mut group, &bytes);
-        peer.await_close(&mut group);
-        assert_eq!(refused(&group, 0), before + 1, "{what}");
+        let before = refused(&cluster, 0);
+        let (mut peer, _) = handshake(&mut cluster, KEY);
+        peer.send(&mut cluster, &bytes);
+        peer.await_close(&mut cluster);
+        assert_eq!(refused(&cluster, 0), before + 1, "{what}");
     }
-    group.trade(&mut clients, 2);
-    assert_eq!((group.leader(), group.view(0).term), (Some(leader), term));
+    cluster.trade(&mut clients, 2);
+    assert_eq!(
+        (cluster.leader(), cluster.view(0).term),
+        (Some(leader), term)
+    );
 
     // The real node 3 can still connect.
-    group.nodes[2].start();
-    group.await_convergence();
+    cluster.nodes[2].start();
+    cluster.await_convergence();
 }
 
 /// Regression (databend#16175): a node treated a higher term that it had only observed as a vote in
@@ -270,78 +276,82 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
 #[test]
 fn observed_term_is_not_a_vote() {
     const OBSERVED: u8 = 50;
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    let leader = group.leader().unwrap();
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
     let (whole, behind) = ((leader + 1) % 3, (leader + 2) % 3);
-    group.nodes[behind].running = None;
-    group.trade(&mut clients, 2);
-    group.nodes[leader].running = None;
+    cluster.nodes[behind].running = None;
+    cluster.trade(&mut clients, 2);
+    cluster.nodes[leader].running = None;
     // A message with the dead leader's id carries a term in which no vote was requested.
     let node_id = |at: usize| at as u64 + 1;
-    group.run("the end of its connection", |group| {
-        group.nodes[whole].counter(CounterId::PeersConnected) == 0
+    cluster.run("the end of its connection", |cluster| {
+        cluster.nodes[whole].counter(CounterId::PeersConnected) == 0
     });
     let ours = hello(node_id(leader), node_id(whole));
-    let mut peer = RawPeer::new(&group, whole);
-    peer.send(&mut group, &ours);
-    peer.receive(&mut group, HELLO + 32);
+    let mut peer = RawPeer::new(&cluster, whole);
+    peer.send(&mut cluster, &ours);
+    peer.receive(&mut cluster, HELLO + 32);
     let response = mac(KEY, &ours, &peer.received[..HELLO]);
     let mut message = [0; 64];
     (message[2], message[8], message[24]) = (9, OBSERVED, 1);
-    peer.send(&mut group, &[&response[..], &frame(1, &message)].concat());
-    group.run("the term is seen", |group| {
-        group.view(whole).term >= u64::from(OBSERVED)
+    peer.send(&mut cluster, &[&response[..], &frame(1, &message)].concat());
+    cluster.run("the term is seen", |cluster| {
+        cluster.view(whole).term >= u64::from(OBSERVED)
     });
     drop(peer);
-    group.nodes[behind].start();
-    assert_eq!(group.await_leader(), whole, "only this one has everything");
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 3);
+    cluster.nodes[behind].start();
+    assert_eq!(
+        cluster.await_leader(),
+        whole,
+        "only this one has everything"
+    );
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 3);
 }
 
 /// Regression: an unauthenticated client kept twenty connections open to each node, reopening them
 /// whenever they were closed. That used every slot, so a restarted node could not reconnect.
 #[test]
 fn connection_flood_does_not_block_peers() {
-    let mut group = Group::new();
-    group.await_leader();
-    group.nodes[2].running = None;
-    group.await_leader();
+    let mut cluster = Cluster::new();
+    cluster.await_leader();
+    cluster.nodes[2].running = None;
+    cluster.await_leader();
     let both = (0..200).map(|number| number % 2);
-    let mut flood: Vec<_> = both.map(|at| (at, RawPeer::new(&group, at))).collect();
-    let mut step = |group: &mut Group| {
-        group.step();
+    let mut flood: Vec<_> = both.map(|at| (at, RawPeer::new(&cluster, at))).collect();
+    let mut step = |cluster: &mut Cluster| {
+        cluster.step();
         for (at, peer) in &mut flood {
             peer.poll();
             if peer.is_closed {
-                *peer = RawPeer::new(group, *at);
+                *peer = RawPeer::new(cluster, *at);
             }
         }
     };
-    (0..100).for_each(|_| step(&mut group));
-    group.nodes[2].start();
-    (0..500).for_each(|_| step(&mut group));
-    assert_eq!(group.nodes[2].counter(CounterId::PeersConnected), 2);
-    group.await_convergence();
+    (0..100).for_each(|_| step(&mut cluster));
+    cluster.nodes[2].start();
+    (0..500).for_each(|_| step(&mut cluster));
+    assert_eq!(cluster.nodes[2].counter(CounterId::PeersConnected), 2);
+    cluster.await_convergence();
 }
 
-/// Story: 200 bytes without the key named a dead node and a reason. `cluster status` showed the reason as that node's, with the
+/// Regression: 200 bytes without the key named a dead node and a reason. `cluster status` showed the reason as that node's, with the
 /// advice to delete a data directory, and `promote` was refused because the node was "alive".
 #[test]
 fn unauthenticated_bytes_change_no_status() {
-    let mut group = Group::new();
-    group.await_leader();
-    group.nodes[2].running = None;
-    group.await_leader();
-    group.run_for(Duration::from_millis(100));
-    let link = |group: &mut Group| {
-        let node = group.view(0).members.remove(2);
+    let mut cluster = Cluster::new();
+    cluster.await_leader();
+    cluster.nodes[2].running = None;
+    cluster.await_leader();
+    cluster.run_for(Duration::from_millis(100));
+    let link = |cluster: &mut Cluster| {
+        let node = cluster.view(0).members.remove(2);
         (node.connected, node.error, node.version)
     };
-    let before = link(&mut group);
+    let before = link(&mut cluster);
     let changed = |at: usize, value: u8| {
         let mut hello = hello(3, 1);
         hello[at] = value;
@@ -354,12 +364,12 @@ fn unauthenticated_bytes_change_no_status() {
         ("a late refusal", [hello(3, 1), changed(10, 3)].concat()),
     ];
     for (what, bytes) in cases {
-        let count = refused(&group, 0);
-        let mut client = RawPeer::new(&group, 0);
-        client.send(&mut group, &bytes);
-        client.await_close(&mut group);
-        assert_eq!(refused(&group, 0), count + 1, "{what}");
-        assert_eq!(link(&mut group), before, "{what}");
+        let count = refused(&cluster, 0);
+        let mut client = RawPeer::new(&cluster, 0);
+        client.send(&mut cluster, &bytes);
+        client.await_close(&mut cluster);
+        assert_eq!(refused(&cluster, 0), count + 1, "{what}");
+        assert_eq!(link(&mut cluster), before, "{what}");
     }
 }
 
@@ -371,41 +381,41 @@ fn an_unauthenticated_hello_does_not_mark_a_fenced_node_as_notified() {
     venue.lose_site();
     venue.promote("the power of site A is off").unwrap();
     venue.await_standby();
-    let group = &mut venue.group;
-    let mut client = RawPeer::new(group, STANDBY);
-    client.send(group, &hello(1, 4));
-    client.receive(group, HELLO + 32);
+    let cluster = &mut venue.cluster;
+    let mut client = RawPeer::new(cluster, STANDBY);
+    client.send(cluster, &hello(1, 4));
+    client.receive(cluster, HELLO + 32);
     assert_eq!(client.received[10], 13, "refused as fenced");
     // The only MAC that it has is the one in the refusal.
     let reflected = client.received[HELLO..].to_vec();
     let _ = client.stream.write(&reflected);
-    client.await_close(group);
+    client.await_close(cluster);
     assert_eq!(
-        fenced_nodes(group, STANDBY),
+        fenced_nodes(cluster, STANDBY),
         [1, 2, 3].map(|node| (node, false))
     );
 }
 
-/// Story: refused connections did not count towards the limit, and kept their slots while their sender kept them open. A flood of
+/// Regression: refused connections did not count towards the limit, and kept their slots while their sender kept them open. A flood of
 /// them left no slot for a peer that had restarted.
 #[test]
 fn refused_connections_that_stay_open_do_not_delay_a_peer() {
-    let mut group = Group::new();
-    group.await_leader();
-    group.nodes[2].running = None;
-    group.await_leader();
+    let mut cluster = Cluster::new();
+    cluster.await_leader();
+    cluster.nodes[2].running = None;
+    cluster.await_leader();
     let mut flood = Vec::new();
-    let mut step = |group: &mut Group| {
-        let mut client = RawPeer::new(group, 0);
-        client.send(group, &[0xA5; HELLO]);
+    let mut step = |cluster: &mut Cluster| {
+        let mut client = RawPeer::new(cluster, 0);
+        client.send(cluster, &[0xA5; HELLO]);
         flood.push(client);
-        group.step();
+        cluster.step();
     };
-    (0..200).for_each(|_| step(&mut group));
-    assert!(refused(&group, 0) > 60, "the flood has arrived");
-    group.nodes[2].start();
-    (0..50).for_each(|_| step(&mut group));
-    assert_eq!(group.nodes[2].counter(CounterId::PeersConnected), 2);
+    (0..200).for_each(|_| step(&mut cluster));
+    assert!(refused(&cluster, 0) > 60, "the flood has arrived");
+    cluster.nodes[2].start();
+    (0..50).for_each(|_| step(&mut cluster));
+    assert_eq!(cluster.nodes[2].counter(CounterId::PeersConnected), 2);
 }
 
 /// Regression: a node stalled for two seconds, and its peers reconnected meanwhile. It still had
@@ -413,43 +423,43 @@ fn refused_connections_that_stay_open_do_not_delay_a_peer() {
 /// to a peer whose host rebooted quickly.
 #[test]
 fn reconnecting_peer_is_not_a_duplicate_node() {
-    let mut group = Group::new();
-    group.await_leader();
-    group.nodes[0].hanging = Some(AgentName::Consensus);
-    group.run_for(Duration::from_millis(2_500));
-    assert_eq!(group.nodes[2].counter(CounterId::PeersConnected), 1);
-    group.nodes[0].hanging = None;
-    group.run_for(Duration::from_secs(1));
-    group.nodes[2].running = None;
-    group.await_leader();
+    let mut cluster = Cluster::new();
+    cluster.await_leader();
+    cluster.nodes[0].hanging = Some(AgentName::Consensus);
+    cluster.run_for(Duration::from_millis(2_500));
+    assert_eq!(cluster.nodes[2].counter(CounterId::PeersConnected), 1);
+    cluster.nodes[0].hanging = None;
+    cluster.run_for(Duration::from_secs(1));
+    cluster.nodes[2].running = None;
+    cluster.await_leader();
 
     // Each connection stays open and silent, as if its FIN had been lost.
-    let connect = |group: &mut Group, start: u8| {
+    let connect = |cluster: &mut Cluster, start: u8| {
         let mut ours = hello(3, 1);
         ours[168] = start;
-        let mut peer = RawPeer::new(group, 0);
-        peer.send(group, &ours);
-        group.run("a response or a close", |_| {
+        let mut peer = RawPeer::new(cluster, 0);
+        peer.send(cluster, &ours);
+        cluster.run("a response or a close", |_| {
             peer.poll();
             peer.is_closed || peer.received.len() >= HELLO
         });
         if peer.received.get(10) == Some(&0) {
-            peer.receive(group, HELLO + 32);
+            peer.receive(cluster, HELLO + 32);
             let mac = mac(KEY, &ours, &peer.received[..HELLO]);
-            peer.send(group, &mac);
-            peer.receive(group, HELLO + 32 + 1);
+            peer.send(cluster, &mac);
+            peer.receive(cluster, HELLO + 32 + 1);
         }
         peer
     };
-    group.run_for(Duration::from_millis(100));
-    let _old = connect(&mut group, 1);
-    let same_process = connect(&mut group, 1);
+    cluster.run_for(Duration::from_millis(100));
+    let _old = connect(&mut cluster, 1);
+    let same_process = connect(&mut cluster, 1);
     assert_eq!(
         same_process.received[10], 0,
         "it replaces the old connection"
     );
-    let restarted = connect(&mut group, 2);
+    let restarted = connect(&mut cluster, 2);
     assert_eq!(restarted.received.get(10), None, "closed without a refusal");
-    assert_eq!(connect(&mut group, 2).received[10], 0);
-    assert_eq!([0, 1].map(|at| refused(&group, at)), [0, 0]);
+    assert_eq!(connect(&mut cluster, 2).received[10], 0);
+    assert_eq!([0, 1].map(|at| refused(&cluster, at)), [0, 0]);
 }

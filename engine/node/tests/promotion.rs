@@ -1,13 +1,13 @@
 //! Forced promotion: which nodes may be promoted, and how two competing promotions are resolved.
 
 use super::fencing::{fenced_nodes, host, leads, repeat_until, serves};
-use super::harness::Group;
+use super::harness::Cluster;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode,
 };
 use lockstep_api::config::JOURNAL_DIRECTORY;
-use lockstep_journal::folder::{HardStateLoad, read_meta};
+use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::platform::Platform;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(2);
 
 /// Force-promotes the node at `at`, accepting any loss. Returns the reason if it is refused.
-fn promote(group: &mut Group, at: usize) -> Option<String> {
+fn promote(cluster: &mut Cluster, at: usize) -> Option<String> {
     let request = Command::PromoteNode(PromoteNode {
         fenced_by: "a test".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
         dry_run: false,
     });
-    match group.command(at, request) {
+    match cluster.command(at, request) {
         Outcome::Ok(_) => None,
         Outcome::Error(problem) => Some(problem.message),
     }
@@ -34,13 +34,13 @@ fn promote(group: &mut Group, at: usize) -> Option<String> {
 #[test]
 fn standby_with_wrong_key_is_not_promoted() {
     let mut venue = Venue::with_standby();
-    let group = &mut venue.group;
-    let standby = &mut group.nodes[STANDBY];
+    let cluster = &mut venue.cluster;
+    let standby = &mut cluster.nodes[STANDBY];
     standby.running = None;
     standby.key = b"the key of last year";
     standby.start();
-    group.run_for(LONG);
-    let reason = promote(group, STANDBY).expect("it was promoted");
+    cluster.run_for(LONG);
+    let reason = promote(cluster, STANDBY).expect("it was promoted");
     assert!(reason.contains("does not accept this one"), "{reason}");
     assert!(reason.contains("another cluster key"), "{reason}");
     venue.trade();
@@ -52,21 +52,21 @@ fn standby_with_wrong_key_is_not_promoted() {
 #[test]
 fn stray_copy_of_standby_is_not_promoted() {
     let mut venue = Venue::with_standby();
-    let group = &mut venue.group;
-    group.stop(STANDBY);
-    let copy = group.nodes[STANDBY].disk.copy();
-    group.nodes[STANDBY].start();
-    group.await_convergence();
-    group.add(9, &[1, 2, 3, 9]);
-    let stray = group.nodes.last_mut().unwrap();
+    let cluster = &mut venue.cluster;
+    cluster.stop(STANDBY);
+    let copy = cluster.nodes[STANDBY].disk.copy();
+    cluster.nodes[STANDBY].start();
+    cluster.await_convergence();
+    cluster.add(9, &[1, 2, 3, 9]);
+    let stray = cluster.nodes.last_mut().unwrap();
     stray.running = None;
     stray.disk = copy;
     stray.config.cluster.node = 4;
     let mut members = stray.config.cluster.nodes.iter_mut();
     members.find(|member| member.node == 9).unwrap().node = 4;
     stray.start();
-    group.run_for(LONG);
-    let reason = promote(group, STANDBY + 1).expect("it was promoted");
+    cluster.run_for(LONG);
+    let reason = promote(cluster, STANDBY + 1).expect("it was promoted");
     assert!(reason.contains("does not accept this one"), "{reason}");
     assert!(
         reason.contains("another node with this id is already connected"),
@@ -75,11 +75,14 @@ fn stray_copy_of_standby_is_not_promoted() {
     venue.trade();
 }
 
-fn lineage(group: &Group, at: usize) -> u64 {
-    let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
+fn timeline_id(cluster: &Cluster, at: usize) -> u64 {
+    let journal = cluster.nodes[at]
+        .disk
+        .open_directory(JOURNAL_DIRECTORY)
+        .unwrap();
     let meta = read_meta(&journal).unwrap();
     let load = HardStateLoad::read(&journal, &meta).unwrap();
-    load.state.group.lineage
+    load.state.membership.timeline_id
 }
 
 /// Regression: a standby was copied to a second host, and both were promoted within minutes. They
@@ -88,22 +91,22 @@ fn lineage(group: &Group, at: usize) -> u64 {
 fn two_copies_of_one_node_start_different_timelines() {
     let mut venue = Venue::with_standby();
     venue.lose_site();
-    let group = &mut venue.group;
-    group.stop(STANDBY);
-    let copy = group.nodes[STANDBY].disk.copy();
-    let now_ns = group.nodes[STANDBY].machine.wall_ns();
+    let cluster = &mut venue.cluster;
+    cluster.stop(STANDBY);
+    let copy = cluster.nodes[STANDBY].disk.copy();
+    let now_ns = cluster.nodes[STANDBY].machine.wall_ns();
     let mut begun = Vec::new();
     for disk in [copy.copy(), copy] {
-        let node = &mut group.nodes[STANDBY];
+        let node = &mut cluster.nodes[STANDBY];
         // Each copy runs on its own host, with its own log buffer.
         node.lose_power();
         node.disk = disk;
         node.machine.set_wall_ns(now_ns);
         node.start();
-        group.run_for(Duration::from_millis(100));
-        assert_eq!(promote(group, STANDBY), None);
-        leads(group, STANDBY);
-        begun.push(lineage(group, STANDBY));
+        cluster.run_for(Duration::from_millis(100));
+        assert_eq!(promote(cluster, STANDBY), None);
+        leads(cluster, STANDBY);
+        begun.push(timeline_id(cluster, STANDBY));
     }
     assert!(begun[0] != 0 && begun[0] != begun[1], "{begun:x?}");
 }
@@ -115,36 +118,36 @@ fn later_of_two_promoted_standbys_is_fenced() {
     const OTHER: usize = STANDBY + 1;
     for order in [[STANDBY, OTHER], [OTHER, STANDBY]] {
         let mut venue = Venue::with_standby();
-        let group = &mut venue.group;
-        let leader = group.await_leader();
+        let cluster = &mut venue.cluster;
+        let leader = cluster.await_leader();
         let request = Command::AddNode(AddNode {
             node: Some(5),
             standby: true,
         });
-        repeat_until(group, leader, &request, ChangeState::AwaitingNode);
-        group.add(5, &[1, 2, 3, 4, 5]);
-        repeat_until(group, leader, &request, ChangeState::Done);
-        group.await_convergence();
-        group.network.partition(&[host(4)], &[host(5)]);
+        repeat_until(cluster, leader, &request, ChangeState::AwaitingNode);
+        cluster.add(5, &[1, 2, 3, 4, 5]);
+        repeat_until(cluster, leader, &request, ChangeState::Done);
+        cluster.await_convergence();
+        cluster.network.partition(&[host(4)], &[host(5)]);
         venue.lose_site();
-        let group = &mut venue.group;
+        let cluster = &mut venue.cluster;
         for at in order {
-            assert_eq!(promote(group, at), None);
-            leads(group, at);
-            group.run_for(LONG);
+            assert_eq!(promote(cluster, at), None);
+            leads(cluster, at);
+            cluster.run_for(LONG);
         }
         let [first, second] = order;
-        assert!(serves(group, first) && serves(group, second));
-        group.nodes[second].may_exit = true;
-        group.network.heal_all();
-        group.run("the later one to exit", |group| {
-            group.nodes[second].running.is_none()
+        assert!(serves(cluster, first) && serves(cluster, second));
+        cluster.nodes[second].may_exit = true;
+        cluster.network.heal_all();
+        cluster.run("the later one to exit", |cluster| {
+            cluster.nodes[second].running.is_none()
         });
-        let reason = group.nodes[second].exit.as_ref().unwrap().to_string();
+        let reason = cluster.nodes[second].exit.as_ref().unwrap().to_string();
         assert!(reason.contains("cluster loss"), "{reason}");
-        let node = u64::from(group.nodes[second].id);
-        group.run("the notification", |group| {
-            fenced_nodes(group, first).contains(&(node, true))
+        let node = u64::from(cluster.nodes[second].id);
+        cluster.run("the notification", |cluster| {
+            fenced_nodes(cluster, first).contains(&(node, true))
         });
         venue.log_in_at(first);
         venue.trade();
@@ -157,34 +160,34 @@ fn later_of_two_promoted_standbys_is_fenced() {
 #[test]
 fn mistaken_promotion_does_not_fence_live_cluster() {
     let mut venue = Venue::with_standby();
-    let group = &mut venue.group;
-    let mistaken = (group.leader().unwrap() + 1) % STANDBY;
+    let cluster = &mut venue.cluster;
+    let mistaken = (cluster.leader().unwrap() + 1) % STANDBY;
     let all: Vec<_> = (1..=4).map(host).collect();
-    group.network.partition(&all[..STANDBY], &all[STANDBY..]);
+    cluster.network.partition(&all[..STANDBY], &all[STANDBY..]);
     (0..STANDBY)
         .filter(|at| *at != mistaken)
-        .for_each(|at| group.nodes[at].running = None);
-    group.run_for(LONG);
-    assert_eq!(promote(group, mistaken), None);
-    leads(group, mistaken);
-    group.run_for(LONG);
-    group.nodes[mistaken].running = None;
-    assert_eq!(promote(group, STANDBY), None);
-    leads(group, STANDBY);
+        .for_each(|at| cluster.nodes[at].running = None);
+    cluster.run_for(LONG);
+    assert_eq!(promote(cluster, mistaken), None);
+    leads(cluster, mistaken);
+    cluster.run_for(LONG);
+    cluster.nodes[mistaken].running = None;
+    assert_eq!(promote(cluster, STANDBY), None);
+    leads(cluster, STANDBY);
     venue.log_in_at(STANDBY);
     (0..30).for_each(|_| venue.trade());
 
-    let group = &mut venue.group;
-    group.network.heal_all();
-    let old = &mut group.nodes[mistaken];
+    let cluster = &mut venue.cluster;
+    cluster.network.heal_all();
+    let old = &mut cluster.nodes[mistaken];
     old.may_exit = true;
     old.start();
-    group.run("the mistaken node to exit", |group| {
-        group.nodes[mistaken].running.is_none()
+    cluster.run("the mistaken node to exit", |cluster| {
+        cluster.nodes[mistaken].running.is_none()
     });
-    let reason = group.nodes[mistaken].exit.as_ref().unwrap().to_string();
+    let reason = cluster.nodes[mistaken].exit.as_ref().unwrap().to_string();
     assert!(reason.contains("is fenced"), "{reason}");
-    group.run_for(LONG);
-    assert!(serves(group, STANDBY));
+    cluster.run_for(LONG);
+    assert!(serves(cluster, STANDBY));
     venue.trade();
 }

@@ -2,7 +2,7 @@
 
 use crate::stepped::config_text;
 use lockstep_api::config::{Config, journal_directory};
-use lockstep_journal::folder::LOCK_NAME;
+use lockstep_journal::directory::LOCK_NAME;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_node::refuse_second_start;
 use lockstep_runtime::fatal::ExitCode;

@@ -2,7 +2,7 @@
 
 use super::failures::stop_with_snapshot;
 use super::fencing::{host, leads, repeat_until, serves};
-use super::harness::Group;
+use super::harness::Cluster;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::ClusterId;
-use lockstep_journal::folder::{HARD_STATE_NAME, read_meta, rebuild_metadata};
+use lockstep_journal::directory::{HARD_STATE_NAME, read_meta, rebuild_metadata};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_runtime::counters::CounterId;
 use lockstep_storage::drill::Drill;
@@ -28,15 +28,15 @@ pub fn switch_to(to: u64) -> Command {
     Command::SwitchSite(SwitchSite { to })
 }
 
-fn switch(group: &mut Group, at: usize, to: u64) -> Result<SwitchView, Problem> {
-    match group.command(at, switch_to(to)) {
+fn switch(cluster: &mut Cluster, at: usize, to: u64) -> Result<SwitchView, Problem> {
+    match cluster.command(at, switch_to(to)) {
         Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem),
     }
 }
 
 pub fn promote(
-    group: &mut Group,
+    cluster: &mut Cluster,
     at: usize,
     accept_loss: AcceptedLoss,
 ) -> Result<PromotionView, String> {
@@ -45,7 +45,7 @@ pub fn promote(
         accept_loss,
         ..PromoteNode::default()
     });
-    match group.command(at, request) {
+    match cluster.command(at, request) {
         Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem.message),
     }
@@ -59,23 +59,23 @@ pub fn add_standby(node: Option<u64>) -> Command {
 }
 
 /// Adds standby `id`, with `members` as its `cluster.nodes`.
-fn join(group: &mut Group, leader: usize, id: u8, members: &[u8]) {
+fn join(cluster: &mut Cluster, leader: usize, id: u8, members: &[u8]) {
     let request = add_standby(Some(id.into()));
-    repeat_until(group, leader, &request, ChangeState::AwaitingNode);
-    group.add(id, members);
-    repeat_until(group, leader, &request, ChangeState::Done);
+    repeat_until(cluster, leader, &request, ChangeState::AwaitingNode);
+    cluster.add(id, members);
+    repeat_until(cluster, leader, &request, ChangeState::Done);
 }
 
 /// Node 5 is added by mistake and removed. It never runs.
-fn waste_an_id(group: &mut Group, leader: usize) {
+fn waste_an_id(cluster: &mut Cluster, leader: usize) {
     repeat_until(
-        group,
+        cluster,
         leader,
         &add_standby(Some(5)),
         ChangeState::AwaitingNode,
     );
     repeat_until(
-        group,
+        cluster,
         leader,
         &Command::RemoveNode(RemoveNode { node: 5 }),
         ChangeState::Done,
@@ -85,7 +85,7 @@ fn waste_an_id(group: &mut Group, leader: usize) {
 /// The disk as `journal restore --rebuild` leaves it: a backup has no hard state.
 pub fn restored(disk: &MemoryStorage) -> MemoryStorage {
     let disk = disk.backup();
-    let journal = disk.open_folder(JOURNAL_DIRECTORY).unwrap();
+    let journal = disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     journal.delete(HARD_STATE_NAME).unwrap();
     assert_eq!(
         rebuild_metadata(&journal, &read_meta(&journal).unwrap()).unwrap(),
@@ -96,37 +96,37 @@ pub fn restored(disk: &MemoryStorage) -> MemoryStorage {
 
 /// A cluster that has traded, and a backup of node 1.
 fn production() -> (Venue, MemoryStorage) {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    group.stop(0);
-    let backup = restored(&group.nodes[0].disk);
-    group.nodes[0].start();
-    let clients = group.log_in(clients.map(|client| client.messages));
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    cluster.stop(0);
+    let backup = restored(&cluster.nodes[0].disk);
+    cluster.nodes[0].start();
+    let clients = cluster.log_in(clients.map(|client| client.messages));
     let mut venue = Venue {
-        group,
+        cluster,
         clients,
         trades: 1,
     };
     venue.trade();
-    venue.group.await_convergence();
+    venue.cluster.await_convergence();
     (venue, backup)
 }
 
 /// Starts `disk` with node 1's id and key on an additional host, whose address ends in `address`.
 /// Returns its index.
-fn start_copy(group: &mut Group, disk: MemoryStorage, address: u8, peers: &[u8]) -> usize {
-    group.add_at(9, address, &[&[9][..], peers].concat());
-    let copy = group.nodes.last_mut().unwrap();
+fn start_copy(cluster: &mut Cluster, disk: MemoryStorage, address: u8, peers: &[u8]) -> usize {
+    cluster.add_at(9, address, &[&[9][..], peers].concat());
+    let copy = cluster.nodes.last_mut().unwrap();
     copy.lose_power();
     copy.disk = disk;
     (copy.config.cluster.node, copy.config.cluster.nodes[0].node) = (1, 1);
     copy.start();
-    group.nodes.len() - 1
+    cluster.nodes.len() - 1
 }
 
-/// Story: a script restored a backup of node 1 and promoted it at once. It would have dialed the higher node ids only two seconds
+/// Regression: a script restored a backup of node 1 and promoted it at once. It would have dialed the higher node ids only two seconds
 /// later, so it fenced the healthy cluster.
 #[test]
 fn a_restored_backup_is_not_promoted_while_production_is_alive() {
@@ -135,75 +135,75 @@ fn a_restored_backup_is_not_promoted_while_production_is_alive() {
         (false, "is alive and may be serving"),
     ] {
         let (mut venue, backup) = production();
-        let group = &mut venue.group;
+        let cluster = &mut venue.cluster;
         if !is_original_up {
-            group.stop(0);
+            cluster.stop(0);
         }
-        let copy = start_copy(group, backup, 9, &[2, 3]);
-        let refused = promote(group, copy, AcceptedLoss::Unknown).unwrap_err();
+        let copy = start_copy(cluster, backup, 9, &[2, 3]);
+        let refused = promote(cluster, copy, AcceptedLoss::Unknown).unwrap_err();
         assert!(refused.contains(expected), "{refused}");
-        assert!(group.await_leader() < copy);
+        assert!(cluster.await_leader() < copy);
     }
 }
 
-/// Story: the only node of production that a restored backup could reach had joined after the backup. It was not probed, although
+/// Regression: the only node of production that a restored backup could reach had joined after the backup. It was not probed, although
 /// `cluster.nodes` listed it.
 #[test]
 fn a_promotion_probes_configured_nodes_that_joined_after_the_backup() {
     let mut venue = Venue::with_standby();
-    let group = &mut venue.group;
-    group.stop(0);
-    let backup = restored(&group.nodes[0].disk);
-    let leader = group.await_leader();
-    join(group, leader, 5, &[1, 2, 3, 4, 5]);
-    group.network.partition(&[host(9)], &[2, 3, 4].map(host));
-    let copy = start_copy(group, backup, 9, &[2, 3, 4, 5]);
-    let refused = promote(group, copy, AcceptedLoss::Unknown).unwrap_err();
+    let cluster = &mut venue.cluster;
+    cluster.stop(0);
+    let backup = restored(&cluster.nodes[0].disk);
+    let leader = cluster.await_leader();
+    join(cluster, leader, 5, &[1, 2, 3, 4, 5]);
+    cluster.network.partition(&[host(9)], &[2, 3, 4].map(host));
+    let copy = start_copy(cluster, backup, 9, &[2, 3, 4, 5]);
+    let refused = promote(cluster, copy, AcceptedLoss::Unknown).unwrap_err();
     assert!(refused.contains("node 5 is alive"), "{refused}");
-    group.network.partition(&[host(9)], &[host(5)]);
-    promote(group, copy, AcceptedLoss::Unknown).unwrap();
-    leads(group, copy);
+    cluster.network.partition(&[host(9)], &[host(5)]);
+    promote(cluster, copy, AcceptedLoss::Unknown).unwrap();
+    leads(cluster, copy);
 }
 
-/// Story: a standby had lost only its link to the leader. It was promoted, although the follower that it reached knew the leader.
+/// Regression: a standby had lost only its link to the leader. It was promoted, although the follower that it reached knew the leader.
 #[test]
 fn a_node_is_not_promoted_while_a_peer_reports_a_leader() {
     let mut venue = Venue::with_standby();
-    let group = &mut venue.group;
-    let reached = (group.await_leader() + 1) % STANDBY;
+    let cluster = &mut venue.cluster;
+    let reached = (cluster.await_leader() + 1) % STANDBY;
     let unreached = (0..STANDBY).filter(|at| *at != reached);
     let unreached: Vec<_> = unreached.map(|at| host(at as u8 + 1)).collect();
-    group.network.partition(&unreached, &[host(4)]);
-    group.run_for(LONG);
-    let refused = promote(group, STANDBY, AcceptedLoss::Unknown).unwrap_err();
+    cluster.network.partition(&unreached, &[host(4)]);
+    cluster.run_for(LONG);
+    let refused = promote(cluster, STANDBY, AcceptedLoss::Unknown).unwrap_err();
     assert!(refused.contains("reports that node"), "{refused}");
     venue.trade();
 }
 
-/// Story: a drill was promoted behind a firewall. When the firewall was opened, all nodes of production were fenced.
+/// Regression: a drill was promoted behind a firewall. When the firewall was opened, all nodes of production were fenced.
 #[test]
 fn a_drill_neither_fences_nor_joins_production() {
     // On another address, and on that of node 1, which production dials.
     for address in [9, 1] {
         let (mut venue, backup) = production();
-        let group = &mut venue.group;
-        group.stop(0);
-        let journal = backup.open_folder(JOURNAL_DIRECTORY).unwrap();
+        let cluster = &mut venue.cluster;
+        cluster.stop(0);
+        let journal = backup.open_directory(JOURNAL_DIRECTORY).unwrap();
         Drill::mark(&journal, ClusterId([7; 16])).unwrap();
-        group
+        cluster
             .network
             .partition(&[host(address)], &[host(2), host(3)]);
-        let drill = start_copy(group, backup, address, &[2, 3]);
-        promote(group, drill, AcceptedLoss::Unknown).unwrap();
-        leads(group, drill);
-        group.network.heal_all();
-        group.run_for(2 * LONG);
+        let drill = start_copy(cluster, backup, address, &[2, 3]);
+        promote(cluster, drill, AcceptedLoss::Unknown).unwrap();
+        leads(cluster, drill);
+        cluster.network.heal_all();
+        cluster.run_for(2 * LONG);
         // A node that exits fails the test.
-        assert!(serves(group, drill) && (serves(group, 1) || serves(group, 2)));
-        let refused = group.nodes[1].counter(CounterId::PeerRejections);
+        assert!(serves(cluster, drill) && (serves(cluster, 1) || serves(cluster, 2)));
+        let refused = cluster.nodes[1].counter(CounterId::PeerRejections);
         assert_eq!(refused > 0, address == 1, "only production dials");
-        assert!(group.view(drill).drill);
-        let refused = step(group, drill, &add_standby(None)).unwrap_err();
+        assert!(cluster.view(drill).drill);
+        let refused = step(cluster, drill, &add_standby(None)).unwrap_err();
         assert!(refused.contains("drill"), "{refused}");
     }
 }
@@ -213,19 +213,19 @@ fn a_drill_neither_fences_nor_joins_production() {
 #[test]
 fn a_restored_node_finds_the_membership_before_its_snapshot() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.await_leader();
-    waste_an_id(&mut venue.group, leader);
+    let leader = venue.cluster.await_leader();
+    waste_an_id(&mut venue.cluster, leader);
     venue.trade();
-    let group = &mut venue.group;
-    group.await_convergence();
-    stop_with_snapshot(group, leader);
-    group.nodes.iter_mut().for_each(|node| node.lose_power());
-    let all = group.nodes[STANDBY].config.cluster.nodes.clone();
-    let node = &mut group.nodes[leader];
+    let cluster = &mut venue.cluster;
+    cluster.await_convergence();
+    stop_with_snapshot(cluster, leader);
+    cluster.nodes.iter_mut().for_each(|node| node.lose_power());
+    let all = cluster.nodes[STANDBY].config.cluster.nodes.clone();
+    let node = &mut cluster.nodes[leader];
     node.config.cluster.nodes = all;
     node.disk = restored(&node.disk);
     node.start();
-    let members = group.view(leader).members;
+    let members = cluster.view(leader).members;
     assert!(
         members
             .iter()
@@ -233,9 +233,9 @@ fn a_restored_node_finds_the_membership_before_its_snapshot() {
             .eq([false, false, false, true]),
         "{members:?}"
     );
-    promote(group, leader, AcceptedLoss::Unknown).unwrap();
-    leads(group, leader);
-    assert_eq!(step(group, leader, &add_standby(None)).unwrap().node, 6);
+    promote(cluster, leader, AcceptedLoss::Unknown).unwrap();
+    leads(cluster, leader);
+    assert_eq!(step(cluster, leader, &add_standby(None)).unwrap().node, 6);
 }
 
 /// Regression: after a promotion, the id of a removed standby was offered again. The new node
@@ -243,92 +243,92 @@ fn a_restored_node_finds_the_membership_before_its_snapshot() {
 #[test]
 fn a_removed_node_id_is_not_reused_after_a_promotion() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.await_leader();
-    waste_an_id(&mut venue.group, leader);
-    venue.group.await_convergence();
+    let leader = venue.cluster.await_leader();
+    waste_an_id(&mut venue.cluster, leader);
+    venue.cluster.await_convergence();
     venue.lose_site();
     venue.promote("it burned").unwrap();
-    let group = &mut venue.group;
-    leads(group, STANDBY);
-    group.stop(STANDBY);
-    group.nodes[STANDBY].start();
-    leads(group, STANDBY);
-    assert_eq!(step(group, STANDBY, &add_standby(None)).unwrap().node, 6);
-    let refused = step(group, STANDBY, &add_standby(Some(5))).unwrap_err();
+    let cluster = &mut venue.cluster;
+    leads(cluster, STANDBY);
+    cluster.stop(STANDBY);
+    cluster.nodes[STANDBY].start();
+    leads(cluster, STANDBY);
+    assert_eq!(step(cluster, STANDBY, &add_standby(None)).unwrap().node, 6);
+    let refused = step(cluster, STANDBY, &add_standby(Some(5))).unwrap_err();
     assert!(refused.contains("never reused"), "{refused}");
 }
 
 /// Every quorum of two voters contains the survivor, so no acknowledged record is lost.
 #[test]
 fn the_survivor_of_two_voters_is_promoted_without_accepting_a_loss() {
-    let mut group = Group::of(&[1, 2], |_| ());
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.await_convergence();
-    group.nodes[0].running = None;
-    group.run_for(LONG);
-    let view = promote(&mut group, 1, AcceptedLoss::Records(0)).unwrap();
+    let mut cluster = Cluster::of(&[1, 2], |_| ());
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    cluster.nodes[0].running = None;
+    cluster.run_for(LONG);
+    let view = promote(&mut cluster, 1, AcceptedLoss::Records(0)).unwrap();
     assert!(view.loss_known, "{view:?}");
 }
 
-/// Story: the link to the standby failed just before `switch-site`. The change began, and three healthy voters stopped.
+/// Regression: the link to the standby failed just before `switch-site`. The change began, and three healthy voters stopped.
 #[test]
 fn a_switch_to_a_standby_that_has_just_failed_is_refused() {
     let mut venue = Venue::with_standby();
-    let group = &mut venue.group;
-    let leader = group.await_leader();
-    assert_eq!(group.view(leader).switch_refused, None);
-    group.network.partition(&[1, 2, 3].map(host), &[host(4)]);
-    let refused = switch(group, leader, 4).unwrap_err();
+    let cluster = &mut venue.cluster;
+    let leader = cluster.await_leader();
+    assert_eq!(cluster.view(leader).switch_refused, None);
+    cluster.network.partition(&[1, 2, 3].map(host), &[host(4)]);
+    let refused = switch(cluster, leader, 4).unwrap_err();
     assert_eq!(refused.code, ProblemCode::Refused, "{refused:?}");
     venue.trade();
 }
 
-/// Story: a switch that had begun was reported as refused. The operator repeated it, and that moved the cluster back.
+/// Regression: a switch that had begun was reported as refused. The operator repeated it, and that moved the cluster back.
 #[test]
 fn a_switch_that_has_begun_is_never_refused_and_can_be_repeated() {
     let mut venue = Venue::with_standby();
-    let group = &mut venue.group;
-    let leader = group.await_leader();
+    let cluster = &mut venue.cluster;
+    let leader = cluster.await_leader();
     assert_eq!(
-        switch(group, leader, 9).unwrap_err().code,
+        switch(cluster, leader, 9).unwrap_err().code,
         ProblemCode::NotFound
     );
     // The standby responds to the probe, but cannot store the first entry of the change.
-    group.nodes[STANDBY].hanging = Some(AgentName::Journal);
+    cluster.nodes[STANDBY].hanging = Some(AgentName::Journal);
     for _ in 0..2 {
-        let unconfirmed = switch(group, leader, 4).unwrap_err();
+        let unconfirmed = switch(cluster, leader, 4).unwrap_err();
         assert_eq!(unconfirmed.code, ProblemCode::TimedOut, "{unconfirmed:?}");
     }
-    group.nodes[STANDBY].hanging = None;
-    leads(group, STANDBY);
-    group.await_convergence();
+    cluster.nodes[STANDBY].hanging = None;
+    leads(cluster, STANDBY);
+    cluster.await_convergence();
     for at in [STANDBY, leader] {
-        let view = switch(group, at, 4).unwrap();
+        let view = switch(cluster, at, 4).unwrap();
         assert_eq!((view.moved, view.to, view.voters), (false, 4, vec![4]));
     }
 }
 
-/// Story: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one machine.
+/// Regression: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one machine.
 #[test]
 fn a_switch_to_one_voter_makes_the_policy_durable() {
-    let mut group =
-        Group::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
-    let leader = group.await_leader();
-    join(&mut group, leader, 4, &[1, 2, 3, 4]);
-    assert_eq!(group.view(leader).policy, ClusterPolicy::Replicated);
+    let mut cluster =
+        Cluster::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
+    let leader = cluster.await_leader();
+    join(&mut cluster, leader, 4, &[1, 2, 3, 4]);
+    assert_eq!(cluster.view(leader).policy, ClusterPolicy::Replicated);
     assert_eq!(
-        switch(&mut group, leader, 4).unwrap().policy,
+        switch(&mut cluster, leader, 4).unwrap().policy,
         ClusterPolicy::Durable
     );
-    leads(&mut group, STANDBY);
-    let mut clients = group.log_in_at(STANDBY, Default::default());
-    group.trade(&mut clients, 1);
-    group.nodes[STANDBY].lose_power();
-    group.nodes[STANDBY].start();
-    leads(&mut group, STANDBY);
-    let mut clients = group.log_in_at(STANDBY, clients.map(|client| client.messages));
-    group.trade(&mut clients, 2);
+    leads(&mut cluster, STANDBY);
+    let mut clients = cluster.log_in_at(STANDBY, Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.nodes[STANDBY].lose_power();
+    cluster.nodes[STANDBY].start();
+    leads(&mut cluster, STANDBY);
+    let mut clients = cluster.log_in_at(STANDBY, clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 2);
 }
 
 /// Regression: the second standby's configuration did not list the first. It dropped that address
@@ -337,9 +337,9 @@ fn a_switch_to_one_voter_makes_the_policy_durable() {
 #[test]
 fn standbys_connect_without_configured_addresses() {
     let mut venue = Venue::with_standby();
-    let group = &mut venue.group;
-    let leader = group.await_leader();
-    join(group, leader, 5, &[1, 2, 3, 5]);
-    group.run_for(LONG);
-    assert_eq!(switch(group, leader, 5).unwrap().voters, [4, 5]);
+    let cluster = &mut venue.cluster;
+    let leader = cluster.await_leader();
+    join(cluster, leader, 5, &[1, 2, 3, 5]);
+    cluster.run_for(LONG);
+    assert_eq!(switch(cluster, leader, 5).unwrap().voters, [4, 5]);
 }

@@ -1,7 +1,7 @@
 //! A standby at a second site: it adds no latency, can be promoted when the cluster is lost, and
 //! supports a switchover in both directions.
 
-use super::harness::Group;
+use super::harness::Cluster;
 use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
 use super::stepped::Client;
@@ -15,11 +15,11 @@ use std::time::Duration;
 
 /// Longer than any election.
 const LONG: Duration = Duration::from_secs(2);
-/// The standby's index in [`Group::nodes`].
+/// The standby's index in [`Cluster::nodes`].
 pub const STANDBY: usize = 3;
 
 pub struct Venue {
-    pub group: Group,
+    pub cluster: Cluster,
     pub clients: [Client; 2],
     pub trades: u32,
 }
@@ -27,32 +27,32 @@ pub struct Venue {
 impl Venue {
     /// Three nodes, and node 4 as their standby. Clients have traded.
     pub fn with_standby() -> Self {
-        let mut group = Group::new();
-        let mut clients = group.log_in(Default::default());
+        let mut cluster = Cluster::new();
+        let mut clients = cluster.log_in(Default::default());
         let mut trades = 1;
-        group.trade(&mut clients, trades);
+        cluster.trade(&mut clients, trades);
         let request = Command::AddNode(AddNode {
             node: Some(4),
             standby: true,
         });
         trade_until(
-            &mut group,
+            &mut cluster,
             &mut clients,
             &mut trades,
             &request,
             ChangeState::AwaitingNode,
         );
-        group.add(4, &[1, 2, 3, 4]);
+        cluster.add(4, &[1, 2, 3, 4]);
         trade_until(
-            &mut group,
+            &mut cluster,
             &mut clients,
             &mut trades,
             &request,
             ChangeState::Done,
         );
-        group.await_convergence();
+        cluster.await_convergence();
         Self {
-            group,
+            cluster,
             clients,
             trades,
         }
@@ -60,7 +60,7 @@ impl Venue {
 
     pub fn trade(&mut self) {
         self.trades += 1;
-        self.group.trade(&mut self.clients, self.trades);
+        self.cluster.trade(&mut self.clients, self.trades);
     }
 
     /// Reconnects the clients to the node at `at`, and resumes their sessions.
@@ -69,12 +69,12 @@ impl Venue {
             .clients
             .each_mut()
             .map(|c| std::mem::take(&mut c.messages));
-        self.clients = self.group.log_in_at(at, messages);
+        self.clients = self.cluster.log_in_at(at, messages);
     }
 
     pub fn lose_site(&mut self) {
-        (0..STANDBY).for_each(|at| self.group.nodes[at].running = None);
-        self.group.run_for(LONG);
+        (0..STANDBY).for_each(|at| self.cluster.nodes[at].running = None);
+        self.cluster.run_for(LONG);
     }
 
     pub fn promote(&mut self, fenced_by: &str) -> Result<PromotionView, String> {
@@ -83,15 +83,15 @@ impl Venue {
             accept_loss: AcceptedLoss::Unknown,
             ..PromoteNode::default()
         });
-        match self.group.command(STANDBY, request) {
+        match self.cluster.command(STANDBY, request) {
             Outcome::Ok(view) => Ok(view.try_into().unwrap()),
             Outcome::Error(problem) => Err(problem.message),
         }
     }
 
     pub fn await_standby(&mut self) -> Duration {
-        self.group.run("the standby", |group| {
-            let status = group.nodes[STANDBY].status();
+        self.cluster.run("the standby", |cluster| {
+            let status = cluster.nodes[STANDBY].status();
             status.is_some_and(|status| status.is_serving())
         })
     }
@@ -100,15 +100,15 @@ impl Venue {
 #[test]
 fn standby_replicates_without_delaying_commits() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.leader().unwrap();
-    let view = venue.group.view(leader);
+    let leader = venue.cluster.leader().unwrap();
+    let view = venue.cluster.view(leader);
     let standby = &view.members[STANDBY];
     assert!(standby.standby && !standby.voter, "{standby:?}");
     assert_eq!((standby.lag_records, standby.lag_ms), (Some(0), Some(0)));
-    venue.group.run_for(Duration::from_millis(300));
-    let ready = |at: usize| venue.group.nodes[at].counter(CounterId::StandbysReady);
+    venue.cluster.run_for(Duration::from_millis(300));
+    let ready = |at: usize| venue.cluster.nodes[at].counter(CounterId::StandbysReady);
     assert_eq!((ready(leader), ready(STANDBY)), (1, 1));
-    let own = venue.group.view(STANDBY);
+    let own = venue.cluster.view(STANDBY);
     assert_eq!(own.role, NodeRole::Learner);
     let preview = own.promotion.unwrap();
     assert_eq!((preview.lag_records, preview.unapplied), (0, 0));
@@ -117,7 +117,7 @@ fn standby_replicates_without_delaying_commits() {
     let request = Command::AddNode(AddNode::default());
     let trades = &mut venue.trades;
     let next = trade_until(
-        &mut venue.group,
+        &mut venue.cluster,
         &mut venue.clients,
         trades,
         &request,
@@ -126,17 +126,17 @@ fn standby_replicates_without_delaying_commits() {
     assert_eq!(next, 5);
     let remove = Command::RemoveNode(RemoveNode { node: 5 });
     trade_until(
-        &mut venue.group,
+        &mut venue.cluster,
         &mut venue.clients,
         trades,
         &remove,
         ChangeState::Done,
     );
 
-    venue.group.nodes[STANDBY].running = None;
+    venue.cluster.nodes[STANDBY].running = None;
     venue.trade();
-    venue.group.run_for(LONG);
-    let view = venue.group.view(leader);
+    venue.cluster.run_for(LONG);
+    let view = venue.cluster.view(leader);
     let standby = &view.members[STANDBY];
     assert!(
         !standby.connected && standby.lag_records > Some(0),
@@ -146,10 +146,10 @@ fn standby_replicates_without_delaying_commits() {
         node: Some(4),
         standby: true,
     });
-    let progress = step(&mut venue.group, leader, &request).unwrap();
+    let progress = step(&mut venue.cluster, leader, &request).unwrap();
     assert_eq!(progress.state, ChangeState::AwaitingNode, "it is down");
-    venue.group.nodes[STANDBY].start();
-    venue.group.await_convergence();
+    venue.cluster.nodes[STANDBY].start();
+    venue.cluster.await_convergence();
 }
 
 /// Regression: after a switchover to a site with one voter, that node's directory was rolled back
@@ -158,42 +158,42 @@ fn standby_replicates_without_delaying_commits() {
 #[test]
 fn rolled_back_sole_voter_does_not_lead_while_standbys_are_ahead() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.leader().unwrap();
-    let moved = venue.group.command(leader, switch_to(4));
+    let leader = venue.cluster.leader().unwrap();
+    let moved = venue.cluster.command(leader, switch_to(4));
     assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
     let trade = |venue: &mut Venue| {
         venue.await_standby();
         venue.log_in_at(STANDBY);
         venue.trade();
-        venue.group.await_convergence();
-        venue.group.run_for(Duration::from_millis(300));
-        venue.group.stop(STANDBY);
+        venue.cluster.await_convergence();
+        venue.cluster.run_for(Duration::from_millis(300));
+        venue.cluster.stop(STANDBY);
     };
     trade(&mut venue);
-    let backup = venue.group.nodes[STANDBY].disk.copy();
-    venue.group.nodes[STANDBY].start();
+    let backup = venue.cluster.nodes[STANDBY].disk.copy();
+    venue.cluster.nodes[STANDBY].start();
     trade(&mut venue);
 
-    venue.group.nodes[STANDBY].disk = backup;
-    venue.group.nodes[STANDBY].start();
-    venue.group.run_for(LONG);
-    assert_eq!(venue.group.leader(), None);
-    let Outcome::Error(refused) = venue.group.command(STANDBY, ACCEPT_ANY_LOSS) else {
+    venue.cluster.nodes[STANDBY].disk = backup;
+    venue.cluster.nodes[STANDBY].start();
+    venue.cluster.run_for(LONG);
+    assert_eq!(venue.cluster.leader(), None);
+    let Outcome::Error(refused) = venue.cluster.command(STANDBY, ACCEPT_ANY_LOSS) else {
         panic!("more was lost than necessary");
     };
     assert!(refused.message.contains("promote --force"), "{refused:?}");
 
     // Promote a node that has the complete log.
-    (1..=STANDBY).for_each(|at| venue.group.nodes[at].running = None);
-    venue.group.run_for(LONG);
+    (1..=STANDBY).for_each(|at| venue.cluster.nodes[at].running = None);
+    venue.cluster.run_for(LONG);
     let request = Command::PromoteNode(PromoteNode {
         fenced_by: "it is stopped".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
-    let promoted = venue.group.command(0, request);
+    let promoted = venue.cluster.command(0, request);
     assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
-    venue.group.await_leader();
+    venue.cluster.await_leader();
     venue.log_in_at(0);
     venue.trade();
 }
@@ -203,32 +203,32 @@ fn rolled_back_sole_voter_does_not_lead_while_standbys_are_ahead() {
 #[test]
 fn counters_of_standbys_are_zero_when_the_last_one_was_removed() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.leader().unwrap();
+    let leader = venue.cluster.leader().unwrap();
     let counters = |venue: &Venue| {
         [
             CounterId::StandbysReady,
             CounterId::StandbyLagRecords,
             CounterId::StandbyLagMs,
         ]
-        .map(|id| venue.group.nodes[leader].counter(id))
+        .map(|id| venue.cluster.nodes[leader].counter(id))
     };
-    venue.group.nodes[STANDBY].running = None;
+    venue.cluster.nodes[STANDBY].running = None;
     venue.trade();
-    venue.group.nodes[STANDBY].start();
-    venue.group.await_convergence();
-    venue.group.run_for(Duration::from_millis(300));
+    venue.cluster.nodes[STANDBY].start();
+    venue.cluster.await_convergence();
+    venue.cluster.run_for(Duration::from_millis(300));
     assert_eq!(counters(&venue), [1, 0, 0]);
-    venue.group.nodes[STANDBY].may_exit = true;
+    venue.cluster.nodes[STANDBY].may_exit = true;
     let remove = Command::RemoveNode(RemoveNode { node: 4 });
     let trades = &mut venue.trades;
     trade_until(
-        &mut venue.group,
+        &mut venue.cluster,
         &mut venue.clients,
         trades,
         &remove,
         ChangeState::Done,
     );
-    venue.group.run_for(Duration::from_millis(300));
+    venue.cluster.run_for(Duration::from_millis(300));
     assert_eq!(counters(&venue), [0, 0, 0]);
 }
 
@@ -253,25 +253,25 @@ fn standby_is_promoted_after_site_loss() {
     venue.trade();
 
     // The old site was not really fenced. Its nodes exit when they learn of the promotion.
-    for node in &mut venue.group.nodes[..STANDBY] {
+    for node in &mut venue.cluster.nodes[..STANDBY] {
         node.may_exit = true;
         node.start();
     }
-    venue.group.run("the old site to exit", |group| {
-        let mut old = group.nodes[..STANDBY].iter();
+    venue.cluster.run("the old site to exit", |cluster| {
+        let mut old = cluster.nodes[..STANDBY].iter();
         old.all(|node| node.running.is_none())
     });
-    for node in &venue.group.nodes[..STANDBY] {
+    for node in &venue.cluster.nodes[..STANDBY] {
         let reason = node.exit.as_ref().unwrap().to_string();
         assert!(reason.contains("cluster rejoin"), "{reason}");
     }
     venue.trade();
-    let view = venue.group.view(STANDBY);
+    let view = venue.cluster.view(STANDBY);
     assert_eq!((view.members.len(), view.leader), (1, Some(4)));
 
     // The timeline survives a restart.
-    venue.group.nodes[STANDBY].running = None;
-    venue.group.nodes[STANDBY].start();
+    venue.cluster.nodes[STANDBY].running = None;
+    venue.cluster.nodes[STANDBY].start();
     venue.await_standby();
     venue.log_in_at(STANDBY);
     venue.trade();
@@ -286,29 +286,29 @@ fn state_sync_after_promotion_survives_leader_crash() {
     venue.lose_site();
     venue.promote("the power of site A is off").unwrap();
     venue.await_standby();
-    let group = &mut venue.group;
+    let cluster = &mut venue.cluster;
     for (id, steps) in (5..).zip([1, 2, 3, 4, 5, 6]) {
         let request = Command::AddNode(AddNode {
             node: Some(id.into()),
             standby: true,
         });
-        let until = |group: &mut Group, state: ChangeState| {
+        let until = |cluster: &mut Cluster, state: ChangeState| {
             for _ in 0..100 {
-                group.await_leader();
-                if step(group, STANDBY, &request).unwrap().state == state {
+                cluster.await_leader();
+                if step(cluster, STANDBY, &request).unwrap().state == state {
                     return;
                 }
-                group.run_for(Duration::from_millis(20));
+                cluster.run_for(Duration::from_millis(20));
             }
             panic!("node {id} is never {state:?}");
         };
-        until(group, ChangeState::AwaitingNode);
-        group.add(id, &[4, id]);
-        (0..steps).for_each(|_| group.step());
-        group.nodes[STANDBY].running = None;
-        group.run_for(Duration::from_millis(50));
-        group.nodes[STANDBY].start();
-        until(group, ChangeState::Done);
+        until(cluster, ChangeState::AwaitingNode);
+        cluster.add(id, &[4, id]);
+        (0..steps).for_each(|_| cluster.step());
+        cluster.nodes[STANDBY].running = None;
+        cluster.run_for(Duration::from_millis(50));
+        cluster.nodes[STANDBY].start();
+        until(cluster, ChangeState::Done);
     }
 }
 
@@ -318,10 +318,10 @@ fn state_sync_after_promotion_survives_leader_crash() {
 #[test]
 fn promotion_is_announced_only_when_durable() {
     let mut venue = Venue::with_standby();
-    (0..2).for_each(|at| venue.group.nodes[at].running = None);
-    venue.group.run_for(LONG);
-    let standby = &mut venue.group.nodes[STANDBY];
-    standby.hanging_helper = Some("hard-state");
+    (0..2).for_each(|at| venue.cluster.nodes[at].running = None);
+    venue.cluster.run_for(LONG);
+    let standby = &mut venue.cluster.nodes[STANDBY];
+    standby.hanging_worker = Some("hard-state");
     let request = Command::PromoteNode(PromoteNode {
         fenced_by: "the peers are powered off".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
@@ -329,31 +329,31 @@ fn promotion_is_announced_only_when_durable() {
     });
     let _ = (standby.running.as_ref().unwrap().commands).give(request, "a test");
     // An exit of the surviving voter would fail the test.
-    venue.group.run_for(LONG);
-    let standby = &mut venue.group.nodes[STANDBY];
-    standby.hanging_helper = None;
+    venue.cluster.run_for(LONG);
+    let standby = &mut venue.cluster.nodes[STANDBY];
+    standby.hanging_worker = None;
     standby.lose_power();
     standby.start();
-    (0..2).for_each(|at| venue.group.nodes[at].start());
-    let leader = venue.group.await_leader();
+    (0..2).for_each(|at| venue.cluster.nodes[at].start());
+    let leader = venue.cluster.await_leader();
     venue.log_in_at(leader);
     venue.trade();
-    venue.group.await_convergence();
+    venue.cluster.await_convergence();
 }
 
-/// Story: a node without a single record was promoted by mistake, and a second, empty venue took orders.
+/// Regression: a node without a single record was promoted by mistake, and a second, empty venue took orders.
 #[test]
 fn empty_node_is_never_promoted() {
-    let mut group = Group::of(&[1, 2, 3], |_| ());
-    (0..2).for_each(|at| group.nodes[at].running = None);
-    group.run_for(LONG);
+    let mut cluster = Cluster::of(&[1, 2, 3], |_| ());
+    (0..2).for_each(|at| cluster.nodes[at].running = None);
+    cluster.run_for(LONG);
     let request = Command::PromoteNode(PromoteNode {
         fenced_by: "x".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
         dry_run: false,
     });
-    let Outcome::Error(refused) = group.command(2, request) else {
+    let Outcome::Error(refused) = cluster.command(2, request) else {
         panic!("it was promoted");
     };
     assert!(refused.message.contains("still catching up"), "{refused:?}");
@@ -364,42 +364,42 @@ fn empty_node_is_never_promoted() {
 #[test]
 fn interrupted_promotion_does_not_win_election() {
     let mut venue = Venue::with_standby();
-    venue.group.nodes[STANDBY].running = None;
-    let leader = venue.group.leader().unwrap();
+    venue.cluster.nodes[STANDBY].running = None;
+    let leader = venue.cluster.leader().unwrap();
     let crashed = (leader + 1) % STANDBY;
-    let all = venue.group.nodes[STANDBY].config.cluster.nodes.clone();
-    venue.group.nodes[crashed].config.cluster.nodes = all;
+    let all = venue.cluster.nodes[STANDBY].config.cluster.nodes.clone();
+    venue.cluster.nodes[crashed].config.cluster.nodes = all;
     for steps in 0..200 {
-        venue.group.nodes[crashed].running = None;
+        venue.cluster.nodes[crashed].running = None;
         venue.trade();
-        (0..STANDBY).for_each(|at| venue.group.nodes[at].running = None);
-        venue.group.nodes[crashed].start();
-        venue.group.run_for(LONG);
+        (0..STANDBY).for_each(|at| venue.cluster.nodes[at].running = None);
+        venue.cluster.nodes[crashed].start();
+        venue.cluster.run_for(LONG);
         let request = Command::PromoteNode(PromoteNode {
             fenced_by: "x".to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
             dry_run: false,
         });
-        let node = venue.group.nodes[crashed].running.as_ref().unwrap();
+        let node = venue.cluster.nodes[crashed].running.as_ref().unwrap();
         let _ = node.commands.give(request, "a test");
-        (0..steps).for_each(|_| venue.group.step());
-        venue.group.nodes[crashed].running = None;
-        venue.group.nodes[crashed].start();
-        venue.group.run_for(Duration::from_millis(300));
-        if venue.group.leader() == Some(crashed) {
+        (0..steps).for_each(|_| venue.cluster.step());
+        venue.cluster.nodes[crashed].running = None;
+        venue.cluster.nodes[crashed].start();
+        venue.cluster.run_for(Duration::from_millis(300));
+        if venue.cluster.leader() == Some(crashed) {
             assert!(steps > 3, "{steps}");
             return;
         }
         (0..STANDBY).for_each(|at| match at == crashed {
             true => {}
-            false => venue.group.nodes[at].start(),
+            false => venue.cluster.nodes[at].start(),
         });
-        let next = venue.group.await_leader();
+        let next = venue.cluster.await_leader();
         // A client that is ahead of the leader would be rejected.
         venue.log_in_at(next);
         venue.trade();
-        venue.group.run_for(Duration::from_millis(100));
+        venue.cluster.run_for(Duration::from_millis(100));
     }
     panic!("never promoted");
 }
@@ -408,8 +408,8 @@ fn interrupted_promotion_does_not_win_election() {
 #[test]
 fn switchover_and_switchback_lose_nothing() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.leader().unwrap();
-    let moved = |venue: &mut Venue, at, to| match venue.group.command(at, switch_to(to)) {
+    let leader = venue.cluster.leader().unwrap();
+    let moved = |venue: &mut Venue, at, to| match venue.cluster.command(at, switch_to(to)) {
         Outcome::Ok(view) => SwitchView::try_from(view).unwrap(),
         Outcome::Error(problem) => panic!("{problem:?}"),
     };
@@ -417,18 +417,18 @@ fn switchover_and_switchback_lose_nothing() {
     venue.await_standby();
     venue.log_in_at(STANDBY);
     venue.trade();
-    (0..STANDBY).for_each(|at| venue.group.nodes[at].running = None);
-    venue.group.run_for(LONG);
+    (0..STANDBY).for_each(|at| venue.cluster.nodes[at].running = None);
+    venue.cluster.run_for(LONG);
     venue.trade();
-    (0..STANDBY).for_each(|at| venue.group.nodes[at].start());
-    venue.group.await_convergence();
+    (0..STANDBY).for_each(|at| venue.cluster.nodes[at].start());
+    venue.cluster.await_convergence();
 
     assert!(moved(&mut venue, STANDBY, 1).to < 4);
-    let leader = venue.group.await_leader();
+    let leader = venue.cluster.await_leader();
     venue.log_in_at(leader);
-    venue.group.nodes[STANDBY].running = None;
+    venue.cluster.nodes[STANDBY].running = None;
     venue.trade();
-    let view = venue.group.view(leader);
+    let view = venue.cluster.view(leader);
     let votes = view
         .members
         .iter()
@@ -450,26 +450,26 @@ fn promotion_is_atomic_across_crashes() {
             accept_clock: false,
             dry_run: false,
         });
-        let node = venue.group.nodes[STANDBY].running.as_ref().unwrap();
+        let node = venue.cluster.nodes[STANDBY].running.as_ref().unwrap();
         let _ = node.commands.give(command, "a test");
-        (0..*steps).for_each(|_| venue.group.step());
+        (0..*steps).for_each(|_| venue.cluster.step());
         match steps % 2 {
-            0 => venue.group.nodes[STANDBY].running = None,
-            _ => venue.group.nodes[STANDBY].lose_power(),
+            0 => venue.cluster.nodes[STANDBY].running = None,
+            _ => venue.cluster.nodes[STANDBY].lose_power(),
         }
-        venue.group.nodes[STANDBY].start();
-        venue.group.run_for(Duration::from_millis(400));
-        let leads = venue.group.leader() == Some(STANDBY);
+        venue.cluster.nodes[STANDBY].start();
+        venue.cluster.run_for(Duration::from_millis(400));
+        let leads = venue.cluster.leader() == Some(STANDBY);
         failed += u32::from(!leads);
         // Until the promotion is complete, the standby can still follow its old cluster, which
         // truncates the entries that it wrote.
         if !leads && failed == 4 {
-            (0..STANDBY).for_each(|at| venue.group.nodes[at].start());
-            venue.group.await_convergence();
-            let leader = venue.group.await_leader();
+            (0..STANDBY).for_each(|at| venue.cluster.nodes[at].start());
+            venue.cluster.await_convergence();
+            let leader = venue.cluster.await_leader();
             venue.log_in_at(leader);
             venue.trade();
-            venue.group.await_convergence();
+            venue.cluster.await_convergence();
             venue.lose_site();
         }
         leads
@@ -484,18 +484,18 @@ fn promotion_is_atomic_across_crashes() {
 fn leader_crash_during_switchover_loses_no_order() {
     let mut venue = Venue::with_standby();
     for steps in [0, 4, 6, 7, 8, 9, 10, 11, 12, 14, 17, 21, 30] {
-        let leader = venue.group.await_leader();
-        let node = venue.group.nodes[leader].running.as_ref().unwrap();
+        let leader = venue.cluster.await_leader();
+        let node = venue.cluster.nodes[leader].running.as_ref().unwrap();
         let to = if leader == STANDBY { 1 } else { 4 };
         let _ = node.commands.give(switch_to(to), "a test");
-        (0..steps).for_each(|_| venue.group.step());
-        venue.group.nodes[leader].running = None;
-        venue.group.run_for(Duration::from_millis(200));
-        venue.group.nodes[leader].start();
-        let next = venue.group.await_leader();
+        (0..steps).for_each(|_| venue.cluster.step());
+        venue.cluster.nodes[leader].running = None;
+        venue.cluster.run_for(Duration::from_millis(200));
+        venue.cluster.nodes[leader].start();
+        let next = venue.cluster.await_leader();
         venue.log_in_at(next);
         venue.trade();
-        venue.group.await_convergence();
+        venue.cluster.await_convergence();
     }
 }
 
@@ -504,37 +504,37 @@ fn leader_crash_during_switchover_loses_no_order() {
 #[test]
 fn only_node_with_longest_log_is_promoted() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.leader().unwrap();
+    let leader = venue.cluster.leader().unwrap();
     let survivor = (leader + 1) % STANDBY;
     let hosts: Vec<_> = venue
-        .group
+        .cluster
         .nodes
         .iter()
         .map(|node| node.address().ip())
         .collect();
     venue
-        .group
+        .cluster
         .network
         .partition(&hosts[..STANDBY], &hosts[STANDBY..]);
     venue.trade();
-    venue.group.run_for(LONG);
+    venue.cluster.run_for(LONG);
     let dead = (0..STANDBY).filter(|at| *at != survivor);
-    dead.for_each(|at| venue.group.nodes[at].running = None);
-    venue.group.network.heal_all();
-    venue.group.run_for(LONG);
+    dead.for_each(|at| venue.cluster.nodes[at].running = None);
+    venue.cluster.network.heal_all();
+    venue.cluster.run_for(LONG);
     let refused = venue.promote("the peers are powered off").unwrap_err();
     let expected = format!("node {} is connected and has", survivor + 1);
     assert!(refused.contains(&expected), "{refused}");
 
     // The promotion fences the standby, which exits.
-    venue.group.nodes[STANDBY].may_exit = true;
-    venue.group.admin(
+    venue.cluster.nodes[STANDBY].may_exit = true;
+    venue.cluster.admin(
         survivor,
         r#"{"promote_node":{"fenced_by":"they burned","accept_loss":"unknown"}}"#,
     );
     venue
-        .group
-        .run("the survivor", |group| group.leader() == Some(survivor));
+        .cluster
+        .run("the survivor", |cluster| cluster.leader() == Some(survivor));
     venue.log_in_at(survivor);
     venue.trade();
 }
@@ -542,58 +542,58 @@ fn only_node_with_longest_log_is_promoted() {
 /// Regression: a switchover was planned to a site whose standby had been down for a day, unnoticed.
 #[test]
 fn switchover_requires_ready_standbys_and_status_shows_why() {
-    let refused = |group: &mut Group, at: usize| match group.command(at, switch_to(4)) {
+    let refused = |cluster: &mut Cluster, at: usize| match cluster.command(at, switch_to(4)) {
         Outcome::Ok(view) => panic!("the switchover was accepted: {view:?}"),
         Outcome::Error(problem) => problem.message,
     };
-    let mut group = Group::new();
-    let leader = group.await_leader();
-    let reason = refused(&mut group, leader);
+    let mut cluster = Cluster::new();
+    let leader = cluster.await_leader();
+    let reason = refused(&mut cluster, leader);
     assert!(reason.contains("cluster add --standby"), "{reason}");
 
     let mut venue = Venue::with_standby();
-    let leader = venue.group.leader().unwrap();
-    assert_eq!(venue.group.view(leader).switch_refused, None);
-    venue.group.nodes[STANDBY].running = None;
+    let leader = venue.cluster.leader().unwrap();
+    assert_eq!(venue.cluster.view(leader).switch_refused, None);
+    venue.cluster.nodes[STANDBY].running = None;
     venue.trade();
-    venue.group.run_for(LONG);
-    let reason = venue.group.view(leader).switch_refused.unwrap();
+    venue.cluster.run_for(LONG);
+    let reason = venue.cluster.view(leader).switch_refused.unwrap();
     assert!(reason.contains("quorum would be lost"), "{reason}");
-    assert!(refused(&mut venue.group, leader).contains(&reason));
-    venue.group.nodes[STANDBY].start();
-    venue.group.await_convergence();
+    assert!(refused(&mut venue.cluster, leader).contains(&reason));
+    venue.cluster.nodes[STANDBY].start();
+    venue.cluster.await_convergence();
 
     // A second standby joins, and the two cannot reach each other.
     let hosts = [4, 5].map(|id| IpAddr::from([10, 0, 0, id]));
-    venue.group.network.partition(&hosts[..1], &hosts[1..]);
+    venue.cluster.network.partition(&hosts[..1], &hosts[1..]);
     let request = Command::AddNode(AddNode {
         node: Some(5),
         standby: true,
     });
-    let (group, clients) = (&mut venue.group, &mut venue.clients);
+    let (cluster, clients) = (&mut venue.cluster, &mut venue.clients);
     trade_until(
-        group,
+        cluster,
         clients,
         &mut venue.trades,
         &request,
         ChangeState::AwaitingNode,
     );
-    group.add(5, &[1, 2, 3, 4, 5]);
+    cluster.add(5, &[1, 2, 3, 4, 5]);
     trade_until(
-        group,
+        cluster,
         clients,
         &mut venue.trades,
         &request,
         ChangeState::Done,
     );
-    group.run_for(LONG);
-    let reason = group.view(leader).switch_refused.unwrap();
+    cluster.run_for(LONG);
+    let reason = cluster.view(leader).switch_refused.unwrap();
     assert!(reason.contains("has never reached node"), "{reason}");
-    assert!(refused(group, leader).contains(&reason));
+    assert!(refused(cluster, leader).contains(&reason));
     venue.trade();
-    venue.group.network.heal_all();
-    venue.group.run("a switchover to be possible", |group| {
-        group.view(leader).switch_refused.is_none()
+    venue.cluster.network.heal_all();
+    venue.cluster.run("a switchover to be possible", |cluster| {
+        cluster.view(leader).switch_refused.is_none()
     });
 }
 
@@ -602,14 +602,14 @@ fn switchover_requires_ready_standbys_and_status_shows_why() {
 #[test]
 fn lagging_standby_reports_loss_before_promotion() {
     let mut venue = Venue::with_standby();
-    let leader = venue.group.leader().unwrap();
-    let host = |at: usize| venue.group.nodes[at].address().ip();
+    let leader = venue.cluster.leader().unwrap();
+    let host = |at: usize| venue.cluster.nodes[at].address().ip();
     let (leading, standby) = (host(leader), host(STANDBY));
-    venue.group.network.partition(&[leading], &[standby]);
+    venue.cluster.network.partition(&[leading], &[standby]);
     venue.trade();
-    venue.group.run_for(LONG);
+    venue.cluster.run_for(LONG);
     venue.lose_site();
-    let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::default()).unwrap_err();
+    let refused = promote(&mut venue.cluster, STANDBY, AcceptedLoss::default()).unwrap_err();
     let lag = refused
         .split_once("this node is missing ")
         .expect("a number")
@@ -620,8 +620,8 @@ fn lagging_standby_reports_loss_before_promotion() {
     // refusal gave the command to type.
     let first = "First run `lockstep cluster status` on the nodes 1, 2, 3";
     assert!(refused.starts_with(first), "{refused}");
-    // Story: `--accept-loss N` took the last report of a lost voter for the end of its log, and more than N records were lost.
-    let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::Records(lag)).unwrap_err();
+    // Regression: `--accept-loss N` took the last report of a lost voter for the end of its log, and more than N records were lost.
+    let refused = promote(&mut venue.cluster, STANDBY, AcceptedLoss::Records(lag)).unwrap_err();
     assert!(refused.contains("--accept-loss unknown"), "{refused}");
     let view = venue.promote("it burned").unwrap();
     assert_eq!((view.lag_records, view.loss_known), (lag, false));
@@ -633,10 +633,13 @@ fn lagging_standby_reports_loss_before_promotion() {
 /// that only it had.
 #[test]
 fn a_node_is_not_promoted_while_it_has_no_address_for_a_member() {
-    let mut group = Venue::with_standby().group;
-    group.nodes.iter_mut().for_each(|node| node.running = None);
-    group.nodes[0].start();
-    group.run_for(2 * LONG);
-    let refused = promote(&mut group, 0, AcceptedLoss::Unknown).unwrap_err();
+    let mut cluster = Venue::with_standby().cluster;
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.running = None);
+    cluster.nodes[0].start();
+    cluster.run_for(2 * LONG);
+    let refused = promote(&mut cluster, 0, AcceptedLoss::Unknown).unwrap_err();
     assert!(refused.contains("no address for node 4"), "{refused}");
 }

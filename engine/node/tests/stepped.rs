@@ -4,12 +4,12 @@
 use lockstep_api::admin::protocol::{Command, Outcome, Reply};
 use lockstep_api::config::{Config, HashCost, JOURNAL_DIRECTORY, hash_password};
 use lockstep_core::StateMachine;
-use lockstep_journal::folder::{self, FormatOptions};
+use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
-use lockstep_journal::{ClusterId, JournalId, Lineage};
+use lockstep_journal::{ClusterId, JournalId, TimelineId};
 use lockstep_net::{MemoryNetwork, MemoryStream};
-use lockstep_node::pipeline::{HelperParts, Parts, Pipeline};
+use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::status::FinalState;
@@ -59,11 +59,11 @@ pub fn formatted(cluster: u8, journal: u8) -> MemoryStorage {
     let options = FormatOptions {
         cluster_id: ClusterId([cluster; 16]),
         journal_id: JournalId([journal; 16]),
-        lineage: Lineage([cluster; 16]),
+        timeline_id: TimelineId([cluster; 16]),
         segment_data_length: 1 << 20,
         created: TEN_O_CLOCK_NS,
     };
-    folder::format(&disk.create_folder(JOURNAL_DIRECTORY).unwrap(), &options).unwrap();
+    directory::format(&disk.create_directory(JOURNAL_DIRECTORY).unwrap(), &options).unwrap();
     disk
 }
 
@@ -96,9 +96,9 @@ impl Environment<'_> {
         let counters = Counters::create(&self.memory.path().join("counters")).unwrap();
         let mut recovered = parts.recover(self.config, self.disk).unwrap();
         recovered.machine = change(recovered.machine);
-        let mut helpers = HelperParts::none();
-        helpers.archiver.archive.clone_from(&self.archive);
-        let pipeline = Pipeline::new(self.config, recovered, parts, helpers, &counters).unwrap();
+        let mut workers = WorkerParts::none();
+        workers.archiver.archive.clone_from(&self.archive);
+        let pipeline = Pipeline::new(self.config, recovered, parts, workers, &counters).unwrap();
         SteppedNode::new(pipeline).unwrap()
     }
 }
@@ -171,10 +171,10 @@ impl Venue {
                 .wrapping_add(1_442_695_040_888_963_407);
             let chosen = (self.schedule_seed >> 33) as usize;
             let node = self.node();
-            let chosen = chosen % (node.agents.len() + node.helpers.len());
+            let chosen = chosen % (node.agents.len() + node.workers.len());
             match node.agents.get_mut(chosen) {
                 Some(agent) => drop(agent.do_work(now, &node.stop).unwrap()),
-                None => node.helpers[chosen - node.agents.len()].do_work(now),
+                None => node.workers[chosen - node.agents.len()].do_work(now),
             }
         }
     }

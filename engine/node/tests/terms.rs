@@ -1,7 +1,7 @@
 //! What carries over to a new leader: the trading day, the clock, definitions, passwords and
 //! announcements.
 
-use super::harness::Group;
+use super::harness::Cluster;
 use super::stepped::{Client, TEN_O_CLOCK_NS};
 use lockstep_api::config::AfterOutage;
 use lockstep_journal::storage::Storage;
@@ -13,10 +13,10 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const CHECK_PERIOD: Duration = Duration::from_millis(1_100);
 
 /// Kills the leader, and waits until its successor serves clients.
-fn fail_over(group: &mut Group) -> usize {
-    let dead = group.await_leader();
-    group.nodes[dead].running = None;
-    group.await_leader()
+fn fail_over(cluster: &mut Cluster) -> usize {
+    let dead = cluster.await_leader();
+    cluster.nodes[dead].running = None;
+    cluster.await_leader()
 }
 
 /// Regression: the first leader of a new cluster died before it had written the definitions. Its
@@ -26,23 +26,23 @@ fn fail_over(group: &mut Group) -> usize {
 fn next_leader_completes_interrupted_initialisation() {
     let mut interrupted = 0;
     for steps in 0.. {
-        let mut group = Group::new();
-        let leads = |group: &Group| {
-            let mut nodes = group.nodes.iter();
+        let mut cluster = Cluster::new();
+        let leads = |cluster: &Cluster| {
+            let mut nodes = cluster.nodes.iter();
             nodes.position(|node| node.status().is_some_and(|s| s.leading().is_some()))
         };
-        group.run("an election", |group| leads(group).is_some());
-        let first = leads(&group).unwrap();
-        (0..steps).for_each(|_| group.step());
-        if group.leader().is_some() {
+        cluster.run("an election", |cluster| leads(cluster).is_some());
+        let first = leads(&cluster).unwrap();
+        (0..steps).for_each(|_| cluster.step());
+        if cluster.leader().is_some() {
             break;
         }
         interrupted += 1;
-        group.nodes[first].running = None;
-        let mut clients = group.log_in(Default::default());
-        group.trade(&mut clients, 1);
-        let leader = group.leader().unwrap();
-        let status = group.admin(leader, r#""show_status""#);
+        cluster.nodes[first].running = None;
+        let mut clients = cluster.log_in(Default::default());
+        cluster.trade(&mut clients, 1);
+        let leader = cluster.leader().unwrap();
+        let status = cluster.admin(leader, r#""show_status""#);
         assert_eq!(
             (&status["instruments"], &status["sessions"]),
             (&1.into(), &2.into())
@@ -56,21 +56,21 @@ fn next_leader_completes_interrupted_initialisation() {
 /// An operator's changes must survive a failover, even to a node that has restarted.
 #[test]
 fn failover_does_not_reapply_configured_definitions() {
-    let mut group = Group::new();
-    let leader = group.await_leader();
-    group.admin(leader, r#"{"set_grace":{"grace_ns":0}}"#);
-    group.admin(leader, r#"{"define_session":{"id":2,"user":"CAROL"}}"#);
+    let mut cluster = Cluster::new();
+    let leader = cluster.await_leader();
+    cluster.admin(leader, r#"{"set_grace":{"grace_ns":0}}"#);
+    cluster.admin(leader, r#"{"define_session":{"id":2,"user":"CAROL"}}"#);
     for other in [1, 2].map(|after| (leader + after) % 3) {
-        group.nodes[other].running = None;
-        group.nodes[other].start();
-        group.run_for(CHECK_PERIOD);
+        cluster.nodes[other].running = None;
+        cluster.nodes[other].start();
+        cluster.run_for(CHECK_PERIOD);
     }
-    let next = fail_over(&mut group);
-    assert_eq!(group.admin(next, r#""show_status""#)["grace_ns"], 0);
+    let next = fail_over(&mut cluster);
+    assert_eq!(cluster.admin(next, r#""show_status""#)["grace_ns"], 0);
     // The session has the password of its entry in the file, which still names bob.
-    let address = group.nodes[next].address();
-    let mut carol = Client::connect(&group.network, address, "CAROL", Vec::new());
-    group.run("a login", |_| {
+    let address = cluster.nodes[next].address();
+    let mut carol = Client::connect(&cluster.network, address, "CAROL", Vec::new());
+    cluster.run("a login", |_| {
         carol.poll();
         carol.is_logged_in
     });
@@ -80,45 +80,45 @@ fn failover_does_not_reapply_configured_definitions() {
 /// space, although its peers had plenty.
 #[test]
 fn leader_low_on_disk_space_transfers_before_rejecting_orders() {
-    let mut group = Group::new();
-    let set_free_space = |group: &Group, at: usize, free: u64| {
-        let disk = &group.nodes[at].disk;
+    let mut cluster = Cluster::new();
+    let set_free_space = |cluster: &Cluster, at: usize, free: u64| {
+        let disk = &cluster.nodes[at].disk;
         let space = disk.space().unwrap();
         disk.set_size(space.size - space.free + free);
     };
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    let first = group.leader().unwrap();
-    set_free_space(&group, first, 1 << 20);
-    group.run("another leader", |group| {
-        group.leader().is_some_and(|leader| leader != first)
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    let first = cluster.leader().unwrap();
+    set_free_space(&cluster, first, 1 << 20);
+    cluster.run("another leader", |cluster| {
+        cluster.leader().is_some_and(|leader| leader != first)
     });
-    let second = group.leader().unwrap();
+    let second = cluster.leader().unwrap();
     // A rejected order would fail the test here.
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 2);
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 2);
 
     // If all nodes are low on space, the leader stays, and rejects new orders until space is freed.
     let third = 3 - first - second;
-    set_free_space(&group, third, 1 << 20);
-    group.run_for(2 * CHECK_PERIOD);
-    set_free_space(&group, second, 1 << 20);
-    let await_entry = |group: &mut Group, is_cancel_only: bool| {
+    set_free_space(&cluster, third, 1 << 20);
+    cluster.run_for(2 * CHECK_PERIOD);
+    set_free_space(&cluster, second, 1 << 20);
+    let await_entry = |cluster: &mut Cluster, is_cancel_only: bool| {
         for _ in 0..20 {
-            let leader = group.await_leader();
-            let status = group.admin(leader, r#""show_status""#);
+            let leader = cluster.await_leader();
+            let status = cluster.admin(leader, r#""show_status""#);
             if status["is_cancel_only"] == is_cancel_only {
                 return;
             }
-            group.run_for(CHECK_PERIOD / 4);
+            cluster.run_for(CHECK_PERIOD / 4);
         }
         panic!("is_cancel_only should be {is_cancel_only}");
     };
-    await_entry(&mut group, true);
-    assert_eq!(group.leader(), Some(second));
-    set_free_space(&group, third, 1 << 30);
-    await_entry(&mut group, false);
-    assert_eq!(group.leader(), Some(third));
+    await_entry(&mut cluster, true);
+    assert_eq!(cluster.leader(), Some(second));
+    set_free_space(&cluster, third, 1 << 30);
+    await_entry(&mut cluster, false);
+    assert_eq!(cluster.leader(), Some(third));
 }
 
 /// Regression: a cluster that was stopped in the evening continued the same trading day the next
@@ -126,11 +126,11 @@ fn leader_low_on_disk_space_transfers_before_rejecting_orders() {
 #[test]
 fn day_that_ended_during_outage_closes_before_logins() {
     for is_stopped in [true, false] {
-        let mut group = Group::new();
-        let mut clients = group.log_in(Default::default());
-        group.trade(&mut clients, 1);
-        let leader = group.leader().unwrap();
-        let day = group.admin(leader, r#""show_day""#);
+        let mut cluster = Cluster::new();
+        let mut clients = cluster.log_in(Default::default());
+        cluster.trade(&mut clients, 1);
+        let leader = cluster.leader().unwrap();
+        let day = cluster.admin(leader, r#""show_day""#);
         assert_eq!(
             (&day["open"], &day["date"]),
             (&true.into(), &20_261_217.into())
@@ -139,15 +139,15 @@ fn day_that_ended_during_outage_closes_before_logins() {
         let down = &down[usize::from(!is_stopped)..];
         for at in down {
             match is_stopped {
-                true => drop(group.stop(*at)),
-                false => group.nodes[*at].running = None,
+                true => drop(cluster.stop(*at)),
+                false => cluster.nodes[*at].running = None,
             }
         }
-        group.run_for(CHECK_PERIOD);
-        group.advance(22 * HOUR);
-        down.iter().for_each(|at| group.nodes[*at].start());
-        let leader = group.await_leader();
-        let day = group.admin(leader, r#""show_day""#);
+        cluster.run_for(CHECK_PERIOD);
+        cluster.advance(22 * HOUR);
+        down.iter().for_each(|at| cluster.nodes[*at].start());
+        let leader = cluster.await_leader();
+        let day = cluster.admin(leader, r#""show_day""#);
         assert_eq!(
             (&day["open"], &day["date"]),
             (&true.into(), &20_261_218.into())
@@ -163,44 +163,44 @@ fn auction_due_during_quorum_loss_does_not_uncross() {
     let auction =
         r#"{"start_auction":{"symbol":"AAAA","auction":"volatility","duration_ms":60000}}"#;
     for (outage, state) in [(HOUR, "halted"), (Duration::ZERO, "volatility_auction")] {
-        let mut group = Group::with(|config| config.day.after_outage = AfterOutage::Halt);
-        let [mut alice, mut bob] = group.log_in(Default::default());
-        let first = group.leader().unwrap();
-        group.admin(first, auction);
+        let mut cluster = Cluster::with(|config| config.day.after_outage = AfterOutage::Halt);
+        let [mut alice, mut bob] = cluster.log_in(Default::default());
+        let first = cluster.leader().unwrap();
+        cluster.admin(first, auction);
         alice.order(1, b'B');
         bob.order(1, b'S');
-        group.run("orders", |_| {
+        cluster.run("orders", |_| {
             let mut clients = [&mut alice, &mut bob].into_iter();
             clients.all(|client| client.poll().ends_with(b"A"))
         });
-        let second = fail_over(&mut group);
+        let second = fail_over(&mut cluster);
         // Only the third node receives this record, so it must win the next election.
-        group.admin(second, r#"{"set_grace":{"grace_ns":1000000000000}}"#);
-        group.await_convergence();
-        group.run_for(CHECK_PERIOD);
-        group.nodes[second].running = None;
-        group.run_for(CHECK_PERIOD / 4);
-        group.advance(outage);
-        group.nodes[first].start();
-        assert_eq!(group.await_leader(), 3 - first - second);
-        let third = group.leader().unwrap();
-        let instruments = group.admin(third, r#""show_instruments""#);
+        cluster.admin(second, r#"{"set_grace":{"grace_ns":1000000000000}}"#);
+        cluster.await_convergence();
+        cluster.run_for(CHECK_PERIOD);
+        cluster.nodes[second].running = None;
+        cluster.run_for(CHECK_PERIOD / 4);
+        cluster.advance(outage);
+        cluster.nodes[first].start();
+        assert_eq!(cluster.await_leader(), 3 - first - second);
+        let third = cluster.leader().unwrap();
+        let instruments = cluster.admin(third, r#""show_instruments""#);
         assert_eq!(instruments[0]["state"], state);
     }
 }
 
-/// Story: an operator announced the close of the day. The leader changed, and the day stayed open.
+/// Regression: an operator announced the close of the day. The leader changed, and the day stayed open.
 #[test]
 fn announced_close_survives_failover() {
-    let mut group = Group::new();
-    let leader = group.await_leader();
+    let mut cluster = Cluster::new();
+    let leader = cluster.await_leader();
     let announce = r#"{"close_day_in":{"delay_ms":2000}}"#;
-    let reply = group.admin(leader, announce);
+    let reply = cluster.admin(leader, announce);
     let closes_at = reply["closes_at"].as_u64().unwrap();
-    let next = fail_over(&mut group);
-    assert_eq!(group.admin(next, r#""show_day""#)["closes_at"], closes_at);
-    group.run_for(Duration::from_secs(3));
-    let day = group.admin(next, r#""show_day""#);
+    let next = fail_over(&mut cluster);
+    assert_eq!(cluster.admin(next, r#""show_day""#)["closes_at"], closes_at);
+    cluster.run_for(Duration::from_secs(3));
+    let day = cluster.admin(next, r#""show_day""#);
     assert_eq!(
         (&day["open"], &day["date"]),
         (&false.into(), &20_261_217.into())
@@ -212,26 +212,26 @@ fn announced_close_survives_failover() {
 /// could not log in.
 #[test]
 fn new_leader_reloads_configuration() {
-    let mut group = Group::new();
-    let leader = group.await_leader();
-    for node in &mut group.nodes {
+    let mut cluster = Cluster::new();
+    let leader = cluster.await_leader();
+    for node in &mut cluster.nodes {
         node.edit_file(|text| {
             let text = text.replace("user = \"bob\"", "user = \"carol\"");
             text.replace("[day]\n", "[day]\nclose_at = \"17:00\"\n")
         });
     }
-    group.admin(leader, r#"{"reload":{"apply":true}}"#);
-    let next = fail_over(&mut group);
-    let address = group.nodes[next].address();
-    let login = |user| Client::connect(&group.network, address, user, Vec::new());
+    cluster.admin(leader, r#"{"reload":{"apply":true}}"#);
+    let next = fail_over(&mut cluster);
+    let address = cluster.nodes[next].address();
+    let login = |user| Client::connect(&cluster.network, address, user, Vec::new());
     let (mut bob, mut carol) = (login("BOB"), login("CAROL"));
-    group.run("responses", |_| {
+    cluster.run("responses", |_| {
         bob.poll();
         carol.poll();
         carol.is_logged_in && bob.is_disconnected
     });
     assert!(!bob.is_logged_in);
-    let day = group.admin(next, r#""show_day""#);
+    let day = cluster.admin(next, r#""show_day""#);
     assert_eq!(
         day["closes_at"],
         TEN_O_CLOCK_NS + 7 * HOUR.as_nanos() as u64
@@ -239,21 +239,21 @@ fn new_leader_reloads_configuration() {
 
     // An invalid configuration file must not keep the venue down.
     let dead = (0..3)
-        .find(|at| group.nodes[*at].running.is_none())
+        .find(|at| cluster.nodes[*at].running.is_none())
         .unwrap();
-    group.nodes[dead].start();
-    group.await_convergence();
-    for node in &mut group.nodes {
+    cluster.nodes[dead].start();
+    cluster.await_convergence();
+    for node in &mut cluster.nodes {
         node.edit_file(|text| text + "[nonsense");
     }
-    let next = fail_over(&mut group);
+    let next = fail_over(&mut cluster);
     let mut carol = Client::connect(
-        &group.network,
-        group.nodes[next].address(),
+        &cluster.network,
+        cluster.nodes[next].address(),
         "CAROL",
         carol.messages,
     );
-    group.run("a login", |_| {
+    cluster.run("a login", |_| {
         carol.poll();
         carol.is_logged_in
     });
@@ -264,30 +264,30 @@ fn new_leader_reloads_configuration() {
 /// and venue time never goes back.
 #[test]
 fn clock_step_does_not_move_cluster_time() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.run_for(CHECK_PERIOD);
-    let leader = group.leader().unwrap();
-    let step_clock = |group: &Group, at: usize| {
-        let machine = &group.nodes[at].machine;
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.run_for(CHECK_PERIOD);
+    let leader = cluster.leader().unwrap();
+    let step_clock = |cluster: &Cluster, at: usize| {
+        let machine = &cluster.nodes[at].machine;
         machine.set_wall_ns(machine.wall_ns() + 15 * HOUR.as_nanos() as u64);
     };
-    step_clock(&group, (leader + 1) % 3);
-    step_clock(&group, (leader + 2) % 3);
-    let next = fail_over(&mut group);
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 2);
-    group.run_for(2 * CHECK_PERIOD);
-    let status = group.admin(next, r#""show_status""#);
+    step_clock(&cluster, (leader + 1) % 3);
+    step_clock(&cluster, (leader + 2) % 3);
+    let next = fail_over(&mut cluster);
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 2);
+    cluster.run_for(2 * CHECK_PERIOD);
+    let status = cluster.admin(next, r#""show_status""#);
     let passed_ns = status["timestamp"].as_u64().unwrap() - TEN_O_CLOCK_NS;
     assert!(passed_ns < 60_000_000_000, "{passed_ns}");
     assert_eq!(status["day"]["date"], 20_261_217);
 
     // The first node returns with a correct clock, and takes over leadership.
-    group.nodes[leader].start();
-    group.run("the node with a correct clock", |group| {
-        group.leader() == Some(leader)
+    cluster.nodes[leader].start();
+    cluster.run("the node with a correct clock", |cluster| {
+        cluster.leader() == Some(leader)
     });
 }
 
@@ -295,17 +295,17 @@ fn clock_step_does_not_move_cluster_time() {
 /// node for an operator.
 #[test]
 fn clock_step_transfers_leadership_without_exit() {
-    let mut group = Group::new();
-    let mut clients = group.log_in(Default::default());
-    group.trade(&mut clients, 1);
-    group.run_for(CHECK_PERIOD);
-    let leader = group.leader().unwrap();
-    let machine = &group.nodes[leader].machine;
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.run_for(CHECK_PERIOD);
+    let leader = cluster.leader().unwrap();
+    let machine = &cluster.nodes[leader].machine;
     machine.set_wall_ns(machine.wall_ns() - HOUR.as_nanos() as u64);
-    group.run("another leader", |group| {
-        group.leader().is_some_and(|next| next != leader)
+    cluster.run("another leader", |cluster| {
+        cluster.leader().is_some_and(|next| next != leader)
     });
-    let mut clients = group.log_in(clients.map(|client| client.messages));
-    group.trade(&mut clients, 2);
-    group.await_convergence();
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 2);
+    cluster.await_convergence();
 }

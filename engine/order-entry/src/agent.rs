@@ -89,7 +89,7 @@ impl<S: StreamSource, N: Network> OrderEntryAgent<S, N> {
 
 impl<S: StreamSource, N: Network> Agent for OrderEntryAgent<S, N> {
     fn name(&self) -> &'static str {
-        "gateway"
+        "order_entry"
     }
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {

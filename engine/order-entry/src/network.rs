@@ -295,8 +295,8 @@ mod tests {
     #[test]
     fn missing_nic_falls_back_on_auto_and_fails_early_on_required() {
         let address = "127.0.0.1:0".parse().unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let counters = Counters::create(&folder.path().join("counters")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let counters = Counters::create(&directory.path().join("counters")).unwrap();
         let mut auto = sockets("auto");
         auto.count(&counters);
         auto.reserve(address).unwrap();

@@ -11,8 +11,8 @@ use lockstep_api::config::{HashCost, StreamsConfig, hash_password};
 use lockstep_pipeline::egress;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
 use lockstep_record::{Kind, Record, StreamNumber};
-use lockstep_runtime::helper::start_helper;
 use lockstep_runtime::platform::ThisMachine;
+use lockstep_runtime::worker::start_worker;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -150,8 +150,8 @@ impl Harness {
         requests_max: u32,
         make_verifier: impl FnOnce(VerifierParts) -> Verifier,
     ) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let counters = Counters::create(&folder.path().join("counters")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let counters = Counters::create(&directory.path().join("counters")).unwrap();
         let (ingress, mut records) = ring::create(64 << 10, 1).unwrap();
         let (engine, mut egress) = ring::create(64 << 10, 1).unwrap();
         let password = Password::new("secret").unwrap();
@@ -174,7 +174,7 @@ impl Harness {
             lockstep_journal::storage::MemoryStorage::new(),
             &StreamsConfig::default(),
         );
-        start_helper(worker, &ThisMachine::shared(), &Arc::default()).unwrap();
+        start_worker(worker, &ThisMachine::shared(), &Arc::default()).unwrap();
         let parts = OrderEntryParts {
             timing: Timing::default(),
             connections_max: 8,
@@ -207,7 +207,7 @@ impl Harness {
             other_reads,
             now_ns,
             next_number,
-            _directory: folder,
+            _directory: directory,
         }
     }
 

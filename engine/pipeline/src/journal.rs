@@ -1,7 +1,7 @@
 //! The journal agent, and the mapping of journal errors to exit codes.
 
 use crate::status::Status;
-use lockstep_journal::folder::{FolderError, HardStateError};
+use lockstep_journal::directory::{DirectoryError, HardStateError};
 use lockstep_journal::journal::OpenError;
 use lockstep_journal::reader::ReadError;
 use lockstep_journal::recovery::RecoveryError;
@@ -150,18 +150,18 @@ pub fn storage_code(error: &StorageError) -> ExitCode {
     }
 }
 
-pub fn directory_fatal(error: &FolderError) -> Fatal {
+pub fn directory_fatal(error: &DirectoryError) -> Fatal {
     let code = match error {
-        FolderError::NotEmpty { .. } => ExitCode::Configuration,
-        FolderError::NotAJournal { .. } => ExitCode::JournalMissing,
-        FolderError::Meta { source, .. } => header_code(source),
-        FolderError::Volatile { .. } => ExitCode::VolatileStorage,
-        FolderError::SegmentDataLength { .. } => ExitCode::Configuration,
-        FolderError::Unfinished { .. } => ExitCode::JournalDamaged,
-        FolderError::Storage(source) => storage_code(source),
+        DirectoryError::NotEmpty { .. } => ExitCode::Configuration,
+        DirectoryError::NotAJournal { .. } => ExitCode::JournalMissing,
+        DirectoryError::Meta { source, .. } => header_code(source),
+        DirectoryError::Volatile { .. } => ExitCode::VolatileStorage,
+        DirectoryError::SegmentDataLength { .. } => ExitCode::Configuration,
+        DirectoryError::Unfinished { .. } => ExitCode::JournalDamaged,
+        DirectoryError::Storage(source) => storage_code(source),
     };
     let hint = match error {
-        FolderError::Volatile { .. } => " with `acknowledge.allow_volatile = true`",
+        DirectoryError::Volatile { .. } => " with `acknowledge.allow_volatile = true`",
         _ => "",
     };
     Fatal::new(code, format!("{error}{hint}"))
@@ -174,7 +174,7 @@ pub fn storage_fatal(error: &StorageError) -> Fatal {
 pub fn log_buffer_fatal(error: &LogBufferError) -> Fatal {
     let code = match error {
         LogBufferError::Locked { .. } => ExitCode::JournalLocked,
-        LogBufferError::OtherFolder { .. } => ExitCode::Configuration,
+        LogBufferError::OtherDirectory { .. } => ExitCode::Configuration,
         LogBufferError::Unsaved { .. } => ExitCode::JournalDamaged,
         _ => ExitCode::Setup,
     };
@@ -192,7 +192,7 @@ pub fn read_fatal(error: &ReadError) -> Fatal {
 /// The fatal error for a journal that cannot be opened.
 pub fn open_fatal(error: &OpenError) -> Fatal {
     let code = match error {
-        OpenError::Folder(source) => return directory_fatal(source),
+        OpenError::Directory(source) => return directory_fatal(source),
         OpenError::LogBuffer(source) => log_buffer_fatal(source).code,
         OpenError::Recovery(source) => recovery_code(source),
         OpenError::HardState(source) => hard_state_code(source),

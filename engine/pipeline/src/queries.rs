@@ -231,8 +231,8 @@ mod tests {
     use super::*;
     use lockstep_core::Capacity;
     use lockstep_runtime::agent::Now;
-    use lockstep_runtime::helper::Wake;
     use lockstep_runtime::task::Task;
+    use lockstep_runtime::worker::Wake;
     use std::sync::mpsc::{Receiver, channel};
 
     /// A task that queries the last sequence, and a receiver for its response.

@@ -4,7 +4,7 @@ use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::affinity;
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::helper::{Helper, Wake};
+use lockstep_runtime::worker::{Wake, Worker};
 use std::time::Duration;
 
 /// Retry interval while the disk is full. Otherwise the worker sleeps until the writer needs a
@@ -32,7 +32,7 @@ impl<S: Storage> SegmentWorker<S> {
     }
 }
 
-impl<S: Storage> Helper for SegmentWorker<S>
+impl<S: Storage> Worker for SegmentWorker<S>
 where
     SegmentPreparer<S>: Send,
 {

@@ -108,7 +108,7 @@ pub struct Membership {
     pub policy: AcknowledgePolicy,
     /// The timeline id; 0 for the first timeline. Each forced promotion starts a new one. Nodes of
     /// different timelines refuse each other.
-    pub lineage: u64,
+    pub timeline_id: u64,
     /// The highest id of any present or former member. A new node needs a higher one: replaying the log under a used id, it would
     /// take the former node's entries for its own.
     pub highest_node: NodeId,
@@ -197,7 +197,7 @@ pub enum ChangeRefused {
     NoneHealthy,
     #[error("the cluster already has this policy")]
     HasPolicy,
-    #[error("a group has at most {VOTERS_MAX} voters and as many learners")]
+    #[error("a cluster has at most {VOTERS_MAX} voters and as many learners")]
     Full,
 }
 
@@ -262,14 +262,14 @@ impl Membership {
     }
 
     /// The membership after the forced promotion of `node`, in a new timeline.
-    pub fn with_sole_voter(self, node: NodeId, lineage: u64) -> Self {
+    pub fn with_sole_voter(self, node: NodeId, timeline_id: u64) -> Self {
         let mut voters = NodeSet::EMPTY;
         let fits = voters.insert(node);
         debug_assert!(fits, "node 0");
         Self {
             voters,
             policy: self.policy,
-            lineage,
+            timeline_id,
             highest_node: self.highest_node.max(node),
             ..Self::default()
         }
@@ -390,13 +390,13 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    fn group() -> Membership {
+    fn cluster() -> Membership {
         Membership::with_voters(&nodes(&[3, 1, 2])).unwrap()
     }
 
     #[test]
     fn a_node_is_replaced_in_two_steps() {
-        let with_learner = group()
+        let with_learner = cluster()
             .with(MembershipChange::AddLearner(NodeId(9)))
             .unwrap();
         assert!(!with_learner.is_voter(NodeId(9)));
@@ -416,11 +416,11 @@ mod tests {
     #[test]
     fn site_switch_is_reversible() {
         assert_eq!(
-            group().with(MembershipChange::SwitchSite),
+            cluster().with(MembershipChange::SwitchSite),
             Err(ChangeRefused::NoStandby)
         );
-        let both = [4, 5].into_iter().fold(group(), |group, node| {
-            group
+        let both = [4, 5].into_iter().fold(cluster(), |cluster, node| {
+            cluster
                 .with(MembershipChange::AddStandby(NodeId(node)))
                 .unwrap()
         });
@@ -442,7 +442,7 @@ mod tests {
     fn no_change_leaves_replicated_with_a_quorum_of_one() {
         use MembershipChange::{AddStandby, RemoveVoter, SetPolicy, SwitchSite};
         let replicated = AcknowledgePolicy::Replicated;
-        let three = group().with_policy(replicated);
+        let three = cluster().with_policy(replicated);
         let two = three.with(RemoveVoter(NodeId(3))).unwrap().completed();
         assert_eq!(two.policy, replicated);
         let with_standby = three.with(AddStandby(NodeId(4))).unwrap();
@@ -464,23 +464,23 @@ mod tests {
             assert_eq!(membership.with(change), Err(refused));
         };
         check(
-            group(),
+            cluster(),
             MembershipChange::AddLearner(two),
             ChangeRefused::IsMember(two),
         );
         check(
-            group(),
+            cluster(),
             MembershipChange::Promote(two),
             ChangeRefused::NotLearner(two),
         );
         check(
-            group(),
+            cluster(),
             MembershipChange::RemoveLearner(two),
             ChangeRefused::NotLearner(two),
         );
         let nine = NodeId(9);
         check(
-            group(),
+            cluster(),
             MembershipChange::RemoveVoter(nine),
             ChangeRefused::NotVoter(nine),
         );

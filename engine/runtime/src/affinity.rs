@@ -1,4 +1,4 @@
-//! Keeps helper threads off the cores of pinned agents, where each wake-up would delay an agent by tens of
+//! Keeps worker threads off the cores of pinned agents, where each wake-up would delay an agent by tens of
 //! microseconds.
 //!
 //! A thread inherits the allowed cores from the thread that starts it. So this is called once, before any other thread
@@ -64,7 +64,7 @@ mod tests {
         assert_eq!(nice(), before);
     }
 
-    /// Story: on two cores, the thread that fills segments with zeros was moved to the spinning agents' core and
+    /// Regression: on two cores, the thread that fills segments with zeros was moved to the spinning agents' core and
     /// interrupted it 500 times a second.
     #[test]
     fn threads_started_later_stay_off_the_cores_in_use() {

@@ -1,6 +1,6 @@
-//! Drops the capabilities that kernel bypass needs only during start-up, or only on the gateway's thread.
+//! Drops the capabilities that kernel bypass needs only during start-up, or only on order entry's thread.
 //!
-//! A thread inherits them from the main thread, which must keep them until it has started the gateway's thread. So every
+//! A thread inherits them from the main thread, which must keep them until it has started order entry's thread. So every
 //! thread of a node calls [`restrict`] itself (decision 0049).
 
 pub use lockstep_xdp::Retain;

@@ -230,7 +230,7 @@ mod tests {
         assert!(clock.stamp(3600 * S).is_err());
     }
 
-    /// Story: at a start the clock was an hour behind the last batch. For an hour each batch was only one nanosecond
+    /// Regression: at a start the clock was an hour behind the last batch. For an hour each batch was only one nanosecond
     /// later than the one before, so throttles never reset and auctions did not end.
     #[test]
     fn time_advances_after_a_start_with_a_clock_behind_the_log() {
@@ -253,7 +253,7 @@ mod tests {
         );
     }
 
-    /// Story: the schedule used how far venue time had been ahead at the last batch, which was hours ago. So it opened
+    /// Regression: the schedule used how far venue time had been ahead at the last batch, which was hours ago. So it opened
     /// the next day before its midnight in venue time. The state machine refused this, and the venue had no trading
     /// day.
     #[test]
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(clock.agrees_at_ns(), 0);
     }
 
-    /// Story: small changes backwards were accepted one by one, whatever their sum, so venue time could stand still for
+    /// Regression: small changes backwards were accepted one by one, whatever their sum, so venue time could stand still for
     /// ever.
     #[test]
     fn small_steps_back_are_counted_and_their_sum_is_bounded() {

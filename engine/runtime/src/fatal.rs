@@ -16,11 +16,11 @@ pub enum ExitCode {
     TargetMissed = 3,
     /// The configuration is missing, unreadable or wrong.
     Configuration = 10,
-    /// The journal folder does not exist or is not a journal.
+    /// The journal directory does not exist or is not a journal.
     JournalMissing = 11,
     /// Another process holds the journal.
     JournalLocked = 12,
-    /// The journal cannot be written (read-only folder or file system).
+    /// The journal cannot be written (read-only directory or file system).
     JournalReadOnly = 13,
     /// The disk is full.
     DiskFull = 14,

@@ -6,7 +6,7 @@
 
 use crate::agent::Now;
 use crate::counters::{Counter, CounterId, Counters};
-use crate::helper::{Helper, Wake};
+use crate::worker::{Wake, Worker};
 use crate::{event_log, mlock};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -71,7 +71,7 @@ impl Housekeeping {
     }
 }
 
-impl Helper for Housekeeping {
+impl Worker for Housekeeping {
     fn name(&self) -> &'static str {
         "housekeeping"
     }

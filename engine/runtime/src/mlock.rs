@@ -118,7 +118,7 @@ mod tests {
         }
     }
 
-    /// Story: `bench engine` counted one page fault in each run, on the page of a function that is seldom called.
+    /// Regression: `bench engine` counted one page fault in each run, on the page of a function that is seldom called.
     #[test]
     fn binary_is_prefaulted() {
         const MAPS: &str = "\

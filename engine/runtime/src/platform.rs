@@ -41,8 +41,8 @@ pub trait Platform: Send + Sync + Debug {
     /// The first 16 bytes of the SHA-256 of the running binary; zeros if it cannot be read.
     fn program(&self) -> [u8; 16];
 
-    /// A folder in memory. Its files survive the process, but not a restart of the machine.
-    fn memory_folder(&self) -> &Path;
+    /// A directory in memory. Its files survive the process, but not a restart of the machine.
+    fn memory_directory(&self) -> &Path;
 
     /// Whether a shutdown has been requested. A long recovery polls this.
     fn must_stop(&self) -> bool {
@@ -111,7 +111,7 @@ impl Platform for ThisMachine {
         *HASH.get_or_init(|| hash_of(Path::new("/proc/self/exe")).unwrap_or_default())
     }
 
-    fn memory_folder(&self) -> &Path {
+    fn memory_directory(&self) -> &Path {
         Path::new("/dev/shm")
     }
 
@@ -142,21 +142,21 @@ pub struct SimulatedMachine {
     /// State of a [`Random`].
     random: AtomicU64,
     boot_id: BootId,
-    memory_folder: PathBuf,
+    memory_directory: PathBuf,
     must_stop: AtomicBool,
     features_max: AtomicU32,
 }
 
 impl SimulatedMachine {
-    /// Creates a machine that has just booted. `memory_folder` must be a real folder which no other machine or boot
+    /// Creates a machine that has just booted. `memory_directory` must be a real directory which no other machine or boot
     /// uses.
-    pub fn new(seed: u64, wall_ns: u64, memory_folder: &Path) -> Self {
+    pub fn new(seed: u64, wall_ns: u64, memory_directory: &Path) -> Self {
         let mut machine = Self {
             wall_ns: AtomicU64::new(wall_ns),
             monotonic_ns: AtomicU64::new(0),
             random: AtomicU64::new(seed),
             boot_id: BootId::ZERO,
-            memory_folder: memory_folder.to_owned(),
+            memory_directory: memory_directory.to_owned(),
             must_stop: AtomicBool::new(false),
             features_max: AtomicU32::new(Capacity::default().features_max),
         };
@@ -186,7 +186,7 @@ impl SimulatedMachine {
         self.must_stop.store(must_stop, Ordering::Relaxed);
     }
 
-    /// Both clocks, in the form that agents and helpers get.
+    /// Both clocks, in the form that agents and workers get.
     pub fn now(&self) -> Now {
         Now {
             monotonic_ns: self.monotonic_ns(),
@@ -225,8 +225,8 @@ impl Platform for SimulatedMachine {
         [1; 16]
     }
 
-    fn memory_folder(&self) -> &Path {
-        &self.memory_folder
+    fn memory_directory(&self) -> &Path {
+        &self.memory_directory
     }
 
     fn must_stop(&self) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! When a process is killed, the kernel frees its memory before it closes its connections, and connections of an io_uring are
 //! closed even later. On a virtual machine, the first took 0.1 ms for each megabyte, and the second 12 ms. So the other nodes of
-//! a group could notice the death of a large venue only after the election timeout. Therefore a second process shares memory and
+//! a cluster could notice the death of a large venue only after the election timeout. Therefore a second process shares memory and
 //! descriptors of the first one. It sleeps until the first one is dead. Then it ends all connections, and after that itself.
 #![allow(unsafe_code)]
 
@@ -139,7 +139,7 @@ fn end_connection(descriptor: libc::c_int) -> bool {
 mod tests {
     use super::*;
 
-    /// Story: the wait for the death of a venue returned without an event. The second process took this for the death, and closed all
+    /// Regression: the wait for the death of a venue returned without an event. The second process took this for the death, and closed all
     /// connections and files of a venue that was trading.
     #[test]
     fn only_an_event_means_that_the_process_is_dead() {

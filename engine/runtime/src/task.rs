@@ -5,7 +5,7 @@
 //! it. There are no wakers: the caller polls the future once in each step.
 
 use crate::agent::Now;
-use crate::helper::Wake;
+use crate::worker::Wake;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;

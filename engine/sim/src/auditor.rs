@@ -12,7 +12,7 @@ use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::inspect::DayView;
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::folder::read_meta;
+use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BatchView, LogTail};
@@ -227,7 +227,7 @@ impl Auditor {
             )
         };
         let journal = disk
-            .open_folder(JOURNAL_DIRECTORY)
+            .open_directory(JOURNAL_DIRECTORY)
             .map_err(|e| failed(&e))?;
         let meta = read_meta(&journal).map_err(|e| failed(&e))?;
         let options = ReadOptions {
@@ -422,7 +422,7 @@ impl Auditor {
             )
         };
         let journal = disk
-            .open_folder(JOURNAL_DIRECTORY)
+            .open_directory(JOURNAL_DIRECTORY)
             .map_err(|e| failed(&e))?;
         let meta = read_meta(&journal).map_err(|e| failed(&e))?;
         let options = ReadOptions {

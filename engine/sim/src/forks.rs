@@ -4,7 +4,7 @@
 use crate::auditor::{Auditor, Key, StreamMessage};
 use crate::invariant::{Invariant, Violation};
 use lockstep_api::config::JOURNAL_DIRECTORY;
-use lockstep_journal::folder::read_meta;
+use lockstep_journal::directory::read_meta;
 use lockstep_journal::recovery::{CommitMode, RecoveryError, RecoveryOptions, cut_at, recover};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BootId, LogTail};
@@ -84,7 +84,7 @@ impl Meanings {
 
 /// What `journal repair --cut-at` does to a single node's log that is damaged after a power cut.
 pub fn cut_at_damage(disk: &MemoryStorage) -> Result<(), Box<dyn Error>> {
-    let journal = disk.open_folder(JOURNAL_DIRECTORY)?;
+    let journal = disk.open_directory(JOURNAL_DIRECTORY)?;
     let meta = read_meta(&journal)?;
     let options = RecoveryOptions {
         from: LogTail::EMPTY,

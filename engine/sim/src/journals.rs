@@ -12,7 +12,7 @@ use crate::random::Random;
 use crate::run::{Run, Summary};
 use crate::trace::Trace;
 use lockstep_journal::LogTail;
-use lockstep_journal::folder::AcknowledgementPolicy;
+use lockstep_journal::directory::AcknowledgementPolicy;
 use replica::{Committed, Replica, common_prefix};
 
 const REPLICAS: usize = 3;

@@ -7,15 +7,15 @@ use crate::release::Installed;
 use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
-use lockstep_journal::folder::{
+use lockstep_journal::directory::{
     self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta,
 };
 use lockstep_journal::storage::{
     Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage,
 };
-use lockstep_journal::{ClusterId, JournalId, Lineage};
+use lockstep_journal::{ClusterId, JournalId, TimelineId};
 use lockstep_net::MemoryNetwork;
-use lockstep_node::pipeline::{HelperParts, Parts, Pipeline};
+use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
@@ -120,7 +120,7 @@ impl std::fmt::Debug for Machine {
 
 /// A directory for data that a power cut removes. It is in shared memory because a node stores its
 /// login cache nowhere else, and the run would differ without it.
-pub fn memory_folder() -> std::io::Result<TempDir> {
+pub fn memory_directory() -> std::io::Result<TempDir> {
     tempfile::Builder::new()
         .prefix("lockstep-sim-")
         .tempdir_in("/dev/shm")
@@ -132,12 +132,12 @@ fn formatted(node: u8, seed: u64) -> MemoryStorage {
     let options = FormatOptions {
         cluster_id: ClusterId([1; 16]),
         journal_id: JournalId([node; 16]),
-        lineage: Lineage([1; 16]),
+        timeline_id: TimelineId([1; 16]),
         segment_data_length: SEGMENT_BYTES,
         created: venue::BEGIN_NS,
     };
-    let journal = storage.create_folder(JOURNAL_DIRECTORY);
-    let formatted = journal.map(|journal| folder::format(&journal, &options));
+    let journal = storage.create_directory(JOURNAL_DIRECTORY);
+    let formatted = journal.map(|journal| directory::format(&journal, &options));
     assert!(
         matches!(formatted, Ok(Ok(_))),
         "a healthy disk: {formatted:?}"
@@ -155,7 +155,7 @@ impl Machine {
         mut seed: Random,
     ) -> std::io::Result<Self> {
         let storage = formatted(number, seed.next());
-        let memory = memory_folder()?;
+        let memory = memory_directory()?;
         let platform = SimulatedMachine::new(seed.next(), venue::BEGIN_NS, memory.path());
         let directory = tempfile::tempdir()?;
         config.data.directory = directory.path().to_owned();
@@ -221,13 +221,13 @@ impl Machine {
     }
 
     /// The membership in the node's hard state.
-    fn group(&self) -> StoredMembership {
-        self.hard_state().group
+    fn membership(&self) -> StoredMembership {
+        self.hard_state().membership
     }
 
     pub fn hard_state(&self) -> HardState {
         let read = || {
-            let journal = self.disk.inner().open_folder(JOURNAL_DIRECTORY).ok()?;
+            let journal = self.disk.inner().open_directory(JOURNAL_DIRECTORY).ok()?;
             let meta = read_meta(&journal).ok()?;
             Some(HardStateLoad::read(&journal, &meta).ok()?.state)
         };
@@ -236,15 +236,15 @@ impl Machine {
 
     /// The ids of the voters in this node's hard state; empty during joint consensus.
     pub fn voters(&self) -> Vec<u64> {
-        let group = self.group();
-        let is_changing = group.leaving_voters[0] != 0;
-        let voters = group.voters.into_iter();
+        let membership = self.membership();
+        let is_changing = membership.leaving_voters[0] != 0;
+        let voters = membership.voters.into_iter();
         voters.filter(|node| *node != 0 && !is_changing).collect()
     }
 
     /// The timeline in the node's hard state. Each forced promotion increments it.
-    pub fn lineage(&self) -> u64 {
-        self.group().lineage
+    pub fn timeline_id(&self) -> u64 {
+        self.membership().timeline_id
     }
 
     /// Does what the process's panic hook does after an injected poison record. Any other panic is
@@ -262,7 +262,7 @@ impl Machine {
             boot: self.platform.boot_id().unwrap_or_default(),
             why: "an injected panic".to_owned(),
         };
-        let journal = self.disk.inner().open_folder(JOURNAL_DIRECTORY);
+        let journal = self.disk.inner().open_directory(JOURNAL_DIRECTORY);
         let noted = journal.and_then(|journal| write_poison(&journal, &poison));
         assert!(noted.is_ok(), "the disk has no faults here: {noted:?}");
         Fatal::new(
@@ -310,10 +310,10 @@ impl Machine {
         };
         let log = LogObserver::new(&recovered.log.buffer, recovered.log.committed)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;
-        let helpers = HelperParts::none();
-        let pipeline = Pipeline::new(&self.config, recovered, parts, helpers, &counters)?;
+        let workers = WorkerParts::none();
+        let pipeline = Pipeline::new(&self.config, recovered, parts, workers, &counters)?;
         let node = SteppedNode::new(pipeline)?;
-        self.busy_until_ns = vec![0; node.agents.len() + node.helpers.len()];
+        self.busy_until_ns = vec![0; node.agents.len() + node.workers.len()];
         self.idle_cycles = vec![0; node.agents.len()];
         self.node = Some(node);
         self.log = self.config.cluster.is_enabled().then_some(log);
@@ -334,7 +334,7 @@ impl Machine {
 
     /// Suspends a leader's order entry in the middle of a duty cycle, until the node leads in
     /// another term or `ns_max` has passed.
-    pub fn preempt_gateway(&mut self, ns_max: u64) {
+    pub fn preempt_order_entry(&mut self, ns_max: u64) {
         let term = self.node.as_ref().and_then(|node| node.status.leading());
         if let Some(term) = term.filter(|_| self.preempted.is_none()) {
             self.preempted = Some((term, self.disk.inner().now_ns() + ns_max));
@@ -348,7 +348,7 @@ impl Machine {
         self.kill();
         self.disk = self.disk.after_power_cut();
         self.ended_hangs = self.hangs();
-        self.memory = memory_folder()?;
+        self.memory = memory_directory()?;
         let wall_ns = self.platform.wall_ns();
         let platform = SimulatedMachine::new(self.seed.next(), wall_ns, self.memory.path());
         platform.install(self.program.release);
@@ -448,7 +448,7 @@ impl Machine {
             let leading = node.status.leading();
             let mut stale_term = None;
             if let Some((term, until_ns)) = self.preempted
-                && agent.name() == AgentName::Gateway
+                && agent.name() == AgentName::OrderEntry
             {
                 stale_term = leading.filter(|leading| *leading != term).map(|_| term);
                 if stale_term.is_none() && disk_now_ns < until_ns {
@@ -470,16 +470,16 @@ impl Machine {
             self.idle_cycles[at] += 1;
             self.busy_until_ns[at] = new_wait(before, disk.busy_until_ns());
         }
-        for (at, helper) in node.helpers.iter_mut().enumerate() {
+        for (at, worker) in node.workers.iter_mut().enumerate() {
             let busy = &mut self.busy_until_ns[agents + at];
             let stall = self.hard_state_stalled_until_ns;
-            let stall = stall.filter(|_| helper.name() == HARD_STATE_WRITER);
-            if (*busy).max(stall.unwrap_or(0)) > disk_now_ns || !helper.is_due(now) {
+            let stall = stall.filter(|_| worker.name() == HARD_STATE_WRITER);
+            if (*busy).max(stall.unwrap_or(0)) > disk_now_ns || !worker.is_due(now) {
                 continue;
             }
             let before = disk.busy_until_ns();
             let writes = stall.map(|_| disk.inner().write_count());
-            helper.do_work(now);
+            worker.do_work(now);
             *busy = new_wait(before, disk.busy_until_ns());
             if let Some(writes) = writes {
                 self.hard_state_stalled_until_ns = None;
@@ -511,8 +511,8 @@ impl Machine {
     /// How long the node has nothing to do if there is no event.
     pub fn idle_ns(&self) -> Option<u64> {
         let now_ns = self.platform.monotonic_ns();
-        let helpers = &self.node.as_ref()?.helpers;
-        let due = helpers.iter().filter_map(|helper| helper.due_ns());
+        let workers = &self.node.as_ref()?.workers;
+        let due = workers.iter().filter_map(|worker| worker.due_ns());
         let due = due.filter_map(|due| due.checked_sub(now_ns));
         let disk_now_ns = self.disk.inner().now_ns();
         let busy = self.busy_until_ns.iter();

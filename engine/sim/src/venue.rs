@@ -26,7 +26,7 @@ pub fn text(config: &Config) -> String {
 
 /// The key with which the nodes of a simulated cluster authenticate each other.
 pub fn cluster_key() -> SealKey {
-    match SealKey::new(b"the simulator's group") {
+    match SealKey::new(b"the simulator's cluster") {
         Ok(key) => key,
         Err(error) => unreachable!("a constant: {error}"),
     }

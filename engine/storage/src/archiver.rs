@@ -9,16 +9,16 @@ use crate::snapshot::Backoff;
 use crate::streams::awaits_seal;
 use lockstep_api::config::{Config, journal_directory};
 use lockstep_journal::archive::retention::Retention;
-use lockstep_journal::archive::{Archive, ArchiveError, Keeper};
-use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::archive::{Archive, ArchiveError, Archiver};
+use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::seal::{SealKey, Sealer};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_journal::{BootId, LogBuffer, LogPosition};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::helper::{Helper, Wake};
 use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::worker::{Wake, Worker};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl ArchiverParts<DirectStorage> {
 #[derive(Debug)]
 pub struct ArchiverWorker<S: Storage = DirectStorage> {
     sealer: Option<Sealer<S>>,
-    keeper: Keeper<S, S>,
+    archiver: Archiver<S, S>,
     seal_backoff: Backoff,
     trim_backoff: Backoff,
     /// The streams directory.
@@ -100,7 +100,7 @@ impl<S: Storage> ArchiverWorker<S> {
         };
         Ok(Self {
             sealer,
-            keeper: keeper(config, parts.archive, storage, meta)?,
+            archiver: archiver(config, parts.archive, storage, meta)?,
             seal_backoff: Backoff::default(),
             trim_backoff: Backoff::default(),
             streams,
@@ -162,7 +162,7 @@ impl<S: Storage> ArchiverWorker<S> {
             None => (u64::MAX, u64::MAX),
         };
         let wall_ns = self.platform.wall_ns();
-        let Some(kept) = self.keeper.do_work(wall_ns, segments, snapshots)? else {
+        let Some(kept) = self.archiver.do_work(wall_ns, segments, snapshots)? else {
             return Ok(TRIM_PERIOD);
         };
         let done = if kept.stored_length == 0 {
@@ -211,14 +211,14 @@ pub fn read_key(path: &Path) -> Result<SealKey, Fatal> {
     SealKey::new(&bytes).map_err(|e| wrong(e.to_string()))
 }
 
-fn keeper<S: Storage>(
+fn archiver<S: Storage>(
     config: &Config,
     archive: Option<S>,
     storage: &S,
     meta: &JournalMeta,
-) -> Result<Keeper<S, S>, Fatal> {
-    let open = |folder: S| {
-        Archive::open(folder)
+) -> Result<Archiver<S, S>, Fatal> {
+    let open = |directory: S| {
+        Archive::open(directory)
             .map_err(|e| Fatal::new(ExitCode::JournalDamaged, format!("archive: {e}")))
     };
     let archive = archive.map(open).transpose()?;
@@ -226,10 +226,10 @@ fn keeper<S: Storage>(
         keep: config.snapshot.keep,
         keep_ns: config.snapshot.keep_seconds.saturating_mul(1_000_000_000),
     };
-    Ok(Keeper::new(storage, meta, archive, retention))
+    Ok(Archiver::new(storage, meta, archive, retention))
 }
 
-impl<S: Storage> Helper for ArchiverWorker<S> {
+impl<S: Storage> Worker for ArchiverWorker<S> {
     fn name(&self) -> &'static str {
         "archiver"
     }

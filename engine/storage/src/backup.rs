@@ -6,11 +6,11 @@
 
 use lockstep_journal::LogBuffer;
 use lockstep_journal::archive::{Archive, ArchiveError, ContinuousBackup};
-use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
-use lockstep_runtime::helper::{Helper, Wake};
+use lockstep_runtime::worker::{Wake, Worker};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ impl<S: Storage> BackupWorker<S> {
     }
 }
 
-impl<S: Storage> Helper for BackupWorker<S> {
+impl<S: Storage> Worker for BackupWorker<S> {
     fn name(&self) -> &'static str {
         "backup"
     }

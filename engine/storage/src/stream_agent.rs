@@ -274,8 +274,8 @@ mod tests {
     /// stream files.
     #[test]
     fn survives_briefly_full_disk_without_loss() {
-        let folder = tempfile::tempdir().unwrap();
-        let counters = Counters::create(&folder.path().join("counters")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let counters = Counters::create(&directory.path().join("counters")).unwrap();
         let (mut engine, mut egress) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
         let store = Store::default();
         let (is_full, numbers) = (Arc::clone(&store.is_full), Arc::clone(&store.numbers));

@@ -83,7 +83,7 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     /// By session id.
     own_slots: Vec<Option<StreamSlot>>,
     slots: Slots,
-    folder: Option<S>,
+    directory: Option<S>,
     /// The trading session that is being written.
     session_name: [u8; 10],
     /// Until [`DayStreams::settle`]: the retention of earlier days, which a replay rewrites and
@@ -115,7 +115,7 @@ impl<S: Storage> DayStreams<S> {
             slots: (0..STREAM_SESSIONS_MAX)
                 .map(|_| AtomicU32::new(0))
                 .collect(),
-            folder: None,
+            directory: None,
             session_name: [b' '; 10],
             keep: None,
             unwritten: false,
@@ -161,14 +161,17 @@ impl<S: Storage> DayStreams<S> {
     pub fn incomplete(&self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
         // Do not create the directory: an empty one is indistinguishable from a day lost in a power
         // failure.
-        let folder = match self.root.open_folder(&day_directory(marks.session_name())) {
+        let directory = match self
+            .root
+            .open_directory(&day_directory(marks.session_name()))
+        {
             Err(StorageError::NotFound { .. }) => {
                 return Ok(marks.iter().next().map(|(session, _)| session));
             }
             opened => opened.map_err(|e| storage_fatal(&e))?,
         };
         for (session, mark) in marks.iter() {
-            let has = matches_mark(&folder, session, mark, !self.continuing);
+            let has = matches_mark(&directory, session, mark, !self.continuing);
             if !has.map_err(|e| stream_fatal(&e))? {
                 return Ok(Some(session));
             }
@@ -177,28 +180,28 @@ impl<S: Storage> DayStreams<S> {
     }
 
     fn day(&self, session_name: &[u8; 10]) -> Result<S, Fatal> {
-        let folder = self.root.create_folder(&day_directory(session_name));
-        folder.map_err(|e| storage_fatal(&e))
+        let directory = self.root.create_directory(&day_directory(session_name));
+        directory.map_err(|e| storage_fatal(&e))
     }
 
     /// Continues a day after a snapshot. The files must be complete up to the marks. Unless they
     /// are continued, they are truncated to the marks. Returns a session whose file cannot be
     /// continued, if there is one.
     pub fn resume(&mut self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
-        let folder = self.day(marks.session_name())?;
+        let directory = self.day(marks.session_name())?;
         if !self.continuing {
-            self.remove_unmarked(&folder, marks)?;
-            DayEnd::remove(&folder).map_err(|e| storage_fatal(&e))?;
+            self.remove_unmarked(&directory, marks)?;
+            DayEnd::remove(&directory).map_err(|e| storage_fatal(&e))?;
         }
         self.clear_sessions();
         self.session_name = *marks.session_name();
-        self.folder = Some(folder.clone());
+        self.directory = Some(directory.clone());
         self.writer
-            .begin_day(folder.clone(), Begin::Resume)
+            .begin_day(directory.clone(), Begin::Resume)
             .map_err(|e| stream_fatal(&e))?;
         for (session, mark) in marks.iter() {
             if !self.continuing {
-                truncate_to_mark(&folder, session, mark).map_err(|e| stream_fatal(&e))?;
+                truncate_to_mark(&directory, session, mark).map_err(|e| stream_fatal(&e))?;
             }
             let slot = self.add_session(SessionId(session))?;
             let end = self.writer.end_of(slot, mark.packets);
@@ -216,7 +219,7 @@ impl<S: Storage> DayStreams<S> {
     /// writes nothing until the next day begins.
     pub fn abandon_day(&mut self) {
         self.clear_sessions();
-        self.folder = None;
+        self.directory = None;
         self.is_abandoned = true;
         // Files of later days must be checked, too.
         self.continuing = false;
@@ -235,18 +238,18 @@ impl<S: Storage> DayStreams<S> {
         self.continuing = false;
         self.keep = None;
         self.begun.clear();
-        let Some(folder) = self.folder.clone() else {
+        let Some(directory) = self.directory.clone() else {
             return Ok(());
         };
         StreamStore::flush(self)?;
         let sent: BTreeMap<u32, u64> = sent.filter(|(_, count)| *count != 0).collect();
-        for name in folder.list().map_err(|e| storage_fatal(&e))? {
+        for name in directory.list().map_err(|e| storage_fatal(&e))? {
             let Some((session, "stream" | "index")) = name.split_once('.') else {
                 continue;
             };
             let known = |session: u32| sent.contains_key(&session) || self.slot(session).is_some();
             if !session.parse().is_ok_and(known) {
-                folder.delete(&name).map_err(|e| storage_fatal(&e))?;
+                directory.delete(&name).map_err(|e| storage_fatal(&e))?;
             }
         }
         let unsent = (0..STREAM_SESSIONS_MAX as u32)
@@ -281,14 +284,14 @@ impl<S: Storage> DayStreams<S> {
     }
 
     /// Removes the files of sessions that had no messages at the time of the snapshot.
-    fn remove_unmarked(&self, folder: &S, marks: &StreamMarks) -> Result<(), Fatal> {
-        for name in folder.list().map_err(|e| storage_fatal(&e))? {
+    fn remove_unmarked(&self, directory: &S, marks: &StreamMarks) -> Result<(), Fatal> {
+        for name in directory.list().map_err(|e| storage_fatal(&e))? {
             let Some((session, "stream" | "index")) = name.split_once('.') else {
                 continue;
             };
             let marked = |session: u32| marks.iter().any(|(id, _)| id == session);
             if !session.parse().is_ok_and(marked) {
-                folder.delete(&name).map_err(|e| storage_fatal(&e))?;
+                directory.delete(&name).map_err(|e| storage_fatal(&e))?;
             }
         }
         Ok(())
@@ -307,7 +310,7 @@ impl<S: Storage> DayStreams<S> {
         DayReaders {
             root: self.root.clone(),
             day: None,
-            folder: self.folder.clone(),
+            directory: self.directory.clone(),
             expected_day: progress.day(),
             readers: (0..STREAM_SESSIONS_MAX).map(|_| None).collect(),
             open: Vec::with_capacity(OPEN_READERS_MAX),
@@ -331,21 +334,21 @@ impl<S: Storage> DayStreams<S> {
 impl<S: Storage> StreamStore for DayStreams<S> {
     fn begin_day(&mut self, session_name: &[u8; 10]) -> Result<(), Fatal> {
         self.end_day(session_name)?;
-        let folder = self.day(session_name)?;
+        let directory = self.day(session_name)?;
         self.clear_sessions();
         self.is_abandoned = false;
         self.session_name = *session_name;
-        self.folder = Some(folder.clone());
+        self.directory = Some(directory.clone());
         // If a name comes twice, the existing files can only belong to the later day.
         let begin = if self.continuing && !self.begun.contains(session_name) {
             self.begun.push(*session_name);
             Begin::Resume
         } else {
-            DayEnd::remove(&folder).map_err(|e| storage_fatal(&e))?;
+            DayEnd::remove(&directory).map_err(|e| storage_fatal(&e))?;
             Begin::Fresh
         };
         self.writer
-            .begin_day(folder, begin)
+            .begin_day(directory, begin)
             .map_err(|e| stream_fatal(&e))
     }
 
@@ -385,7 +388,7 @@ impl<S: Storage> StreamStore for DayStreams<S> {
     }
 
     fn flush(&mut self) -> Result<(), Fatal> {
-        if self.folder.is_some() {
+        if self.directory.is_some() {
             self.writer.flush_all().map_err(|e| stream_fatal(&e))?;
         }
         self.unwritten = false;
@@ -403,7 +406,7 @@ pub struct DayReaders<S: Storage = DirectStorage> {
     root: S,
     /// Name of the day's directory. It is opened once the writer has begun the day.
     day: Option<String>,
-    folder: Option<S>,
+    directory: Option<S>,
     /// The writer's day counter that this reader expects. Nothing is read while only one side has
     /// begun a day, so that a number of one day never returns a message of another.
     expected_day: u64,
@@ -418,12 +421,12 @@ pub struct DayReaders<S: Storage = DirectStorage> {
 const DAY_STEP: u64 = 2;
 
 impl<S: Storage> DayReaders<S> {
-    fn open_folder(&mut self) -> Result<(), Fatal> {
-        if self.folder.is_none()
+    fn open_directory(&mut self) -> Result<(), Fatal> {
+        if self.directory.is_none()
             && let Some(day) = &self.day
         {
-            let folder = self.root.open_folder(day);
-            self.folder = Some(folder.map_err(|e| storage_fatal(&e))?);
+            let directory = self.root.open_directory(day);
+            self.directory = Some(directory.map_err(|e| storage_fatal(&e))?);
         }
         Ok(())
     }
@@ -436,7 +439,8 @@ impl<S: Storage> DayReaders<S> {
     }
 
     fn open_reader(&mut self, session: SessionId) -> Result<bool, StreamError> {
-        let (Some(folder), Some(slot)) = (&self.folder, self.slots.get(session.0 as usize)) else {
+        let (Some(directory), Some(slot)) = (&self.directory, self.slots.get(session.0 as usize))
+        else {
             return Ok(false);
         };
         let Some(slot) = slot.load(Ordering::Acquire).checked_sub(1) else {
@@ -444,7 +448,7 @@ impl<S: Storage> DayReaders<S> {
         };
         let slot = StreamSlot::from_index(slot as usize);
         let progress = Arc::clone(&self.progress);
-        let reader = StreamReader::live(folder, session.0, slot, progress)?;
+        let reader = StreamReader::live(directory, session.0, slot, progress)?;
         if self.open.len() == OPEN_READERS_MAX {
             self.close_oldest();
         }
@@ -457,7 +461,7 @@ impl<S: Storage> DayReaders<S> {
 impl<S: Storage> StreamSource for DayReaders<S> {
     fn begin_day(&mut self, session_name: &[u8; 10]) {
         self.day = Some(day_directory(session_name));
-        self.folder = None;
+        self.directory = None;
         self.expected_day += DAY_STEP;
         self.readers.iter_mut().for_each(|reader| *reader = None);
         self.open.clear();
@@ -472,7 +476,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
         if self.progress.day() != self.expected_day || out.len() < STREAM_PACKET_LENGTH_MAX {
             return Ok((0, 0));
         }
-        self.open_folder()?;
+        self.open_directory()?;
         let known = self
             .readers
             .get(session.0 as usize)

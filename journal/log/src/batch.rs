@@ -7,7 +7,7 @@
 use crate::checksum::CHECKSUM_ALGORITHM;
 use crate::header_block::{FORMAT_VERSION, remedy};
 use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, batch_length};
-use crate::{Checksum, ClusterId, Lineage, LogPosition};
+use crate::{Checksum, ClusterId, LogPosition, TimelineId};
 use std::mem::offset_of;
 use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U64};
@@ -28,7 +28,7 @@ struct RawHeader {
     checksum_algorithm: u8,
     header_length: U32,
     cluster_id: ClusterId,
-    lineage: Lineage,
+    timeline_id: TimelineId,
     term: U64,
     index: U64,
     first_sequence: U64,
@@ -61,7 +61,7 @@ pub struct BatchHeader {
     pub cluster_id: ClusterId,
     /// The timeline of the batch. It changes only at a forced promotion, so that diverged histories
     /// can be distinguished.
-    pub lineage: Lineage,
+    pub timeline_id: TimelineId,
     /// The Raft term of the leader that created the batch. It never decreases, which exposes
     /// batches of an old leader.
     pub term: u64,
@@ -199,7 +199,7 @@ impl BatchHeader {
             checksum_algorithm: CHECKSUM_ALGORITHM,
             header_length: (BATCH_HEADER_LENGTH as u32).into(),
             cluster_id: self.cluster_id,
-            lineage: self.lineage,
+            timeline_id: self.timeline_id,
             term: self.term.into(),
             index: self.index.into(),
             first_sequence: self.first_sequence.into(),
@@ -261,7 +261,7 @@ impl BatchHeader {
         Self {
             kind: raw.kind,
             cluster_id: raw.cluster_id,
-            lineage: raw.lineage,
+            timeline_id: raw.timeline_id,
             term: raw.term.get(),
             index: raw.index.get(),
             first_sequence: raw.first_sequence.get(),

@@ -38,7 +38,7 @@ ids! {
     /// Identifies the nodes that share one log. Created by `format` on the first node.
     ClusterId;
     /// Identifies one history of the log. It changes only at a forced promotion.
-    Lineage;
+    TimelineId;
     /// Identifies one node's copy of the log.
     JournalId;
     /// Identifies one initialisation of a log buffer.
@@ -55,7 +55,7 @@ pub fn random_id() -> io::Result<[u8; 16]> {
     Ok(id)
 }
 
-impl Lineage {
+impl TimelineId {
     /// Derives the id of timeline `number` from `self`, the id of timeline 0.
     pub fn numbered(mut self, number: u64) -> Self {
         for (byte, mark) in self.0.iter_mut().zip(number.to_le_bytes()) {

@@ -1,14 +1,14 @@
-//! Opens a journal in one call: locks the folder, recovers the log, repairs its end, and prepares a fresh log buffer.
+//! Opens a journal in one call: locks the directory, recovers the log, repairs its end, and prepares a fresh log buffer.
 
 mod leftover;
 
 pub use leftover::{TakeError, own_log_buffer, take_log_buffer};
 
-use crate::folder::{
-    AcknowledgementPolicy, FolderError, HARD_STATE_NAME, HardState, HardStateError, HardStateFile,
-    HardStateLoad, JournalFolder, JournalMeta, OWED_UNKNOWN, OpenOptions,
+use crate::directory::{
+    AcknowledgementPolicy, DirectoryError, HARD_STATE_NAME, HardState, HardStateError,
+    HardStateFile, HardStateLoad, JournalDirectory, JournalMeta, OWED_UNKNOWN, OpenOptions,
 };
-use crate::log_buffer::{DEFAULT_FOLDER, Owner, PreviousLogBuffer};
+use crate::log_buffer::{DEFAULT_DIRECTORY, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
 use crate::recovery::{
     Applied, CommitMode, Recovery, RecoveryError, RecoveryOptions, read_log, recover_with_progress,
@@ -30,8 +30,8 @@ pub struct Host {
     pub boot_id: BootId,
     /// Id of the log buffer that will be created. New for each start.
     pub log_buffer_id: LogBufferId,
-    /// The folder of log buffers whose path is not configured.
-    pub log_buffer_folder: PathBuf,
+    /// The directory of log buffers whose path is not configured.
+    pub log_buffer_directory: PathBuf,
 }
 
 impl Host {
@@ -40,7 +40,7 @@ impl Host {
         Ok(Self {
             boot_id: BootId::current()?,
             log_buffer_id: LogBufferId::random()?,
-            log_buffer_folder: PathBuf::from(DEFAULT_FOLDER),
+            log_buffer_directory: PathBuf::from(DEFAULT_DIRECTORY),
         })
     }
 }
@@ -52,7 +52,7 @@ pub struct StartOptions {
     pub open: OpenOptions,
     /// `None`: uses [`Host::current`].
     pub host: Option<Host>,
-    /// `None`: uses a new name in [`Host::log_buffer_folder`].
+    /// `None`: uses a new name in [`Host::log_buffer_directory`].
     pub log_buffer_path: Option<PathBuf>,
     /// Bytes of the log buffer's ring; a power of two.
     pub ring_length: u64,
@@ -147,7 +147,7 @@ impl VerifiedPosition {
 pub enum OpenError {
     /// The directory is not a usable journal.
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] DirectoryError),
     /// A log buffer could not be opened or created.
     #[error(transparent)]
     LogBuffer(#[from] LogBufferError),
@@ -164,7 +164,7 @@ pub enum OpenError {
     /// log buffer (row R28).
     #[error(
         "{missing} batches that were acknowledged (from index {}) are not in this journal, but in the log buffer \
-         {log_buffer} of {folder}. That folder is gone: this one was moved from another file system after a crash, \
+         {log_buffer} of {directory}. That directory is gone: this one was moved from another file system after a crash, \
          or put in its place. To use them: `lockstep journal repair DIR --take-log-buffer`. To give them up: \
          remove {log_buffer}",
         last_index + 1
@@ -173,7 +173,7 @@ pub enum OpenError {
         /// Path of that log buffer.
         log_buffer: PathBuf,
         /// Path of the original directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The number of committed batches that this journal is missing.
         missing: u64,
         /// Index of this journal's last batch.
@@ -196,7 +196,7 @@ pub enum OpenError {
 #[derive(Debug)]
 pub struct Journal<S: Storage> {
     /// The locked directory.
-    pub folder: JournalFolder<S>,
+    pub directory: JournalDirectory<S>,
     /// What recovery found and decided.
     pub recovery: Recovery,
     /// The result of applying those decisions.
@@ -215,31 +215,31 @@ impl<S: Storage> Journal<S> {
     /// Locks and recovers the journal in `storage`. An error leaves all acknowledged batches
     /// untouched.
     pub fn open(storage: &S, options: &StartOptions) -> Result<Self, OpenError> {
-        let folder = JournalFolder::open(storage.clone(), options.open)?;
-        Self::start(folder, options, None)
+        let directory = JournalDirectory::open(storage.clone(), options.open)?;
+        Self::start(directory, options, None)
     }
 
-    /// Like [`Self::open`], in a folder whose lock this process already holds. `verified` is updated during the
+    /// Like [`Self::open`], in a directory whose lock this process already holds. `verified` is updated during the
     /// recovery, so that another thread can already apply verified batches.
     pub fn start(
-        folder: JournalFolder<S>,
+        directory: JournalDirectory<S>,
         options: &StartOptions,
         verified: Option<&VerifiedPosition>,
     ) -> Result<Self, OpenError> {
-        let storage = &folder.storage().clone();
-        let meta = *folder.meta();
+        let storage = &directory.storage().clone();
+        let meta = *directory.meta();
         let host = match &options.host {
             Some(host) => host.clone(),
             None => Host::current().map_err(OpenError::Ids)?,
         };
         let (boot_id, log_buffer_id) = (host.boot_id, host.log_buffer_id);
-        let (recovery, applied, used) = recover_and_apply(&folder, options, &host, verified)?;
+        let (recovery, applied, used) = recover_and_apply(&directory, options, &host, verified)?;
         let mut hard_state = HardStateFile::open_or_create(storage, &meta)?;
-        let default_path = || LogBuffer::path_in(&host.log_buffer_folder, log_buffer_id);
+        let default_path = || LogBuffer::path_in(&host.log_buffer_directory, log_buffer_id);
         let path = options.log_buffer_path.clone().unwrap_or_else(default_path);
         release_log_buffer(&mut hard_state, used.filter(|used| *used != path))?;
         hard_state.set_log_buffer_path(&path);
-        let owner = owner(&folder, hard_state.file_id());
+        let owner = owner(&directory, hard_state.file_id());
         let buffer_options = LogBufferOptions {
             path,
             log_buffer_id,
@@ -271,7 +271,7 @@ impl<S: Storage> Journal<S> {
             CommitMode::Cluster => AcknowledgementPolicy::Durable,
         };
         Ok(Self {
-            folder,
+            directory,
             recovery,
             applied,
             buffer,
@@ -284,13 +284,18 @@ impl<S: Storage> Journal<S> {
     /// The agent that writes segments.
     pub fn writer(&self) -> JournalWriter<S> {
         let supply = Arc::clone(&self.supply);
-        JournalWriter::new(&self.folder, Arc::clone(&self.buffer), self.policy, supply)
+        JournalWriter::new(
+            &self.directory,
+            Arc::clone(&self.buffer),
+            self.policy,
+            supply,
+        )
     }
 
     /// The worker that preallocates segments.
     pub fn preparer(&self) -> SegmentPreparer<S> {
-        let storage = self.folder.storage().clone();
-        SegmentPreparer::new(storage, *self.folder.meta(), Arc::clone(&self.supply))
+        let storage = self.directory.storage().clone();
+        SegmentPreparer::new(storage, *self.directory.meta(), Arc::clone(&self.supply))
     }
 
     /// Returns a reader of all batches that may be applied, for replay. Recovery has just verified
@@ -303,7 +308,11 @@ impl<S: Storage> Journal<S> {
             until,
             verify: self.recovery.pending_batches > 0,
         };
-        JournalReader::new(self.folder.storage().clone(), self.folder.meta(), options)
+        JournalReader::new(
+            self.directory.storage().clone(),
+            self.directory.meta(),
+            options,
+        )
     }
 
     /// Begins a new term, higher than any in the hard state and the log. It is on disk when this
@@ -337,7 +346,7 @@ impl<S: Storage> Journal<S> {
     /// log is complete; the next start checks this record, and clears it before the log can change.
     pub fn stopped(&mut self, commit_index: u64) -> Result<(), HardStateError> {
         // Reopens the file, because consensus has stored terms and votes since the start.
-        self.hard_state = HardStateFile::open(self.folder.storage(), self.folder.meta())?;
+        self.hard_state = HardStateFile::open(self.directory.storage(), self.directory.meta())?;
         let state = *self.hard_state.state();
         self.hard_state.store(&HardState {
             commit_index,
@@ -349,12 +358,12 @@ impl<S: Storage> Journal<S> {
     }
 }
 
-/// Describes this folder as the owner of its log buffer.
-fn owner<S: Storage>(folder: &JournalFolder<S>, hard_state: FileId) -> Owner {
-    let storage = folder.storage();
+/// Describes this directory as the owner of its log buffer.
+fn owner<S: Storage>(directory: &JournalDirectory<S>, hard_state: FileId) -> Owner {
+    let storage = directory.storage();
     let described = |_| PathBuf::from(storage.describe());
     Owner {
-        folder: storage.location().unwrap_or_else(described),
+        directory: storage.location().unwrap_or_else(described),
         hard_state,
     }
 }
@@ -362,15 +371,18 @@ fn owner<S: Storage>(folder: &JournalFolder<S>, hard_state: FileId) -> Owner {
 /// Recovers the log using the last run's log buffer, and writes the result to the segments. Also
 /// returns the path of that log buffer, which is then no longer needed.
 fn recover_and_apply<S: Storage>(
-    folder: &JournalFolder<S>,
+    directory: &JournalDirectory<S>,
     options: &StartOptions,
     host: &Host,
     verified: Option<&VerifiedPosition>,
 ) -> Result<(Recovery, Applied, Option<PathBuf>), OpenError> {
-    let (storage, meta) = (folder.storage(), folder.meta());
+    let (storage, meta) = (directory.storage(), directory.meta());
     // If reading fails, recovery reads it again and reports the reason.
     let load = HardStateLoad::read(storage, meta).ok();
-    let owner = owner(folder, storage.file_id(HARD_STATE_NAME).unwrap_or_default());
+    let owner = owner(
+        directory,
+        storage.file_id(HARD_STATE_NAME).unwrap_or_default(),
+    );
     let configured = options.log_buffer_path.as_deref();
     let own = |load| leftover::take_own(load, configured, &owner, host);
     let mut previous = load.as_ref().map(own).transpose()?.flatten();
@@ -422,7 +434,7 @@ fn recover_and_apply<S: Storage>(
     if let Some(verified) = verified.filter(|_| recovery.last.is_some_and(has_features)) {
         verified.await_applied()?;
     }
-    folder.remove_unfinished()?;
+    directory.remove_unfinished()?;
     record_loss(storage, meta, &recovery, loss_term)?;
     let applied = recovery.apply(storage, meta, log_buffer)?;
     let used = previous.map(|previous| previous.path().to_owned());

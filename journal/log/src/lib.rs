@@ -22,7 +22,7 @@ pub mod archive;
 pub mod batch;
 mod bytes;
 mod checksum;
-pub mod folder;
+pub mod directory;
 mod header_block;
 mod ids;
 pub mod journal;
@@ -45,7 +45,7 @@ pub mod writer;
 pub use batch::{BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, LogTail};
 pub use checksum::Checksum;
 pub use header_block::{FORMAT_VERSION, HeaderBlockError};
-pub use ids::{BootId, ClusterId, JournalId, Lineage, LogBufferId, random_id};
+pub use ids::{BootId, ClusterId, JournalId, LogBufferId, TimelineId, random_id};
 pub use journal::{Host, Journal, OpenError, StartOptions};
 pub use log_buffer::{
     Appender, BatchFull, FollowError, Follower, Full, LogBuffer, LogBufferError, LogBufferOptions,

@@ -10,7 +10,7 @@ mod terms;
 pub use terms::{TermAt, oldest_index, terms_before};
 
 use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchError, BatchHeader, OrderError};
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::SegmentSource;
 use crate::storage::{Storage, StorageError};

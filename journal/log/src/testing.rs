@@ -1,15 +1,16 @@
 //! A small journal for the tests of several modules, which call its agents step by step.
 
 use crate::RING_LENGTH_MIN;
-use crate::folder::{
-    AcknowledgementPolicy, FormatOptions, JournalFolder, JournalMeta, OpenOptions,
+use crate::directory::{
+    AcknowledgementPolicy, FormatOptions, JournalDirectory, JournalMeta, OpenOptions,
 };
 use crate::log_buffer::{LogBufferOptions, Owner};
 use crate::segment::{SegmentPreparer, SegmentSupply, prepare_now};
 use crate::storage::{FileId, Storage};
 use crate::writer::{JournalError, JournalWriter};
 use crate::{
-    Appender, ClusterId, JournalId, Lineage, LogBuffer, LogBufferId, LogTail, Published, SealFields,
+    Appender, ClusterId, JournalId, LogBuffer, LogBufferId, LogTail, Published, SealFields,
+    TimelineId,
 };
 pub use lockstep_random::Random;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tempfile::TempDir;
 pub const DATA_LENGTH: u64 = 16 << 10;
 
 /// A directory on the build's file system, which is a disk even where `/tmp` is tmpfs.
-pub fn disk_folder() -> TempDir {
+pub fn disk_directory() -> TempDir {
     let test = std::env::current_exe().unwrap();
     tempfile::tempdir_in(test.parent().unwrap()).unwrap()
 }
@@ -27,19 +28,19 @@ pub fn format_options(data_length: u64) -> FormatOptions {
     FormatOptions {
         cluster_id: ClusterId([1; 16]),
         journal_id: JournalId([2; 16]),
-        lineage: Lineage([3; 16]),
+        timeline_id: TimelineId([3; 16]),
         segment_data_length: data_length,
         created: 4,
     }
 }
 
-/// Options of a log buffer in `folder`, for the journal of [`format_options`].
-pub fn log_buffer_options(folder: &TempDir, segment_data_length: u64) -> LogBufferOptions {
+/// Options of a log buffer in `directory`, for the journal of [`format_options`].
+pub fn log_buffer_options(directory: &TempDir, segment_data_length: u64) -> LogBufferOptions {
     LogBufferOptions {
-        path: folder.path().join("buffer"),
+        path: directory.path().join("buffer"),
         log_buffer_id: LogBufferId([5; 16]),
         owner: Owner {
-            folder: folder.path().to_owned(),
+            directory: directory.path().to_owned(),
             hard_state: FileId::default(),
         },
         ring_length: RING_LENGTH_MIN,
@@ -62,8 +63,8 @@ pub struct Harness<S: Storage> {
     /// What was appended: each batch and its records.
     pub appended: Vec<(Published, Vec<u8>)>,
     pub term: u64,
-    _folder: JournalFolder<S>,
-    pub ring_folder: TempDir,
+    _directory: JournalDirectory<S>,
+    pub ring_directory: TempDir,
 }
 
 impl<S: Storage> Harness<S> {
@@ -72,20 +73,21 @@ impl<S: Storage> Harness<S> {
     }
 
     pub fn with_length(storage: S, policy: AcknowledgementPolicy, data_length: u64) -> Self {
-        crate::folder::format(&storage, &format_options(data_length)).unwrap();
+        crate::directory::format(&storage, &format_options(data_length)).unwrap();
         let options = OpenOptions {
             policy,
             allow_volatile: true,
         };
-        let folder = JournalFolder::open(storage.clone(), options).unwrap();
-        let meta = *folder.meta();
+        let directory = JournalDirectory::open(storage.clone(), options).unwrap();
+        let meta = *directory.meta();
         prepare_now(&storage, &meta, 0).unwrap();
-        let ring_folder = tempfile::tempdir().unwrap();
-        let options = log_buffer_options(&ring_folder, meta.segment_data_length);
+        let ring_directory = tempfile::tempdir().unwrap();
+        let options = log_buffer_options(&ring_directory, meta.segment_data_length);
         let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap();
-        let appender = buffer.appender(meta.lineage).unwrap();
+        let appender = buffer.appender(meta.timeline_id).unwrap();
         let supply = SegmentSupply::new(1);
-        let writer = JournalWriter::new(&folder, Arc::clone(&buffer), policy, Arc::clone(&supply));
+        let writer =
+            JournalWriter::new(&directory, Arc::clone(&buffer), policy, Arc::clone(&supply));
         let preparer = SegmentPreparer::new(storage.clone(), meta, supply);
         Self {
             meta,
@@ -96,8 +98,8 @@ impl<S: Storage> Harness<S> {
             preparer,
             appended: Vec::new(),
             term: 1,
-            _folder: folder,
-            ring_folder,
+            _directory: directory,
+            ring_directory,
         }
     }
 
@@ -132,7 +134,7 @@ impl<S: Storage> Harness<S> {
 
     /// The current content of the log buffer's file.
     pub fn ring_file(&self) -> Vec<u8> {
-        std::fs::read(self.ring_folder.path().join("buffer")).unwrap()
+        std::fs::read(self.ring_directory.path().join("buffer")).unwrap()
     }
 
     /// Runs writer and preparer until everything published is durable.

@@ -8,7 +8,7 @@
 
 mod truncate;
 
-use crate::folder::{AcknowledgementPolicy, JournalFolder};
+use crate::directory::{AcknowledgementPolicy, JournalDirectory};
 use crate::log_buffer::Step;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::{SegmentSupply, segment_name};
@@ -154,12 +154,12 @@ impl<S: Storage> JournalWriter<S> {
     /// Creates a writer. `supply` is shared with the [`crate::segment::SegmentPreparer`] of the
     /// same directory.
     pub fn new(
-        folder: &JournalFolder<S>,
+        directory: &JournalDirectory<S>,
         buffer: Arc<LogBuffer>,
         policy: AcknowledgementPolicy,
         supply: Arc<SegmentSupply>,
     ) -> Self {
-        let data_length = folder.meta().segment_data_length;
+        let data_length = directory.meta().segment_data_length;
         assert_eq!(
             data_length,
             buffer.identity().segment_data_length,
@@ -171,7 +171,7 @@ impl<S: Storage> JournalWriter<S> {
         supply.advance(durable);
         Self {
             buffer,
-            storage: folder.storage().clone(),
+            storage: directory.storage().clone(),
             data_length,
             mode: policy.write_mode(),
             supply,

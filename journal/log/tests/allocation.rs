@@ -1,6 +1,6 @@
 //! The hot path allocates nothing: append, seal, read and write to disk, checked with a counting allocator.
 
-use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
+use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{Journal, LogTail, RING_LENGTH_MIN, SealFields, StartOptions};
@@ -8,9 +8,9 @@ use lockstep_testkit_alloc::process_allocations;
 
 #[test]
 fn append_read_and_write_allocate_nothing() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let ring = tempfile::tempdir().unwrap();
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     let length = 8 << 20;
     let options = FormatOptions {
         segment_data_length: length,
@@ -36,7 +36,7 @@ fn append_read_and_write_allocate_nothing() {
     let mut reader = journal.buffer.reader().unwrap();
     let mut appender = journal
         .buffer
-        .appender(journal.folder.meta().lineage)
+        .appender(journal.directory.meta().timeline_id)
         .unwrap();
     let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
     while preparer.do_work() > 0 {}

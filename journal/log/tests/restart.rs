@@ -3,7 +3,7 @@
 //! A child process writes a journal and reports what it has acknowledged. The parent kills it, recovers the journal,
 //! and compares it with the reports.
 
-use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
+use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::recovery::{CommitMode, Finding};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{Journal, LogTail, RING_LENGTH_MIN, SealFields, StartOptions};
@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tempfile::TempDir;
 
-const FOLDER: &str = "LOCKSTEP_TEST_JOURNAL";
+const DIRECTORY: &str = "LOCKSTEP_TEST_JOURNAL";
 const RING: &str = "LOCKSTEP_TEST_RING";
 const POLICY: &str = "LOCKSTEP_TEST_POLICY";
 const CYCLES: u64 = 3;
@@ -22,7 +22,7 @@ const LAZY_BATCHES: u64 = 64;
 
 fn start_options(policy: AcknowledgementPolicy, ring: PathBuf) -> StartOptions {
     StartOptions {
-        // The build's folder may be in memory. That does not matter here, because only the process dies.
+        // The build's directory may be in memory. That does not matter here, because only the process dies.
         open: OpenOptions {
             policy,
             allow_volatile: true,
@@ -74,13 +74,13 @@ fn journaling_child() {
         Some("durable") => AcknowledgementPolicy::Durable,
         _ => AcknowledgementPolicy::Local,
     };
-    let storage = DirectStorage::open(Path::new(&variable(FOLDER))).unwrap();
+    let storage = DirectStorage::open(Path::new(&variable(DIRECTORY))).unwrap();
     let options = start_options(policy, PathBuf::from(variable(RING)));
     let mut journal = Journal::open(&storage, &options).unwrap();
     let term = journal.begin_term().unwrap();
     let mut appender = journal
         .buffer
-        .appender(journal.folder.meta().lineage)
+        .appender(journal.directory.meta().timeline_id)
         .unwrap();
     let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
     let stop = AtomicBool::new(false);
@@ -118,14 +118,14 @@ fn journaling_child() {
 }
 
 struct Fixture {
-    folder: TempDir,
+    directory: TempDir,
     ring: TempDir,
 }
 
 impl Fixture {
     fn new() -> Self {
         let fixture = Self {
-            folder: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
+            directory: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
             ring: tempfile::tempdir_in("/dev/shm")
                 .or_else(|_| tempfile::tempdir())
                 .unwrap(),
@@ -139,7 +139,7 @@ impl Fixture {
     }
 
     fn storage(&self) -> DirectStorage {
-        DirectStorage::open(self.folder.path()).unwrap()
+        DirectStorage::open(self.directory.path()).unwrap()
     }
 
     fn ring(&self) -> PathBuf {
@@ -150,7 +150,7 @@ impl Fixture {
     fn run_and_kill(&self, policy: &str, count: u64) -> u64 {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "--ignored", "--nocapture", "journaling_child"])
-            .env(FOLDER, self.folder.path())
+            .env(DIRECTORY, self.directory.path())
             .env(RING, self.ring())
             .env(POLICY, policy)
             .stdout(Stdio::piped())
@@ -245,7 +245,7 @@ fn a_clean_stop_leaves_nothing_to_do() {
         let term = journal.begin_term().unwrap();
         let mut appender = journal
             .buffer
-            .appender(journal.folder.meta().lineage)
+            .appender(journal.directory.meta().timeline_id)
             .unwrap();
         let (mut writer, mut preparer) = (journal.writer(), journal.preparer());
         appender.begin(0).unwrap();

@@ -588,7 +588,7 @@ bodies! {
         170 leaving_stay: u8,
         171 _reserved: [u8; 5],
         /// 0 for the cluster's first timeline. Each forced promotion starts one with another id.
-        176 lineage: u64,
+        176 timeline_id: u64,
         /// The highest id of any current or former node.
         184 highest_node: u64,
     }
@@ -642,7 +642,7 @@ impl SetMembers {
             standbys: 0,
             leaving_stay: 0,
             _reserved: [0; 5],
-            lineage: 0,
+            timeline_id: 0,
             highest_node: voters.into_iter().fold(0, u64::max),
         }
     }

@@ -113,7 +113,7 @@ on_kernel_drivers!(
 fn work_from_another_thread_ends_the_wait_for_a_nic(kind: Kind) {
     let topology = Topology::new(kind);
     let TestDriver::Kernel(driver) = topology.driver(&small_limits()).unwrap() else {
-        unreachable!("it uses a card");
+        unreachable!("it uses a NIC");
     };
     work_is_noticed(driver);
 }

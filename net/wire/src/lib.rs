@@ -8,7 +8,7 @@
 //! Each decoder is one function, which accepts any bytes: [`soup::split_client`], [`soup::split_server`],
 //! [`ouch::Inbound::parse`], [`ouch::Outbound::parse`], [`itch::Message::parse`], [`proxy::ProxyHeader::parse`].
 //!
-//! This is how a gateway handles the bytes of a connection:
+//! This is how order entry handles the bytes of a connection:
 //!
 //! ```
 //! use lockstep_record::{ConnectionEpoch, Gateway, RECORD_LENGTH_MAX, SessionId, Source, StreamNumber};

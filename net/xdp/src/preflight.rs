@@ -84,8 +84,8 @@ pub fn run_preflight(name: &str, listen: Option<SocketAddr>) -> Vec<PreflightFin
         Ok(nic) => nic,
         Err(error) => {
             let what = format!("{name}: {error}");
-            let finding = PreflightFinding::new("card", PreflightStatus::Impossible, what);
-            return vec![finding.with_remedy("name a card of `ip link` in network.interface")];
+            let finding = PreflightFinding::new("nic", PreflightStatus::Impossible, what);
+            return vec![finding.with_remedy("name a NIC of `ip link` in network.interface")];
         }
     };
     let link = netlink::link(nic.index).ok();
@@ -249,7 +249,7 @@ fn locked_memory(facts: &Facts) -> PreflightFinding {
 }
 
 fn kind(facts: &Facts) -> PreflightFinding {
-    const NAME: &str = "kind of card";
+    const NAME: &str = "kind of NIC";
     let Some(link) = &facts.link else {
         return PreflightFinding::new(
             NAME,
@@ -263,19 +263,19 @@ fn kind(facts: &Facts) -> PreflightFinding {
     match link.kind.as_str() {
         _ if facts.nic.name == "lo" => impossible(
             "the loopback device is not supported",
-            "let clients connect to the address of a card",
+            "let clients connect to the address of a NIC",
         ),
         "vlan" => impossible(
-            "a VLAN: packets reach the card with a tag",
-            "let the switch remove the tag, and give the address to the card itself",
+            "a VLAN: packets reach the NIC with a tag",
+            "let the switch remove the tag, and give the address to the NIC itself",
         ),
         "bond" | "team" | "bridge" => impossible(
             "a bond, team or bridge: packets arrive at its ports",
-            "give the clients' address to one card alone",
+            "give the clients' address to one NIC alone",
         ),
         _ if link.has_master => impossible(
             "it is a part of a bond or a bridge",
-            "give the clients' address to one card alone",
+            "give the clients' address to one NIC alone",
         ),
         _ => {
             let driver = &facts.nic.driver;
@@ -303,7 +303,7 @@ fn address(facts: &Facts) -> PreflightFinding {
         }
         // Some hosts have an address on the loopback device, and routers send its packets to all their NICs.
         None | Some("lo") => {
-            let what = format!("{address} works only if its packets are routed to this card");
+            let what = format!("{address} works only if its packets are routed to this NIC");
             PreflightFinding::new(NAME, PreflightStatus::Unknown, what)
         }
         Some(holder) => {
@@ -332,9 +332,9 @@ fn other_program(facts: &Facts) -> PreflightFinding {
         return PreflightFinding::new(
             NAME,
             PreflightStatus::Impossible,
-            "a running venue uses this card; only one process can",
+            "a running venue uses this NIC; only one process can",
         )
-        .with_remedy("stop the other venue, or give this one another card");
+        .with_remedy("stop the other venue, or give this one another NIC");
     }
     let name = name.unwrap_or("its name needs CAP_SYS_ADMIN");
     let what = format!("program {number} ({name}) is attached");
@@ -365,12 +365,12 @@ fn mode(facts: &Facts) -> PreflightFinding {
         Some(support) if support.is_native => PreflightFinding::new(
             NAME,
             PreflightStatus::Good,
-            "the card's driver runs the program",
+            "the NIC's driver runs the program",
         ),
         Some(_) => {
-            let what = "the card's driver has none: the kernel copies each packet first";
+            let what = "the NIC's driver has none: the kernel copies each packet first";
             PreflightFinding::new(NAME, PreflightStatus::Slow, what)
-                .with_remedy("use a card with native XDP (Intel ice, i40e, igc; NVIDIA mlx5)")
+                .with_remedy("use a NIC with native XDP (Intel ice, i40e, igc; NVIDIA mlx5)")
         }
     }
 }
@@ -386,12 +386,12 @@ fn zero_copy(facts: &Facts) -> PreflightFinding {
         Some(support) if support.is_zero_copy => PreflightFinding::new(
             NAME,
             PreflightStatus::Good,
-            "the card writes into the venue's memory",
+            "the NIC writes into the venue's memory",
         ),
         Some(_) => {
-            let what = "the card's driver has none: each packet is copied, each response needs a system call";
+            let what = "the NIC's driver has none: each packet is copied, each response needs a system call";
             PreflightFinding::new(NAME, PreflightStatus::Slow, what)
-                .with_remedy("use a card with AF_XDP zero copy (Intel ice, i40e, igc; NVIDIA mlx5)")
+                .with_remedy("use a NIC with AF_XDP zero copy (Intel ice, i40e, igc; NVIDIA mlx5)")
         }
     }
 }
@@ -424,7 +424,7 @@ fn merged_packets(nic: &Nic, settings: &NicSettings, is_native: bool) -> Preflig
     const NAME: &str = "merged packets";
     let nic = &nic.name;
     if settings.large_receive_offload == Some(true) {
-        let what = "the card merges packets (LRO), and merged ones would be lost";
+        let what = "the NIC merges packets (LRO), and merged ones would be lost";
         return PreflightFinding::new(NAME, PreflightStatus::Impossible, what)
             .with_remedy(format!("ethtool -K {nic} lro off"));
     }
@@ -432,7 +432,7 @@ fn merged_packets(nic: &Nic, settings: &NicSettings, is_native: bool) -> Preflig
         None => PreflightFinding::new(
             NAME,
             PreflightStatus::Unknown,
-            "the card's driver does not report it",
+            "the NIC's driver does not report it",
         ),
         Some(true) if !is_native => {
             let what = "without native XDP, the kernel merges packets (GRO), and merged ones would be lost";
@@ -460,7 +460,7 @@ pub(crate) fn require_whole_packets(
     let (what, remedy) = (finding.what, finding.remedy);
     Err(BypassError::Impossible {
         nic: nic.name.clone(),
-        failures: format!("the card's driver refuses native XDP ({refused}); {what} ({remedy})"),
+        failures: format!("the NIC's driver refuses native XDP ({refused}); {what} ({remedy})"),
     })
 }
 
@@ -509,7 +509,7 @@ fn attaching(nic: &Nic) -> PreflightFinding {
         return PreflightFinding::new(
             ATTACHING,
             PreflightStatus::Good,
-            "a virtual card has no link to reset",
+            "a virtual NIC has no link to reset",
         );
     }
     let what = "some drivers reset the link for seconds when the venue starts or stops: do both outside trading hours";
@@ -571,25 +571,15 @@ mod tests {
                     f.capabilities = Some(ALL & !CAP_IPC_LOCK);
                 },
             ),
-            (
-                "kind of card",
-                PreflightStatus::Impossible,
-                "address",
-                |f| {
-                    f.nic.name = "lo".into();
-                },
-            ),
-            ("kind of card", PreflightStatus::Impossible, "tag", |f| {
+            ("kind of NIC", PreflightStatus::Impossible, "address", |f| {
+                f.nic.name = "lo".into();
+            }),
+            ("kind of NIC", PreflightStatus::Impossible, "tag", |f| {
                 f.link.as_mut().unwrap().kind = "vlan".into();
             }),
-            (
-                "kind of card",
-                PreflightStatus::Impossible,
-                "one card",
-                |f| {
-                    f.link.as_mut().unwrap().has_master = true;
-                },
-            ),
+            ("kind of NIC", PreflightStatus::Impossible, "one NIC", |f| {
+                f.link.as_mut().unwrap().has_master = true;
+            }),
             (
                 "other XDP program",
                 PreflightStatus::Impossible,

@@ -5,9 +5,9 @@
 pub mod received {
     use crate::bytes::Script;
     use crate::journal::leaders_batches;
-    use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
+    use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
     use lockstep_journal::journal::Host;
-    use lockstep_journal::log_buffer::DEFAULT_FOLDER;
+    use lockstep_journal::log_buffer::DEFAULT_DIRECTORY;
     use lockstep_journal::reader::{JournalReader, ReadOptions};
     use lockstep_journal::recovery::CommitMode;
     use lockstep_journal::segment::SegmentPreparer;
@@ -15,8 +15,8 @@ pub mod received {
     use lockstep_journal::writer::JournalWriter;
     use lockstep_journal::{
         BATCH_HEADER_LENGTH, BatchHeader, BatchView, BootId, Checksum, ClusterId, FollowError,
-        Follower, Journal, JournalId, Lineage, LogBufferId, LogBufferReader, LogPosition, LogTail,
-        Published, RING_LENGTH_MIN, StartOptions,
+        Follower, Journal, JournalId, LogBufferId, LogBufferReader, LogPosition, LogTail,
+        Published, RING_LENGTH_MIN, StartOptions, TimelineId,
     };
     use std::path::Path;
     use std::sync::OnceLock;
@@ -42,7 +42,7 @@ pub mod received {
             let options = FormatOptions {
                 cluster_id: CLUSTER,
                 journal_id: JournalId([9; 16]),
-                lineage: Lineage([3; 16]),
+                timeline_id: TimelineId([3; 16]),
                 segment_data_length: DATA_LENGTH,
                 created: 4,
             };
@@ -55,12 +55,12 @@ pub mod received {
     impl Replica {
         fn new() -> Self {
             // On a disk, creating the log buffer would dominate the run time.
-            let memory = Path::new(DEFAULT_FOLDER);
-            let folder = match memory.is_dir() {
+            let memory = Path::new(DEFAULT_DIRECTORY);
+            let directory = match memory.is_dir() {
                 true => memory.to_owned(),
                 false => std::env::temp_dir(),
             };
-            let path = folder.join(format!("fuzz-received-{}", std::process::id()));
+            let path = directory.join(format!("fuzz-received-{}", std::process::id()));
             let options = StartOptions {
                 open: OpenOptions {
                     policy: AcknowledgementPolicy::Durable,
@@ -69,7 +69,7 @@ pub mod received {
                 host: Some(Host {
                     boot_id: BootId([7; 16]),
                     log_buffer_id: LogBufferId([8; 16]),
-                    log_buffer_folder: "/nowhere".into(),
+                    log_buffer_directory: "/nowhere".into(),
                 }),
                 log_buffer_path: Some(path),
                 ring_length: RING_LENGTH_MIN,
@@ -146,7 +146,10 @@ pub mod received {
             while !self.writer.is_drained() {
                 self.write();
             }
-            let (storage, meta) = (self.journal.folder.storage(), self.journal.folder.meta());
+            let (storage, meta) = (
+                self.journal.directory.storage(),
+                self.journal.directory.meta(),
+            );
             let until = ReadOptions {
                 until: Some(self.tail().position),
                 ..ReadOptions::ALL
@@ -197,7 +200,7 @@ pub mod received {
         match script.u8() % 16 {
             0 => header.kind = value as u8,
             1 => header.cluster_id = ClusterId([value as u8; 16]),
-            2 => header.lineage = Lineage([value as u8; 16]),
+            2 => header.timeline_id = TimelineId([value as u8; 16]),
             3 => header.term = value,
             4 => header.index = value,
             5 => header.first_sequence = value,

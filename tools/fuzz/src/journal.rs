@@ -1,9 +1,9 @@
-//! Fuzz targets for the journal: batch headers, header blocks, recovery of a damaged folder, stream files.
+//! Fuzz targets for the journal: batch headers, header blocks, recovery of a damaged directory, stream files.
 
 use crate::bytes::Script;
-use lockstep_journal::folder::{
+use lockstep_journal::directory::{
     self, AcknowledgementPolicy, FormatOptions, HARD_STATE_NAME, HardState, HardStateFile,
-    HardStateLoad, JournalFolder, JournalMeta, META_NAME, OpenOptions,
+    HardStateLoad, JournalDirectory, JournalMeta, META_NAME, OpenOptions,
 };
 use lockstep_journal::log_buffer::{LogBufferImage, Owner, PreviousLogBuffer};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
@@ -14,8 +14,8 @@ use lockstep_journal::segment::{
 use lockstep_journal::storage::{FileId, MemoryStorage};
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
-    BATCH_HEADER_LENGTH, BatchHeader, BatchView, BootId, Checksum, ClusterId, JournalId, Lineage,
-    LogBuffer, LogBufferId, LogBufferOptions, LogPosition, LogTail, RING_LENGTH_MIN, SealFields,
+    BATCH_HEADER_LENGTH, BatchHeader, BatchView, BootId, Checksum, ClusterId, JournalId, LogBuffer,
+    LogBufferId, LogBufferOptions, LogPosition, LogTail, RING_LENGTH_MIN, SealFields, TimelineId,
 };
 use std::sync::{Arc, OnceLock};
 
@@ -55,24 +55,24 @@ fn make(path: &std::path::Path) -> Crashed {
     let format = FormatOptions {
         cluster_id: ClusterId([1; 16]),
         journal_id: JournalId([2; 16]),
-        lineage: Lineage([3; 16]),
+        timeline_id: TimelineId([3; 16]),
         segment_data_length: DATA_LENGTH,
         created: 4,
     };
-    folder::format(&storage, &format).expect("a new journal");
+    directory::format(&storage, &format).expect("a new journal");
     let policy = AcknowledgementPolicy::Local;
     let options = OpenOptions {
         policy,
         allow_volatile: true,
     };
-    let folder = JournalFolder::open(storage.clone(), options).expect("the new journal");
-    let meta = *folder.meta();
+    let directory = JournalDirectory::open(storage.clone(), options).expect("the new journal");
+    let meta = *directory.meta();
     prepare_now(&storage, &meta, 0).expect("a first segment");
     let options = LogBufferOptions {
         path: path.to_owned(),
         log_buffer_id: LogBufferId([5; 16]),
         owner: Owner {
-            folder: "memory".into(),
+            directory: "memory".into(),
             hard_state: FileId::default(),
         },
         ring_length: RING_LENGTH_MIN,
@@ -83,9 +83,10 @@ fn make(path: &std::path::Path) -> Crashed {
         boot_id: lockstep_journal::BootId::current().expect("a boot"),
     };
     let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).expect("a log buffer");
-    let mut appender = buffer.appender(meta.lineage).expect("its appender");
+    let mut appender = buffer.appender(meta.timeline_id).expect("its appender");
     let supply = SegmentSupply::new(1);
-    let mut writer = JournalWriter::new(&folder, Arc::clone(&buffer), policy, Arc::clone(&supply));
+    let mut writer =
+        JournalWriter::new(&directory, Arc::clone(&buffer), policy, Arc::clone(&supply));
     let mut preparer = SegmentPreparer::new(storage.clone(), meta, supply);
     let mut checksums = Vec::new();
     for index in 1..=BATCHES {
@@ -126,7 +127,7 @@ fn make(path: &std::path::Path) -> Crashed {
     };
     let mut hard_state = HardStateFile::open(&copy, &meta).expect("the new hard state");
     hard_state.store(&state).expect("a write to memory");
-    drop((writer, appender, buffer, folder));
+    drop((writer, appender, buffer, directory));
     // Never freed, because the image is used until the process ends.
     let previous = PreviousLogBuffer::open(path).expect("the log buffer's file");
     let previous = Box::leak(Box::new(previous.expect("the log buffer's file")));
@@ -234,7 +235,7 @@ pub mod batch {
         BatchHeader {
             kind: script.u8() % 6,
             cluster_id: ClusterId(id(script)),
-            lineage: Lineage(id(script)),
+            timeline_id: TimelineId(id(script)),
             term: script.u64(),
             index: script.u64(),
             first_sequence: script.u64(),
@@ -301,7 +302,7 @@ pub mod headers {
         let storage = MemoryStorage::new();
         storage.put(META_NAME, data);
         storage.put(HARD_STATE_NAME, data);
-        let meta = folder::read_meta(&storage).unwrap_or(crashed().meta);
+        let meta = directory::read_meta(&storage).unwrap_or(crashed().meta);
         let _ = HardStateLoad::read(&storage, &meta);
         if let Ok(header) = SegmentHeader::decode(data) {
             let _ = header.first_position();

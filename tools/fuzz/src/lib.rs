@@ -8,8 +8,8 @@
 pub mod admin;
 pub mod bypass;
 pub mod bytes;
+pub mod cluster;
 pub mod follower;
-pub mod group;
 pub mod journal;
 pub mod machine;
 pub mod node;
@@ -57,7 +57,7 @@ targets! {
     admin::admin_request
     bypass::bypass_frame
     bypass::bypass_flow
-    group::peer_link
+    cluster::peer_link
 }
 
 pub fn print_names() {
@@ -67,10 +67,11 @@ pub fn print_names() {
 }
 
 /// Writes a target's seed inputs to a corpus directory.
-pub fn write_seeds(target: &Target, folder: &Path) {
-    std::fs::create_dir_all(folder).expect("a corpus directory");
+pub fn write_seeds(target: &Target, directory: &Path) {
+    std::fs::create_dir_all(directory).expect("a corpus directory");
     for (at, seed) in (target.seeds)().iter().enumerate() {
-        std::fs::write(folder.join(format!("seed-{at:02}")), seed).expect("a writable folder");
+        std::fs::write(directory.join(format!("seed-{at:02}")), seed)
+            .expect("a writable directory");
     }
 }
 

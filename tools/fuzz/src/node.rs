@@ -25,7 +25,7 @@ pub mod config {
             "{small}[day]\ntime_zone = \"Europe/Zurich\"\nclose_at = \"00:05:01\"\n\
              [acknowledge]\npolicy = \"local\"\nallow_volatile = true\n[journal]\n\
              segment_bytes = 4194304\nlog_buffer_bytes = 4194304\n[capacity]\nfirms_max = 3\n\
-             [[thread]]\nidle = \"spin\"\ncore = 1\nagents = [\"gateway\", \"sequencer\", \
+             [[thread]]\nidle = \"spin\"\ncore = 1\nagents = [\"order_entry\", \"sequencer\", \
              \"consensus\", \"journal\", \"engine\", \"stream\"]\n[[firm]]\nid = 1\ncode = \"ALFA\"\n\
              [[session]]\nid = 1\nuser = \"A\"\nfirm = \"ALFA\"\npassword_argon2id = \
              \"$argon2id$v=19$m=64,t=1,p=1$YWFhYWFhYWE$bWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE\"\n\

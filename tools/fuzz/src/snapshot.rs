@@ -205,14 +205,14 @@ pub mod snapshot_file {
 
     pub fn seeds() -> Vec<Vec<u8>> {
         use lockstep_journal::snapshot::{SnapshotInfo, SnapshotWriter};
-        use lockstep_journal::{Lineage, LogTail};
+        use lockstep_journal::{LogTail, TimelineId};
         let storage = MemoryStorage::new();
         let mut writer = SnapshotWriter::create(&storage, 5).expect("memory");
         writer.section(1).expect("memory");
         writer.bytes(&[7; 100]).expect("memory");
         let info = SnapshotInfo {
             cluster_id: ClusterId([1; 16]),
-            lineage: Lineage([3; 16]),
+            timeline_id: TimelineId([3; 16]),
             tail: LogTail {
                 index: 5,
                 ..LogTail::EMPTY

@@ -1,6 +1,6 @@
 //! The connection to a node, which is opened when it is first needed.
 
-use super::{ClientOptions, PATIENCE, RELOAD_PATIENCE, client_fatal, socket};
+use super::{ClientOptions, RELOAD_TIMEOUT, TIMEOUT, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, ProblemCode, Reply, UnexpectedReply};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 pub struct NodeConnection<'a> {
     options: &'a ClientOptions,
-    patience: Duration,
+    timeout: Duration,
     /// A reload requires the whole configuration file to be valid.
     is_reload: bool,
     client: Option<AdminClient>,
@@ -19,7 +19,7 @@ impl<'a> NodeConnection<'a> {
     pub fn new(options: &'a ClientOptions) -> Self {
         Self {
             options,
-            patience: options.timeout.unwrap_or(PATIENCE),
+            timeout: options.timeout.unwrap_or(TIMEOUT),
             is_reload: false,
             client: None,
         }
@@ -28,7 +28,7 @@ impl<'a> NodeConnection<'a> {
     /// For `reload`, which takes longer, and for which the node reads the configuration file.
     pub fn for_reload(options: &'a ClientOptions) -> Self {
         Self {
-            patience: options.timeout.unwrap_or(RELOAD_PATIENCE),
+            timeout: options.timeout.unwrap_or(RELOAD_TIMEOUT),
             is_reload: true,
             ..Self::new(options)
         }
@@ -40,7 +40,7 @@ impl<'a> NodeConnection<'a> {
             Some(client) => client,
             None => {
                 let path = socket::path(self.options, self.is_reload)?;
-                let client = AdminClient::connect_within(&path, self.patience);
+                let client = AdminClient::connect_within(&path, self.timeout);
                 self.client.insert(client.map_err(|e| client_fatal(&e))?)
             }
         };

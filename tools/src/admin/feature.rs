@@ -261,10 +261,10 @@ fn history(
 /// has not applied all committed batches.
 fn warn_if_stale(node: &mut NodeConnection<'_>) {
     // A standalone node has no cluster status, and the query itself reports an unresponsive node.
-    let Ok(group) = node.view::<ClusterView>(Command::ShowCluster) else {
+    let Ok(cluster) = node.view::<ClusterView>(Command::ShowCluster) else {
         return;
     };
-    let Some(why) = stale_reason(&group) else {
+    let Some(why) = stale_reason(&cluster) else {
         return;
     };
     let as_of = node.view::<StatusView>(Command::ShowStatus);
@@ -280,19 +280,19 @@ fn warn_if_stale(node: &mut NodeConnection<'_>) {
     );
     print_error(format_args!(
         "node {} {why}, so this output may be stale.{as_of} Query the leader",
-        group.node
+        cluster.node
     ));
 }
 
 /// Why a node's features may be stale.
-fn stale_reason(group: &ClusterView) -> Option<&'static str> {
-    let Some(leader) = group.leader else {
+fn stale_reason(cluster: &ClusterView) -> Option<&'static str> {
+    let Some(leader) = cluster.leader else {
         return Some("has no leader");
     };
     let is_lost_leader = |member: &MemberView| member.node == leader && !member.connected;
-    if leader != group.node && group.members.iter().any(is_lost_leader) {
+    if leader != cluster.node && cluster.members.iter().any(is_lost_leader) {
         Some("is not connected to its last known leader")
-    } else if group.applied < group.committed {
+    } else if cluster.applied < cluster.committed {
         Some("has not applied all committed batches")
     } else {
         None
@@ -306,7 +306,7 @@ mod tests {
     /// Regression: a partitioned node showed hour-old rules as current.
     #[test]
     fn detects_stale_node() {
-        let group = |leader: Option<u64>, connected: bool, applied: u64| {
+        let cluster = |leader: Option<u64>, connected: bool, applied: u64| {
             let member = |node: u64, connected: bool| serde_json::json!({"node": node, "clients": "", "voter": true, "connected": connected});
             let view = serde_json::json!({
                 "node": 1, "role": "follower", "term": 3, "leader": leader, "policy": "durable", "committed": 9,
@@ -314,11 +314,11 @@ mod tests {
             });
             serde_json::from_value::<ClusterView>(view).unwrap()
         };
-        assert_eq!(stale_reason(&group(Some(2), true, 9)), None);
-        assert_eq!(stale_reason(&group(Some(1), false, 9)), None);
-        assert!(stale_reason(&group(None, true, 9)).is_some());
-        assert!(stale_reason(&group(Some(2), false, 9)).is_some());
-        assert!(stale_reason(&group(Some(2), true, 8)).is_some());
+        assert_eq!(stale_reason(&cluster(Some(2), true, 9)), None);
+        assert_eq!(stale_reason(&cluster(Some(1), false, 9)), None);
+        assert!(stale_reason(&cluster(None, true, 9)).is_some());
+        assert!(stale_reason(&cluster(Some(2), false, 9)).is_some());
+        assert!(stale_reason(&cluster(Some(2), true, 8)).is_some());
     }
 
     #[test]

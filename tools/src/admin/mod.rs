@@ -112,9 +112,9 @@ enum Subcommands {
 }
 
 /// Longer than the node's own timeout for the result of a command.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A reload may send thousands of definitions to the log.
-const RELOAD_PATIENCE: Duration = Duration::from_secs(60);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);

@@ -10,7 +10,7 @@ use crate::output::print;
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_cluster::fencing::marker;
 use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
-use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
+use lockstep_journal::directory::{HardState, HardStateLoad, read_meta};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fs::{self, File};
@@ -107,7 +107,7 @@ fn refuse_if_needed(journal: &Path, is_confirmed: bool) -> Result<(), Fatal> {
     if journal.join(marker::NAME).exists() {
         return Ok(());
     }
-    let why = match hard_state(journal)?.group.lineage {
+    let why = match hard_state(journal)?.membership.timeline_id {
         0 if is_confirmed => return Ok(()),
         0 => {
             "this node has not been notified that it is fenced. If the cluster is only down, start its nodes: nothing is lost"
@@ -144,8 +144,8 @@ fn hard_state(journal: &Path) -> Result<HardState, Fatal> {
 
 fn rename(from: &Path, to: &Path) -> Result<(), Fatal> {
     let renamed = fs::rename(from, to);
-    let folder = from.parent().unwrap_or(from);
-    let synced = renamed.and_then(|()| File::open(folder)?.sync_all());
+    let directory = from.parent().unwrap_or(from);
+    let synced = renamed.and_then(|()| File::open(directory)?.sync_all());
     synced.map_err(|e| failed(from, &e.to_string()))
 }
 
@@ -178,16 +178,16 @@ fn next_steps(aside: &Path, buffer: Option<PathBuf>, config: &Config) -> String 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_journal::folder::{AcknowledgementPolicy, HARD_STATE_NAME, HardStateFile};
+    use lockstep_journal::directory::{AcknowledgementPolicy, HARD_STATE_NAME, HardStateFile};
     use tempfile::TempDir;
 
     /// A node of an old site, with a journal, streams and a log buffer.
     fn old_node() -> (TempDir, Config) {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let text = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"";
         let mut config = Config::parse(text).unwrap();
-        config.data.directory = folder.path().join("data");
-        config.data.log_buffer = Some(folder.path().join("buffer"));
+        config.data.directory = directory.path().join("data");
+        config.data.log_buffer = Some(directory.path().join("buffer"));
         config.cluster.node = 3;
         let journal = lockstep_node::format_journal(&config, None).unwrap();
         let storage = DirectStorage::open(&journal).unwrap();
@@ -200,7 +200,7 @@ mod tests {
         file.store(&has_run).unwrap();
         fs::create_dir(config.data.directory.join(STREAM_DIRECTORY)).unwrap();
         fs::write(config.data.log_buffer.as_ref().unwrap(), "orders").unwrap();
-        (folder, config)
+        (directory, config)
     }
 
     /// Crashes before each step in turn, then repeats the command.
@@ -208,7 +208,7 @@ mod tests {
     fn interrupted_rejoin_resumes() {
         let crash = || Fatal::new(ExitCode::Io, "a power cut");
         for crashes_at in 0.. {
-            let (folder, config) = old_node();
+            let (directory, config) = old_node();
             let data = &config.data.directory;
             let journal = data.join(JOURNAL_DIRECTORY);
             let meta = fs::read(journal.join(META)).unwrap();
@@ -238,7 +238,7 @@ mod tests {
             assert_eq!(marker, "3");
             assert!(!data.join("journal.aside-2").exists());
             assert!(data.join(format!("{STREAM_DIRECTORY}.aside-1")).exists());
-            assert!(folder.path().join("buffer.aside-1").exists());
+            assert!(directory.path().join("buffer.aside-1").exists());
             if is_complete {
                 assert_eq!(crashes_at, 5, "a step was not tried");
                 return;

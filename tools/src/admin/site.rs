@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// Interval between checks whether the node serves clients.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Time for a promoted node to start serving. If it takes longer, its event log has the reason.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Switches over to the site of node `to`.
 pub fn switch(
@@ -72,12 +72,12 @@ pub fn promote(
     let begun = Instant::now();
     let view: PromotionView = connection.view(Command::PromoteNode(promote))?;
     loop {
-        let group: ClusterView = connection.view(Command::ShowCluster)?;
-        if group.serving {
+        let cluster: ClusterView = connection.view(Command::ShowCluster)?;
+        if cluster.serving {
             let after = begun.elapsed();
-            return print(options, &view, || done(&group, &view, after));
+            return print(options, &view, || done(&cluster, &view, after));
         }
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > TIMEOUT {
             let what =
                 "cluster: the node is promoted, but clients cannot log in yet; see its event log";
             return Err(Fatal::new(ExitCode::Unconfirmed, what));
@@ -86,9 +86,9 @@ pub fn promote(
     }
 }
 
-fn done(group: &ClusterView, view: &PromotionView, after: Duration) -> String {
-    let node = group.node;
-    let next = if group.drill {
+fn done(cluster: &ClusterView, view: &PromotionView, after: Duration) -> String {
+    let node = cluster.node;
+    let next = if cluster.drill {
         "This is a drill: no node can join it. Delete its data directory afterwards"
     } else {
         "`lockstep cluster loss` lists what was lost, once the old journal is readable. Restore redundancy soon: `lockstep cluster add`"

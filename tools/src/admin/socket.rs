@@ -51,7 +51,7 @@ fn listening(sockets: &str) -> Vec<&str> {
     let mut paths: Vec<&str> = sockets
         .lines()
         .filter(|line| line.split_whitespace().nth(3) == Some(ACCEPTS))
-        // A relative path depends on the other process's folder, so it does not help here.
+        // A relative path depends on the other process's directory, so it does not help here.
         .filter_map(|line| line.find(" /").map(|at| &line[at + 1..]))
         .filter(|path| path.ends_with("/admin.sock"))
         .collect();

@@ -5,7 +5,7 @@
 //! The kernel removes them when the demo exits, even if it is killed.
 
 use super::latency::{self, Cores, LatencyError};
-use super::{DemoError, PATIENCE, SEED, SESSIONS, TempLogBuffer, print_line, print_table};
+use super::{DemoError, SEED, SESSIONS, TIMEOUT, TempLogBuffer, print_line, print_table};
 use crate::table::Table;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
@@ -27,7 +27,7 @@ const RATE_PER_S: u64 = 600;
 
 struct Demo {
     wire: VirtualWire,
-    folder: VenueDir,
+    directory: VenueDir,
     venue: VenueProcess,
     admin: AdminClient,
     cores: Cores,
@@ -49,13 +49,13 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
         log_buffer: Some(log_buffer.0.clone()),
         ..VenueOptions::default()
     };
-    let folder = VenueDir::create(path, plan)?;
-    venue::format(binary, &folder)?;
-    let venue = VenueProcess::start(binary, &folder)?;
-    let admin = AdminClient::connect_within(&folder.admin_socket(), PATIENCE)?;
+    let directory = VenueDir::create(path, plan)?;
+    venue::format(binary, &directory)?;
+    let venue = VenueProcess::start(binary, &directory)?;
+    let admin = AdminClient::connect_within(&directory.admin_socket(), TIMEOUT)?;
     let mut demo = Demo {
         wire,
-        folder,
+        directory,
         venue,
         admin,
         cores,
@@ -137,8 +137,8 @@ impl Demo {
     }
 
     fn measure(&self, each: Duration) -> Result<Summary, LatencyError> {
-        let (folder, address) = (&self.folder, self.venue.address);
-        let load = || latency::load(folder, address, SESSIONS + 1, self.cores, each);
+        let (directory, address) = (&self.directory, self.venue.address);
+        let load = || latency::load(directory, address, SESSIONS + 1, self.cores, each);
         let loaded = self.wire.as_client(load);
         let failed = |error| LatencyError::Invalid(vec![format!("namespace: {error}")]);
         Ok(loaded.map_err(failed)??.all)
@@ -147,29 +147,29 @@ impl Demo {
     /// Drops packets in both directions while all sessions trade, then verifies every response.
     fn trade_with_losses(&mut self, load: Duration) -> Result<(), DemoError> {
         let before = self.status()?;
-        let mut folder = self.folder.clone();
-        folder
+        let mut directory = self.directory.clone();
+        directory
             .plan
             .symbols
             .retain(|symbol| symbol != latency::SYMBOL);
         let address = self.venue.address;
         let trade = || -> Result<_, DemoError> {
             let mut flow =
-                Flow::of_first(&folder, SESSIONS, SEED).map_err(DemoError::of_clients)?;
+                Flow::of_first(&directory, SESSIONS, SEED).map_err(DemoError::of_clients)?;
             flow.stop_when(signals::stop_requested);
-            flow.connect(address, PATIENCE)
+            flow.connect(address, TIMEOUT)
                 .map_err(DemoError::of_clients)?;
             let loss =
                 PacketLoss::new(VirtualWire::CLIENT_NIC, LOSS_PPM).map_err(DemoError::Wire)?;
             flow.trade(load, RATE_PER_S, &mut |_| !signals::stop_requested())
                 .map_err(DemoError::of_clients)?;
-            flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
+            flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
             drop(loss);
             let recorded = flow.totals();
-            flow.reread_streams(address, PATIENCE)
+            flow.reread_streams(address, TIMEOUT)
                 .map_err(DemoError::of_clients)?;
             flow.check_trades().map_err(DemoError::of_clients)?;
-            flow.log_out(PATIENCE).map_err(DemoError::of_clients)?;
+            flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
             Ok(recorded)
         };
         let totals = self.wire.as_client(trade).map_err(DemoError::Wire)??;

@@ -2,7 +2,7 @@
 //! cluster fails over.
 
 use super::{
-    DemoArguments, DemoError, MESSAGES_MIN, PATIENCE, Progress, SEED, SESSIONS, TRADES_MIN,
+    DemoArguments, DemoError, MESSAGES_MIN, Progress, SEED, SESSIONS, TIMEOUT, TRADES_MIN,
     at_least, print_line,
 };
 use lockstep_journal::storage::Volatility;
@@ -32,7 +32,7 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
 
 /// Three nodes, and the clients that trade with them.
 pub(super) struct ClusterDemo {
-    pub group: Cluster,
+    pub cluster: Cluster,
     pub flow: Flow,
     pub load: Duration,
     /// Index of the node that the clients are connected to.
@@ -42,7 +42,7 @@ pub(super) struct ClusterDemo {
 impl ClusterDemo {
     /// Starts the nodes, and connects the clients to the leader.
     pub fn start(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<Self, DemoError> {
-        let volatility = Volatility::of(path).map_err(|error| DemoError::Folder {
+        let volatility = Volatility::of(path).map_err(|error| DemoError::Directory {
             what: "cannot determine the file system of",
             path: path.to_owned(),
             error,
@@ -59,17 +59,18 @@ impl ClusterDemo {
             default_log_buffer: true,
             ..VenueOptions::default()
         };
-        let group = Cluster::create(binary, path, NODES, &plan, CLUSTER)?;
-        let mut flow = Flow::new(&group.nodes[0].folder, SEED).map_err(DemoError::of_clients)?;
+        let cluster = Cluster::create(binary, path, NODES, &plan, CLUSTER)?;
+        let mut flow =
+            Flow::new(&cluster.nodes[0].directory, SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
         let mut demo = Self {
-            group,
+            cluster,
             flow,
             load: arguments.duration,
             leader: 0,
         };
         for at in 0..NODES {
-            demo.group.start(at)?;
+            demo.cluster.start(at)?;
         }
         demo.find_leader()?;
         Ok(demo)
@@ -96,28 +97,28 @@ impl ClusterDemo {
         ));
         self.trade(self.load / 5)?;
         // The old leader catches up under load.
-        self.group.start(leader)?;
+        self.cluster.start(leader)?;
         print_line(&format!("  node {} restarted", leader + 1));
         self.trade(self.load * 2 / 5)
     }
 
     /// Connects the clients to the leader. All sessions must be disconnected.
     pub fn find_leader(&mut self) -> Result<(), DemoError> {
-        let found = self.flow.find_leader(&self.group.addresses(), PATIENCE);
+        let found = self.flow.find_leader(&self.cluster.addresses(), TIMEOUT);
         let address = found.map_err(DemoError::of_clients)?;
-        self.leader = self.group.node_at(address).unwrap_or_default();
+        self.leader = self.cluster.node_at(address).unwrap_or_default();
         Ok(())
     }
 
     /// Kills the leader under load. Returns the time of the kill.
     fn trade_until_killed(&mut self, leader: usize) -> Result<Instant, DemoError> {
         let (started, kill_after) = (Instant::now(), self.load * 2 / 5);
-        let (group, mut killed) = (&mut self.group, None);
+        let (cluster, mut killed) = (&mut self.cluster, None);
         let mut progress = Progress::new(self.flow.totals());
         let traded = self.flow.trade(self.load, RATE_PER_S, &mut |totals| {
             progress.show(totals);
             if killed.is_none() && started.elapsed() >= kill_after {
-                killed = Some((Instant::now(), group.kill(leader)));
+                killed = Some((Instant::now(), cluster.kill(leader)));
             }
             !signals::stop_requested()
         });
@@ -128,10 +129,10 @@ impl ClusterDemo {
         }
         // On a busy host, this process may not have been scheduled between the kill time and the
         // end of the load.
-        let (at, ended) = killed.unwrap_or_else(|| (Instant::now(), self.group.kill(leader)));
+        let (at, ended) = killed.unwrap_or_else(|| (Instant::now(), self.cluster.kill(leader)));
         ended?;
         self.flow
-            .wait_down(PATIENCE)
+            .wait_down(TIMEOUT)
             .map_err(DemoError::of_clients)?;
         Ok(at)
     }
@@ -154,9 +155,9 @@ impl ClusterDemo {
     pub fn verify(&mut self) -> Result<(), DemoError> {
         super::trade_enough(&mut self.flow)?;
         let leader = self.leader;
-        let address = self.group.nodes[leader].clients;
+        let address = self.cluster.nodes[leader].clients;
         let recorded = self.flow.totals().acknowledgements;
-        let reread = self.flow.reread_streams(address, PATIENCE);
+        let reread = self.flow.reread_streams(address, TIMEOUT);
         let same = reread.map_err(DemoError::of_clients)?;
         print_line("verification");
         at_least("acknowledgements", recorded, MESSAGES_MIN)?;
@@ -170,8 +171,8 @@ impl ClusterDemo {
         print_line(&format!(
             "  each of {trades} trades was reported to one buyer and one seller with identical terms"
         ));
-        self.flow.log_out(PATIENCE).map_err(DemoError::of_clients)?;
-        self.group.await_converged(PATIENCE)?;
+        self.flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
+        self.cluster.await_converged(TIMEOUT)?;
         self.compare_states(leader)
     }
 
@@ -179,10 +180,10 @@ impl ClusterDemo {
         // Stop the leader last. Otherwise it would transfer leadership, and its peers would start a
         // new term.
         let mut states = Vec::new();
-        let nodes = self.group.nodes.len();
+        let nodes = self.cluster.nodes.len();
         for after in 1..=nodes {
             let at = (leader + after) % nodes;
-            let Some(ended) = self.group.stop(at)? else {
+            let Some(ended) = self.cluster.stop(at)? else {
                 continue;
             };
             if !ended.status.success() {
@@ -192,7 +193,7 @@ impl ClusterDemo {
             states.push((at, ended.state()));
         }
         states.sort_unstable();
-        let journal = self.group.nodes[leader].folder.journal();
+        let journal = self.cluster.nodes[leader].directory.journal();
         let replayed = audit::replay(&journal)?;
         let mut all = match states.len() {
             2 => "both are equal, and equal",
@@ -208,7 +209,7 @@ impl ClusterDemo {
             // An idle leader writes empty batches during a migration, even while its peers stop.
             // The hash covers the batch index, so a node that has every record may still have a
             // different hash than the whole log.
-            let index = self.group.nodes[at].counter(CounterId::AppliedIndex);
+            let index = self.cluster.nodes[at].counter(CounterId::AppliedIndex);
             let has_all_records = state
                 .as_ref()
                 .is_some_and(|(_, sequence)| *sequence == replayed.sequence());

@@ -54,7 +54,7 @@ impl Cores {
         match self {
             Self::Two => {
                 "[[thread]]\ncore = 1\nidle = \"spin\"\n\
-                 agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]"
+                 agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]"
             }
             Self::Shared => lockstep_testkit::venue::ONE_THREAD,
         }
@@ -95,10 +95,10 @@ pub fn measure(
         log_buffer: Some(log_buffer),
         ..VenueOptions::default()
     };
-    let folder = VenueDir::create(path, plan)?;
-    format(binary, &folder)?;
-    let venue = VenueProcess::start(binary, &folder)?;
-    let report = load(&folder, venue.address, 1, cores, DURATION)?;
+    let directory = VenueDir::create(path, plan)?;
+    format(binary, &directory)?;
+    let venue = VenueProcess::start(binary, &directory)?;
+    let report = load(&directory, venue.address, 1, cores, DURATION)?;
     let driver = venue.driver.clone();
     venue.stop()?;
     Ok(Row {
@@ -111,7 +111,7 @@ pub fn measure(
 
 /// Measures a running venue with one session, which trades in the symbol [`SYMBOL`].
 pub fn load(
-    folder: &VenueDir,
+    directory: &VenueDir,
     address: SocketAddr,
     session: u32,
     cores: Cores,
@@ -124,7 +124,7 @@ pub fn load(
     let options = LoadOptions {
         address,
         driver: DriverKind::Auto,
-        logins: vec![folder.login(session, 0)?],
+        logins: vec![directory.login(session, 0)?],
         idle_logins: Vec::new(),
         markets: vec![Market {
             symbol: *b"DEMO    ", // SYMBOL
@@ -142,7 +142,7 @@ pub fn load(
         resting_max: 1000,
         core,
         idle,
-        policy: folder.plan.policy.to_owned(),
+        policy: directory.plan.policy.to_owned(),
         server_layout: cores.describe().to_owned(),
         counters: None,
         venue_pid: None,

@@ -2,7 +2,7 @@
 //! standby at another site is force-promoted, and the cluster then fails back.
 
 use super::cluster::ClusterDemo;
-use super::{DemoError, PATIENCE, SESSIONS, print_line};
+use super::{DemoError, SESSIONS, TIMEOUT, print_line};
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::standby::{self, StandbyError};
 use std::path::Path;
@@ -14,22 +14,22 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 impl ClusterDemo {
     pub(super) fn fail_site(&mut self, binary: &Path) -> Result<(), DemoError> {
-        let site_of_leader = self.group.nodes.len();
-        let standby = standby::add(&mut self.group, self.leader, site_of_leader + 1, true)?;
+        let site_of_leader = self.cluster.nodes.len();
+        let standby = standby::add(&mut self.cluster, self.leader, site_of_leader + 1, true)?;
         print_line(&format!(
             "node {} joins as a standby at a second site: it replicates every order but does not vote",
             standby + 1
         ));
         self.trade(self.load / 5)?;
-        self.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
-        standby::await_caught_up(&self.group, self.leader, standby)?;
+        self.flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
+        standby::await_caught_up(&self.cluster, self.leader, standby)?;
         let old = self.leader;
-        let mut operator = standby::operator(&self.group, standby)?;
-        (0..site_of_leader).try_for_each(|at| self.group.kill(at))?;
+        let mut operator = standby::operator(&self.cluster, standby)?;
+        (0..site_of_leader).try_for_each(|at| self.cluster.kill(at))?;
         self.flow
-            .wait_down(PATIENCE)
+            .wait_down(TIMEOUT)
             .map_err(DemoError::of_clients)?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         let (started, view) = loop {
             let started = Instant::now();
             if let Some(view) = standby::promote(&mut operator)? {
@@ -58,11 +58,11 @@ impl ClusterDemo {
 
     /// Prints what the old site acknowledged and the new site never received.
     fn show_loss(&self, binary: &Path, old: usize, new: usize) -> Result<(), DemoError> {
-        let data = |at: usize| self.group.nodes[at].folder.data();
+        let data = |at: usize| self.cluster.nodes[at].directory.data();
         let mut loss = process::Command::new(binary);
         loss.args(["cluster", "loss"]).arg(data(old));
         let output = loss.arg("--new").arg(data(new)).output_in_time();
-        let output = output.map_err(|error| DemoError::Folder {
+        let output = output.map_err(|error| DemoError::Directory {
             what: "cannot run",
             path: binary.to_owned(),
             error,
@@ -81,13 +81,13 @@ impl ClusterDemo {
 
     /// Failback: a new node at the first site syncs the log, and the cluster switches over to it.
     fn fail_back(&mut self, standby: usize) -> Result<(), DemoError> {
-        let back = standby::add(&mut self.group, standby, standby + 2, true)?;
+        let back = standby::add(&mut self.cluster, standby, standby + 2, true)?;
         self.trade(self.load / 5)?;
-        self.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
-        let mut operator = standby::operator(&self.group, standby)?;
+        self.flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
+        let mut operator = standby::operator(&self.cluster, standby)?;
         let moved = standby::switch(&mut operator, back as u64 + 1)?;
         self.flow
-            .wait_down(PATIENCE)
+            .wait_down(TIMEOUT)
             .map_err(DemoError::of_clients)?;
         self.find_leader()?;
         print_line(&format!(

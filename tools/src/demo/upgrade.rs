@@ -3,7 +3,7 @@
 //! reverts it.
 
 use super::cluster::{ClusterDemo, RATE_PER_S};
-use super::{DemoArguments, DemoError, PATIENCE, Progress, print_line, print_table};
+use super::{DemoArguments, DemoError, Progress, TIMEOUT, print_line, print_table};
 use crate::journal::{self, ArchiveArguments};
 use crate::table::Table;
 use lockstep_api::admin::client::{AdminClient, ClientError};
@@ -103,16 +103,16 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
         "three nodes under load, node {} is the leader; an operator changes the matching rules",
         demo.leader + 1
     ));
-    let nodes = demo.group.nodes.iter();
-    let operator = Operator(nodes.map(|node| node.folder.admin_socket()).collect());
+    let nodes = demo.cluster.nodes.iter();
+    let operator = Operator(nodes.map(|node| node.directory.admin_socket()).collect());
     let (intervals, responses) = trade(&mut demo, operator)?;
     table(&steps(), &intervals, &responses);
     let last = intervals[intervals.len() - 1];
-    let socket = demo.group.nodes[demo.leader].folder.admin_socket();
+    let socket = demo.cluster.nodes[demo.leader].directory.admin_socket();
     check_guard_reverted(&mut AdminClient::connect(&socket)?, &responses, last)?;
     demo.verify()?;
     print_line("  every change, from the log of one node (`lockstep feature history`):");
-    let data = demo.group.nodes[demo.leader].folder.data();
+    let data = demo.cluster.nodes[demo.leader].directory.data();
     journal::feature_history(&data, &ArchiveArguments::default(), false)
         .map_err(|fatal| DemoError::Feature(fatal.message))
 }
@@ -129,7 +129,7 @@ struct Operator(Vec<PathBuf>);
 
 impl Operator {
     fn command(&self, command: &Command) -> Result<CommandResult, ClientError> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         for socket in self.0.iter().cycle() {
             let mut node = AdminClient::connect(socket)?;
             match node.ask(command.clone(), Some("demo")) {
@@ -141,7 +141,7 @@ impl Operator {
                 response => return response,
             }
         }
-        unreachable!("a group has nodes")
+        unreachable!("a cluster has nodes")
     }
 
     fn run_steps(&self, steps: &Receiver<Step>) -> Result<Vec<Interval>, DemoError> {
@@ -165,7 +165,7 @@ impl Operator {
 
     /// Waits until a scheduled feature is active. Any node can report that.
     fn await_activation(&self, name: &'static str) -> Result<(), DemoError> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while !is_active(&mut AdminClient::connect(&self.0[0])?, name)? {
             if Instant::now() >= until {
                 return Err(DemoError::Feature(format!("{name} was not activated")));
@@ -193,8 +193,8 @@ fn trade(
     // On a busy host, the operator and the guard can outlast the load, and the guard trips only on
     // orders.
     let awaits_guard = |demo: &ClusterDemo| -> Result<bool, DemoError> {
-        let socket = demo.group.nodes[demo.leader].folder.admin_socket();
-        Ok(started.elapsed() < load + PATIENCE
+        let socket = demo.cluster.nodes[demo.leader].directory.admin_socket();
+        Ok(started.elapsed() < load + TIMEOUT
             && is_active(&mut AdminClient::connect(&socket)?, LIMIT)?)
     };
     while started.elapsed() < load || !operator.is_finished() || awaits_guard(demo)? {
@@ -222,7 +222,7 @@ fn trade(
     progress.end();
     let intervals = operator.join();
     let intervals = intervals.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    demo.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
+    demo.flow.settle(TIMEOUT).map_err(DemoError::of_clients)?;
     Ok((intervals?, demo.flow.take_responses()))
 }
 
@@ -277,7 +277,7 @@ fn check_guard_reverted(
     interval: Interval,
 ) -> Result<(), DemoError> {
     if is_active(admin, LIMIT)? {
-        let what = format!("the guard has not reverted {LIMIT} within {PATIENCE:?}");
+        let what = format!("the guard has not reverted {LIMIT} within {TIMEOUT:?}");
         return Err(DemoError::Feature(what));
     }
     let rejected = responses

@@ -129,9 +129,9 @@ fn sleep_states(host: &Host, plan: &Plan) -> Finding {
     let cores = cores(host, plan);
     let mut seen = false;
     for core in &cores {
-        let folder = format!("{CPU}/cpu{core}/cpuidle");
-        for state in host.names(&folder) {
-            let read = |name: &str| host.number(&format!("{folder}/{state}/{name}"));
+        let directory = format!("{CPU}/cpu{core}/cpuidle");
+        for state in host.names(&directory) {
+            let read = |name: &str| host.number(&format!("{directory}/{state}/{name}"));
             let Some(latency_us) = read("latency") else {
                 continue;
             };
@@ -271,13 +271,13 @@ mod tests {
             open_files: lockstep_node::descriptors::Requirement::new(0, 0),
             interfaces: Vec::new(),
             bypass: Default::default(),
-            group: None,
+            cluster: None,
         }
     }
 
     #[test]
     fn rejects_offline_cores_and_pinning_all_cores() {
-        let (_folder, host) = fake(&[("/sys/devices/system/cpu/online", "0-1\n")]);
+        let (_directory, host) = fake(&[("/sys/devices/system/cpu/online", "0-1\n")]);
         assert_eq!(pinned(&host, &plan(&[1])).status, Status::Pass);
         assert_eq!(pinned(&host, &plan(&[2])).status, Status::Fail);
         assert_eq!(pinned(&host, &plan(&[0, 1])).status, Status::Fail);
@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn lists_cores_that_are_not_isolated() {
-        let (_folder, host) = fake(&[("/sys/devices/system/cpu/isolated", "2-3")]);
+        let (_directory, host) = fake(&[("/sys/devices/system/cpu/isolated", "2-3")]);
         assert_eq!(isolated(&host, &plan(&[2, 3])).status, Status::Pass);
         let finding = isolated(&host, &plan(&[1, 2]));
         assert_eq!(finding.status, Status::Warn);
@@ -309,7 +309,7 @@ mod tests {
         ] {
             let files = files(governor_name, disable);
             let files: Vec<(&str, &str)> = files.iter().map(|(p, t)| (p.as_str(), *t)).collect();
-            let (_folder, host) = fake(&files);
+            let (_directory, host) = fake(&files);
             assert_eq!(governor(&host, &plan(&[1])).status, want_governor);
             assert_eq!(sleep_states(&host, &plan(&[1])).status, want_sleep);
         }
@@ -317,7 +317,7 @@ mod tests {
 
     #[test]
     fn detects_irq_on_pinned_core() {
-        let (_folder, host) = fake(&[
+        let (_directory, host) = fake(&[
             ("/proc/irq/24/effective_affinity_list", "0"),
             ("/proc/irq/25/effective_affinity_list", "1"),
         ]);
@@ -331,16 +331,16 @@ mod tests {
     fn warns_if_autogroup_is_on() {
         const FILE: &str = "/proc/sys/kernel/sched_autogroup_enabled";
         for (text, expected) in [("1\n", Status::Warn), ("0\n", Status::Pass)] {
-            let (_folder, host) = fake(&[(FILE, text)]);
+            let (_directory, host) = fake(&[(FILE, text)]);
             assert_eq!(autogroup(&host).status, expected);
         }
-        let (_folder, host) = fake(&[("/proc/sys/kernel/ostype", "Linux\n")]);
+        let (_directory, host) = fake(&[("/proc/sys/kernel/ostype", "Linux\n")]);
         assert_eq!(autogroup(&host).status, Status::Pass);
     }
 
     #[test]
     fn siblings_of_pinned_cores() {
-        let (_folder, host) = fake(&[
+        let (_directory, host) = fake(&[
             ("/sys/devices/system/cpu/smt/active", "1"),
             (
                 "/sys/devices/system/cpu/cpu1/topology/thread_siblings_list",

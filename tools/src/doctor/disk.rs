@@ -13,43 +13,43 @@ use std::path::{Path, PathBuf};
 const IN_PLACE: &[&str] = &["ext4", "xfs"];
 
 pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
-    let folder = existing(&plan.data);
-    findings.push(volatility(&folder));
+    let directory = existing(&plan.data);
+    findings.push(volatility(&directory));
     findings.push(
-        match SpaceGauge::open(&folder).and_then(|gauge| gauge.read()) {
+        match SpaceGauge::open(&directory).and_then(|gauge| gauge.read()) {
             Ok(usage) => space(usage.free, &plan.levels),
             Err(error) => Finding::unknown(SPACE, error.to_string()),
         },
     );
-    let mount = mount_of(host, &folder);
+    let mount = mount_of(host, &directory);
     findings.push(file_system(mount.as_ref()));
     findings.push(mount_options(mount.as_ref()));
-    let block = block_device(host, &folder);
+    let block = block_device(host, &directory);
     findings.push(write_cache(host, block.as_deref()));
     findings.push(scheduler(host, block.as_deref()));
 }
 
 /// The directory, or its nearest existing ancestor.
-fn existing(folder: &Path) -> PathBuf {
-    let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_path_buf());
-    let mut above = folder.ancestors();
+fn existing(directory: &Path) -> PathBuf {
+    let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.to_path_buf());
+    let mut above = directory.ancestors();
     let found = above.find(|p| p.is_dir()).unwrap_or(Path::new("/"));
     found.canonicalize().unwrap_or_else(|_| found.to_path_buf())
 }
 
-fn volatility(folder: &Path) -> Finding {
+fn volatility(directory: &Path) -> Finding {
     const NAME: &str = "storage";
-    match Volatility::of(folder) {
-        Ok(Volatility::Durable) => Finding::pass(NAME, folder.display().to_string()),
+    match Volatility::of(directory) {
+        Ok(Volatility::Durable) => Finding::pass(NAME, directory.display().to_string()),
         Ok(Volatility::Volatile(kind)) => Finding::fail(
             NAME,
             format!(
                 "{} is on {kind}, which does not survive a reboot",
-                folder.display()
+                directory.display()
             ),
             "put `data.directory` on a disk",
         ),
-        Err(error) => Finding::unknown(NAME, format!("{}: {error}", folder.display())),
+        Err(error) => Finding::unknown(NAME, format!("{}: {error}", directory.display())),
     }
 }
 
@@ -83,7 +83,7 @@ struct Mount {
 
 /// The mount that contains a directory: the longest matching mount point, and the last one if
 /// several are stacked.
-fn mount_of(host: &Host, folder: &Path) -> Option<Mount> {
+fn mount_of(host: &Host, directory: &Path) -> Option<Mount> {
     let text = host.text("/proc/self/mountinfo")?;
     let mounts = text.lines().filter_map(|line| {
         let (fields, rest) = line.split_once(" - ")?;
@@ -93,7 +93,7 @@ fn mount_of(host: &Host, folder: &Path) -> Option<Mount> {
         let mut rest = rest.split(' ');
         let kind = rest.next()?;
         let own = rest.nth(1).unwrap_or("");
-        folder.starts_with(point).then(|| Mount {
+        directory.starts_with(point).then(|| Mount {
             point: point.to_owned(),
             kind: kind.to_owned(),
             options: format!("{options},{own}"),
@@ -151,8 +151,8 @@ fn mount_options(mount: Option<&Mount>) -> Finding {
 }
 
 /// The block device of the directory's file system, as a name in `/sys/block`.
-fn block_device(host: &Host, folder: &Path) -> Option<String> {
-    let device = std::fs::metadata(folder).ok()?.dev();
+fn block_device(host: &Host, directory: &Path) -> Option<String> {
+    let device = std::fs::metadata(directory).ok()?.dev();
     let (major, minor) = (libc::major(device), libc::minor(device));
     host.names("/sys/block").into_iter().find(|name| {
         let is = |path: String| host.text(&path) == Some(format!("{major}:{minor}"));
@@ -213,9 +213,9 @@ mod tests {
         29 27 0:9 / /database rw - btrfs /dev/vdc rw\n\
         30 27 254:2 / /risk rw - ext4 /dev/vdd rw,nobarrier\n";
 
-    fn mount(folder: &str) -> Mount {
-        let (_folder, host) = fake(&[("/proc/self/mountinfo", MOUNTS)]);
-        mount_of(&host, Path::new(folder)).unwrap()
+    fn mount(directory: &str) -> Mount {
+        let (_directory, host) = fake(&[("/proc/self/mountinfo", MOUNTS)]);
+        mount_of(&host, Path::new(directory)).unwrap()
     }
 
     #[test]
@@ -227,15 +227,15 @@ mod tests {
 
     #[test]
     fn file_systems_and_options() {
-        for (folder, kind, options) in [
+        for (directory, kind, options) in [
             ("/data", Status::Pass, Status::Pass),
             ("/database", Status::Warn, Status::Pass),
             ("/risk", Status::Pass, Status::Fail),
             ("/", Status::Pass, Status::Warn),
         ] {
-            let mount = mount(folder);
-            assert_eq!(file_system(Some(&mount)).status, kind, "{folder}");
-            assert_eq!(mount_options(Some(&mount)).status, options, "{folder}");
+            let mount = mount(directory);
+            assert_eq!(file_system(Some(&mount)).status, kind, "{directory}");
+            assert_eq!(mount_options(Some(&mount)).status, options, "{directory}");
         }
     }
 
@@ -268,7 +268,7 @@ mod tests {
             ("write back", "1", "none [bfq]", Status::Pass, Status::Warn),
             ("write back", "0", "[none]", Status::Warn, Status::Pass),
         ] {
-            let (_folder, host) = fake(&[
+            let (_directory, host) = fake(&[
                 ("/sys/block/vda/queue/write_cache", cache),
                 ("/sys/block/vda/queue/fua", fua),
                 ("/sys/block/vda/queue/scheduler", scheduling),
@@ -280,8 +280,8 @@ mod tests {
 
     #[test]
     fn missing_directory_resolves_to_ancestor() {
-        let folder = tempfile::tempdir().unwrap();
-        let deep = folder.path().join("not/there/yet");
-        assert_eq!(existing(&deep), folder.path().canonicalize().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let deep = directory.path().join("not/there/yet");
+        assert_eq!(existing(&deep), directory.path().canonicalize().unwrap());
     }
 }

@@ -26,7 +26,7 @@ impl Host {
         self.text(path)?.parse().ok()
     }
 
-    /// Names in a folder, sorted.
+    /// Names in a directory, sorted.
     pub fn names(&self, path: &str) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(self.path(path)) else {
             return Vec::new();
@@ -109,14 +109,14 @@ pub fn chosen(text: &str) -> Option<&str> {
 /// A fake host for tests.
 #[cfg(test)]
 pub fn fake(files: &[(&str, &str)]) -> (tempfile::TempDir, Host) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (path, text) in files {
-        let path = &folder.path().join(path.trim_start_matches('/'));
+        let path = &directory.path().join(path.trim_start_matches('/'));
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     }
-    let host = Host::new(folder.path());
-    (folder, host)
+    let host = Host::new(directory.path());
+    (directory, host)
 }
 
 #[cfg(test)]
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn limits_and_memory() {
-        let (_folder, host) = fake(&[
+        let (_directory, host) = fake(&[
             (
                 "/proc/self/limits",
                 "Limit Soft Hard Units\nMax locked memory  8388608  8388608 bytes\nMax open files  unlimited unlimited files\n",

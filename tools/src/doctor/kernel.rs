@@ -52,16 +52,18 @@ fn io_uring() -> Finding {
 }
 
 fn clock_source(host: &Host) -> Finding {
-    const FOLDER: &str = "/sys/devices/system/clocksource/clocksource0";
+    const DIRECTORY: &str = "/sys/devices/system/clocksource/clocksource0";
     match host
-        .text(&format!("{FOLDER}/current_clocksource"))
+        .text(&format!("{DIRECTORY}/current_clocksource"))
         .as_deref()
     {
         Some("tsc") => Finding::pass("clock source", "tsc: read without a system call"),
         Some(other) => Finding::warn(
             "clock source",
             format!("{other}: reading the clock may cost a system call per batch"),
-            format!("echo tsc > {FOLDER}/current_clocksource (boot with tsc=reliable if refused)"),
+            format!(
+                "echo tsc > {DIRECTORY}/current_clocksource (boot with tsc=reliable if refused)"
+            ),
         ),
         None => Finding::unknown("clock source", "not reported by the kernel"),
     }
@@ -157,7 +159,7 @@ mod tests {
             ("5.15.0", Status::Warn),
             ("strange", Status::Unknown),
         ] {
-            let (_folder, host) = fake(&[("/proc/sys/kernel/osrelease", release)]);
+            let (_directory, host) = fake(&[("/proc/sys/kernel/osrelease", release)]);
             assert_eq!(version(&host).status, status, "{release}");
         }
     }
@@ -170,7 +172,7 @@ mod tests {
             ("/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "-1", Status::Pass),
             ("/sys/fs/cgroup/cpu/cpu.cfs_quota_us", "5000", Status::Fail),
         ] {
-            let (_folder, host) = fake(&[(path, text)]);
+            let (_directory, host) = fake(&[(path, text)]);
             assert_eq!(cpu_quota(&host).status, status, "{text}");
         }
     }
@@ -181,7 +183,7 @@ mod tests {
             ("flags : fpu hypervisor sse", Status::Warn),
             ("flags : fpu nohypervisors", Status::Pass),
         ] {
-            let (_folder, host) = fake(&[("/proc/cpuinfo", flags)]);
+            let (_directory, host) = fake(&[("/proc/cpuinfo", flags)]);
             assert_eq!(virtualization(&host).status, status);
         }
     }

@@ -209,7 +209,7 @@ mod tests {
             open_files: descriptors::Requirement::new(1000, 100),
             interfaces: Vec::new(),
             bypass: Default::default(),
-            group: None,
+            cluster: None,
         }
     }
 
@@ -217,21 +217,21 @@ mod tests {
     fn compares_rlimits_with_configuration() {
         let open_files_of = |hard: u64| {
             let limits = format!("Max open files  256  {hard} files\n");
-            let (_folder, host) = fake(&[("/proc/self/limits", &limits)]);
+            let (_directory, host) = fake(&[("/proc/self/limits", &limits)]);
             open_files(&host, &plan()).status
         };
         assert_eq!(open_files_of(700), Status::Fail, "start-up would fail");
         assert_eq!(open_files_of(1_024), Status::Warn, "fewer connections");
         assert_eq!(open_files_of(4_096), Status::Pass, "start-up raises it");
         let limits = "Max open files  256  256 files\nMax locked memory  8388608 8388608 bytes\n";
-        let (_folder, host) = fake(&[("/proc/self/limits", limits)]);
+        let (_directory, host) = fake(&[("/proc/self/limits", limits)]);
         assert_eq!(open_files(&host, &plan()).status, Status::Fail);
         assert_eq!(lock_limit(&host, &plan()).status, Status::Warn);
         let root = [
             ("/proc/self/limits", limits),
             ("/proc/self/status", "CapEff:\t000001ffffffffff\n"),
         ];
-        let (_folder, host) = fake(&root);
+        let (_directory, host) = fake(&root);
         assert_eq!(
             lock_limit(&host, &plan()).status,
             Status::Pass,
@@ -239,7 +239,7 @@ mod tests {
         );
         let limits =
             "Max open files  20000  20000 files\nMax locked memory  unlimited unlimited bytes\n";
-        let (_folder, host) = fake(&[("/proc/self/limits", limits)]);
+        let (_directory, host) = fake(&[("/proc/self/limits", limits)]);
         assert_eq!(open_files(&host, &plan()).status, Status::Pass);
         assert_eq!(lock_limit(&host, &plan()).status, Status::Pass);
     }
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn reports_log_buffer_without_huge_pages() {
         let of = |mode: &str, release: &str| {
-            let (_folder, host) = fake(&[
+            let (_directory, host) = fake(&[
                 ("/sys/kernel/mm/transparent_hugepage/shmem_enabled", mode),
                 ("/proc/sys/kernel/osrelease", release),
             ]);
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn huge_pages_swap_and_scanners() {
-        let (_folder, host) = fake(&[
+        let (_directory, host) = fake(&[
             (
                 "/sys/kernel/mm/transparent_hugepage/enabled",
                 "[always] madvise never",
@@ -283,7 +283,7 @@ mod tests {
             ("always madvise [never]", Status::Warn),
         ] {
             let file = "/sys/kernel/mm/transparent_hugepage/enabled";
-            let (_folder, host) = fake(&[(file, mode)]);
+            let (_directory, host) = fake(&[(file, mode)]);
             assert_eq!(huge_pages(&host).status, status);
         }
         assert_eq!(swap(&host).status, Status::Warn);

@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn tcp_settings() {
-        let (_folder, host) = fake(&[
+        let (_directory, host) = fake(&[
             ("/proc/sys/net/ipv4/tcp_congestion_control", "bbr"),
             ("/proc/sys/net/ipv4/tcp_slow_start_after_idle", "1"),
             ("/proc/sys/net/core/busy_poll", "0"),
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn lists_only_physical_interfaces_that_are_up() {
-        let (_folder, host) = fake(&[
+        let (_directory, host) = fake(&[
             ("/sys/class/net/lo/operstate", "unknown"),
             ("/sys/class/net/eth0/operstate", "up"),
             ("/sys/class/net/eth0/device/vendor", "1"),

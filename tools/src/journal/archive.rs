@@ -9,12 +9,12 @@ use super::walk::{Break, Location, Visitor, walk};
 use clap::Args;
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{
-    Archive, ArchiveEntry, ArchiveError, ArchiveKind, Keeper, LayeredStorage, restore_open_segment,
-    set_archive_location,
+    Archive, ArchiveEntry, ArchiveError, ArchiveKind, Archiver, LayeredStorage,
+    restore_open_segment, set_archive_location,
 };
 use lockstep_journal::batch::BATCH_MAGIC;
-use lockstep_journal::folder::{
-    AcknowledgementPolicy, HardStateError, HardStateLoad, JournalFolder, OpenOptions,
+use lockstep_journal::directory::{
+    AcknowledgementPolicy, HardStateError, HardStateLoad, JournalDirectory, OpenOptions,
     begin_restore, end_restore, read_meta, rebuild_metadata,
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
@@ -91,12 +91,12 @@ fn storage_failure(error: &StorageError) -> Failure {
     Failure::new(storage_code(error), error.to_string())
 }
 
-fn lock(opened: &OpenedJournal) -> Result<JournalFolder<LayeredStorage>, Failure> {
+fn lock(opened: &OpenedJournal) -> Result<JournalDirectory<LayeredStorage>, Failure> {
     let options = OpenOptions {
         policy: AcknowledgementPolicy::Local,
         allow_volatile: true,
     };
-    let held = JournalFolder::open(opened.storage.clone(), options);
+    let held = JournalDirectory::open(opened.storage.clone(), options);
     held.map_err(|error| directory_fatal(&error).into())
 }
 
@@ -110,7 +110,7 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
     if is_drill(opened.storage.journal())? {
         let message = format!(
             "{} is a drill, whose log must never be archived; nothing was copied",
-            opened.folder.display()
+            opened.directory.display()
         );
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
@@ -165,9 +165,9 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
             row(out, "trimmed", name)?;
         }
         if let Some((first, last)) = open {
-            let folder = opened.folder.display();
+            let journal_path = opened.directory.display();
             let message = format!(
-                "the open segment (sequences {first} to {last}) is not copied: copy {folder} for a backup"
+                "the open segment (sequences {first} to {last}) is not copied: copy {journal_path} for a backup"
             );
             row(out, "warning", message)?;
         }
@@ -263,7 +263,7 @@ fn trim(
     keep: u32,
 ) -> Result<Vec<String>, Failure> {
     let retention = Retention { keep, keep_ns: 0 };
-    let mut keeper = Keeper::new(&opened.storage, &opened.meta, Some(archive), retention);
+    let mut archiver = Archiver::new(&opened.storage, &opened.meta, Some(archive), retention);
     let (segments, snapshots) = (
         sealed(opened, SealKind::Segment)?,
         sealed(opened, SealKind::Snapshot)?,
@@ -271,7 +271,7 @@ fn trim(
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now_ns = now.map_or(0, |now| now.as_nanos() as u64);
     let mut trimmed = Vec::new();
-    while let Some(kept) = keeper
+    while let Some(kept) = archiver
         .do_work(now_ns, segments, snapshots)
         .map_err(|e| failure(&e))?
     {
@@ -324,13 +324,13 @@ fn is_drill(journal: &DirectStorage) -> Result<bool, Failure> {
 
 /// Marks the journal as a drill. This comes first, so that a crash never leaves a part of the log without the marker.
 fn begin_drill(directory: &Path, may_create: bool) -> Result<(), Failure> {
-    let (folder, is_new) = match journal_dir::locate(directory) {
+    let (journal_path, is_new) = match journal_dir::locate(directory) {
         Err(Failure::Fatal(fatal)) if may_create && fatal.code == ExitCode::JournalMissing => {
-            (new_folder(directory), true)
+            (new_directory(directory), true)
         }
         found => (found?, false),
     };
-    let journal = DirectStorage::create(&folder).map_err(|e| storage_failure(&e))?;
+    let journal = DirectStorage::create(&journal_path).map_err(|e| storage_failure(&e))?;
     if is_drill(&journal)? {
         return Ok(());
     }
@@ -342,7 +342,7 @@ fn begin_drill(directory: &Path, may_create: bool) -> Result<(), Failure> {
         let message = format!(
             "{} may contain a production journal: restore the drill into an empty directory, or use a copy (`cp -r`) that was \
              never started; nothing was done",
-            folder.display()
+            journal_path.display()
         );
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
@@ -352,7 +352,7 @@ fn begin_drill(directory: &Path, may_create: bool) -> Result<(), Failure> {
 }
 
 /// Where to create the journal in a directory that has none.
-fn new_folder(directory: &Path) -> PathBuf {
+fn new_directory(directory: &Path) -> PathBuf {
     match directory.file_name().is_some_and(|name| name == "journal") {
         true => directory.to_owned(),
         false => directory.join("journal"),
@@ -413,7 +413,7 @@ fn rebuild(
     let mut restored = Vec::new();
     let opened = match journal_dir::open(directory, None) {
         Err(Failure::Fatal(fatal)) if fatal.code == ExitCode::JournalMissing => {
-            restored = begin_folder(directory, archive)?;
+            restored = begin_directory(directory, archive)?;
             journal_dir::open(directory, None)?
         }
         other => other?,
@@ -432,13 +432,14 @@ fn rebuild(
 
 /// Creates the journal directory from the archive's first segment, which carries the identity.
 /// Returns the restored names.
-fn begin_folder(
+fn begin_directory(
     directory: &Path,
     archive: &Archive<DirectStorage>,
 ) -> Result<Vec<String>, Failure> {
     let is_segment = |entry: &&ArchiveEntry| entry.kind == ArchiveKind::Segment;
     let segments = archive.entries().iter().filter(is_segment);
-    let storage = DirectStorage::create(&new_folder(directory)).map_err(|e| storage_failure(&e))?;
+    let storage =
+        DirectStorage::create(&new_directory(directory)).map_err(|e| storage_failure(&e))?;
     begin_restore(&storage).map_err(|e| storage_failure(&e))?;
     if let Some(first) = segments.min_by_key(|entry| entry.number) {
         let restored = archive.restore(&storage, first.kind, first.number);
@@ -486,5 +487,5 @@ fn rename_replaced(
     storage
         .rename(&name, &aside)
         .map_err(|e| storage_failure(&e))?;
-    storage.sync_folder().map_err(|e| storage_failure(&e))
+    storage.sync_directory().map_err(|e| storage_failure(&e))
 }

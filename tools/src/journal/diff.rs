@@ -251,7 +251,7 @@ const FIELDS_OTHER: &[Field] = &[
     ("body_length", |h| h.body_length.to_string()),
     ("position", |h| h.position.to_string()),
     ("cluster_id", |h| h.cluster_id.to_string()),
-    ("lineage", |h| h.lineage.to_string()),
+    ("timeline_id", |h| h.timeline_id.to_string()),
     ("commit_index", |h| h.commit_index.to_string()),
     ("digest_index", |h| h.digest_index.to_string()),
     ("digest", |h| format!("{:016x}", h.digest)),
@@ -464,8 +464,8 @@ impl Compared {
         b: &OpenedJournal,
         out: &mut impl Write,
     ) -> Result<(), Failure> {
-        row(out, "A", a.folder.display())?;
-        row(out, "B", b.folder.display())?;
+        row(out, "A", a.directory.display())?;
+        row(out, "B", b.directory.display())?;
         let same = format!(
             "{} batches, {} records (last sequence {})",
             self.batches, self.records, self.last_sequence
@@ -488,8 +488,8 @@ impl Compared {
 
     fn to_json(&self, a: &OpenedJournal, b: &OpenedJournal) -> Value {
         json!({
-            "a": a.folder.display().to_string(),
-            "b": b.folder.display().to_string(),
+            "a": a.directory.display().to_string(),
+            "b": b.directory.display().to_string(),
             "first_sequence": self.first_sequence,
             "batches": self.batches,
             "records": self.records,

@@ -261,7 +261,7 @@ mod tests {
         own.lines().filter_map(constant).collect()
     }
 
-    /// Story: collars, tick bands (270 to 280) and a session's self-trade prevention were shown as `tag_270` and
+    /// Regression: collars, tick bands (270 to 280) and a session's self-trade prevention were shown as `tag_270` and
     /// hexadecimal for weeks, because nothing enforced adding new parts here. This test reads the record
     /// crate's source.
     #[test]

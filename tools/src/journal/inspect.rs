@@ -57,7 +57,7 @@ impl InspectArguments {
 }
 
 pub fn run(arguments: &InspectArguments, out: &mut impl Write) -> Result<(), Failure> {
-    // The summary describes the folder, but a list of records needs the whole log.
+    // The summary describes the directory, but a list of records needs the whole log.
     let of_log = arguments.shows_records() || arguments.filter.is_set();
     let opened = if of_log || arguments.archive.is_named() {
         arguments.journal.open_with_archive(&arguments.archive)?
@@ -257,10 +257,10 @@ impl<'a, W: Write> Inspection<'a, W> {
 
     fn print_identity(&mut self, log_end: &LogEnd) -> Result<(), Failure> {
         let (meta, out) = (&self.opened.meta, &mut self.out);
-        row(out, "journal", self.opened.folder.display())?;
+        row(out, "journal", self.opened.directory.display())?;
         row(out, "cluster id", meta.cluster_id)?;
         row(out, "journal id", meta.journal_id)?;
-        row(out, "lineage", meta.lineage)?;
+        row(out, "timeline_id", meta.timeline_id)?;
         row(out, "format version", lockstep_journal::FORMAT_VERSION)?;
         row(out, "created", Utc(meta.created))?;
         row(out, "segment bytes", meta.segment_data_length)?;
@@ -286,7 +286,7 @@ impl<'a, W: Write> Inspection<'a, W> {
                 row(
                     out,
                     "copy",
-                    "the folder was copied or moved here since it was last used",
+                    "the directory was copied or moved here since it was last used",
                 )?;
             }
         }
@@ -376,10 +376,10 @@ impl<'a, W: Write> Inspection<'a, W> {
             })
         });
         json!({
-            "journal": self.opened.folder.display().to_string(),
+            "journal": self.opened.directory.display().to_string(),
             "cluster_id": meta.cluster_id.to_string(),
             "journal_id": meta.journal_id.to_string(),
-            "lineage": meta.lineage.to_string(),
+            "timeline_id": meta.timeline_id.to_string(),
             "format_version": lockstep_journal::FORMAT_VERSION,
             "created_ns": meta.created,
             "segment_data_length": meta.segment_data_length,

@@ -4,7 +4,7 @@ use super::finding::Finding;
 use super::output::Failure;
 use clap::Args;
 use lockstep_journal::archive::{Archive, ArchiveKind, LayeredStorage, archive_location};
-use lockstep_journal::folder::{
+use lockstep_journal::directory::{
     HardStateError, HardStateLoad, JournalMeta, LOCK_NAME, META_NAME, read_meta,
 };
 use lockstep_journal::journal::own_log_buffer;
@@ -27,8 +27,8 @@ use std::path::{Path, PathBuf};
 /// A journal opened for reading: everything except the log itself.
 #[derive(Debug)]
 pub struct OpenedJournal {
-    pub folder: PathBuf,
-    /// The folder, together with the archive's files if the tool reads them.
+    pub directory: PathBuf,
+    /// The directory, together with the archive's files if the tool reads them.
     pub storage: LayeredStorage,
     pub meta: JournalMeta,
     pub hard_state: Option<HardStateLoad>,
@@ -83,9 +83,9 @@ pub struct SnapshotEntry {
 /// overrides the recorded path of the log buffer. Without it, only this directory's own log buffer
 /// is used, so that a tool run on a copy never reads the original.
 pub fn open(directory: &Path, log_buffer: Option<&Path>) -> Result<OpenedJournal, Failure> {
-    let folder = locate(directory)?;
-    let storage = LayeredStorage::new(direct(&folder)?);
-    open_storage(folder, storage, log_buffer)
+    let dir = locate(directory)?;
+    let storage = LayeredStorage::new(direct(&dir)?);
+    open_storage(dir, storage, log_buffer)
 }
 
 /// Like [`open`], including the archived part of the log, for tools that need the log from its
@@ -100,20 +100,20 @@ pub fn open_with_archive(
         return Ok(opened);
     }
     let journal = opened.storage.journal().clone();
-    if let Some(folder) = &wanted.archive {
-        let storage = layered(journal, folder, &opened.meta)?;
-        return open_storage(opened.folder, storage, log_buffer);
+    if let Some(dir) = &wanted.archive {
+        let storage = layered(journal, dir, &opened.meta)?;
+        return open_storage(opened.directory, storage, log_buffer);
     }
     if opened.segments.first().is_none_or(|first| *first == 0) {
         return Ok(opened);
     }
     let noted = archive_location(&journal);
     let noted = noted.map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
-    let Some(folder) = noted else {
+    let Some(dir) = noted else {
         return Ok(opened);
     };
-    match layered(journal, &folder, &opened.meta) {
-        Ok(storage) => open_storage(opened.folder, storage, log_buffer),
+    match layered(journal, &dir, &opened.meta) {
+        Ok(storage) => open_storage(opened.directory, storage, log_buffer),
         Err(failure) => {
             opened.archive_error = Some(failure.to_string());
             Ok(opened)
@@ -121,22 +121,22 @@ pub fn open_with_archive(
     }
 }
 
-fn direct(folder: &Path) -> Result<DirectStorage, Failure> {
-    DirectStorage::open(folder)
+fn direct(directory: &Path) -> Result<DirectStorage, Failure> {
+    DirectStorage::open(directory)
         .map_err(|error| Failure::new(storage_code(&error), error.to_string()))
 }
 
 /// The journal together with an archive, which must belong to it.
 fn layered(
     journal: DirectStorage,
-    folder: &Path,
+    directory: &Path,
     meta: &JournalMeta,
 ) -> Result<LayeredStorage, Failure> {
     let wrong = |message: String| {
-        let message = format!("archive {}: {message}", folder.display());
+        let message = format!("archive {}: {message}", directory.display());
         Failure::new(ExitCode::CheckFailed, message)
     };
-    let archive = Archive::open(direct(folder)?).map_err(|error| wrong(error.to_string()))?;
+    let archive = Archive::open(direct(directory)?).map_err(|error| wrong(error.to_string()))?;
     let entries = archive.entries().iter();
     let segments = entries.filter(|entry| entry.kind == ArchiveKind::Segment);
     let Some(first) = segments.min_by_key(|entry| entry.number) else {
@@ -157,7 +157,7 @@ fn layered(
 }
 
 fn open_storage(
-    folder: PathBuf,
+    directory: PathBuf,
     storage: LayeredStorage,
     log_buffer: Option<&Path>,
 ) -> Result<OpenedJournal, Failure> {
@@ -165,10 +165,10 @@ fn open_storage(
     let segments = numbers(&storage)?;
     let meta = meta(&storage, &segments, &mut findings)?;
     let hard_state = hard_state(&storage, &meta, &segments, &mut findings)?;
-    let holder = holder(&folder);
+    let holder = holder(&directory);
     let snapshots = snapshots(&storage, &meta)?;
     let mut opened = OpenedJournal {
-        folder,
+        directory,
         storage,
         meta,
         hard_state,
@@ -198,7 +198,7 @@ impl OpenedJournal {
     /// log.
     pub fn commit_mode(&self) -> CommitMode {
         let load = self.hard_state.as_ref();
-        match load.is_some_and(|load| load.state.group.is_cluster()) {
+        match load.is_some_and(|load| load.state.membership.is_cluster()) {
             true => CommitMode::Cluster,
             false => CommitMode::SingleNode,
         }
@@ -378,26 +378,26 @@ fn ignored(
 
 pub fn locate(directory: &Path) -> Result<PathBuf, Failure> {
     let nested = directory.join("journal");
-    for folder in [directory, &nested] {
-        if folder.join(META_NAME).is_file() {
-            return Ok(folder.to_owned());
+    for dir in [directory, &nested] {
+        if dir.join(META_NAME).is_file() {
+            return Ok(dir.to_owned());
         }
     }
-    for folder in [directory, &nested] {
-        let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    for dir in [directory, &nested] {
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         let mut names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         if names.any(|name| segment_number(&name).is_some()) {
-            return Ok(folder.to_owned());
+            return Ok(dir.to_owned());
         }
     }
-    for folder in [directory, &nested] {
-        let meta = std::fs::metadata(folder.join(META_NAME)).err();
-        let listed = std::fs::read_dir(folder).err();
+    for dir in [directory, &nested] {
+        let meta = std::fs::metadata(dir.join(META_NAME)).err();
+        let listed = std::fs::read_dir(dir).err();
         let mut errors = [meta, listed].into_iter().flatten();
         if let Some(error) = errors.find(|error| error.kind() == ErrorKind::PermissionDenied) {
             let message = format!(
                 "{} cannot be read: {error}; run this command as the node's user",
-                folder.display()
+                dir.display()
             );
             return Err(Failure::new(ExitCode::Io, message));
         }
@@ -456,7 +456,7 @@ fn meta(
             return Ok(JournalMeta {
                 cluster_id: header.cluster_id,
                 journal_id: header.journal_id,
-                lineage: header.lineage,
+                timeline_id: header.timeline_id,
                 segment_data_length: header.data_length,
                 created: 0,
             });
@@ -503,8 +503,8 @@ fn hard_state(
 
 /// The process that holds the journal's lock, found without touching the lock: `journal.lock`
 /// contains the PID, and `/proc/locks` shows whether the lock is still held.
-fn holder(folder: &Path) -> Option<u32> {
-    let path = folder.join(LOCK_NAME);
+fn holder(directory: &Path) -> Option<u32> {
+    let path = directory.join(LOCK_NAME);
     let process = std::fs::read_to_string(&path).ok()?.trim().parse().ok()?;
     let inode = std::fs::metadata(&path).ok()?.ino();
     let locks = std::fs::read_to_string("/proc/locks").ok()?;

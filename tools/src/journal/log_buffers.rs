@@ -7,8 +7,8 @@
 
 use super::output::Failure;
 use clap::Args;
-use lockstep_journal::folder::{HardStateLoad, read_meta};
-use lockstep_journal::log_buffer::{DEFAULT_FOLDER, ObservedLogBuffer, PreviousLogBuffer, list};
+use lockstep_journal::directory::{HardStateLoad, read_meta};
+use lockstep_journal::log_buffer::{DEFAULT_DIRECTORY, ObservedLogBuffer, PreviousLogBuffer, list};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{LogBufferError, LogBufferId};
 use lockstep_order_entry::passwords::LoginCacheFile;
@@ -23,7 +23,7 @@ pub struct BuffersArguments {
     #[arg(long)]
     remove_unneeded: bool,
     /// Directory to search
-    #[arg(long, value_name = "DIR", default_value = DEFAULT_FOLDER)]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIRECTORY)]
     dir: PathBuf,
     /// Print one JSON object
     #[arg(long)]
@@ -37,7 +37,7 @@ enum Use {
     Needed,
     /// Its journal no longer references it.
     Unneeded,
-    /// The folder was moved or deleted, or is not visible from here.
+    /// The directory was moved or deleted, or is not visible from here.
     Orphaned,
 }
 
@@ -79,7 +79,7 @@ impl Use {
 
 /// The log buffer that the owner's hard state references; zero after a clean stop. `None` if this cannot be read.
 fn named_by(buffer: &ObservedLogBuffer) -> Option<LogBufferId> {
-    let storage = DirectStorage::open(&buffer.folder).ok()?;
+    let storage = DirectStorage::open(&buffer.directory).ok()?;
     let meta = read_meta(&storage).ok()?;
     let load = HardStateLoad::read(&storage, &meta).ok()?;
     Some(load.state.log_buffer_id)
@@ -99,7 +99,7 @@ pub fn run(arguments: &BuffersArguments, out: &mut impl Write) -> Result<(), Fai
         }
         let (mib, path) = (buffer.identity.ring_length >> 20, buffer.path.display());
         writeln!(out, "{path}  {mib} MiB  {}", state.name())?;
-        writeln!(out, "    owner: {}", buffer.folder.display())?;
+        writeln!(out, "    owner: {}", buffer.directory.display())?;
         let message = if remove { "removed" } else { state.meaning() };
         writeln!(out, "    {message}")?;
     }
@@ -128,14 +128,14 @@ fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Valu
         if remove {
             remove_file(&file.path)?;
         }
-        let (path, folder) = (file.path.display(), file.folder.display());
+        let (path, directory) = (file.path.display(), file.directory.display());
         let state = if is_wanted { "needed" } else { "orphaned" };
         if arguments.json {
             rows.push(json!({
                 "path": path.to_string(),
                 "state": state,
                 "removed": remove,
-                "folder": folder.to_string(),
+                "directory": directory.to_string(),
             }));
             continue;
         }
@@ -146,7 +146,7 @@ fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Valu
         };
         writeln!(
             out,
-            "{path}  login cache  {state}\n    owner: {folder}\n    {message}"
+            "{path}  login cache  {state}\n    owner: {directory}\n    {message}"
         )?;
     }
     Ok(rows)
@@ -158,7 +158,7 @@ fn to_json(buffer: &ObservedLogBuffer, state: Use, removed: bool) -> Value {
         "bytes": buffer.identity.ring_length,
         "state": state.name(),
         "removed": removed,
-        "folder": buffer.folder.display().to_string(),
+        "directory": buffer.directory.display().to_string(),
         "process": buffer.identity.process,
         "journal_id": buffer.identity.journal_id.to_string(),
         "commit_index": buffer.commit_index,

@@ -55,7 +55,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
     {
         let message = format!(
             "{}: no node has ever run with this journal. After `cluster rejoin`, the old one is in `journal.aside-N` next to it",
-            old.folder.display()
+            old.directory.display()
         );
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
@@ -158,7 +158,7 @@ fn print_totals(
 /// Returns the last common record of two logs, before they diverge or one of them ends.
 fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, Failure> {
     if old.meta.cluster_id != new.meta.cluster_id {
-        let message = "the two journals belong to different groups";
+        let message = "the two journals belong to different clusters";
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
     let (mut left, mut right) = (Cursor::new(old), Cursor::new(new));
@@ -174,7 +174,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
         );
         return Err(Failure::new(ExitCode::Incomplete, message));
     }
-    let mut lineage = None;
+    let mut timeline_id = None;
     loop {
         let common = left.tail().next_sequence - 1;
         let (a, b) = (left.next_batch()?, right.next_batch()?);
@@ -182,14 +182,14 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
         if let (Some(a), Some(b)) = (&a, &b)
             && a.header_checksum == b.header_checksum
         {
-            lineage = Some(a.lineage);
+            timeline_id = Some(a.timeline_id);
             continue;
         }
         // The promoted site started a new timeline here, or later if its log was longer than this
         // old node's.
         let begins = |mut header: Option<BatchHeader>, cursor: &mut Cursor<'_>| {
             while let Some(next) = header {
-                if lineage.is_some_and(|before| before != next.lineage) {
+                if timeline_id.is_some_and(|before| before != next.timeline_id) {
                     return Ok::<_, Failure>(true);
                 }
                 header = cursor.next_batch()?.map(|batch| batch.header);

@@ -11,7 +11,7 @@ use super::log_end;
 use super::output::{Failure, row};
 use super::walk::{Location, Visitor, walk};
 use clap::Args;
-use lockstep_journal::folder::{AcknowledgementPolicy, JournalFolder, OpenOptions};
+use lockstep_journal::directory::{AcknowledgementPolicy, JournalDirectory, OpenOptions};
 use lockstep_journal::journal::take_log_buffer;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
 use lockstep_journal::reader::{EndReason, JournalReader, ReadOptions};
@@ -58,7 +58,7 @@ pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Fail
     let held = if arguments.dry_run {
         None
     } else {
-        let held = JournalFolder::open(opened.storage.clone(), options);
+        let held = JournalDirectory::open(opened.storage.clone(), options);
         Some(held.map_err(|error| directory_fatal(&error))?)
     };
     let tail = tail_before(&opened, sequence)?;
@@ -90,7 +90,7 @@ fn take(
         allow_volatile: true,
     };
     let storage = DirectStorage::open(&path).map_err(failed)?;
-    let held = JournalFolder::open(storage, options).map_err(|error| directory_fatal(&error))?;
+    let held = JournalDirectory::open(storage, options).map_err(|error| directory_fatal(&error))?;
     let taken = take_log_buffer(&held, arguments.journal.log_buffer.as_deref());
     let taken = taken.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))?;
     if arguments.json {
@@ -238,7 +238,7 @@ fn cut(opened: &OpenedJournal, tail: &LogTail, report: &mut Report) -> Result<()
     // Copy and remove the log buffer too, because recovery would restore the truncated batches from
     // it.
     if let Some(buffer) = opened.usable_log_buffer() {
-        report.log_buffer_copy = Some(keep_log_buffer(&opened.folder, buffer)?);
+        report.log_buffer_copy = Some(keep_log_buffer(&opened.directory, buffer)?);
     }
     let witness_index = report.discarded.snapshot.unwrap_or(0);
     let name = cut_at(
@@ -256,9 +256,9 @@ fn cut(opened: &OpenedJournal, tail: &LogTail, report: &mut Report) -> Result<()
     Ok(())
 }
 
-fn keep_log_buffer(folder: &Path, buffer: &ObservedLogBuffer) -> Result<PathBuf, Failure> {
+fn keep_log_buffer(directory: &Path, buffer: &ObservedLogBuffer) -> Result<PathBuf, Failure> {
     let name = format!("log-buffer-{}.cut", buffer.identity.log_buffer_id);
-    let path = folder.join(name);
+    let path = directory.join(name);
     fs::copy(&buffer.path, &path).map_err(|error| io_failure(&path, &error))?;
     let file = fs::File::open(&path).and_then(|file| file.sync_all());
     file.map_err(|error| io_failure(&path, &error))?;
@@ -304,7 +304,7 @@ impl Report {
         }
         let (tail, discarded) = (&self.tail, &self.discarded);
         let data_length = opened.meta.segment_data_length;
-        row(out, "journal", opened.folder.display())?;
+        row(out, "journal", opened.directory.display())?;
         let end = format!(
             "index {} sequence {} (segment {} offset {})",
             tail.index,
@@ -340,7 +340,7 @@ impl Report {
             lost,
         )?;
         if let Some(name) = &self.cut_file {
-            row(out, "saved in", opened.folder.join(name).display())?;
+            row(out, "saved in", opened.directory.join(name).display())?;
         }
         if let Some(path) = &self.log_buffer_copy {
             row(out, "log buffer saved", path.display())?;
@@ -359,14 +359,14 @@ impl Report {
     fn to_json(&self, opened: &OpenedJournal) -> Value {
         let discarded = &self.discarded;
         json!({
-            "journal": opened.folder.display().to_string(),
+            "journal": opened.directory.display().to_string(),
             "done": self.done,
             "last_index": self.tail.index,
             "last_sequence": self.tail.next_sequence - 1,
             "cut_batches": discarded.batches,
             "cut_records": discarded.records,
             "cut_last_sequence": (discarded.batches > 0).then_some(discarded.last_sequence),
-            "kept_in": self.cut_file.as_ref().map(|name| opened.folder.join(name).display().to_string()),
+            "kept_in": self.cut_file.as_ref().map(|name| opened.directory.join(name).display().to_string()),
             "log_buffer_kept_in": self.log_buffer_copy.as_ref().map(|path| path.display().to_string()),
         })
     }

@@ -50,7 +50,7 @@ impl Report<'_> {
 
     fn print_state(&self, out: &mut impl Write) -> Result<(), Failure> {
         let (replayed, machine) = (self.replayed, self.machine());
-        row(out, "journal", self.opened.folder.display())?;
+        row(out, "journal", self.opened.directory.display())?;
         let counts = format!("{} batches, {} records", replayed.batches, replayed.records);
         row(out, "applied", counts)?;
         if replayed.first_sequence > 1 {
@@ -242,7 +242,7 @@ impl Report<'_> {
         let day = machine.day();
         let (arguments, counters) = (self.arguments, machine.counters());
         let mut object = json!({
-            "journal": self.opened.folder.display().to_string(),
+            "journal": self.opened.directory.display().to_string(),
             "batches": replayed.batches,
             "records": replayed.records,
             "first_sequence": replayed.first_sequence,

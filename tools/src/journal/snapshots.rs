@@ -312,7 +312,7 @@ fn take_on_node(opened: &OpenedJournal, arguments: &TakeArguments) -> Result<Opt
     if arguments.in_process || !opened.is_live() {
         return Ok(None);
     }
-    let data = opened.folder.parent().unwrap_or(&opened.folder);
+    let data = opened.directory.parent().unwrap_or(&opened.directory);
     let beside = || AdminConfig::default().socket_path(data);
     let configured = || arguments.common.journal.directory.admin_socket();
     let path = arguments

@@ -12,7 +12,7 @@ use super::replay::Extent;
 use super::start;
 use super::walk::{Break, Location, SegmentFile, Visitor, walk};
 use clap::Args;
-use lockstep_journal::folder::refuse_unfinished;
+use lockstep_journal::directory::refuse_unfinished;
 use lockstep_journal::reader::EndReason;
 use lockstep_journal::{BLOCK_LENGTH, BatchView, LogTail};
 use lockstep_pipeline::journal::directory_fatal;
@@ -44,7 +44,7 @@ pub struct VerifyArguments {
 }
 
 pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failure> {
-    // Without a replay, only this folder is checked, not the archive.
+    // Without a replay, only this directory is checked, not the archive.
     let mut opened = if arguments.replay || arguments.archive.is_named() {
         arguments.journal.open_with_archive(&arguments.archive)?
     } else {
@@ -109,7 +109,7 @@ struct Check {
     diverged: bool,
     /// True if the walk stopped at a running node's durable position.
     durable_known: bool,
-    meta: lockstep_journal::folder::JournalMeta,
+    meta: lockstep_journal::directory::JournalMeta,
     progress: Progress,
     integrity: Integrity,
 }
@@ -241,7 +241,7 @@ impl Check {
             writeln!(out, "{object}")?;
             return Ok(());
         }
-        row(out, "journal", opened.folder.display())?;
+        row(out, "journal", opened.directory.display())?;
         row(out, "outcome", log_end.outcome.meaning())?;
         row(out, "segments", self.segments)?;
         row(
@@ -279,7 +279,7 @@ impl Check {
 
     fn to_json(&self, opened: &OpenedJournal, log_end: &LogEnd, elapsed_ns: u64) -> Value {
         json!({
-            "journal": opened.folder.display().to_string(),
+            "journal": opened.directory.display().to_string(),
             "outcome": log_end.outcome.name(),
             "segments": self.segments,
             "batches": self.batches,

@@ -7,7 +7,7 @@ use super::journal_dir::OpenedJournal;
 use super::output::Failure;
 use super::read_ahead::{ReadAhead, VerifiedOffsets};
 use lockstep_journal::batch::{BATCH_MAGIC, OrderError};
-use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::reader::EndReason;
 use lockstep_journal::segment::{SegmentHeader, map_segment, segment_file_length};
 use lockstep_journal::storage::{Storage, StorageBytes, StorageError};

@@ -8,7 +8,7 @@ use crate::child::WithDeadline;
 use crate::flow::Flow;
 use lockstep_client::Trader;
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::folder::read_meta;
+use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_pipeline::poison::Exclusions;
@@ -73,7 +73,7 @@ impl EventSink for NullSink {
     fn control(&mut self, _: &Control) {}
 }
 
-/// Replays the journal folder of a stopped venue with a new state machine.
+/// Replays the journal directory of a stopped venue with a new state machine.
 pub fn replay(journal: &Path) -> Result<Replayed, AuditError> {
     replay_until(journal, u64::MAX)
 }

@@ -204,7 +204,7 @@ fn lock(bytes: &Mutex<Vec<u8>>) -> MutexGuard<'_, Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// Story: a test waited 17 minutes for a shell whose command never ended.
+    /// Regression: a test waited 17 minutes for a shell whose command never ended.
     #[test]
     fn timeout_kills_descendants_and_reports_output() {
         let mut shell = Command::new("sh");

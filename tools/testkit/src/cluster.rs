@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Thread layout for a node that shares the host's cores with its peers and the clients.
 pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"consensus\", \"journal\"]\n\n\
-    [[thread]]\nidle = \"park\"\nagents = [\"gateway\", \"sequencer\", \"engine\", \"stream\"]";
+    [[thread]]\nidle = \"park\"\nagents = [\"order_entry\", \"sequencer\", \"engine\", \"stream\"]";
 
 /// Length of the cluster key.
 const KEY_BYTES: usize = 32;
@@ -19,7 +19,7 @@ const KEY_BYTES: usize = 32;
 /// One node: its directory, client address and process.
 #[derive(Debug)]
 pub struct ClusterNode {
-    pub folder: VenueDir,
+    pub directory: VenueDir,
     pub clients: SocketAddr,
     /// `None` while the node is down.
     pub process: Option<VenueProcess>,
@@ -28,7 +28,7 @@ pub struct ClusterNode {
 impl ClusterNode {
     /// A counter of the node, running or not; 0 if it has none yet.
     pub fn counter(&self, id: CounterId) -> u64 {
-        read_counter(&self.folder.counters(), id).unwrap_or(0)
+        read_counter(&self.directory.counters(), id).unwrap_or(0)
     }
 }
 
@@ -74,7 +74,7 @@ impl Cluster {
             link: links[at],
             clients: clients[at],
         };
-        let mut group = Self {
+        let mut created = Self {
             binary: binary.to_owned(),
             path: path.to_owned(),
             plan: plan.clone(),
@@ -82,10 +82,10 @@ impl Cluster {
             members: (0..nodes).map(member).collect(),
             nodes: Vec::new(),
         };
-        for member in group.members.clone() {
-            group.format(member)?;
+        for member in created.members.clone() {
+            created.format(member)?;
         }
-        Ok(group)
+        Ok(created)
     }
 
     /// Creates node `node` with a configuration in which it replaces the member at index `lost`.
@@ -143,21 +143,21 @@ impl Cluster {
             ),
             ..self.plan.clone()
         };
-        let folder = self.path.join(format!("node-{}", this.node));
-        fs::create_dir(&folder)?;
+        let directory = self.path.join(format!("node-{}", this.node));
+        fs::create_dir(&directory)?;
         // All nodes have the same passwords.
-        let folder = match self.nodes.first() {
-            None => VenueDir::create(&folder, plan)?,
+        let directory = match self.nodes.first() {
+            None => VenueDir::create(&directory, plan)?,
             Some(first) => {
-                let mut alike = first.folder.at(folder);
+                let mut alike = first.directory.at(directory);
                 alike.plan = plan;
                 alike
             }
         };
-        folder.write_config()?;
-        venue::format(&self.binary, &folder)?;
+        directory.write_config()?;
+        venue::format(&self.binary, &directory)?;
         self.nodes.push(ClusterNode {
-            folder,
+            directory,
             clients: this.clients,
             process: None,
         });
@@ -167,7 +167,7 @@ impl Cluster {
     /// Starts a node and waits until it listens.
     pub fn start(&mut self, at: usize) -> Result<(), VenueError> {
         let node = &mut self.nodes[at];
-        node.process = Some(VenueProcess::start(&self.binary, &node.folder)?);
+        node.process = Some(VenueProcess::start(&self.binary, &node.directory)?);
         Ok(())
     }
 

@@ -165,13 +165,13 @@ pub struct Flow {
 }
 
 impl Flow {
-    /// Creates a trader for every session of the folder. None is connected yet.
-    pub fn new(folder: &VenueDir, seed: u64) -> Result<Self, FlowError> {
-        Self::of_first(folder, folder.plan.sessions, seed)
+    /// Creates a trader for every session of the directory. None is connected yet.
+    pub fn new(directory: &VenueDir, seed: u64) -> Result<Self, FlowError> {
+        Self::of_first(directory, directory.plan.sessions, seed)
     }
 
     /// Creates traders for the first `sessions` sessions.
-    pub fn of_first(folder: &VenueDir, sessions: u32, seed: u64) -> Result<Self, FlowError> {
+    pub fn of_first(directory: &VenueDir, sessions: u32, seed: u64) -> Result<Self, FlowError> {
         let limits = Limits {
             connections_max: sessions * 4,
             ..Limits::default()
@@ -179,9 +179,9 @@ impl Flow {
         let driver = AnyDriver::new(DriverKind::Epoll, &limits)?;
         let mut traders = Traders::new(driver, TraderLimits::default(), true);
         for session in 1..=sessions {
-            traders.add(folder.login(session, 1)?);
+            traders.add(directory.login(session, 1)?);
         }
-        let market = Market::new(&folder.plan, sessions, seed)?;
+        let market = Market::new(&directory.plan, sessions, seed)?;
         Ok(Self {
             traders,
             market,
@@ -356,7 +356,7 @@ impl Flow {
             }
             std::thread::sleep(Duration::from_millis(1));
         }
-        unreachable!("a group has nodes")
+        unreachable!("a cluster has nodes")
     }
 
     /// Connects the traders that have no connection, without waiting.

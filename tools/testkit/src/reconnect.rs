@@ -88,8 +88,8 @@ pub struct ReconnectingClients {
 
 impl ReconnectingClients {
     /// Creates one client for each session of the venue. `nodes` are the client addresses.
-    pub fn new(folder: &VenueDir, nodes: Vec<SocketAddr>) -> Result<Self, ReconnectError> {
-        let count = folder.plan.sessions;
+    pub fn new(directory: &VenueDir, nodes: Vec<SocketAddr>) -> Result<Self, ReconnectError> {
+        let count = directory.plan.sessions;
         let limits = Limits {
             connections_max: 2 * count,
             send_buffer_bytes: 4096,
@@ -99,7 +99,7 @@ impl ReconnectingClients {
         let driver = AnyDriver::new(DriverKind::Epoll, &limits)?;
         let mut client = Client::new(driver, Clock::start());
         for session in 1..=count {
-            client.add(folder.login(session, 1)?);
+            client.add(directory.login(session, 1)?);
         }
         let one = |session: u32| Session {
             at: session as usize % nodes.len(),
@@ -121,7 +121,7 @@ impl ReconnectingClients {
             retry_ns: u64::from(count).max(20) * 50_000,
             pace_ns: u64::from(count).max(2) * 500_000,
         };
-        let symbol = folder.plan.symbols.first().and_then(|name| symbol(name));
+        let symbol = directory.plan.symbols.first().and_then(|name| symbol(name));
         Ok(Self {
             client,
             sessions,
@@ -235,11 +235,11 @@ impl ReconnectingClients {
         let all = (self.sessions.all.len() as u64).max(SESSIONS_FEW);
         let one = &mut self.sessions.all[session];
         if let Some(sent_ns) = one.sent_ns {
-            let patience_ns = match one.is_logged_in {
+            let timeout_ns = match one.is_logged_in {
                 true => TIMEOUT_NS,
                 false => LOGIN_TIMEOUT_NS,
             };
-            if now_ns.saturating_sub(sent_ns) > patience_ns * all / SESSIONS_FEW {
+            if now_ns.saturating_sub(sent_ns) > timeout_ns * all / SESSIONS_FEW {
                 one.avoids_ns[one.at] = now_ns + AVOID_NS;
                 one.sent_ns = None;
                 one.due_ns = u64::MAX;

@@ -24,29 +24,29 @@ pub enum StandbyError {
     Timeout { what: &'static str },
 }
 
-pub fn operator(group: &Cluster, at: usize) -> Result<AdminClient, StandbyError> {
-    let socket = group.nodes[at].folder.admin_socket();
+pub fn operator(cluster: &Cluster, at: usize) -> Result<AdminClient, StandbyError> {
+    let socket = cluster.nodes[at].directory.admin_socket();
     Ok(AdminClient::connect(&socket)?)
 }
 
 /// Adds a new node to the cluster and waits until it has caught up. Returns its index in
 /// [`Cluster::nodes`].
 pub fn add(
-    group: &mut Cluster,
+    cluster: &mut Cluster,
     leader: usize,
     number: usize,
     standby: bool,
 ) -> Result<usize, StandbyError> {
-    step_until(group, leader, number, standby, ChangeState::AwaitingNode)?;
-    let at = group.create_additional(number)?;
-    group.start(at)?;
-    step_until(group, leader, number, standby, ChangeState::Done)?;
+    step_until(cluster, leader, number, standby, ChangeState::AwaitingNode)?;
+    let at = cluster.create_additional(number)?;
+    cluster.start(at)?;
+    step_until(cluster, leader, number, standby, ChangeState::Done)?;
     Ok(at)
 }
 
 /// Waits until clients can log in at a node.
-pub fn await_serving(group: &Cluster, at: usize) -> Result<(), StandbyError> {
-    let mut operator = operator(group, at)?;
+pub fn await_serving(cluster: &Cluster, at: usize) -> Result<(), StandbyError> {
+    let mut operator = operator(cluster, at)?;
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let view: ClusterView = operator.ask(Command::ShowCluster, None)?;
@@ -59,13 +59,13 @@ pub fn await_serving(group: &Cluster, at: usize) -> Result<(), StandbyError> {
 }
 
 fn step_until(
-    group: &Cluster,
+    cluster: &Cluster,
     leader: usize,
     number: usize,
     standby: bool,
     state: ChangeState,
 ) -> Result<(), StandbyError> {
-    let mut operator = operator(group, leader)?;
+    let mut operator = operator(cluster, leader)?;
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let node = Some(number as u64);
@@ -82,8 +82,8 @@ fn step_until(
 }
 
 /// Waits until node `other` has the leader's applied index. The clients must be idle.
-pub fn await_caught_up(group: &Cluster, leader: usize, other: usize) -> Result<(), StandbyError> {
-    let applied = |at: usize| group.nodes[at].counter(CounterId::AppliedIndex);
+pub fn await_caught_up(cluster: &Cluster, leader: usize, other: usize) -> Result<(), StandbyError> {
+    let applied = |at: usize| cluster.nodes[at].counter(CounterId::AppliedIndex);
     let until = Instant::now() + TIMEOUT;
     while applied(other) != applied(leader) {
         if Instant::now() >= until {

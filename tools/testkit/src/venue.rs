@@ -1,4 +1,4 @@
-//! Runs a venue as a child process, with its own folder, for the demo and for tests.
+//! Runs a venue as a child process, with its own directory, for the demo and for tests.
 //!
 //! Dropping the guard kills the child by its process id. No other process is ever signalled.
 
@@ -19,7 +19,7 @@ use thiserror::Error;
 
 /// A thread layout with all agents on one parked thread, for a venue that shares the host's cores with its clients.
 pub const ONE_THREAD: &str = "[[thread]]\nidle = \"park\"\n\
-    agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
+    agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
 
 /// Timeout for start-up, including recovery.
 pub const START_MAX: Duration = Duration::from_secs(60);
@@ -76,7 +76,7 @@ pub struct VenueOptions {
     pub segment_bytes: u64,
     pub log_buffer_bytes: u64,
     pub listen: String,
-    /// Path of the log buffer, instead of the file `log-buffer` in the folder.
+    /// Path of the log buffer, instead of the file `log-buffer` in the directory.
     pub log_buffer: Option<PathBuf>,
     /// Whether the node chooses the path of the log buffer.
     pub default_log_buffer: bool,
@@ -106,7 +106,7 @@ impl Default for VenueOptions {
     }
 }
 
-/// A folder with a configuration. Dropping this value does not remove the folder.
+/// A directory with a configuration. Dropping this value does not remove the directory.
 #[derive(Clone, Debug)]
 pub struct VenueDir {
     pub path: PathBuf,
@@ -116,24 +116,24 @@ pub struct VenueDir {
 }
 
 impl VenueDir {
-    /// Chooses a password and writes the configuration into the existing folder `path`.
+    /// Chooses a password and writes the configuration into the existing directory `path`.
     pub fn create(path: &Path, plan: VenueOptions) -> Result<Self, VenueError> {
         let password = random_password()?;
         let checked = Password::new(&password).map_err(|e| VenueError::Password(e.to_string()))?;
         let password_hash =
             hash_password(&checked, plan.hash_cost).map_err(VenueError::Password)?;
         let path = path.to_owned();
-        let folder = Self {
+        let directory = Self {
             path,
             password,
             password_hash,
             plan,
         };
-        folder.write_config()?;
-        Ok(folder)
+        directory.write_config()?;
+        Ok(directory)
     }
 
-    /// Returns the configuration of this venue for another existing folder.
+    /// Returns the configuration of this venue for another existing directory.
     pub fn at(&self, path: PathBuf) -> Self {
         Self {
             path,
@@ -332,30 +332,34 @@ impl Drop for VenueProcess {
 
 impl VenueProcess {
     /// Runs `binary serve` and waits until it listens.
-    pub fn start(binary: &Path, folder: &VenueDir) -> Result<Self, VenueError> {
-        let mut process = Self::spawn(binary, folder, &[])?;
+    pub fn start(binary: &Path, directory: &VenueDir) -> Result<Self, VenueError> {
+        let mut process = Self::spawn(binary, directory, &[])?;
         process.wait_listening()?;
         Ok(process)
     }
 
     /// Runs `binary serve` without waiting.
-    pub fn spawn(binary: &Path, folder: &VenueDir, arguments: &[&str]) -> Result<Self, VenueError> {
-        Self::spawn_command(Command::new(binary), folder, arguments)
+    pub fn spawn(
+        binary: &Path,
+        directory: &VenueDir,
+        arguments: &[&str],
+    ) -> Result<Self, VenueError> {
+        Self::spawn_command(Command::new(binary), directory, arguments)
     }
 
     /// As [`Self::spawn`]. `command` is the binary, or a wrapper that executes it, such as `setpriv … lockstep`.
     pub fn spawn_command(
         mut command: Command,
-        folder: &VenueDir,
+        directory: &VenueDir,
         arguments: &[&str],
     ) -> Result<Self, VenueError> {
-        let log = folder.log();
+        let log = directory.log();
         let file = OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(file_error(&log, "open"))?;
         let log_from = file.metadata().map_err(file_error(&log, "stat"))?.len();
         let mut child = command
             .args(["serve", "--end-with-parent", "--config"])
-            .arg(folder.config())
+            .arg(directory.config())
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -498,10 +502,10 @@ pub fn listening(line: &str) -> Option<(SocketAddr, String)> {
 }
 
 /// Runs `binary format` to create the venue's journal.
-pub fn format(binary: &Path, folder: &VenueDir) -> Result<(), VenueError> {
+pub fn format(binary: &Path, directory: &VenueDir) -> Result<(), VenueError> {
     let output = Command::new(binary)
         .args(["format", "--config"])
-        .arg(folder.config())
+        .arg(directory.config())
         .output_in_time()?;
     if output.status.success() {
         return Ok(());

@@ -50,8 +50,8 @@ const CRATES: &[Crate] = &[
     ("engine/core/future", "lockstep-core-future", "prefetch random record core"),
 ];
 
-fn manifest(folder: &str) -> toml::Table {
-    let path = root().join(folder).join("Cargo.toml");
+fn manifest(directory: &str) -> toml::Table {
+    let path = root().join(directory).join("Cargo.toml");
     let text = std::fs::read_to_string(&path).unwrap();
     text.parse()
         .unwrap_or_else(|e| panic!("{}: {e}", path.display()))
@@ -79,12 +79,12 @@ fn dependencies(manifest: &toml::Table, kind: &str) -> Vec<String> {
 fn crate_dependencies_follow_the_architecture() {
     let row = |name: &str| CRATES.iter().position(|row| row.1 == name);
     let mut arrows = 0;
-    for (folder, name, allowed) in members() {
-        let manifest = manifest(folder);
+    for (directory, name, allowed) in members() {
+        let manifest = manifest(directory);
         assert_eq!(
             manifest["package"]["name"].as_str(),
             Some(*name),
-            "{folder}"
+            "{directory}"
         );
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
@@ -174,14 +174,14 @@ fn module_of(source: &str, path: &Path) -> imports::ModulePath {
 #[test]
 fn every_dependency_has_its_reason() {
     let reasons = std::fs::read_to_string(root().join("docs/dependencies.md")).unwrap();
-    for (folder, ..) in members() {
-        let manifest = manifest(folder);
+    for (directory, ..) in members() {
+        let manifest = manifest(directory);
         for kind in ["dependencies", "dev-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
                 let ours = CRATES.iter().any(|(_, n, _)| *n == dependency);
                 assert!(
                     ours || reasons.contains(&format!("| `{dependency}` |")),
-                    "{folder}: {dependency} has no line in docs/dependencies.md"
+                    "{directory}: {dependency} has no line in docs/dependencies.md"
                 );
             }
         }
@@ -193,20 +193,20 @@ fn every_dependency_has_its_reason() {
 #[test]
 fn every_test_file_belongs_to_a_test_binary() {
     let mut files = 0;
-    for (folder, ..) in members() {
-        let manifest = manifest(folder);
+    for (directory, ..) in members() {
+        let manifest = manifest(directory);
         let autotests = manifest["package"].get("autotests");
         if autotests.and_then(|autotests| autotests.as_bool()) != Some(false) {
             continue;
         }
-        let tests = root().join(folder).join("tests");
+        let tests = root().join(directory).join("tests");
         let binaries = manifest["test"].as_array().unwrap().iter();
         let binaries: Vec<_> = binaries
             .map(|binary| binary["path"].as_str().unwrap())
             .collect();
         let texts = binaries
             .iter()
-            .map(|path| std::fs::read_to_string(root().join(folder).join(path)));
+            .map(|path| std::fs::read_to_string(root().join(directory).join(path)));
         let texts: String = texts.map(|text| text.unwrap()).collect();
         for entry in std::fs::read_dir(&tests).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
@@ -216,7 +216,7 @@ fn every_test_file_belongs_to_a_test_binary() {
             let is_binary = binaries.contains(&format!("tests/{name}").as_str());
             assert!(
                 is_binary || texts.contains(&format!("mod {module};")),
-                "{folder}/tests/{name} is in no test binary: add it to tests/main.rs"
+                "{directory}/tests/{name} is in no test binary: add it to tests/main.rs"
             );
             files += 1;
         }
@@ -240,11 +240,11 @@ fn the_top_level_directories_are_fixed() {
     );
 }
 
-/// Returns the Rust files below `folder`. Their paths are relative to the repository, so that no check depends on
+/// Returns the Rust files below `directory`. Their paths are relative to the repository, so that no check depends on
 /// where it was cloned.
-fn sources(folder: &str) -> BTreeMap<PathBuf, String> {
+fn sources(directory: &str) -> BTreeMap<PathBuf, String> {
     let mut found = BTreeMap::new();
-    let mut todo = vec![root().join(folder)];
+    let mut todo = vec![root().join(directory)];
     while let Some(dir) = todo.pop() {
         for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
@@ -256,7 +256,7 @@ fn sources(folder: &str) -> BTreeMap<PathBuf, String> {
             }
         }
     }
-    assert!(!found.is_empty(), "{folder} has no sources");
+    assert!(!found.is_empty(), "{directory} has no sources");
     found
 }
 
@@ -301,23 +301,23 @@ fn code_after_a_test_module_is_checked() {
 #[test]
 fn the_core_is_pure() {
     const REVIEWED: &[&str] = &["rkyv", "sha2", "thiserror"];
-    for folder in ["engine/core", "journal/record"] {
-        let files = sources(&format!("{folder}/src"));
-        let root_file = &files[&Path::new(folder).join("src/lib.rs")];
+    for directory in ["engine/core", "journal/record"] {
+        let files = sources(&format!("{directory}/src"));
+        let root_file = &files[&Path::new(directory).join("src/lib.rs")];
         for attribute in ["#![no_std]", "#![forbid(unsafe_code)]"] {
             let is_set = root_file.lines().any(|line| line == attribute);
-            assert!(is_set, "{folder} does not set {attribute}");
+            assert!(is_set, "{directory} does not set {attribute}");
         }
         for (path, text) in &files {
             let links_std = text.contains("extern crate std");
             assert!(!links_std, "{} links std", path.display());
         }
-        let bans = root().join(folder).join("clippy.toml");
+        let bans = root().join(directory).join("clippy.toml");
         assert!(bans.is_file(), "{} is missing", bans.display());
-        for dependency in dependencies(&manifest(folder), "dependencies") {
+        for dependency in dependencies(&manifest(directory), "dependencies") {
             assert!(
                 dependency.starts_with("lockstep-") || REVIEWED.contains(&dependency.as_str()),
-                "{folder}: check that {dependency} is deterministic, then add it to this test"
+                "{directory}: check that {dependency} is deterministic, then add it to this test"
             );
         }
     }
@@ -330,18 +330,18 @@ fn the_core_is_pure() {
 #[test]
 fn no_crate_is_built_differently_for_the_simulator() {
     let mut read = 0;
-    for (folder, ..) in members() {
-        if *folder == "engine/core/future" {
+    for (directory, ..) in members() {
+        if *directory == "engine/core/future" {
             continue;
         }
-        let manifest = manifest(folder);
+        let manifest = manifest(directory);
         assert!(
             !manifest.contains_key("features"),
-            "{folder} has features: the simulator could switch one on"
+            "{directory} has features: the simulator could switch one on"
         );
-        for (path, text) in sources(&format!("{folder}/src")) {
+        for (path, text) in sources(&format!("{directory}/src")) {
             let mut code = text;
-            if *folder == "engine/core" {
+            if *directory == "engine/core" {
                 code = code.replace(r#"(feature = "future")"#, "");
             }
             for word in ["(feature = \"", ", feature = \"", "cfg(sim", "cfg!(sim"] {
@@ -392,14 +392,14 @@ fn unsafe_code_is_only_in_named_leaf_modules() {
     // Assembled at run time, so that this file does not match.
     let forms = ["{", "impl", "fn", "extern", "trait"].map(|form| format!("unsafe {form}"));
     let mut modules = std::collections::BTreeSet::new();
-    for (folder, ..) in members() {
-        let manifest = manifest(folder);
+    for (directory, ..) in members() {
+        let manifest = manifest(directory);
         let inherits = manifest.get("lints").and_then(|it| it.get("workspace"));
         assert!(
             inherits.is_some(),
-            "{folder} does not inherit the workspace's lints"
+            "{directory} does not inherit the workspace's lints"
         );
-        for (path, text) in sources(folder) {
+        for (path, text) in sources(directory) {
             let mut code = text.lines().filter(|l| !l.trim_start().starts_with("//"));
             if !code.any(|line| forms.iter().any(|form| line.contains(form))) {
                 continue;

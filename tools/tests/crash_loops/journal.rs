@@ -16,8 +16,8 @@ pub struct JournalReport {
     pub next_numbers: Vec<(u32, u64)>,
 }
 
-fn tool(folder: &VenueDir, command: &str, more: &[&str]) -> Result<Value, String> {
-    let (data, log_buffer) = (folder.data(), folder.log_buffer());
+fn tool(directory: &VenueDir, command: &str, more: &[&str]) -> Result<Value, String> {
+    let (data, log_buffer) = (directory.data(), directory.log_buffer());
     let mut arguments = vec!["journal", command, data.to_str().expect("UTF-8"), "--json"];
     // A clean stop removes the log buffer.
     if log_buffer.exists() {
@@ -37,9 +37,9 @@ fn tool(folder: &VenueDir, command: &str, more: &[&str]) -> Result<Value, String
 }
 
 /// Verifies the journal (all checksums and the hash chain) and replays it (all state digests).
-pub fn check_journal(folder: &VenueDir) -> Result<JournalReport, String> {
-    let verified = tool(folder, "verify", &[])?;
-    let replayed = tool(folder, "replay", &["--show=sessions"])?;
+pub fn check_journal(directory: &VenueDir) -> Result<JournalReport, String> {
+    let verified = tool(directory, "verify", &[])?;
+    let replayed = tool(directory, "replay", &["--show=sessions"])?;
     if verified["damage"] != 0 || verified["last_sequence"] != replayed["sequence"] {
         return Err(format!("verify and replay disagree: {verified} {replayed}"));
     }
@@ -79,11 +79,11 @@ pub fn missing(flow: &Flow, report: &JournalReport) -> Option<String> {
 
 /// Truncates the last third of the log. This simulates a venue that acknowledges a request before
 /// it writes it.
-pub fn truncate_last_third(folder: &VenueDir, last_sequence: u64) {
+pub fn truncate_last_third(directory: &VenueDir, last_sequence: u64) {
     let listing = |sequence: u64| -> u64 {
         // Cuts at the start of the batch that contains this sequence.
         let refused = tool(
-            folder,
+            directory,
             "repair",
             &["--dry-run", "--cut-at", &sequence.to_string()],
         );
@@ -99,5 +99,5 @@ pub fn truncate_last_third(folder: &VenueDir, last_sequence: u64) {
         }
     };
     let at = listing(last_sequence * 2 / 3);
-    tool(folder, "repair", &["--cut-at", &at.to_string()]).expect("a cut");
+    tool(directory, "repair", &["--cut-at", &at.to_string()]).expect("a cut");
 }

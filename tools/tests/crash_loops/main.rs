@@ -14,7 +14,7 @@ mod common;
 mod journal;
 
 use audit::{compare_hashes, compare_sessions, replay};
-use common::{Fixture, PATIENCE, TWO_THREADS, binary, from_environment, plan, stop_cleanly};
+use common::{Fixture, TIMEOUT, TWO_THREADS, binary, from_environment, plan, stop_cleanly};
 use flow::{Flow, FlowError};
 use journal::{JournalReport, check_journal, missing};
 use lockstep_runtime::counters::CounterId;
@@ -71,7 +71,7 @@ struct Loop {
 impl Loop {
     fn new(plan: VenueOptions, seed: u64) -> Self {
         let fixture = Fixture::formatted(plan);
-        let flow = Flow::new(&fixture.folder, seed).expect("clients");
+        let flow = Flow::new(&fixture.directory, seed).expect("clients");
         Self {
             fixture,
             flow,
@@ -95,7 +95,7 @@ impl Loop {
             Termination::CleanStop => Some(self.clean_stop()),
         };
         self.in_doubt += self.flow.totals().unanswered;
-        let report = check_journal(&self.fixture.folder).expect("an intact journal");
+        let report = check_journal(&self.fixture.directory).expect("an intact journal");
         assert!(
             report.sequence >= self.last.sequence,
             "the log went back: {report:?} after {:?}",
@@ -116,8 +116,8 @@ impl Loop {
 
     /// Kills the venue during start-up, before it listens. No client connects in this run.
     fn killed_in_start(&mut self) -> Option<(String, u64)> {
-        let folder = &self.fixture.folder;
-        let venue = VenueProcess::spawn(binary(), folder, &[]).expect("a process");
+        let directory = &self.fixture.directory;
+        let venue = VenueProcess::spawn(binary(), directory, &[]).expect("a process");
         std::thread::sleep(self.draw_ms(80));
         venue.kill().expect("an exit");
         None
@@ -126,8 +126,8 @@ impl Loop {
     fn killed_in_login(&mut self) -> Option<(String, u64)> {
         let venue = self.fixture.start();
         // In this time a client may receive none, some or all of the messages it missed.
-        let patience = self.draw_ms(40);
-        match self.flow.connect(venue.address, patience) {
+        let timeout = self.draw_ms(40);
+        match self.flow.connect(venue.address, timeout) {
             Ok(()) | Err(FlowError::Timeout { .. }) => {}
             Err(error) => panic!("{error}"),
         }
@@ -158,8 +158,8 @@ impl Loop {
     fn clean_stop(&mut self) -> (String, u64) {
         let venue = self.trading();
         let fixture = &self.fixture;
-        if fixture.folder.plan.more.contains("snapshot") {
-            let traded = self.flow.trade(PATIENCE, RATE_PER_S, &mut |_| {
+        if fixture.directory.plan.more.contains("snapshot") {
+            let traded = self.flow.trade(TIMEOUT, RATE_PER_S, &mut |_| {
                 fixture.counter(CounterId::SnapshotIndex) == 0
             });
             traded.expect("consistent responses");
@@ -172,12 +172,12 @@ impl Loop {
     /// Starts a venue and lets the clients trade on it.
     fn trading(&mut self) -> VenueProcess {
         let venue = self.fixture.start();
-        let connected = self.flow.connect(venue.address, PATIENCE);
+        let connected = self.flow.connect(venue.address, TIMEOUT);
         connected.expect("sessions survive: nothing missing, nothing twice");
         let at_most = self.draw_ms(400) + Duration::from_millis(20);
         let (begun, before) = (Instant::now(), self.flow.totals().acknowledgements);
         self.flow
-            .trade(PATIENCE, RATE_PER_S, &mut |sums| {
+            .trade(TIMEOUT, RATE_PER_S, &mut |sums| {
                 begun.elapsed() < at_most || sums.acknowledgements == before
             })
             .expect("consistent responses");
@@ -186,7 +186,7 @@ impl Loop {
 
     fn wait_down(&mut self) {
         self.flow
-            .wait_down(PATIENCE)
+            .wait_down(TIMEOUT)
             .expect("connections end with the process");
     }
 
@@ -195,16 +195,16 @@ impl Loop {
     fn audit(mut self) {
         let venue = self.fixture.start();
         let flow = &mut self.flow;
-        flow.connect(venue.address, PATIENCE).expect("sessions");
-        flow.settle(PATIENCE).expect("responses");
+        flow.connect(venue.address, TIMEOUT).expect("sessions");
+        flow.settle(TIMEOUT).expect("responses");
         let recorded = flow.totals().acknowledgements;
-        let same = flow.reread_streams(venue.address, PATIENCE);
+        let same = flow.reread_streams(venue.address, TIMEOUT);
         let same = same.expect("identical streams");
         assert!(same >= recorded, "{same} of {recorded} were retransmitted");
         let trades = flow.check_trades().expect("consistent trades");
-        flow.log_out(PATIENCE).expect("logout");
+        flow.log_out(TIMEOUT).expect("logout");
         let ended = stop_cleanly(venue);
-        let replayed = replay(&self.fixture.folder.journal()).expect("an intact journal");
+        let replayed = replay(&self.fixture.directory.journal()).expect("an intact journal");
         compare_hashes(ended.state(), &replayed).expect("equal states");
         let compared = compare_sessions(&self.flow, &replayed.machine);
         let compared = compared.expect("matching client records");
@@ -269,10 +269,10 @@ fn crash_loop_with_local_policy() {
 fn truncated_journal_is_detected() {
     let mut crash_loop = Loop::new(plan(), 5);
     crash_loop.run_once(Termination::Load);
-    let (report, folder) = (crash_loop.last.clone(), &crash_loop.fixture.folder);
+    let (report, directory) = (crash_loop.last.clone(), &crash_loop.fixture.directory);
     assert_eq!(missing(&crash_loop.flow, &report), None);
-    journal::truncate_last_third(folder, report.sequence);
-    let shorter = check_journal(folder).expect("a valid shorter journal");
+    journal::truncate_last_third(directory, report.sequence);
+    let shorter = check_journal(directory).expect("a valid shorter journal");
     assert!(shorter.sequence < report.sequence);
     assert!(missing(&crash_loop.flow, &shorter).is_some());
     let venue = crash_loop.fixture.start();

@@ -5,7 +5,7 @@ use crate::common::{
 };
 use crate::export::csv;
 use crate::feed_book::put;
-use crate::fixture::{ClosedJournal, memory_folder};
+use crate::fixture::{ClosedJournal, memory_directory};
 use crate::itch_reader::{Reader, messages};
 use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder, Records};
 use lockstep_record::PartTag;
@@ -17,10 +17,10 @@ use std::path::Path;
 use tempfile::TempDir;
 
 fn journal(batches: &[Vec<Command>]) -> ClosedJournal {
-    let directory = memory_folder();
+    let memory = memory_directory();
     let options = BuildOptions {
-        folder: directory.path().join("journal"),
-        log_buffer: directory.path().join("log-buffer"),
+        directory: memory.path().join("journal"),
+        log_buffer: memory.path().join("log-buffer"),
         segment_data_length: 64 << 10,
         ring_length: 1 << 20,
     };
@@ -35,7 +35,10 @@ fn journal(batches: &[Vec<Command>]) -> ClosedJournal {
         builder.append(kind, &records, &mut NullSink).unwrap();
     }
     let machine = builder.stop().unwrap();
-    ClosedJournal { directory, machine }
+    ClosedJournal {
+        directory: memory,
+        machine,
+    }
 }
 
 fn break_trade(match_number: u64) -> Command {
@@ -51,13 +54,13 @@ fn break_trade(match_number: u64) -> Command {
 }
 
 /// Returns the rows of a table, each as a map from column name to value.
-fn rows(folder: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
-    let lines = csv(&folder.join(format!("{table}.csv")));
+fn rows(directory: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
+    let lines = csv(&directory.join(format!("{table}.csv")));
     let row = |line: &Vec<String>| lines[0].iter().cloned().zip(line.iter().cloned()).collect();
     lines[1..].iter().map(row).collect()
 }
 
-/// Story: an auditor asked which firms made the trades of a day, which trades were still valid, who
+/// Regression: an auditor asked which firms made the trades of a day, which trades were still valid, who
 /// had broken the rest, and which requests were rejected. The exported tables had only session
 /// numbers and order references, and broken trades were not marked.
 #[test]
@@ -81,11 +84,11 @@ fn tables_identify_firms_operators_and_broken_trades() {
         vec![command(3, 1, enter(1, b'B', 10, 7)), login(3, b"EVE   ", 1)],
         vec![open_day(20_250_102)],
     ]);
-    let folder = TempDir::new().unwrap();
-    let out = folder.path().to_str().unwrap();
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().to_str().unwrap();
     let output = fixture.run(&["export", "{dir}", "--format", "csv", "--out", out]);
     assert_eq!(output.code, 0, "{}", output.err);
-    let rows = |table| rows(folder.path(), table);
+    let rows = |table| rows(directory.path(), table);
 
     let trades = rows("trades");
     assert_eq!(trades.len(), 2);
@@ -154,7 +157,7 @@ fn tables_identify_firms_operators_and_broken_trades() {
         "export", "{dir}", "--format", "itch", "--day", "20250101", "--out", out,
     ]);
     assert_eq!(output.code, 0, "{}", output.err);
-    let reader = Reader::read(&messages(&folder.path().join("20250101.itch")).0);
+    let reader = Reader::read(&messages(&directory.path().join("20250101.itch")).0);
     assert_eq!(reader.broken, [1]);
     assert!(reader.matches.contains(&1));
 }

@@ -104,7 +104,7 @@ fn torn_tail_is_not_damage() {
     let replay = fixture.run(&["replay", "{dir}"]);
     assert_eq!(replay.code, 0, "{}", replay.err);
     assert!(replay.out.contains("torn tail"));
-    // Story: a feature change was in the torn batch. These commands omitted it without a warning.
+    // Regression: a feature change was in the torn batch. These commands omitted it without a warning.
     let dir = fixture.directory.path();
     for arguments in [
         &["feature", "--dir", "{dir}", "list"][..],

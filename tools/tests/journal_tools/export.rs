@@ -14,13 +14,13 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-fn export(fixture: &ClosedJournal, folder: &Path, more: &[&str]) -> Value {
+fn export(fixture: &ClosedJournal, directory: &Path, more: &[&str]) -> Value {
     let mut arguments = vec![
         "export",
         "{dir}",
         "--json",
         "--out",
-        folder.to_str().unwrap(),
+        directory.to_str().unwrap(),
     ];
     arguments.extend(more);
     let (code, report) = fixture.json(&arguments);
@@ -52,11 +52,11 @@ fn itch_book_matches_venue_book() {
     let mut levels = 0;
     let mut kinds: BTreeMap<char, u64> = BTreeMap::new();
     for until in (60..=last).step_by((last / 24) as usize).chain([last]) {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let text = until.to_string();
         let report = export(
             &fixture,
-            folder.path(),
+            directory.path(),
             &["--format", "itch", "--until", &text],
         );
         let path = PathBuf::from(report["files"][0]["path"].as_str().unwrap());
@@ -103,28 +103,28 @@ fn itch_book_matches_venue_book() {
 #[test]
 fn day_is_selectable_and_complete_day_has_end_marker() {
     let fixture = two_days(8, &mut NullSink).stop();
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let day = FIRST_DAY.to_string();
     let report = export(
         &fixture,
-        folder.path(),
+        directory.path(),
         &["--format", "itch", "--day", &day],
     );
     assert_eq!(
         (&report["day"], &report["complete"]),
         (&FIRST_DAY.into(), &true.into())
     );
-    let (messages, ended) = messages(&folder.path().join("20260102.itch"));
+    let (messages, ended) = messages(&directory.path().join("20260102.itch"));
     let reader = Reader::read(&messages);
     assert!(ended);
     assert_eq!(reader.events, b"OSQMEC");
     // Orders that stay in the book after the day are not in the feed of that day, either.
-    let report = export(&fixture, folder.path(), &["--format", "itch"]);
+    let report = export(&fixture, directory.path(), &["--format", "itch"]);
     assert_eq!(
         (&report["day"], &report["complete"]),
         (&SECOND_DAY.into(), &false.into())
     );
-    let (second, ended) = crate::itch_reader::messages(&folder.path().join("20260103.itch"));
+    let (second, ended) = crate::itch_reader::messages(&directory.path().join("20260103.itch"));
     assert!(!ended && second.len() > 100);
     let absent = TempDir::new().unwrap();
     let out = absent.path().to_str().unwrap();
@@ -135,7 +135,7 @@ fn day_is_selectable_and_complete_day_has_end_marker() {
     assert_eq!(fs::read_dir(absent.path()).unwrap().count(), 0);
 }
 
-/// Story: a day was closed by mistake and reopened. Its export contained only the second session,
+/// Regression: a day was closed by mistake and reopened. Its export contained only the second session,
 /// without a warning.
 #[test]
 fn reopened_day_is_exported_completely() {
@@ -147,19 +147,19 @@ fn reopened_day_is_exported_completely() {
     busy.batches(&mut open_journal, 20, &mut NullSink);
     let fixture = open_journal.stop();
     let names = |more: &[&str]| {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         export(
             &fixture,
-            folder.path(),
+            directory.path(),
             &[&["--format", "itch"], more].concat(),
         );
-        let entries = fs::read_dir(folder.path()).unwrap();
+        let entries = fs::read_dir(directory.path()).unwrap();
         let mut names: Vec<_> = entries
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .collect();
         names.sort();
         let traded = names.iter().all(|name| {
-            let (messages, _) = messages(&folder.path().join(name));
+            let (messages, _) = messages(&directory.path().join(name));
             messages.iter().any(|message| message.kind() == b'E')
         });
         assert!(traded || more == ["--day", "20260102"], "{names:?}");
@@ -172,7 +172,7 @@ fn reopened_day_is_exported_completely() {
     assert_eq!(names(&["--day", "20260102"]), ["20260102.itch"]);
 }
 
-/// Story: the file of the session after a recovery added the live orders by client session, so they were not in priority order.
+/// Regression: the file of the session after a recovery added the live orders by client session, so they were not in priority order.
 #[test]
 fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
     let mut open_journal = begin(&mut NullSink);
@@ -185,15 +185,19 @@ fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
     let fixture = open_journal.stop();
     let name = String::from_utf8(fixture.machine.day().session_name.to_vec()).unwrap();
     for (day, has_old) in [("20260103", true), (&name[..], false)] {
-        let folder = TempDir::new().unwrap();
-        export(&fixture, folder.path(), &["--format", "itch", "--day", day]);
-        let old = folder.path().join("20260103.itch");
+        let directory = TempDir::new().unwrap();
+        export(
+            &fixture,
+            directory.path(),
+            &["--format", "itch", "--day", day],
+        );
+        let old = directory.path().join("20260103.itch");
         assert_eq!(old.exists(), has_old);
         if has_old {
             let (old, is_complete) = messages(&old);
             assert!(is_complete && Reader::read(&old).book() == at_fork);
         }
-        let (new, _) = messages(&folder.path().join(format!("20260103-{name}.itch")));
+        let (new, _) = messages(&directory.path().join(format!("20260103-{name}.itch")));
         let forked_ns = new[0].number(5, 6);
         let opening = &new[..new.partition_point(|m| m.number(5, 6) == forked_ns)];
         assert_eq!(Reader::read(opening).book(), at_fork);
@@ -272,11 +276,11 @@ fn printed(field: &Field) -> String {
 fn tables_contain_the_messages_to_clients() {
     let mut delivered = Delivered::default();
     let fixture = two_days(9, &mut delivered).stop();
-    let folder = TempDir::new().unwrap();
-    let report = export(&fixture, folder.path(), &["--format", "csv"]);
-    export(&fixture, folder.path(), &["--format", "parquet"]);
+    let directory = TempDir::new().unwrap();
+    let report = export(&fixture, directory.path(), &["--format", "csv"]);
+    export(&fixture, directory.path(), &["--format", "parquet"]);
     assert_eq!(report["matches_with_one_side"], 0);
-    let count = |name: &str| csv(&folder.path().join(format!("{name}.csv"))).len() as u64 - 1;
+    let count = |name: &str| csv(&directory.path().join(format!("{name}.csv"))).len() as u64 - 1;
     assert!(
         delivered.executions > 200,
         "a flow without trades proves little"
@@ -284,7 +288,7 @@ fn tables_contain_the_messages_to_clients() {
     assert_eq!(count("executions"), delivered.executions);
     assert_eq!(count("trades"), delivered.matches.len() as u64);
     assert_eq!(count("orders"), delivered.orders);
-    let trades = csv(&folder.path().join("trades.csv"));
+    let trades = csv(&directory.path().join("trades.csv"));
     let column = |name: &str| trades[0].iter().position(|n| n == name).unwrap();
     let batches = fixture.batches();
     for trade in &trades[1..] {
@@ -310,7 +314,7 @@ fn tables_contain_the_messages_to_clients() {
         "instruments",
         "operator",
     ] {
-        compare(&folder.path().join(name));
+        compare(&directory.path().join(name));
     }
 }
 
@@ -346,13 +350,13 @@ fn compare(path: &Path) {
 #[test]
 fn writes_only_requested_tables_and_never_overwrites() {
     let fixture = stopped();
-    let folder = TempDir::new().unwrap();
-    let out = folder.path().to_str().unwrap();
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().to_str().unwrap();
     let arguments = [
         "export", "{dir}", "--format", "csv", "--table", "trades", "--out", out,
     ];
     assert_eq!(fixture.run(&arguments).code, 0);
-    let names: Vec<_> = fs::read_dir(folder.path()).unwrap().collect();
+    let names: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
     assert_eq!(names.len(), 1);
     let again = fixture.run(&arguments);
     assert_eq!(again.code, 2);

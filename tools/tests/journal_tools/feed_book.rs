@@ -1,6 +1,6 @@
 //! A reader of a day's ITCH file has the same order book as the venue displayed, at the end of every batch.
 //!
-//! Story: an iceberg order in an auction executed a quantity of 40, but the file had shown only 10.
+//! Regression: an iceberg order in an auction executed a quantity of 40, but the file had shown only 10.
 //! An order for the closing auction crossed the file's book all day. A day with a very large market
 //! order got no file at all. The only test that compared order books had neither auctions nor such
 //! orders. This test uses the random flow of the differential tests, which has every type of order,
@@ -10,7 +10,7 @@ use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::Oracle;
 use crate::common::oracle::fault::Fault;
 use crate::common::{Command, Request, small_venue};
-use crate::fixture::{ClosedJournal, memory_folder};
+use crate::fixture::{ClosedJournal, memory_directory};
 use crate::itch_reader::{Message, Reader, messages};
 use lockstep_bench::replay::builder::{BEGIN_NS, BuildOptions, JournalBuilder, Records};
 use lockstep_core::StateMachine;
@@ -106,10 +106,10 @@ pub fn put(command: &Command, records: &mut Records) {
 
 /// Writes the flow to a journal, and returns it with the displayed order book after each batch.
 fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment>, Volumes) {
-    let directory = memory_folder();
+    let memory = memory_directory();
     let options = BuildOptions {
-        folder: directory.path().join("journal"),
-        log_buffer: directory.path().join("log-buffer"),
+        directory: memory.path().join("journal"),
+        log_buffer: memory.path().join("log-buffer"),
         segment_data_length: 256 << 10,
         ring_length: 1 << 20,
     };
@@ -156,7 +156,14 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment
         });
     }
     let machine = builder.stop().unwrap();
-    (ClosedJournal { directory, machine }, moments, volumes)
+    (
+        ClosedJournal {
+            directory: memory,
+            machine,
+        },
+        moments,
+        volumes,
+    )
 }
 
 /// Reads a day's file message by message and compares at the end of each batch. Returns the levels compared.
@@ -204,13 +211,13 @@ fn check(mix: Mix, seed: &[u8; 32]) {
         let (fixture, moments, volumes) = play(&steps, &sizes, mix);
         let dates: std::collections::BTreeSet<u32> = moments.iter().map(|m| m.date).collect();
         for date in dates {
-            let (folder, day) = (TempDir::new().unwrap(), date.to_string());
-            let out = folder.path().to_str().unwrap();
+            let (directory, day) = (TempDir::new().unwrap(), date.to_string());
+            let out = directory.path().to_str().unwrap();
             let output = fixture.run(&[
                 "export", "{dir}", "--format", "itch", "--day", &day, "--out", out,
             ]);
             assert_eq!(output.code, 0, "{}", output.err);
-            let (messages, _) = messages(&folder.path().join(format!("{day}.itch")));
+            let (messages, _) = messages(&directory.path().join(format!("{day}.itch")));
             let of_day: Vec<&Moment> = moments.iter().filter(|m| m.date == date).collect();
             let mut reader = Reader::default();
             levels += compare(&messages, &of_day, &mut reader);

@@ -3,7 +3,7 @@
 use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder};
 use lockstep_bench::replay::flow::{Flow, FlowOptions};
 use lockstep_core::StateMachine;
-use lockstep_journal::folder::{JournalMeta, read_meta};
+use lockstep_journal::directory::{JournalMeta, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, Checksum};
@@ -32,8 +32,8 @@ pub struct ClosedJournal {
     pub machine: StateMachine,
 }
 
-/// Returns a folder in memory for log buffers, so that tests do not wait for a disk.
-pub fn memory_folder() -> TempDir {
+/// Returns a directory in memory for log buffers, so that tests do not wait for a disk.
+pub fn memory_directory() -> TempDir {
     tempfile::tempdir_in("/dev/shm").unwrap_or_else(|_| tempfile::tempdir().unwrap())
 }
 
@@ -42,10 +42,10 @@ pub fn begin(sink: &mut dyn EventSink) -> OpenJournal {
 }
 
 pub fn begin_with(segment_data_length: u64, sink: &mut dyn EventSink) -> OpenJournal {
-    let directory = memory_folder();
+    let memory = memory_directory();
     let options = BuildOptions {
-        folder: directory.path().join("journal"),
-        log_buffer: directory.path().join("log-buffer"),
+        directory: memory.path().join("journal"),
+        log_buffer: memory.path().join("log-buffer"),
         segment_data_length,
         ring_length: 1 << 20,
     };
@@ -59,7 +59,7 @@ pub fn begin_with(segment_data_length: u64, sink: &mut dyn EventSink) -> OpenJou
     });
     flow.open(&mut builder, sink).unwrap();
     OpenJournal {
-        directory,
+        directory: memory,
         builder,
         flow,
     }
@@ -100,7 +100,7 @@ pub fn killed() -> ClosedJournal {
 
 /// Copies the journal, without its log buffer.
 pub fn copy(fixture: &ClosedJournal) -> ClosedJournal {
-    let directory = memory_folder();
+    let directory = memory_directory();
     let journal = directory.path().join("journal");
     fs::create_dir(&journal).unwrap();
     for entry in fs::read_dir(fixture.journal()).unwrap() {
@@ -246,8 +246,8 @@ pub fn run_tool(directory: &Path, arguments: &[&str]) -> ToolOutput {
 }
 
 /// Returns the name, content and modification time of every file, to check that a command changed nothing.
-pub fn fingerprint(folder: &Path) -> Vec<(String, Vec<u8>, std::time::SystemTime)> {
-    let mut files: Vec<_> = fs::read_dir(folder)
+pub fn fingerprint(directory: &Path) -> Vec<(String, Vec<u8>, std::time::SystemTime)> {
+    let mut files: Vec<_> = fs::read_dir(directory)
         .unwrap()
         .map(|entry| {
             let entry = entry.unwrap();

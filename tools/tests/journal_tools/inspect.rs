@@ -43,7 +43,7 @@ fn a_stopped_journal_is_described_and_not_touched() {
     let of_kinds = report["kinds"].as_object().unwrap().values();
     let total: u64 = of_kinds.map(|count| count.as_u64().unwrap()).sum();
     assert_eq!(report["records"], total);
-    // The journal folder itself is accepted, too, and the text output has the same facts.
+    // The journal directory itself is accepted, too, and the text output has the same facts.
     let nested = fixture.journal();
     let text = run_on(
         fixture.directory.path(),
@@ -159,7 +159,7 @@ fn live_journal_is_read_up_to_published_index() {
     open_journal.builder.drain().unwrap();
     open_journal.batches(5, &mut NullSink);
     let machine = &open_journal.builder.machine;
-    let before = fingerprint(open_journal.builder.folder());
+    let before = fingerprint(open_journal.builder.directory());
     let directory = open_journal.directory.path();
     let output = run_on(
         directory,
@@ -177,7 +177,7 @@ fn live_journal_is_read_up_to_published_index() {
     );
     assert_eq!(report["log_buffer"]["process"], std::process::id());
     assert_eq!(report["records"], machine.last_sequence().0);
-    assert_eq!(fingerprint(open_journal.builder.folder()), before);
+    assert_eq!(fingerprint(open_journal.builder.directory()), before);
     // The node can continue to write afterwards.
     open_journal.batches(5, &mut NullSink);
     open_journal.builder.drain().unwrap();

@@ -1,6 +1,6 @@
 //! Commands whose reader closes the pipe early, and commands whose output device is full.
 //!
-//! Story: `lockstep doctor | head -3` ended with a panic and a backtrace. And output written to a
+//! Regression: `lockstep doctor | head -3` ended with a panic and a backtrace. And output written to a
 //! full disk was lost, with exit code 0.
 
 use crate::fixture::stopped;
@@ -74,25 +74,25 @@ fn unwritable_output_is_an_error() {
     }
 }
 
-/// Story: the disk filled up during an export. The incomplete file had its final name and was
+/// Regression: the disk filled up during an export. The incomplete file had its final name and was
 /// mistaken for a complete one. Now no file is left, and the error names the file. A file size
 /// limit stands in for the full disk.
 #[test]
 fn failed_export_leaves_no_file() {
     let fixture = stopped();
     for format in ["csv", "parquet", "itch"] {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let script = "trap '' XFSZ; ulimit -f 8; exec \"$0\" \"$@\"";
         let output = Command::new("sh")
             .args(["-c", script, env!("CARGO_BIN_EXE_lockstep")])
             .args(["journal", "export", "--format", format, "--out"])
-            .args([folder.path(), fixture.directory.path()])
+            .args([directory.path(), fixture.directory.path()])
             .output_in_time()
             .unwrap();
         let err = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(15), "{format}: {err}");
         assert!(err.contains(".partial: File too large"), "{format}: {err}");
-        let left: Vec<_> = fs::read_dir(folder.path()).unwrap().collect();
+        let left: Vec<_> = fs::read_dir(directory.path()).unwrap().collect();
         assert!(left.is_empty(), "{format}: {left:?}");
     }
 }

@@ -8,8 +8,8 @@ use std::fs;
 use std::path::Path;
 
 /// Returns all files except the lock file.
-fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
-    let files = fingerprint(folder).into_iter();
+fn files(directory: &Path) -> Vec<(String, Vec<u8>)> {
+    let files = fingerprint(directory).into_iter();
     let kept = files.filter(|(name, ..)| name != "journal.lock");
     kept.map(|(name, bytes, _)| (name, bytes)).collect()
 }
@@ -223,7 +223,7 @@ fn never_truncates_before_snapshot() {
     assert_eq!(output.code, 0, "{}", output.err);
 }
 
-/// Story: `repair` searched for the batch from position 0, so it could not truncate a log whose
+/// Regression: `repair` searched for the batch from position 0, so it could not truncate a log whose
 /// start had been trimmed.
 #[test]
 fn truncates_trimmed_log_after_its_snapshot() {

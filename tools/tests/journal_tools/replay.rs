@@ -2,7 +2,7 @@
 
 use crate::fixture::{ClosedJournal, begin, forge, run_on, stopped};
 use lockstep_bench::replay::builder::Records;
-use lockstep_journal::folder::{HardState, HardStateFile};
+use lockstep_journal::directory::{HardState, HardStateFile};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{CancelOrder, EnterOrder};
@@ -366,7 +366,7 @@ fn unknown_record_is_skipped_or_rejected_by_its_policy() {
     assert_eq!(verified.code, 0, "{}", verified.err);
 }
 
-/// Story: an auditor replayed the journal of a cluster node. Its last batches were never committed
+/// Regression: an auditor replayed the journal of a cluster node. Its last batches were never committed
 /// and were truncated later, so the auditor's books had orders that the venue had never accepted.
 #[test]
 fn uncommitted_batches_are_not_applied() {
@@ -378,7 +378,7 @@ fn uncommitted_batches_are_not_applied() {
         stopped_index: 0,
         ..*hard_state.state()
     };
-    state.group.voters[..3].copy_from_slice(&[1, 2, 3]);
+    state.membership.voters[..3].copy_from_slice(&[1, 2, 3]);
     hard_state.store(&state).unwrap();
     // Each batch carries the commit index at the time it was sealed.
     let last = fixture.batches().last().unwrap().header;

@@ -79,25 +79,28 @@ fn snapshot_indices(fixture: &ClosedJournal) -> Vec<u64> {
 #[test]
 fn snapshots_are_listed_shown_and_verified() {
     let fixture = two_snapshots();
-    let folder = fixture.directory.path();
+    let directory = fixture.directory.path();
     let indices = snapshot_indices(&fixture);
     assert_eq!(indices.len(), 2);
     let (code, report) = tool(
-        folder,
+        directory,
         &["snapshot", "verify", "{dir}", "--json", "--replay"],
     );
     assert_eq!((code, &report["unusable"]), (0, &0.into()), "{report}");
-    let (code, report) = tool(folder, &["snapshot", "show", "{dir}", "--json"]);
+    let (code, report) = tool(directory, &["snapshot", "show", "{dir}", "--json"]);
     assert_eq!((code, &report["index"]), (0, &indices[1].into()));
     assert_eq!(report["open_orders"], fixture.machine.open_order_count());
     let first = indices[0].to_string();
-    let shown = run_tool(folder, &["snapshot", "show", "{dir}", "--snapshot", &first]);
+    let shown = run_tool(
+        directory,
+        &["snapshot", "show", "{dir}", "--snapshot", &first],
+    );
     assert!(
         shown.code == 0 && shown.out.contains("state_hash"),
         "{}",
         shown.out
     );
-    let absent = run_tool(folder, &["snapshot", "show", "{dir}", "--snapshot", "7"]);
+    let absent = run_tool(directory, &["snapshot", "show", "{dir}", "--snapshot", "7"]);
     assert_eq!(absent.code, 1);
     let (code, report) = fixture.json(&["verify", "{dir}", "--json"]);
     assert_eq!((code, &report["snapshots"]), (0, &2.into()));
@@ -109,7 +112,7 @@ fn snapshots_are_listed_shown_and_verified() {
         let at = bytes.len() / 2 / 4096 * 4096;
         bytes[at] ^= 1;
     });
-    let (code, report) = tool(folder, &["snapshot", "verify", "{dir}", "--json"]);
+    let (code, report) = tool(directory, &["snapshot", "verify", "{dir}", "--json"]);
     assert_eq!((code, &report["unusable"]), (1, &1.into()), "{report}");
     let (code, report) = fixture.json(&["verify", "{dir}", "--json"]);
     assert_eq!(code, 1);
@@ -128,14 +131,14 @@ fn segments(fixture: &ClosedJournal) -> BTreeMap<String, Vec<u8>> {
 }
 
 fn itch_of_the_second_day(fixture: &ClosedJournal) -> Vec<u8> {
-    let folder = TempDir::new().unwrap();
-    let out = folder.path().to_str().unwrap();
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().to_str().unwrap();
     let day = SECOND_DAY.to_string();
     let output = fixture.run(&[
         "export", "{dir}", "--format", "itch", "--day", &day, "--out", out,
     ]);
     assert_eq!(output.code, 0, "{}", output.err);
-    fs::read(folder.path().join("20260103.itch")).unwrap()
+    fs::read(directory.path().join("20260103.itch")).unwrap()
 }
 
 /// After the log before a snapshot was trimmed, the removed segments are in the archive. Every
@@ -196,17 +199,17 @@ fn trimmed_log_gives_same_results_and_restores_completely() {
 }
 
 fn exported(fixture: &ClosedJournal, more: &[&str]) -> (i32, String, BTreeMap<String, Vec<u8>>) {
-    let folder = TempDir::new().unwrap();
-    let out = folder.path().to_str().unwrap();
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().to_str().unwrap();
     let mut arguments = vec!["export", "{dir}", "--format", "csv", "--out", out];
     arguments.extend(more);
     let output = fixture.run(&arguments);
-    let files = fingerprint(folder.path()).into_iter();
+    let files = fingerprint(directory.path()).into_iter();
     let files = files.map(|(name, bytes, _)| (name, bytes)).collect();
     (output.code, output.err, files)
 }
 
-/// Story: an auditor exported the trades of a trimmed log and got 4,718 of 36,184, with exit code
+/// Regression: an auditor exported the trades of a trimmed log and got 4,718 of 36,184, with exit code
 /// 0. `trace` reported that an accepted order did not exist. Now the tools read the archive that
 /// the journal names. If they cannot, they report from which sequence the result is complete, and
 /// exit with a dedicated code.
@@ -263,7 +266,7 @@ fn result_without_trimmed_records_is_marked_incomplete() {
             .code,
         INCOMPLETE
     );
-    // The archive was moved, as often happens. The message names the old folder, and the command succeeds with the new
+    // The archive was moved, as often happens. The message names the old directory, and the command succeeds with the new
     // one.
     let moved = TempDir::new().unwrap();
     let new_path = moved.path().join("archive");
@@ -380,7 +383,7 @@ fn rebuilds_missing_meta_and_hard_state() {
         (0, &serde_json::json!([])),
         "{report}"
     );
-    // Story: the disk filled up during a restore. `verify` and the next start accepted the partial
+    // Regression: the disk filled up during a restore. `verify` and the next start accepted the partial
     // result as a complete log.
     let part = TempDir::new().unwrap();
     let copies = fs::read_dir(archive.path()).unwrap();
@@ -419,7 +422,7 @@ fn rebuilds_missing_meta_and_hard_state() {
         ],
     );
     assert_eq!((code, &report["rebuilt"]), (0, &names), "{report}");
-    // Story: "restored 0", though everything came back from one segment.
+    // Regression: "restored 0", though everything came back from one segment.
     let first = serde_json::json!("0000000000000000.segment");
     assert_eq!(report["restored"][0], first, "{report}");
     let restored = fingerprint(&other.path().join("journal")).into_iter();
@@ -445,7 +448,7 @@ fn rebuilds_missing_meta_and_hard_state() {
     );
 }
 
-/// Story: an archive of a venue's first day contained snapshots but no trades, and was mistaken for
+/// Regression: an archive of a venue's first day contained snapshots but no trades, and was mistaken for
 /// a complete backup.
 #[test]
 fn archive_reports_uncopied_open_segment() {

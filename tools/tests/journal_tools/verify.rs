@@ -1,4 +1,4 @@
-//! `journal verify` on complete journals, and on folders that are not journals.
+//! `journal verify` on complete journals, and on directories that are not journals.
 
 use crate::fixture::{begin, fingerprint, killed, patch, run_on, stopped};
 use lockstep_journal::Checksum;
@@ -75,7 +75,7 @@ fn a_running_node_is_verified_up_to_what_is_published() {
     // node runs.
     let segment = open_journal
         .builder
-        .folder()
+        .directory()
         .join("0000000000000000.segment");
     patch(&segment, |file| file[4096 + 900] ^= 1);
     let output = run_on(open_journal.directory.path(), &arguments);
@@ -85,7 +85,7 @@ fn a_running_node_is_verified_up_to_what_is_published() {
 }
 
 #[test]
-fn a_folder_without_a_journal_has_its_own_exit_code() {
+fn a_directory_without_a_journal_has_its_own_exit_code() {
     let empty = tempfile::tempdir().unwrap();
     for command in ["inspect", "verify", "replay"] {
         let output = run_on(empty.path(), &[command, "{dir}"]);

@@ -13,13 +13,13 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Output;
 
-pub fn socket(folder: &VenueDir) -> PathBuf {
-    folder.data().join("admin.sock")
+pub fn socket(directory: &VenueDir) -> PathBuf {
+    directory.data().join("admin.sock")
 }
 
 /// Runs `lockstep admin --config … ARGUMENTS`.
-pub fn admin(folder: &VenueDir, arguments: &[&str]) -> Output {
-    let config = folder.config();
+pub fn admin(directory: &VenueDir, arguments: &[&str]) -> Output {
+    let config = directory.config();
     let mut all = vec!["admin", "--config", config.to_str().expect("UTF-8")];
     all.extend(arguments);
     run(&all)
@@ -27,23 +27,23 @@ pub fn admin(folder: &VenueDir, arguments: &[&str]) -> Output {
 
 /// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
-pub fn good(folder: &VenueDir, arguments: &[&str]) -> String {
-    let output = admin(folder, arguments);
+pub fn good(directory: &VenueDir, arguments: &[&str]) -> String {
+    let output = admin(directory, arguments);
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{arguments:?}: {error}");
     String::from_utf8(output.stdout).expect("UTF-8")
 }
 
 #[track_caller]
-pub fn json(folder: &VenueDir, arguments: &[&str]) -> Value {
+pub fn json(directory: &VenueDir, arguments: &[&str]) -> Value {
     let mut all = vec!["--json"];
     all.extend(arguments);
-    serde_json::from_str(&good(folder, &all)).expect("JSON")
+    serde_json::from_str(&good(directory, &all)).expect("JSON")
 }
 
 #[track_caller]
-pub fn bad(folder: &VenueDir, arguments: &[&str], code: i32, names: &str) {
-    let output = admin(folder, arguments);
+pub fn bad(directory: &VenueDir, arguments: &[&str], code: i32, names: &str) {
+    let output = admin(directory, arguments);
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {error}");
     assert!(error.contains(names), "{error} should name {names:?}");
@@ -52,34 +52,34 @@ pub fn bad(folder: &VenueDir, arguments: &[&str], code: i32, names: &str) {
 #[test]
 fn show_commands_report_venue_state() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=70 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
-    let status = json(folder, &["show", "status"]);
+    let status = json(directory, &["show", "status"]);
     assert_eq!(status["pid"], venue.id());
     assert_eq!(status["open_orders"], 70);
     assert_eq!(status["sessions_connected"], 1);
     assert_eq!(status["instruments"], 3);
     assert_eq!(status["day"]["open"], true);
-    let book = json(folder, &["show", "book", "AAPL"]);
+    let book = json(directory, &["show", "book", "AAPL"]);
     assert_eq!(book["bids"][0]["price"], 10_000);
     assert_eq!(book["bids"][0]["quantity"], 7_000);
     assert_eq!(book["bids"][0]["orders"], 70);
     assert_eq!(book["asks"], Value::Array(vec![]));
     // There are more orders than fit in one engine query or one request.
-    let orders = json(folder, &["show", "orders", "1"]);
+    let orders = json(directory, &["show", "orders", "1"]);
     let orders = orders["orders"].as_array().expect("orders");
     let refs: Vec<u64> = orders
         .iter()
         .map(|o| o["user_ref"].as_u64().expect("a number"))
         .collect();
     assert_eq!(refs, (1..=70).collect::<Vec<u64>>());
-    let few = json(folder, &["show", "orders", "1", "--limit", "33"]);
+    let few = json(directory, &["show", "orders", "1", "--limit", "33"]);
     assert_eq!(few["orders"].as_array().expect("orders").len(), 33);
-    let sessions = json(folder, &["show", "sessions"]);
+    let sessions = json(directory, &["show", "sessions"]);
     assert_eq!(sessions.as_array().expect("sessions").len(), 4);
     assert_eq!(sessions[0]["user"], "T1");
     assert_eq!(sessions[0]["connected"], true);
@@ -93,20 +93,23 @@ fn show_commands_report_venue_state() {
         "sessions",
         "status",
     ] {
-        assert!(good(folder, &["show", view]).lines().count() > 1, "{view}");
+        assert!(
+            good(directory, &["show", view]).lines().count() > 1,
+            "{view}"
+        );
     }
-    assert!(good(folder, &["show", "book", "AAPL"]).contains("1.0000"));
-    bad(folder, &["show", "book", "NONE"], 1, "NONE");
-    bad(folder, &["show", "orders", "9"], 1, "session 9");
+    assert!(good(directory, &["show", "book", "AAPL"]).contains("1.0000"));
+    bad(directory, &["show", "book", "NONE"], 1, "NONE");
+    bad(directory, &["show", "orders", "9"], 1, "session 9");
     bad(
-        folder,
+        directory,
         &["show", "book", "AAPL", "--levels", "0"],
         2,
         "levels",
     );
     stop_cleanly(venue);
     assert!(
-        !socket(folder).exists(),
+        !socket(directory).exists(),
         "the socket is removed at shutdown"
     );
 }
@@ -116,13 +119,13 @@ fn show_commands_report_venue_state() {
 #[test]
 fn order_pagination_survives_cancels() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
-    let mut operator = AdminClient::connect(&socket(folder)).expect("a socket");
+    let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
     let mut page = |after| -> lockstep_api::admin::protocol::OrdersView {
         let ask = ShowOrders {
             session: 1.into(),
@@ -152,29 +155,29 @@ fn order_pagination_survives_cancels() {
 #[test]
 fn halt_rejects_orders_and_is_journaled_with_operator() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
-    let printed = good(folder, &["--note", "news pending", "halt", "aapl"]);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    let printed = good(directory, &["--note", "news pending", "halt", "aapl"]);
     assert!(printed.starts_with("applied at sequence "), "{printed}");
     assert!(printed.trim_end().ends_with(" AAPL halted"), "{printed}");
-    assert!(good(folder, &["status"]).starts_with("version"));
-    let data = folder.data();
+    assert!(good(directory, &["status"]).starts_with("version"));
+    let data = directory.data();
     let counters = run(&["counters", data.to_str().expect("UTF-8")]);
     assert_eq!(counters.status.code(), Some(0), "{counters:?}");
     client.message(&bid(1));
     let (_, reject) = client.receive_for(b'J', 1);
     assert_eq!(reject[13..15], [0, 0x07], "halted");
-    let response = json(folder, &["resume", "--all"]);
+    let response = json(directory, &["resume", "--all"]);
     let records = response["records"].as_array().expect("records");
     assert_eq!(records.len(), 3, "every instrument");
     assert!(records.iter().all(|r| r["outcome"] == "applied"));
     client.message(&bid(2));
     client.receive_for(b'A', 2);
-    bad(folder, &["halt", "NONE"], 1, "NONE");
-    bad(folder, &["halt"], 2, "--all");
+    bad(directory, &["halt", "NONE"], 1, "NONE");
+    bad(directory, &["halt"], 2, "--all");
     stop_cleanly(venue);
     // The log contains the operator's name and the reason.
-    let journal = folder.journal();
+    let journal = directory.journal();
     let journal = journal.to_str().expect("UTF-8");
     let kind = ["--kind", "set_instrument_state"];
     let shown = run(&[
@@ -200,20 +203,20 @@ fn open_day_and_close_day_report_rejections() {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"),
         ..plan()
     });
-    let folder = &fixture.folder;
-    assert_eq!(json(folder, &["show", "day"])["open"], false);
-    bad(folder, &["--yes", "close-day"], 1, "refused: 1 of 1");
-    assert!(good(folder, &["open-day"]).starts_with("applied"));
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    assert_eq!(json(directory, &["show", "day"])["open"], false);
+    bad(directory, &["--yes", "close-day"], 1, "refused: 1 of 1");
+    assert!(good(directory, &["open-day"]).starts_with("applied"));
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    let again = admin(folder, &["open-day"]);
+    let again = admin(directory, &["open-day"]);
     assert_eq!(again.status.code(), Some(1));
     let printed = String::from_utf8(again.stdout).expect("UTF-8");
     assert!(printed.contains("a day is open"), "{printed}");
-    assert!(good(folder, &["--yes", "close-day"]).starts_with("applied"));
+    assert!(good(directory, &["--yes", "close-day"]).starts_with("applied"));
     client.receive_for(b'C', 1);
-    let reopened = admin(folder, &["open-day"]);
+    let reopened = admin(directory, &["open-day"]);
     let printed = String::from_utf8(reopened.stdout).expect("UTF-8");
     assert!(
         printed.contains("the date is not after the last day's") && printed.contains("reopen-day"),
@@ -225,46 +228,46 @@ fn open_day_and_close_day_report_rejections() {
 #[test]
 fn a_kill_switch_cancels_and_blocks_until_it_is_released() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut witness = Witness::new(venue.address, folder);
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut witness = Witness::new(venue.address, directory);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=3 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
-    good(folder, &["--yes", "cancel-order", "1", "2"]);
+    good(directory, &["--yes", "cancel-order", "1", "2"]);
     let (_, canceled) = client.receive_for(b'C', 2);
     assert_eq!(canceled.last(), Some(&b'S'), "supervisory: {canceled:?}");
-    good(folder, &["--yes", "kill", "--session", "1"]);
+    good(directory, &["--yes", "kill", "--session", "1"]);
     client.receive_for(b'C', 1);
     client.receive_for(b'C', 3);
     client.message(&bid(4));
     client.receive_for(b'J', 4);
     witness.is_served();
-    assert_eq!(json(folder, &["show", "sessions"])[0]["entry"], "killed");
-    good(folder, &["enable", "--session", "1"]);
+    assert_eq!(json(directory, &["show", "sessions"])[0]["entry"], "killed");
+    good(directory, &["enable", "--session", "1"]);
     client.message(&bid(5));
     client.receive_for(b'A', 5);
     good(
-        folder,
+        directory,
         &["--yes", "mass-cancel", "--symbol", "AAPL", "--session", "1"],
     );
     client.receive_for(b'C', 5);
     assert_eq!(
-        json(folder, &["show", "status"])["open_orders"],
+        json(directory, &["show", "status"])["open_orders"],
         1,
         "the witness's"
     );
-    bad(folder, &["--yes", "mass-cancel"], 2, "--all");
-    bad(folder, &["--yes", "kill"], 2, "--venue");
-    let missing = admin(folder, &["--yes", "cancel-order", "1", "77"]);
+    bad(directory, &["--yes", "mass-cancel"], 2, "--all");
+    bad(directory, &["--yes", "kill"], 2, "--venue");
+    let missing = admin(directory, &["--yes", "cancel-order", "1", "77"]);
     let printed = String::from_utf8(missing.stdout).expect("UTF-8");
     assert!(printed.contains("no such order is live"), "{printed}");
     stop_cleanly(venue);
 }
 
-fn more_definitions(folder: &VenueDir) -> String {
-    let text = std::fs::read_to_string(folder.config()).expect("read");
+fn more_definitions(directory: &VenueDir) -> String {
+    let text = std::fs::read_to_string(directory.config()).expect("read");
     let hash_line = text
         .lines()
         .find(|line| line.starts_with("password_argon2id"))
@@ -279,11 +282,11 @@ fn more_definitions(folder: &VenueDir) -> String {
 #[test]
 fn reload_shows_diff_then_applies_it() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut witness = Witness::new(venue.address, folder);
-    assert_eq!(good(folder, &["reload"]), "no changes\n");
-    std::fs::write(folder.config(), more_definitions(folder)).expect("write");
-    let shown = good(folder, &["reload"]);
+    let directory = &fixture.directory;
+    let mut witness = Witness::new(venue.address, directory);
+    assert_eq!(good(directory, &["reload"]), "no changes\n");
+    std::fs::write(directory.config(), more_definitions(directory)).expect("write");
+    let shown = good(directory, &["reload"]);
     let kinds: Vec<_> = shown
         .lines()
         .map(|line| line.split_whitespace().nth(1).expect("a kind"))
@@ -299,28 +302,28 @@ fn reload_shows_diff_then_applies_it() {
     );
     assert!(shown.contains("symbol=NEWI"), "{shown}");
     assert_eq!(
-        json(folder, &["show", "instruments"])
+        json(directory, &["show", "instruments"])
             .as_array()
             .expect("all")
             .len(),
         3
     );
-    let applied = good(folder, &["reload", "--apply"]);
+    let applied = good(directory, &["reload", "--apply"]);
     assert_eq!(
         applied.matches("applied at sequence").count(),
         3,
         "{applied}"
     );
-    let mut operator = AdminClient::connect(&socket(folder)).expect("a socket");
+    let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
     let all: Vec<InstrumentView> = operator.ask(Command::ShowInstruments, None).expect("all");
     assert_eq!(all.last().map(|i| i.symbol.as_str()), Some("NEWI"));
-    let mut client = Raw::logged_in(venue.address, folder, 9, 1);
+    let mut client = Raw::logged_in(venue.address, directory, 9, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     witness.is_served();
     // A file with an error changes nothing.
-    std::fs::write(folder.config(), "speed = 1").expect("write");
-    let path = socket(folder);
+    std::fs::write(directory.config(), "speed = 1").expect("write");
+    let path = socket(directory);
     let output = run(&[
         "admin",
         "--socket",
@@ -344,37 +347,37 @@ fn sighup_is_a_reload() {
         return;
     }
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    std::fs::write(folder.config(), more_definitions(folder)).expect("write");
+    let directory = &fixture.directory;
+    std::fs::write(directory.config(), more_definitions(directory)).expect("write");
     lockstep_runtime::signals::send(venue.id(), lockstep_runtime::signals::Signal::HUP)
         .expect("SIGHUP");
     wait_until("the reload", || {
-        json(folder, &["show", "instruments"])
+        json(directory, &["show", "instruments"])
             .as_array()
             .expect("all")
             .len()
             == 4
     });
-    drop(Raw::logged_in(venue.address, folder, 9, 1));
+    drop(Raw::logged_in(venue.address, directory, 9, 1));
     stop_cleanly(venue);
 }
 
 #[test]
 fn client_explains_unreachable_node() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    good(folder, &["show", "day"]);
+    let directory = &fixture.directory;
+    good(directory, &["show", "day"]);
     venue.kill().expect("an exit");
-    bad(folder, &["show", "day"], 24, "connection refused");
-    std::fs::remove_file(socket(folder)).expect("it was left behind");
-    bad(folder, &["show", "day"], 24, "no such socket");
+    bad(directory, &["show", "day"], 24, "connection refused");
+    std::fs::remove_file(socket(directory)).expect("it was left behind");
+    bad(directory, &["show", "day"], 24, "no such socket");
     assert_eq!(run(&["admin", "show", "day"]).status.code(), Some(2));
     // A stale socket file from a killed node does not prevent the next start.
     let venue = fixture.start();
-    good(folder, &["show", "day"]);
+    good(directory, &["show", "day"]);
     venue.kill().expect("an exit");
     let venue = fixture.start();
-    good(folder, &["show", "day"]);
+    good(directory, &["show", "day"]);
     stop_cleanly(venue);
 }
 
@@ -389,7 +392,7 @@ fn roles_come_from_peer_credentials() {
         println!("SKIP: only root may run a process as another user");
         return;
     }
-    let open = tempfile::tempdir().expect("folder");
+    let open = tempfile::tempdir().expect("directory");
     let mode: std::fs::Permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(open.path(), mode.clone()).expect("permissions");
     // Another user may have no access to the build directory. A child process copies the binary, because a descriptor for
@@ -417,8 +420,8 @@ fn roles_come_from_peer_credentials() {
     let refused = as_other_user(&["show", "day"]).expect("a process");
     assert_eq!(refused.status.code(), Some(25), "only the owner has access");
     stop_cleanly(venue);
-    fixture.folder.plan.more = admin_section("view_gids = [65534]");
-    fixture.folder.write_config().expect("write");
+    fixture.directory.plan.more = admin_section("view_gids = [65534]");
+    fixture.directory.write_config().expect("write");
     let venue = fixture.start();
     let viewed = as_other_user(&["show", "day"]).expect("a process");
     assert_eq!(viewed.status.code(), Some(0));
@@ -438,7 +441,7 @@ fn roles_come_from_peer_credentials() {
         let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert!(printed.contains("user 65534 is not permitted"), "{printed}");
     }
-    assert_eq!(json(&fixture.folder, &["show", "day"])["open"], true);
+    assert_eq!(json(&fixture.directory, &["show", "day"])["open"], true);
     stop_cleanly(venue);
 }
 
@@ -446,9 +449,9 @@ fn roles_come_from_peer_credentials() {
 #[test]
 fn garbage_on_the_admin_socket_closes_only_that_connection() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut witness = Witness::new(venue.address, folder);
-    let path = socket(folder);
+    let directory = &fixture.directory;
+    let mut witness = Witness::new(venue.address, directory);
+    let path = socket(directory);
     let cases: [&[u8]; 6] = [
         &[0xFF; 64],
         &[4, 0, 0, 0, b'n', b'u', b'l', b'l'],
@@ -465,7 +468,7 @@ fn garbage_on_the_admin_socket_closes_only_that_connection() {
             .expect("shutdown");
         let mut response = Vec::new();
         stream
-            .set_read_timeout(Some(crate::common::PATIENCE))
+            .set_read_timeout(Some(crate::common::TIMEOUT))
             .expect("a timeout");
         // A reset also counts as a close.
         let ended = stream
@@ -494,7 +497,7 @@ fn garbage_on_the_admin_socket_closes_only_that_connection() {
             break;
         }
     }
-    good(folder, &["show", "day"]);
+    good(directory, &["show", "day"]);
     witness.is_served();
     stop_cleanly(venue);
 }

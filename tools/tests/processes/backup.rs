@@ -4,7 +4,7 @@
 use crate::admin::good;
 use crate::cluster::{Cluster, ClusterNode};
 use crate::common::{
-    Fixture, LAYOUT, PATIENCE, Page, binary, plan, run_page, stop_cleanly, succeed, wait_until,
+    Fixture, LAYOUT, Page, TIMEOUT, binary, plan, run_page, stop_cleanly, succeed, wait_until,
 };
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Story: a fire destroyed the only host. Its archive on another host had everything but the open
+/// Regression: a fire destroyed the only host. Its archive on another host had everything but the open
 /// segment, which held the whole day.
 #[test]
 fn venue_restores_from_backup() {
@@ -26,8 +26,8 @@ fn venue_restores_from_backup() {
         more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
         ..plan()
     });
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
@@ -37,28 +37,28 @@ fn venue_restores_from_backup() {
         fixture.counter(CounterId::BackupSequence) >= applied
     });
     venue.kill().expect("an exit");
-    std::fs::remove_dir_all(folder.data()).expect("remove the data");
-    let _ = std::fs::remove_file(folder.log_buffer());
+    std::fs::remove_dir_all(directory.data()).expect("remove the data");
+    let _ = std::fs::remove_file(directory.log_buffer());
 
-    run_page("Restore a single node from backup", &folder.path);
+    run_page("Restore a single node from backup", &directory.path);
     let venue = fixture.start();
     // The new session restates all orders.
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     (1..=50).for_each(|user_ref| drop(client.receive_for(b'R', user_ref)));
     client.message(&bid(51));
     client.receive_for(b'A', 51);
     let (_, sequence) = stop_cleanly(venue).state().expect("a state");
 
     // The restored venue's backup continues in the same directory.
-    std::fs::remove_dir_all(folder.data()).expect("remove the data again");
-    let _ = std::fs::remove_file(folder.log_buffer());
-    run_page("Restore a single node from backup", &folder.path);
+    std::fs::remove_dir_all(directory.data()).expect("remove the data again");
+    let _ = std::fs::remove_file(directory.log_buffer());
+    run_page("Restore a single node from backup", &directory.path);
     let venue = fixture.start();
     let (_, later) = stop_cleanly(venue).state().expect("a state");
     assert!(later >= sequence, "{later} of {sequence}");
 }
 
-/// Story: the runbook started the restored venue as a single node, and then as the first node of a
+/// Regression: the runbook started the restored venue as a single node, and then as the first node of a
 /// cluster. It waited forever for the members in its log. Later the runbook worked only for a
 /// cluster whose membership or policy had changed.
 #[test]
@@ -78,21 +78,22 @@ pub fn backed_up_cluster(path: &Path) -> (Cluster, usize) {
         more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
         ..plan()
     };
-    let group = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
-    let mut group = group.expect("three nodes");
-    (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-    let serving = |group: &Cluster| (0..NODES).find(|at| status(&group.nodes[*at].folder).serving);
+    let cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let serving =
+        |cluster: &Cluster| (0..NODES).find(|at| status(&cluster.nodes[*at].directory).serving);
     let mut leader = None;
     wait_until("a leader", || {
-        leader = serving(&group);
+        leader = serving(&cluster);
         leader.is_some()
     });
-    (group, leader.expect("a leader"))
+    (cluster, leader.expect("a leader"))
 }
 
 /// Enters the orders 1 to 50, and waits until the backup has them.
 pub fn trade_and_back_up(node: &ClusterNode) {
-    let mut client = Raw::logged_in(node.clients, &node.folder, 1, 1);
+    let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
@@ -111,21 +112,21 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     paths.filter_map(read).collect()
 }
 
-/// Story: a restore was rehearsed with production's configuration and key. All three healthy nodes were fenced.
+/// Regression: a restore was rehearsed with production's configuration and key. All three healthy nodes were fenced.
 #[test]
 fn drill_with_production_files_affects_neither_cluster_nor_backup() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut group, leader) = backed_up_cluster(temporary.path());
-    trade_and_back_up(&group.nodes[leader]);
+    let (mut cluster, leader) = backed_up_cluster(temporary.path());
+    trade_and_back_up(&cluster.nodes[leader]);
     // The drill reuses a node's configuration, key, addresses and archive.
-    group.stop(leader).expect("an exit");
-    let folder = group.nodes[leader].folder.clone();
+    cluster.stop(leader).expect("an exit");
+    let directory = cluster.nodes[leader].directory.clone();
     let journal = |arguments: &[&str]| {
         let mut command = Command::new(binary());
         command
             .arg("journal")
             .args(arguments)
-            .current_dir(&folder.path);
+            .current_dir(&directory.path);
         command.output_in_time().expect("the binary runs")
     };
     let assert_refused = |arguments: &[&str], why: &str| {
@@ -143,17 +144,17 @@ fn drill_with_production_files_affects_neither_cluster_nor_backup() {
     succeed(
         Command::new("cp")
             .args(["-r", "data", "copied"])
-            .current_dir(&folder.path),
+            .current_dir(&directory.path),
     );
     assert!(journal(&["restore", "copied", "--drill"]).status.success());
     assert_refused(&["archive", "copied", "--out", "copy"], "is a drill");
-    std::fs::remove_dir_all(folder.data()).expect("a new node");
-    let backup = files(&folder.path.join("copy"));
+    std::fs::remove_dir_all(directory.data()).expect("a new node");
+    let backup = files(&directory.path.join("copy"));
 
     let mut page = Page::open("Rehearse a restore");
-    succeed(&mut page.next("the drill machine", &folder));
-    group.start(leader).expect("the node listens");
-    let printed = succeed(&mut page.next("the drill machine", &folder));
+    succeed(&mut page.next("the drill machine", &directory));
+    cluster.start(leader).expect("the node listens");
+    let printed = succeed(&mut page.next("the drill machine", &directory));
     page.close();
     assert!(
         printed.contains("DRILL, isolated from production"),
@@ -163,88 +164,88 @@ fn drill_with_production_files_affects_neither_cluster_nor_backup() {
         !printed.contains("cluster add"),
         "a drill refuses it: {printed}"
     );
-    let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 0);
+    let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 0);
     client.message(&bid(51));
     client.receive_for(b'A', 51);
     let production = || {
         (0..NODES)
             .filter(|at| *at != leader)
-            .map(|at| &group.nodes[at])
+            .map(|at| &cluster.nodes[at])
     };
     wait_until("production to reach the drill and refuse it", || {
         let is_refused = |node: &ClusterNode| node.counter(CounterId::PeerRejections) > 0;
         production().all(is_refused)
     });
     wait_until("production to serve", || {
-        production().any(|node| status(&node.folder).serving)
+        production().any(|node| status(&node.directory).serving)
     });
-    group.stop(leader).expect("an exit");
+    cluster.stop(leader).expect("an exit");
     assert!(
-        files(&folder.path.join("copy")) == backup,
+        files(&directory.path.join("copy")) == backup,
         "the drill has changed the backup"
     );
 }
 
 fn restore_cluster(has_snapshot: bool) {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut group, leader) = backed_up_cluster(temporary.path());
-    let folder = group.nodes[leader].folder.clone();
-    let mut flow = Flow::new(&folder, 7).expect("clients");
+    let (mut cluster, leader) = backed_up_cluster(temporary.path());
+    let directory = cluster.nodes[leader].directory.clone();
+    let mut flow = Flow::new(&directory, 7).expect("clients");
     if has_snapshot {
         // Without stream files, start-up can only use a snapshot from before the current trading
         // day.
-        good(&folder, &["--yes", "close-day"]);
-        let (code, _, printed) = take(&folder, &["--in-process"]);
+        good(&directory, &["--yes", "close-day"]);
+        let (code, _, printed) = take(&directory, &["--in-process"]);
         assert_eq!(code, 0, "{printed}");
-        good(&folder, &["reopen-day"]);
+        good(&directory, &["reopen-day"]);
         wait_until("the snapshot in the backup", || {
-            let manifest = std::fs::read_to_string(folder.path.join("copy").join(MANIFEST_NAME));
+            let manifest = std::fs::read_to_string(directory.path.join("copy").join(MANIFEST_NAME));
             manifest.is_ok_and(|manifest| manifest.contains("snapshot"))
         });
     }
-    trade_and_back_up(&group.nodes[leader]);
-    // Story: a node that had lost contact with its cluster reported stale feature values as
+    trade_and_back_up(&cluster.nodes[leader]);
+    // Regression: a node that had lost contact with its cluster reported stale feature values as
     // current.
     let features = || {
         let mut list = Command::new(binary());
         list.args(["feature", "list", "--config"])
-            .arg(folder.config());
+            .arg(directory.config());
         let output = list.output_in_time().expect("the binary runs");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stderr).expect("UTF-8")
     };
     assert_eq!(features(), "");
     for node in (0..NODES).filter(|node| *node != leader) {
-        group.kill(node).expect("an exit");
+        cluster.kill(node).expect("an exit");
     }
     wait_until("the warning about the missing leader", || {
         features().contains("has no leader")
     });
     for node in 0..NODES {
-        group.kill(node).expect("an exit");
-        let lost = &group.nodes[node].folder;
+        cluster.kill(node).expect("an exit");
+        let lost = &cluster.nodes[node].directory;
         std::fs::remove_dir_all(lost.data()).expect("remove the data");
         let _ = std::fs::remove_file(lost.log_buffer());
     }
 
     let mut page = Page::open("Restore a cluster from backup");
-    succeed(&mut page.next("the new machine", &folder));
-    group.start(leader).expect("the node listens");
-    succeed(&mut page.next("the new machine", &folder));
+    succeed(&mut page.next("the new machine", &directory));
+    cluster.start(leader).expect("the node listens");
+    succeed(&mut page.next("the new machine", &directory));
     page.close();
-    let address = flow.find_leader(&group.addresses(), PATIENCE);
-    assert_eq!(address.ok(), Some(group.nodes[leader].clients));
-    let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
+    let address = flow.find_leader(&cluster.addresses(), TIMEOUT);
+    assert_eq!(address.ok(), Some(cluster.nodes[leader].clients));
+    let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 1);
     client.receive_for(b'R', 50);
     client.message(&bid(51));
     client.receive_for(b'A', 51);
-    let fenced = status(&folder).fenced;
+    let fenced = status(&directory).fenced;
     assert_eq!(fenced.len(), NODES - 1, "{fenced:?}");
-    // Story: the next node got the id of a fenced one, and `status` advised removing it.
-    let mut add = cluster_command(&folder, &["add", "--json"]);
+    // Regression: the next node got the id of a fenced one, and `status` advised removing it.
+    let mut add = cluster_command(&directory, &["add", "--json"]);
     let mut add = add.start().expect("the binary runs");
     wait_until("the next node is added", || {
-        let members = status(&folder).members;
+        let members = status(&directory).members;
         members.iter().any(|member| member.node > NODES as u64)
     });
     assert!(!add.has_ended().expect("a child"), "it waits for the node");

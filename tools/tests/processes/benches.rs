@@ -26,12 +26,12 @@ fn bench(arguments: &[&str]) -> Value {
     report
 }
 
-/// Story: this bench printed `MISSED` and exited with 0. Here it misses on every machine: a round counts only if the standby needs
+/// Regression: this bench printed `MISSED` and exited with 0. Here it misses on every machine: a round counts only if the standby needs
 /// longer than the load's 100 ms, and then so few records are far below 3 million a second.
 #[test]
 fn catch_up_bench_runs_and_exits_with_its_verdict() {
     let few = ["--records", "5000", "--rounds", "1"];
-    // Story: with `--cores` no node started, because each of its threads had the same core.
+    // Regression: with `--cores` no node started, because each of its threads had the same core.
     let light = ["--rate", "100", "--duration", "100ms", "--cores", "0", "0"];
     let report = bench(&[&["catch-up"][..], &few, &light].concat());
     let round = &report["rounds"][0];

@@ -2,7 +2,7 @@
 //! are skipped otherwise.
 
 use crate::admin::{bad, good};
-use crate::common::{Fixture, PATIENCE, assert_exit, plan, run, stop_cleanly, wait_until};
+use crate::common::{Fixture, TIMEOUT, assert_exit, plan, run, stop_cleanly, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid, typed};
 use crate::venue::VenueOptions;
@@ -50,11 +50,12 @@ pub fn trade_until(
 
 /// Checks that `admin capture` writes a pcap file with packets in both directions.
 fn check_capture(fixture: &Fixture, flow: &mut Flow) {
-    let folder = fixture.folder.clone();
-    let path = folder.path.join("packets.pcap");
+    let directory = fixture.directory.clone();
+    let path = directory.path.join("packets.pcap");
     let name = path.to_str().expect("UTF-8").to_owned();
-    let capture =
-        std::thread::spawn(move || good(&folder, &["capture", "--out", &name, "--duration", "1s"]));
+    let capture = std::thread::spawn(move || {
+        good(&directory, &["capture", "--out", &name, "--duration", "1s"])
+    });
     while !capture.is_finished() {
         let trade = flow.trade(Duration::from_millis(50), 400, &mut |_| true);
         trade.expect("trading continues");
@@ -78,16 +79,16 @@ fn check_capture(fixture: &Fixture, flow: &mut Flow) {
     assert!(to_venue > 0 && to_client > 0, "{to_venue} {to_client}");
 }
 
-/// Story: a venue was killed and restarted immediately. The kernel had not yet detached the XDP
+/// Regression: a venue was killed and restarted immediately. The kernel had not yet detached the XDP
 /// program, and start-up failed.
 #[test]
 fn killed_venue_restarts_immediately() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
-    let mut flow = Flow::new(&fixture.folder, 3).expect("traders");
+    let mut flow = Flow::new(&fixture.directory, 3).expect("traders");
     let trade = |flow: &mut Flow, address| {
         let trade = || {
-            flow.connect(address, PATIENCE).expect("logins");
+            flow.connect(address, TIMEOUT).expect("logins");
             let trade = flow.trade(Duration::from_millis(500), 400, &mut |_| true);
             trade.expect("the sessions trade");
         };
@@ -96,13 +97,13 @@ fn killed_venue_restarts_immediately() {
     trade(&mut flow, venue.address);
     venue.kill().expect("an exit");
     let venue = fixture.start();
-    flow.wait_down(PATIENCE)
+    flow.wait_down(TIMEOUT)
         .expect("the kernel resets the connections of a killed venue");
     trade(&mut flow, venue.address);
     let end = || {
-        flow.settle(PATIENCE).expect("responses");
+        flow.settle(TIMEOUT).expect("responses");
         flow.check_trades().expect("both sides");
-        flow.log_out(PATIENCE).expect("logout");
+        flow.log_out(TIMEOUT).expect("logout");
     };
     wire.as_client(end).expect("the client namespace");
     stop_cleanly(venue);
@@ -112,11 +113,11 @@ fn killed_venue_restarts_immediately() {
 fn sessions_trade_bypassed_until_operator_disables_it() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
-    let socket = fixture.folder.data().join("admin.sock");
-    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
+    let socket = fixture.directory.data().join("admin.sock");
+    let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
     let trade = || {
-        let mut flow = Flow::new(&fixture.folder, 7).expect("traders");
-        flow.connect(venue.address, PATIENCE).expect("logins");
+        let mut flow = Flow::new(&fixture.directory, 7).expect("traders");
+        flow.connect(venue.address, TIMEOUT).expect("logins");
         trade_until(&mut flow, &mut admin, "sessions are bypassed", |it| {
             assert_eq!(it.interface, VirtualWire::NIC);
             it.sessions.len() == 3 && it.takeovers >= 3 && it.packets_sent > 0
@@ -147,31 +148,31 @@ fn sessions_trade_bypassed_until_operator_disables_it() {
             it.takeovers > off.takeovers
         });
         assert!(admin.execute(set(true, Some(99)), None).is_err());
-        flow.settle(PATIENCE).expect("responses");
-        flow.reread_streams(venue.address, PATIENCE)
+        flow.settle(TIMEOUT).expect("responses");
+        flow.reread_streams(venue.address, TIMEOUT)
             .expect("identical streams");
         flow.check_trades().expect("both sides");
-        flow.log_out(PATIENCE).expect("logout");
+        flow.log_out(TIMEOUT).expect("logout");
     };
     wire.as_client(trade).expect("the client namespace");
     stop_cleanly(venue);
 }
 
-/// Story: every fallback failed, and nothing showed it. `admin bypass off` reported success without effect, and the
+/// Regression: every fallback failed, and nothing showed it. `admin bypass off` reported success without effect, and the
 /// orders of a client that had disconnected stayed in the book until its heartbeat timeout.
 #[test]
 fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     good(
-        folder,
+        directory,
         &["define", "session", "--id", "1", "--cancel-on-disconnect"],
     );
-    let socket = folder.admin_socket();
-    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
+    let socket = directory.admin_socket();
+    let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
     let mut status = || -> BypassStatus { admin.ask(Command::ShowBypass, None).expect("a view") };
-    let log_in = || Raw::logged_in(venue.address, folder, 1, 0);
+    let log_in = || Raw::logged_in(venue.address, directory, 1, 0);
     let mut client = wire.as_client(log_in).expect("the client namespace");
     let mut orders = 0;
     wait_until("the session is bypassed", || {
@@ -186,10 +187,10 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     let cause = "cannot find a route to the client";
     let heartbeat = typed(b'R', b"");
     for which in ["1", "--all"] {
-        bad(folder, &["bypass", "off", which], 1, cause);
+        bad(directory, &["bypass", "off", which], 1, cause);
         client.send(&heartbeat);
     }
-    assert!(good(folder, &["show", "bypass"]).contains(cause));
+    assert!(good(directory, &["show", "bypass"]).contains(cause));
     wait_until("several attempts have failed", || {
         client.send(&heartbeat);
         fixture.counter(CounterId::BypassFallbacksFailed) >= 10
@@ -231,8 +232,8 @@ fn missing_nic_fails_start_up_or_disables_bypass() {
         &["kernel bypass", "lockstep-none"],
     );
     let (fixture, venue) = Fixture::serving(on("auto"));
-    let socket = fixture.folder.data().join("admin.sock");
-    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
+    let socket = fixture.directory.data().join("admin.sock");
+    let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
     let error = admin.execute(Command::ShowBypass, None).unwrap_err();
     assert!(error.to_string().contains("event log"), "{error}");
     let ended = stop_cleanly(venue);
@@ -245,9 +246,9 @@ fn the_demo_compares_kernel_and_bypass_and_loses_packets() {
         return;
     }
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let folder = temporary.path().join("demo");
-    let folder = folder.to_str().expect("UTF-8");
-    let output = run(&["demo", "--bypass", "--duration", "2s", "--dir", folder]);
+    let directory = temporary.path().join("demo");
+    let directory = directory.to_str().expect("UTF-8");
+    let output = run(&["demo", "--bypass", "--duration", "2s", "--dir", directory]);
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");

@@ -2,7 +2,7 @@
 //! venue needs and keeps. Needs root, `nft` and `setpriv`.
 
 use crate::bypass::{bypass_plan, trade_until};
-use crate::common::{Fixture, PATIENCE, assert_exit, binary, stop_cleanly, succeed, wait_until};
+use crate::common::{Fixture, TIMEOUT, assert_exit, binary, stop_cleanly, succeed, wait_until};
 use crate::flow::Flow;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
@@ -26,7 +26,7 @@ const PORT: u16 = 9001;
 /// Order entry runs on `agents-1`. It shares this thread with the journal, whose io_uring starts
 /// worker threads.
 pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"stream\"]\n\
-    [[thread]]\nidle = \"park\"\nagents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\"]";
+    [[thread]]\nidle = \"park\"\nagents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\"]";
 
 /// An ordinary stateful firewall.
 const FIREWALL: &str = "table ip firewall { chain input { type filter hook input priority 0; policy drop; \
@@ -70,11 +70,11 @@ fn as_root() -> Command {
 
 /// Runs the binary as an ordinary user with exactly these capabilities and the documented limit on locked memory.
 fn as_user(fixture: &Fixture, capabilities: &str) -> Command {
-    let folder = &fixture.folder.path;
+    let directory = &fixture.directory.path;
     succeed(
         Command::new("chown")
             .args(["-R", UNPRIVILEGED_ID])
-            .arg(folder),
+            .arg(directory),
     );
     let limit = "--memlock=134217728";
     let raised = Command::new("prlimit")
@@ -97,7 +97,7 @@ fn as_user(fixture: &Fixture, capabilities: &str) -> Command {
 }
 
 fn spawn(command: Command, fixture: &Fixture) -> VenueProcess {
-    VenueProcess::spawn_command(command, &fixture.folder, &[]).expect("a process")
+    VenueProcess::spawn_command(command, &fixture.directory, &[]).expect("a process")
 }
 
 fn start(command: Command, fixture: &Fixture) -> VenueProcess {
@@ -111,7 +111,7 @@ fn start(command: Command, fixture: &Fixture) -> VenueProcess {
 fn assert_doctor(mut command: Command, fixture: &Fixture, check: &str, status: &str) -> String {
     command.args(["doctor", "--json", "--config"]);
     let output = command
-        .arg(fixture.folder.config())
+        .arg(fixture.directory.config())
         .output_in_time()
         .expect("doctor");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
@@ -127,7 +127,7 @@ fn assert_doctor(mut command: Command, fixture: &Fixture, check: &str, status: &
 #[track_caller]
 fn assert_refused(command: impl Fn(&Fixture) -> Command, check: &str, reason: &str) {
     let required = Fixture::formatted(plan("required"));
-    let ended = spawn(command(&required), &required).ended(PATIENCE);
+    let ended = spawn(command(&required), &required).ended(TIMEOUT);
     assert_exit(&ended.expect("a refusal"), 21, &[check, reason]);
     let finding = assert_doctor(command(&required), &required, check, "fail");
     assert!(finding.contains(reason), "{finding}");
@@ -140,11 +140,11 @@ fn assert_refused(command: impl Fn(&Fixture) -> Command, check: &str, reason: &s
 
 /// Sessions trade with bypass, fall back, and trade on.
 fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProcess) {
-    let socket = fixture.folder.admin_socket();
-    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
+    let socket = fixture.directory.admin_socket();
+    let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
     let trade = || {
-        let mut flow = Flow::new(&fixture.folder, 11).expect("traders");
-        flow.connect(venue.address, PATIENCE).expect("logins");
+        let mut flow = Flow::new(&fixture.directory, 11).expect("traders");
+        flow.connect(venue.address, TIMEOUT).expect("logins");
         trade_until(&mut flow, &mut admin, "bypassed orders", |view| {
             view.bypassed > 0 && view.packets_sent > 20
         });
@@ -157,9 +157,9 @@ fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProce
         assert_eq!(view.bypassed, 0, "{view:?}");
         let traded = flow.trade(Duration::from_millis(200), 400, &mut |_| true);
         traded.expect("trading continues");
-        flow.settle(PATIENCE).expect("responses");
+        flow.settle(TIMEOUT).expect("responses");
         flow.check_trades().expect("both sides");
-        flow.log_out(PATIENCE).expect("logout");
+        flow.log_out(TIMEOUT).expect("logout");
     };
     wire.as_client(trade).expect("the client namespace");
 }
@@ -185,10 +185,10 @@ fn threads(process: u32) -> Vec<(String, [u64; 4])> {
     own.chain(children_of(process).flat_map(threads)).collect()
 }
 
-/// Checks that of the capabilities for kernel bypass, the order entry thread has `of_gateway` and
+/// Checks that of the capabilities for kernel bypass, the order entry thread has `of_order_entry` and
 /// no other thread has any.
 #[track_caller]
-pub fn assert_capabilities(venue: &VenueProcess, of_gateway: u64) {
+pub fn assert_capabilities(venue: &VenueProcess, of_order_entry: u64) {
     let mut last = Vec::new();
     // A thread drops them when it first runs, which can be after order entry has begun to listen.
     wait_until("the threads drop their capabilities", || {
@@ -201,14 +201,14 @@ pub fn assert_capabilities(venue: &VenueProcess, of_gateway: u64) {
             let held = sets.iter().fold(0, |all, set| all | set) & FOR_BYPASS;
             // The kernel's io_uring workers are copies of the thread that submits.
             let may_keep = name == "agents-1" || name.starts_with("iou-wrk");
-            held == 0 && name != "agents-1" || may_keep && held == of_gateway
+            held == 0 && name != "agents-1" || may_keep && held == of_order_entry
         };
         let has = |wanted| last.iter().any(|(name, _)| name == wanted);
         ["log", "agents-0", "agents-1"].into_iter().all(has) && last.iter().all(is_right)
     });
 }
 
-/// Story: on Linux 6.1 and 6.12 the verifier rejected the XDP program without `CAP_PERFMON`, while `doctor` passed. And
+/// Regression: on Linux 6.1 and 6.12 the verifier rejected the XDP program without `CAP_PERFMON`, while `doctor` passed. And
 /// every thread kept all capabilities for the life of the process.
 #[test]
 fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
@@ -253,7 +253,7 @@ fn a_missing_capability_is_named() {
     assert_refused(user, "XDP program", "lacks CAP_NET_RAW");
 }
 
-/// Story: on Linux 7.3 no connection could fall back. Start-up and `doctor` passed, because they only read settings.
+/// Regression: on Linux 7.3 no connection could fall back. Start-up and `doctor` passed, because they only read settings.
 #[test]
 fn a_host_on_which_the_fallback_fails_gets_no_bypass() {
     let Some(_wire) = wire() else { return };
@@ -268,7 +268,7 @@ fn a_host_on_which_the_fallback_fails_gets_no_bypass() {
     assert_refused(|_| as_root(), "kernel fallback", "pass a segment");
 }
 
-/// Story: behind an ordinary stateful firewall, a session hung for 15 s after its first fallback and then ended. The
+/// Regression: behind an ordinary stateful firewall, a session hung for 15 s after its first fallback and then ended. The
 /// preflight check rated this as "slow", so `required` started.
 #[test]
 fn a_stateful_firewall_prevents_bypass_until_conntrack_is_liberal() {

@@ -1,7 +1,7 @@
 //! Start-up with a system clock that contradicts the log.
 
 use crate::admin::{good, json};
-use crate::common::{Fixture, PATIENCE, assert_exit, binary, plan, stop_cleanly, wait_until};
+use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::config::Config;
 use lockstep_journal::SealFields;
@@ -12,8 +12,8 @@ use lockstep_storage::recovery::recover;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
 /// Appends an empty batch with this time to the log, as a run with a wrong clock would have done.
-fn write_batch_at(folder: &VenueDir, timestamp: u64) {
-    let config = Config::load(&folder.config()).expect("configuration");
+fn write_batch_at(directory: &VenueDir, timestamp: u64) {
+    let config = Config::load(&directory.config()).expect("configuration");
     let mut recovered = recover(&config, |_| ()).expect("recovery");
     let log = &mut recovered.log;
     let tail = *log.appender.tail();
@@ -39,43 +39,43 @@ fn write_batch_at(folder: &VenueDir, timestamp: u64) {
 }
 
 fn serve(fixture: &Fixture, arguments: &[&str]) -> VenueProcess {
-    VenueProcess::spawn(binary(), &fixture.folder, arguments).expect("a process")
+    VenueProcess::spawn(binary(), &fixture.directory, arguments).expect("a process")
 }
 
-/// Story: the clock was an hour behind the last batch at start-up, so venue time was frozen for an
+/// Regression: the clock was an hour behind the last batch at start-up, so venue time was frozen for an
 /// hour. Throttles were not reset, auctions did not end, GTD orders did not expire, and nothing was
 /// logged.
 #[test]
 fn clock_behind_log_is_refused_unless_accepted() {
     let (fixture, venue) = Fixture::serving(plan());
     stop_cleanly(venue);
-    write_batch_at(&fixture.folder, system_time_ns() + HOUR_NS);
-    let refused = serve(&fixture, &[]).ended(PATIENCE).expect("an exit");
+    write_batch_at(&fixture.directory, system_time_ns() + HOUR_NS);
+    let refused = serve(&fixture, &[]).ended(TIMEOUT).expect("an exit");
     let names = ["before the log's last batch", "UTC", "--accept-clock"];
     assert_exit(&refused, 23, &names);
 
     let mut venue = serve(&fixture, &["--accept-clock"]);
     venue.wait_listening().expect("the venue listens");
-    let folder = &fixture.folder;
-    let status = json(folder, &["show", "status"]);
+    let directory = &fixture.directory;
+    let status = json(directory, &["show", "status"]);
     let ahead_ns = status["clock_ahead_ns"].as_u64().expect("a number");
     assert!(ahead_ns > HOUR_NS * 9 / 10, "{ahead_ns}");
     let call = ["start-auction", "AAPL", "volatility", "--duration", "50ms"];
-    good(folder, &call);
+    good(directory, &call);
     wait_until("the auction ends by venue time", || {
-        json(folder, &["show", "instrument", "AAPL"])["state"] == "trading"
+        json(directory, &["show", "instrument", "AAPL"])["state"] == "trading"
     });
     stop_cleanly(venue);
 }
 
-/// Story: a venue was started once with the clock a year ahead, and wrote batches with next year's time. Every later
+/// Regression: a venue was started once with the clock a year ahead, and wrote batches with next year's time. Every later
 /// start was refused because its clock was before the log's last batch.
 #[test]
 fn clock_far_ahead_of_log_is_refused_before_writing() {
     let fixture = Fixture::formatted(plan());
-    write_batch_at(&fixture.folder, system_time_ns() - 365 * 24 * HOUR_NS);
+    write_batch_at(&fixture.directory, system_time_ns() - 365 * 24 * HOUR_NS);
     for _ in 0..2 {
-        let refused = serve(&fixture, &[]).ended(PATIENCE).expect("an exit");
+        let refused = serve(&fixture, &[]).ended(TIMEOUT).expect("an exit");
         let names = ["365 d after the log's last batch", "--accept-clock"];
         assert_exit(&refused, 23, &names);
     }

@@ -15,7 +15,7 @@ use std::process::Command;
 #[test]
 fn check_config_prints_the_effective_configuration_without_hashes() {
     let fixture = Fixture::new(plan());
-    let config = fixture.folder.config();
+    let config = fixture.directory.config();
     let output = run(&[
         "serve",
         "--check-config",
@@ -32,10 +32,13 @@ fn check_config_prints_the_effective_configuration_without_hashes() {
     // The output is a valid configuration, without the password hashes.
     let again: toml::Table = toml::from_str(&text).expect("TOML");
     assert_eq!(again["session"].as_array().map(Vec::len), Some(4));
-    assert!(!fixture.folder.data().exists(), "the check created files");
+    assert!(
+        !fixture.directory.data().exists(),
+        "the check created files"
+    );
 }
 
-/// Story: the documentation required a configuration file but had no example.
+/// Regression: the documentation required a configuration file but had no example.
 #[test]
 fn documented_example_configuration_serves() {
     let example = include_str!("../../../docs/venue.toml");
@@ -55,19 +58,19 @@ fn documented_example_configuration_serves() {
         verified.expect("the password that the example names");
     }
     let fixture = Fixture::new(plan());
-    // Uses a free port of this machine, and allows a data folder in memory.
+    // Uses a free port of this machine, and allows a data directory in memory.
     let text = example
         .replace("127.0.0.1:9001", "127.0.0.1:0")
         .replace("[acknowledge]", "[acknowledge]\nallow_volatile = true");
-    std::fs::write(fixture.folder.config(), text).expect("write");
-    format(binary(), &fixture.folder).expect("format");
+    std::fs::write(fixture.directory.config(), text).expect("write");
+    format(binary(), &fixture.directory).expect("format");
     stop_cleanly(fixture.start());
 }
 
 #[test]
 fn invalid_configuration_exits_with_10_and_names_the_error() {
     let fixture = Fixture::new(plan());
-    let config = fixture.folder.config();
+    let config = fixture.directory.config();
     let good = std::fs::read_to_string(&config).expect("configuration");
     let cases = [
         ("speed = 1\n".to_owned() + &good, "speed"),
@@ -118,7 +121,7 @@ fn run_in(directory: &Path, variable: &str, line: &str) -> (i32, String) {
     (code, String::from_utf8_lossy(&text).into_owned())
 }
 
-/// Story: `admin` needed `--config` even beside `venue.toml`, and `journal` and `counters` rejected it.
+/// Regression: `admin` needed `--config` even beside `venue.toml`, and `journal` and `counters` rejected it.
 #[test]
 fn every_command_searches_flag_then_variable_then_current_directory() {
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -174,10 +177,10 @@ fn every_command_searches_flag_then_variable_then_current_directory() {
 #[test]
 fn destructive_commands_print_their_directory_and_need_a_valid_file() {
     let fixture = Fixture::formatted(plan());
-    let config = fixture.folder.config();
+    let config = fixture.directory.config();
     let at = config.parent().expect("a directory");
     let valid = std::fs::read_to_string(&config).expect("configuration");
-    let journal = fixture.folder.data().join("journal");
+    let journal = fixture.directory.data().join("journal");
     let target = format!(
         "acting on {}\n",
         journal.canonicalize().expect("a journal").display()
@@ -206,7 +209,7 @@ fn destructive_commands_print_their_directory_and_need_a_valid_file() {
 #[test]
 fn an_omitted_argument_selects_nothing_destructive() {
     let fixture = Fixture::formatted(plan());
-    let config = fixture.folder.config();
+    let config = fixture.directory.config();
     for (line, remedy) in [
         ("cluster --socket other.sock rejoin --yes", "--config"),
         ("journal restore --archive archive --drill", "<DIR>"),
@@ -232,7 +235,7 @@ fn an_address_in_use_is_exit_code_22() {
     });
     assert_exit(&fixture.serve_until_exit(), 22, &[&address]);
     drop(taken);
-    // The failed start changed nothing: the same folder works as soon as the port is free.
+    // The failed start changed nothing: the same directory works as soon as the port is free.
     stop_cleanly(fixture.start());
 }
 
@@ -251,7 +254,7 @@ fn an_unknown_command_is_exit_code_2() {
 #[test]
 fn counters_are_readable_while_running_and_after_the_end() {
     let (fixture, venue) = Fixture::serving(plan());
-    let file = fixture.folder.counters();
+    let file = fixture.directory.counters();
     let file = file.to_str().expect("UTF-8");
     let has_names = |text: &[u8]| String::from_utf8_lossy(text).contains("applied_sequence");
     let running = run(&["counters", file]);
@@ -264,12 +267,12 @@ fn counters_are_readable_while_running_and_after_the_end() {
     assert_eq!(run(&["counters", "/nonexistent"]).status.code(), Some(15));
 }
 
-/// Story: a load test with an unknown instrument never finished. The venue rejected every order and
+/// Regression: a load test with an unknown instrument never finished. The venue rejected every order and
 /// ignored the cancels, so the load generator waited forever for their responses.
 #[test]
 fn rejected_load_exits_with_the_reason() {
     let (fixture, venue) = Fixture::serving(plan());
-    let login = format!("{}:{}", VenueDir::user(1), fixture.folder.password);
+    let login = format!("{}:{}", VenueDir::user(1), fixture.directory.password);
     let address = venue.address.to_string();
     let bench = |symbol: &str| {
         let fixed = ["bench", "order", "--warm-up", "0s", "--duration", "200ms"];
@@ -284,13 +287,13 @@ fn rejected_load_exits_with_the_reason() {
         printed.contains("0x17") && printed.contains("NONE"),
         "{printed}"
     );
-    let served = bench(&fixture.folder.plan.symbols[0]);
+    let served = bench(&fixture.directory.plan.symbols[0]);
     let printed = String::from_utf8_lossy(&served.stdout).into_owned();
     assert!(printed.contains("completed"), "{printed}");
     stop_cleanly(venue);
 }
 
-/// Story: an unoptimised binary was benchmarked as if it were the release build, and nothing
+/// Regression: an unoptimised binary was benchmarked as if it were the release build, and nothing
 /// identified its profile.
 #[test]
 fn the_version_names_the_commit_and_the_profile() {

@@ -9,15 +9,15 @@ use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All agents on one thread that parks when idle, because the tests share two cores.
 pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\n\
-    agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
+    agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
 
 /// Two threads that yield or park when idle, with the agents divided as in a low-latency layout.
 pub const TWO_THREADS: &str = "[[thread]]\nidle = \"yield\"\n\
-    agents = [\"gateway\", \"sequencer\", \"consensus\", \"engine\"]\n\
+    agents = [\"order_entry\", \"sequencer\", \"consensus\", \"engine\"]\n\
     [[thread]]\nidle = \"park\"\nagents = [\"journal\", \"stream\"]";
 
 pub fn binary() -> &'static Path {
@@ -38,35 +38,35 @@ pub fn plan() -> VenueOptions {
     }
 }
 
-/// A venue's folder, removed at the end of the test.
+/// A venue's directory, removed at the end of the test.
 pub struct Fixture {
     _temporary: TempDir,
-    pub folder: VenueDir,
+    pub directory: VenueDir,
 }
 
 impl Fixture {
-    /// Creates a folder with a configuration but no journal.
+    /// Creates a directory with a configuration but no journal.
     pub fn new(plan: VenueOptions) -> Self {
         let temporary = tempfile::tempdir().expect("temporary directory");
-        Self::in_folder(temporary, plan)
+        Self::in_directory(temporary, plan)
     }
 
-    pub fn in_folder(temporary: TempDir, plan: VenueOptions) -> Self {
-        let folder = VenueDir::create(temporary.path(), plan).expect("configuration");
+    pub fn in_directory(temporary: TempDir, plan: VenueOptions) -> Self {
+        let directory = VenueDir::create(temporary.path(), plan).expect("configuration");
         Self {
             _temporary: temporary,
-            folder,
+            directory,
         }
     }
 
-    /// Creates a folder with a configuration and an empty journal.
+    /// Creates a directory with a configuration and an empty journal.
     pub fn formatted(plan: VenueOptions) -> Self {
         let fixture = Self::new(plan);
-        format(binary(), &fixture.folder).expect("format");
+        format(binary(), &fixture.directory).expect("format");
         fixture
     }
 
-    /// Creates a folder with an empty journal and starts a venue on it.
+    /// Creates a directory with an empty journal and starts a venue on it.
     pub fn serving(plan: VenueOptions) -> (Self, VenueProcess) {
         let fixture = Self::formatted(plan);
         let venue = fixture.start();
@@ -74,7 +74,7 @@ impl Fixture {
     }
 
     pub fn start(&self) -> VenueProcess {
-        VenueProcess::start(binary(), &self.folder).expect("the venue listens")
+        VenueProcess::start(binary(), &self.directory).expect("the venue listens")
     }
 
     /// Runs `serve` and expects it to exit on its own.
@@ -83,12 +83,12 @@ impl Fixture {
     }
 
     pub fn serve_until_exit_with(&self, binary: &Path) -> Ended {
-        let venue = VenueProcess::spawn(binary, &self.folder, &[]).expect("a process");
-        venue.ended(PATIENCE).expect("an exit")
+        let venue = VenueProcess::spawn(binary, &self.directory, &[]).expect("a process");
+        venue.ended(TIMEOUT).expect("an exit")
     }
 
     pub fn counter(&self, id: CounterId) -> u64 {
-        read_counter(&self.folder.counters(), id).expect("counters file")
+        read_counter(&self.directory.counters(), id).expect("counters file")
     }
 
     /// Waits until the counters of the process (allocations, memory) are newer than this call. The venue updates them
@@ -172,12 +172,12 @@ impl Page {
     /// Returns the next block as a command in a node's directory. `node` must match the block's
     /// first line, `# on NODE`.
     #[track_caller]
-    pub fn next(&mut self, node: &str, folder: &VenueDir) -> Command {
+    pub fn next(&mut self, node: &str, directory: &VenueDir) -> Command {
         let block = self.blocks.pop_front();
         let block = block.unwrap_or_else(|| panic!("{:?} has no further commands", self.heading));
         let first = block.lines().next();
         assert_eq!(first, Some(&*format!("# on {node}")), "{block}");
-        Self::command(&block, &folder.path)
+        Self::command(&block, &directory.path)
     }
 
     /// Checks that every block was run.
@@ -190,23 +190,23 @@ impl Page {
         );
     }
 
-    fn command(block: &str, folder: &Path) -> Command {
-        let bin = binary().parent().expect("a folder").display();
+    fn command(block: &str, directory: &Path) -> Command {
+        let bin = binary().parent().expect("a directory").display();
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new("bash");
         command
             .args(["-e", "-c", block])
-            .current_dir(folder)
+            .current_dir(directory)
             .env("PATH", format!("{bin}:{path}"));
         command
     }
 }
 
-/// Runs all blocks of a page in a venue's folder. Returns what they printed.
+/// Runs all blocks of a page in a venue's directory. Returns what they printed.
 #[track_caller]
-pub fn run_page(heading: &'static str, folder: &Path) -> String {
+pub fn run_page(heading: &'static str, directory: &Path) -> String {
     let blocks = Page::open(heading).blocks;
-    let run = |block: &String| succeed(&mut Page::command(block, folder));
+    let run = |block: &String| succeed(&mut Page::command(block, directory));
     blocks.iter().map(run).collect()
 }
 
@@ -230,7 +230,7 @@ pub fn assert_succeeds(mut running: Running) {
 /// Repeats `done` until it returns true.
 #[track_caller]
 pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while !done() {
         assert!(Instant::now() < until, "timed out waiting for: {what}");
         std::thread::sleep(Duration::from_millis(5));
@@ -248,8 +248,8 @@ pub fn from_environment(name: &str, default: u64) -> u64 {
 }
 
 /// Returns the segment files of a venue in their order, including the prepared one.
-pub fn segments(folder: &VenueDir) -> Vec<PathBuf> {
-    let names = std::fs::read_dir(folder.journal()).expect("journal folder");
+pub fn segments(directory: &VenueDir) -> Vec<PathBuf> {
+    let names = std::fs::read_dir(directory.journal()).expect("journal directory");
     let mut segments: Vec<_> = names
         .map(|entry| entry.expect("entry").path())
         .filter(|path| {

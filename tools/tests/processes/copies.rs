@@ -4,7 +4,7 @@
 use crate::common::{Fixture, binary, plan, run, stop_cleanly};
 use crate::raw::{Packet, Raw, bid, login_packet};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
-use lockstep_journal::log_buffer::{DEFAULT_FOLDER, list};
+use lockstep_journal::log_buffer::{DEFAULT_DIRECTORY, list};
 use lockstep_testkit::child::WithDeadline;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,22 +21,22 @@ fn by_default(policy: &'static str) -> VenueOptions {
 
 /// Copies the whole venue, including its configuration, with `cp -a`.
 fn copy(fixture: &Fixture, name: &str) -> VenueDir {
-    let path = fixture.folder.path.join(name);
-    std::fs::create_dir(&path).expect("folder");
-    let data = fixture.folder.data();
+    let path = fixture.directory.path.join(name);
+    std::fs::create_dir(&path).expect("directory");
+    let data = fixture.directory.data();
     let copied = Command::new("cp")
         .arg("-a")
         .args([&data, &path])
         .output_in_time();
     assert!(copied.expect("cp").status.success());
-    let copy = fixture.folder.at(path);
+    let copy = fixture.directory.at(path);
     copy.write_config().expect("write");
     copy
 }
 
 /// Enters these orders as session T1.
-fn trade(address: SocketAddr, folder: &VenueDir, user_refs: std::ops::Range<u32>) {
-    let mut client = Raw::logged_in(address, folder, 1, 1);
+fn trade(address: SocketAddr, directory: &VenueDir, user_refs: std::ops::Range<u32>) {
+    let mut client = Raw::logged_in(address, directory, 1, 1);
     for user_ref in user_refs {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
@@ -44,24 +44,24 @@ fn trade(address: SocketAddr, folder: &VenueDir, user_refs: std::ops::Range<u32>
 }
 
 /// Returns the length of session T1's stream.
-fn messages(address: SocketAddr, folder: &VenueDir) -> u64 {
+fn messages(address: SocketAddr, directory: &VenueDir) -> u64 {
     let mut client = Raw::connect(address);
-    client.send(&login_packet(&folder.login(1, 0).expect("login")));
+    client.send(&login_packet(&directory.login(1, 0).expect("login")));
     match client.next_packet() {
         Packet::Accepted(next) => next - 1,
         other => panic!("not accepted: {other:?}"),
     }
 }
 
-fn start(folder: &VenueDir) -> VenueProcess {
-    VenueProcess::start(binary(), folder).expect("the venue listens")
+fn start(directory: &VenueDir) -> VenueProcess {
+    VenueProcess::start(binary(), directory).expect("the venue listens")
 }
 
-/// Returns the log buffers of all folders below `path`.
+/// Returns the log buffers of all directories below `path`.
 fn log_buffers(path: &Path) -> Vec<std::path::PathBuf> {
-    let path = path.canonicalize().expect("folder");
-    let mut found = list(Path::new(DEFAULT_FOLDER));
-    found.retain(|buffer| buffer.folder.starts_with(&path));
+    let path = path.canonicalize().expect("directory");
+    let mut found = list(Path::new(DEFAULT_DIRECTORY));
+    found.retain(|buffer| buffer.directory.starts_with(&path));
     found.into_iter().map(|buffer| buffer.path).collect()
 }
 
@@ -76,12 +76,12 @@ impl Drop for Cleaner {
     }
 }
 
-/// Story: a venue was moved to another host by copying its directory. Later the old host's
+/// Regression: a venue was moved to another host by copying its directory. Later the old host's
 /// supervisor started the original. Both accepted orders, and there had been no warning.
 #[test]
 fn the_first_start_of_a_copy_warns_of_the_original() {
     let (fixture, original) = Fixture::serving(by_default("durable"));
-    let _cleaner = Cleaner(fixture.folder.path.clone());
+    let _cleaner = Cleaner(fixture.directory.path.clone());
     let warns = |venue: VenueProcess| {
         let ended = stop_cleanly(venue);
         let mut lines = ended.lines.iter();
@@ -94,47 +94,47 @@ fn the_first_start_of_a_copy_warns_of_the_original() {
     assert!(!warns(fixture.start()));
 }
 
-/// Story: a production venue was stopped cleanly and its data copied for a rehearsal on the same machine. The
+/// Regression: a production venue was stopped cleanly and its data copied for a rehearsal on the same machine. The
 /// rehearsal traded and was killed. When production started again, it had the rehearsal's trades, and `journal verify`
 /// reported no problem.
 #[test]
 fn trades_of_copy_never_appear_in_original() {
     let (fixture, production) = Fixture::serving(by_default("durable"));
-    let _cleaner = Cleaner(fixture.folder.path.clone());
-    trade(production.address, &fixture.folder, 1..6);
-    let traded = messages(production.address, &fixture.folder);
+    let _cleaner = Cleaner(fixture.directory.path.clone());
+    trade(production.address, &fixture.directory, 1..6);
+    let traded = messages(production.address, &fixture.directory);
     stop_cleanly(production);
     let copy = copy(&fixture, "rehearsal");
     let rehearsal = start(&copy);
     trade(rehearsal.address, &copy, 6..13);
     rehearsal.kill().expect("an exit");
     let production = fixture.start();
-    assert_eq!(messages(production.address, &fixture.folder), traded);
-    trade(production.address, &fixture.folder, 6..7);
+    assert_eq!(messages(production.address, &fixture.directory), traded);
+    trade(production.address, &fixture.directory, 6..7);
     // The killed rehearsal has kept its own trades, and both venues can run at the same time.
     let rehearsal = start(&copy);
     // The copy has a session of its own, which began by restating five orders.
     assert_eq!(messages(rehearsal.address, &copy), 5 + 7);
-    assert_eq!(messages(production.address, &fixture.folder), traded + 1);
+    assert_eq!(messages(production.address, &fixture.directory), traded + 1);
     stop_cleanly(rehearsal);
     stop_cleanly(production);
     assert_eq!(
-        log_buffers(&fixture.folder.path),
+        log_buffers(&fixture.directory.path),
         [] as [std::path::PathBuf; 0]
     );
 }
 
-/// Story: `journal verify BACKUP` read the log buffer of the running production venue, and reported batches that the
+/// Regression: `journal verify BACKUP` read the log buffer of the running production venue, and reported batches that the
 /// backup did not have.
 #[test]
 fn tools_on_backup_ignore_production_log_buffer() {
     let (fixture, production) = Fixture::serving(by_default("local"));
-    let _cleaner = Cleaner(fixture.folder.path.clone());
-    trade(production.address, &fixture.folder, 1..4);
+    let _cleaner = Cleaner(fixture.directory.path.clone());
+    trade(production.address, &fixture.directory, 1..4);
     production.kill().expect("an exit");
     let backup = copy(&fixture, "backup");
     let production = fixture.start();
-    trade(production.address, &fixture.folder, 4..40);
+    trade(production.address, &fixture.directory, 4..40);
     let last_sequence = |data: &Path| {
         let data = data.to_str().expect("UTF-8");
         let output = run(&["journal", "verify", data, "--json"]);
@@ -145,18 +145,21 @@ fn tools_on_backup_ignore_production_log_buffer() {
     let before = last_sequence(&backup.data());
     production.kill().expect("an exit");
     assert_eq!(last_sequence(&backup.data()), before);
-    assert!(last_sequence(&fixture.folder.data()) >= before + 36);
+    assert!(last_sequence(&fixture.directory.data()) >= before + 36);
     let listed = run(&["journal", "buffers", "--json"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
-    let folder = fixture
-        .folder
+    let directory = fixture
+        .directory
         .journal()
         .canonicalize()
         .expect("still there");
-    assert!(listed.contains(folder.to_str().expect("UTF-8")), "{listed}");
+    assert!(
+        listed.contains(directory.to_str().expect("UTF-8")),
+        "{listed}"
+    );
 }
 
-/// Story: Docker gives a container 64 MiB of shared memory. The default log buffer with its header did not fit, so the
+/// Regression: Docker gives a container 64 MiB of shared memory. The default log buffer with its header did not fit, so the
 /// default configuration did not start.
 #[test]
 fn the_default_configuration_starts_with_64_mib_of_shared_memory() {
@@ -166,31 +169,35 @@ fn the_default_configuration_starts_with_64_mib_of_shared_memory() {
         ..by_default("durable")
     });
     let script = "mount -t tmpfs -o size=64m tmpfs /dev/shm";
-    let Some(wrapped) = crate::folder::namespace(&fixture, script) else {
+    let Some(wrapped) = crate::directory::namespace(&fixture, script) else {
         println!("SKIP: no mount namespace here");
         return;
     };
-    let mut venue = VenueProcess::spawn(&wrapped, &fixture.folder, &[]).expect("a process");
+    let mut venue = VenueProcess::spawn(&wrapped, &fixture.directory, &[]).expect("a process");
     venue.wait_listening().expect("the venue listens");
-    trade(venue.address, &fixture.folder, 1..4);
+    trade(venue.address, &fixture.directory, 1..4);
     let ended = stop_cleanly(venue);
     let printed = ended.lines.join("\n");
     assert!(printed.contains("log buffer: 32 MiB") && printed.contains("--shm-size"));
 }
 
-/// Story: the login caches of deleted data directories stayed in shared memory, and no command
+/// Regression: the login caches of deleted data directories stayed in shared memory, and no command
 /// listed them.
 #[test]
 fn orphaned_login_caches_are_listed_and_removed() {
     let (fixture, venue) = Fixture::serving(by_default("local"));
     stop_cleanly(venue);
-    let memory = tempfile::tempdir().expect("a folder");
-    let folder = fixture.folder.data().canonicalize().expect("a folder");
+    let memory = tempfile::tempdir().expect("a directory");
+    let directory = fixture
+        .directory
+        .data()
+        .canonicalize()
+        .expect("a directory");
     let listed = |arguments: &[&str]| {
         let output = run(&[&["journal", "buffers", "--json"], arguments].concat());
         let printed: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
         let files = printed["logins"].as_array().expect("files").clone();
-        let of = |file: &serde_json::Value| file["folder"] == folder.to_str().expect("UTF-8");
+        let of = |file: &serde_json::Value| file["directory"] == directory.to_str().expect("UTF-8");
         files.into_iter().find(of)
     };
     let file = listed(&[]).expect("the venue's login cache");
@@ -200,7 +207,7 @@ fn orphaned_login_caches_are_listed_and_removed() {
     let moved = memory.path().join(file.file_name().expect("a name"));
     std::fs::copy(file, &moved).expect("copy");
     std::fs::remove_file(file).expect("remove");
-    std::fs::remove_dir_all(&folder).expect("remove");
+    std::fs::remove_dir_all(&directory).expect("remove");
     let only = ["--dir", memory.path().to_str().expect("UTF-8")];
     assert_eq!(listed(&only).expect("still there")["state"], "orphaned");
     let removed = listed(&[&only[..], &["--remove-unneeded"]].concat());

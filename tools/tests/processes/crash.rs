@@ -7,7 +7,7 @@
 
 use crate::audit::{AuditError, compare_hashes, compare_sessions, replay, replay_in_child};
 use crate::common::{
-    Fixture, LAYOUT, PATIENCE, TWO_THREADS, binary, from_environment, plan, run, stop_cleanly,
+    Fixture, LAYOUT, TIMEOUT, TWO_THREADS, binary, from_environment, plan, run, stop_cleanly,
 };
 use crate::flow::{Flow, FlowError};
 use crate::venue::VenueOptions;
@@ -27,7 +27,7 @@ const ACKNOWLEDGEMENTS_MIN: u64 = 200;
 fn kill_repeatedly(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture, u64) {
     let takes_snapshots = plan.more.contains("[snapshot]");
     let fixture = Fixture::formatted(plan);
-    let mut flow = Flow::new(&fixture.folder, seed).expect("clients");
+    let mut flow = Flow::new(&fixture.directory, seed).expect("clients");
     let mut moments = Random::new(seed);
     let mut in_doubt = 0;
     // Kept across runs, because a run starts with the index of the snapshot that it loads.
@@ -35,11 +35,11 @@ fn kill_repeatedly(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture
     for cycle in 0..cycles {
         let mut venue = Some(fixture.start());
         let address = venue.as_ref().expect("started").address;
-        flow.connect(address, PATIENCE).expect("sessions resume");
+        flow.connect(address, TIMEOUT).expect("sessions resume");
         let kill_at = Duration::from_millis(200 + moments.below(500));
         let begun = Instant::now();
         let before = flow.totals().acknowledgements;
-        flow.trade(PATIENCE, RATE_PER_S, &mut |sums| {
+        flow.trade(TIMEOUT, RATE_PER_S, &mut |sums| {
             // A slow disk can delay the first response, and a kill before it would test little.
             if begun.elapsed() >= kill_at
                 && sums.acknowledgements >= before + ACKNOWLEDGEMENTS_MIN
@@ -52,7 +52,7 @@ fn kill_repeatedly(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture
             true
         })
         .expect("consistent responses");
-        flow.wait_down(PATIENCE)
+        flow.wait_down(TIMEOUT)
             .expect("connections end with the process");
         let sums = flow.totals();
         assert!(
@@ -69,27 +69,27 @@ fn kill_repeatedly(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture
 /// journal and compares the states.
 fn audit(flow: &mut Flow, fixture: &Fixture) {
     let venue = fixture.start();
-    flow.connect(venue.address, PATIENCE)
+    flow.connect(venue.address, TIMEOUT)
         .expect("sessions resume");
     flow.trade(Duration::from_millis(200), RATE_PER_S, &mut |_| true)
         .expect("flow");
-    flow.settle(PATIENCE).expect("responses");
+    flow.settle(TIMEOUT).expect("responses");
     let recorded = flow.totals().acknowledgements;
     let same = flow
-        .reread_streams(venue.address, PATIENCE)
+        .reread_streams(venue.address, TIMEOUT)
         .expect("identical streams");
     assert!(
         same >= recorded,
         "{same} of {recorded} messages were retransmitted"
     );
     assert!(flow.check_trades().expect("consistent trades") > 100);
-    flow.log_out(PATIENCE).expect("logout");
+    flow.log_out(TIMEOUT).expect("logout");
     let ended = stop_cleanly(venue);
-    let replayed = replay(&fixture.folder.journal()).expect("an intact journal");
+    let replayed = replay(&fixture.directory.journal()).expect("an intact journal");
     compare_hashes(ended.state(), &replayed).expect("equal states");
-    let apart = replay_in_child(binary(), &fixture.folder.data()).expect("journal replay");
+    let apart = replay_in_child(binary(), &fixture.directory.data()).expect("journal replay");
     compare_hashes(Some(apart), &replayed).expect("equal states");
-    let data = fixture.folder.data();
+    let data = fixture.directory.data();
     let verified = run(&["journal", "verify", data.to_str().expect("UTF-8")]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
     let compared = compare_sessions(flow, &replayed.machine).expect("matching client records");
@@ -132,23 +132,23 @@ fn audit_detects_lost_acknowledged_order() {
     // Shows that the audit can fail. Restoring older segments after a clean shutdown simulates a
     // venue that acknowledges a request before writing it.
     let fixture = Fixture::formatted(plan());
-    let mut flow = Flow::new(&fixture.folder, 13).expect("clients");
+    let mut flow = Flow::new(&fixture.directory, 13).expect("clients");
     let venue = fixture.start();
-    flow.connect(venue.address, PATIENCE).expect("sessions");
+    flow.connect(venue.address, TIMEOUT).expect("sessions");
     stop_flow(&mut flow);
     stop_cleanly(venue);
-    let saved = fixture.folder.path.join("saved");
-    copy_folder(&fixture.folder.journal(), &saved);
+    let saved = fixture.directory.path.join("saved");
+    copy_directory(&fixture.directory.journal(), &saved);
     let venue = fixture.start();
-    flow.connect(venue.address, PATIENCE).expect("sessions");
+    flow.connect(venue.address, TIMEOUT).expect("sessions");
     stop_flow(&mut flow);
     let ended = stop_cleanly(venue);
-    let whole = replay(&fixture.folder.journal()).expect("an intact journal");
+    let whole = replay(&fixture.directory.journal()).expect("an intact journal");
     compare_hashes(ended.state(), &whole).expect("equal states");
     compare_sessions(&flow, &whole.machine).expect("matching client records");
-    std::fs::remove_dir_all(fixture.folder.journal()).expect("remove");
-    copy_folder(&saved, &fixture.folder.journal());
-    let older = replay(&fixture.folder.journal()).expect("a valid older journal");
+    std::fs::remove_dir_all(fixture.directory.journal()).expect("remove");
+    copy_directory(&saved, &fixture.directory.journal());
+    let older = replay(&fixture.directory.journal()).expect("a valid older journal");
     let hashes = compare_hashes(ended.state(), &older);
     assert!(matches!(hashes, Err(AuditError::Hash { .. })), "{hashes:?}");
     let sessions = compare_sessions(&flow, &older.machine);
@@ -166,13 +166,13 @@ fn audit_detects_lost_acknowledged_order() {
 fn stop_flow(flow: &mut Flow) {
     flow.trade(Duration::from_millis(300), RATE_PER_S, &mut |_| true)
         .expect("flow");
-    flow.settle(PATIENCE).expect("responses");
-    flow.log_out(PATIENCE).expect("logout");
+    flow.settle(TIMEOUT).expect("responses");
+    flow.log_out(TIMEOUT).expect("logout");
 }
 
-fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
-    std::fs::create_dir(to).expect("folder");
-    for entry in std::fs::read_dir(from).expect("folder") {
+fn copy_directory(from: &std::path::Path, to: &std::path::Path) {
+    std::fs::create_dir(to).expect("directory");
+    for entry in std::fs::read_dir(from).expect("directory") {
         let entry = entry.expect("entry");
         std::fs::copy(entry.path(), to.join(entry.file_name())).expect("copy");
     }
@@ -187,7 +187,7 @@ fn sigkill_during_snapshots_is_exactly_once() {
         ..plan()
     };
     let (mut flow, fixture, _) = kill_repeatedly(plan, cycles(), 14);
-    let names = std::fs::read_dir(fixture.folder.journal()).expect("journal folder");
+    let names = std::fs::read_dir(fixture.directory.journal()).expect("journal directory");
     let names = names.map(|entry| entry.expect("entry").file_name());
     let whole = |name: &std::ffi::OsString| name.to_string_lossy().ends_with(".snapshot");
     assert!(names.filter(whole).count() > 1, "no snapshot was taken");

@@ -4,13 +4,13 @@
 use crate::audit::replay;
 use crate::backup::{backed_up_cluster, trade_and_back_up};
 use crate::common::{
-    Fixture, PATIENCE, assert_exit, binary, plan, run, segments, stop_cleanly, succeed, wait_until,
+    Fixture, TIMEOUT, assert_exit, binary, plan, run, segments, stop_cleanly, succeed, wait_until,
 };
 use crate::raw::{Raw, bid};
 use crate::replace::{NODES, cluster_command, status};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::admin::protocol::NodeRole;
-use lockstep_journal::folder::read_meta;
+use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_testkit::child::WithDeadline;
@@ -31,8 +31,8 @@ struct BatchLocation {
 }
 
 /// Returns the position of every batch of the journal, in order.
-fn batches(folder: &VenueDir) -> Vec<BatchLocation> {
-    let storage = DirectStorage::open(&folder.journal()).expect("journal");
+fn batches(directory: &VenueDir) -> Vec<BatchLocation> {
+    let storage = DirectStorage::open(&directory.journal()).expect("journal");
     let meta = read_meta(&storage).expect("meta");
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
     let mut locations = Vec::new();
@@ -47,8 +47,8 @@ fn batches(folder: &VenueDir) -> Vec<BatchLocation> {
     locations
 }
 
-fn flip(folder: &VenueDir, location: &BatchLocation) -> PathBuf {
-    let path = segments(folder)[location.segment].clone();
+fn flip(directory: &VenueDir, location: &BatchLocation) -> PathBuf {
+    let path = segments(directory)[location.segment].clone();
     let file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -65,7 +65,7 @@ fn flip(folder: &VenueDir, location: &BatchLocation) -> PathBuf {
 /// Returns a venue with one order in each batch.
 fn traded(policy: &'static str) -> (Fixture, VenueProcess) {
     let (fixture, venue) = Fixture::serving(VenueOptions { policy, ..plan() });
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     for user_ref in 1..=40 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
@@ -78,15 +78,15 @@ fn torn_tail_is_truncated_and_reported() {
     let (fixture, venue) = traded("local");
     // Waits until all acknowledged orders are on disk, before the simulated power failure.
     wait_until("the disk has caught up", || {
-        batches(&fixture.folder).len() >= 42
+        batches(&fixture.directory).len() >= 42
     });
     venue.kill().expect("an exit");
-    std::fs::remove_file(fixture.folder.log_buffer()).expect("remove the log buffer");
-    let locations = batches(&fixture.folder);
+    std::fs::remove_file(fixture.directory.log_buffer()).expect("remove the log buffer");
+    let locations = batches(&fixture.directory);
     let [.., before, last] = &locations[..] else {
         panic!("{locations:?}")
     };
-    flip(&fixture.folder, last);
+    flip(&fixture.directory, last);
     let venue = fixture.start();
     let report = venue.lines().join("\n");
     assert!(report.contains("cut"), "{report}");
@@ -97,13 +97,13 @@ fn torn_tail_is_truncated_and_reported() {
     );
     // The client's last order is in the truncated batch or an earlier one. The client can continue
     // to trade.
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.message(&bid(41));
     client.receive_for(b'A', 41);
     let ended = stop_cleanly(venue);
-    let replayed = replay(&fixture.folder.journal()).expect("an intact journal");
+    let replayed = replay(&fixture.directory.journal()).expect("an intact journal");
     assert_eq!(ended.state(), Some((replayed.hash(), replayed.sequence())));
-    let kept = std::fs::read_dir(fixture.folder.journal()).expect("journal");
+    let kept = std::fs::read_dir(fixture.directory.journal()).expect("journal");
     let kept = kept.filter(|e| {
         e.as_ref()
             .is_ok_and(|e| e.path().extension().is_some_and(|x| x == "cut"))
@@ -115,23 +115,23 @@ fn torn_tail_is_truncated_and_reported() {
 fn a_damaged_tail_that_the_log_buffer_holds_is_repaired() {
     let (fixture, venue) = traded("durable");
     venue.kill().expect("an exit");
-    let locations = batches(&fixture.folder);
-    flip(&fixture.folder, locations.last().expect("batches"));
+    let locations = batches(&fixture.directory);
+    flip(&fixture.directory, locations.last().expect("batches"));
     let venue = fixture.start();
     // No acknowledged order is missing: the last one is in the stream.
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.receive_for(b'A', 40);
     stop_cleanly(venue);
-    assert!(replay(&fixture.folder.journal()).is_ok());
+    assert!(replay(&fixture.directory.journal()).is_ok());
 }
 
 #[test]
 fn mid_journal_corruption_exits_with_18_and_names_the_offset() {
     let (fixture, venue) = traded("durable");
     stop_cleanly(venue);
-    let locations = batches(&fixture.folder);
+    let locations = batches(&fixture.directory);
     let middle = &locations[locations.len() / 2];
-    let path = flip(&fixture.folder, middle);
+    let path = flip(&fixture.directory, middle);
     let name = path
         .file_name()
         .and_then(|n| n.to_str())
@@ -156,7 +156,7 @@ fn mid_journal_corruption_exits_with_18_and_names_the_offset() {
         before,
         "nothing was touched"
     );
-    let data = fixture.folder.data();
+    let data = fixture.directory.data();
     let verify = || {
         run(&["journal", "verify", data.to_str().expect("UTF-8")])
             .status
@@ -164,7 +164,7 @@ fn mid_journal_corruption_exits_with_18_and_names_the_offset() {
     };
     assert_eq!(verify(), Some(1));
     // After the damage is repaired from a copy, the venue starts.
-    flip(&fixture.folder, middle);
+    flip(&fixture.directory, middle);
     assert_eq!(verify(), Some(0));
     stop_cleanly(fixture.start());
 }
@@ -173,9 +173,9 @@ fn mid_journal_corruption_exits_with_18_and_names_the_offset() {
 fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
     let (fixture, venue) = traded("durable");
     stop_cleanly(venue);
-    let locations = batches(&fixture.folder);
+    let locations = batches(&fixture.directory);
     let last = *locations.last().expect("batches");
-    flip(&fixture.folder, &last);
+    flip(&fixture.directory, &last);
     // The hard state proves that this batch was complete. Truncating it would lose acknowledged
     // orders.
     let ended = fixture.serve_until_exit();
@@ -184,27 +184,27 @@ fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
         !ended.log.contains("--cut-at"),
         "advises a repair that would be refused"
     );
-    flip(&fixture.folder, &last);
+    flip(&fixture.directory, &last);
     stop_cleanly(fixture.start());
 }
 
-/// Story: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`, which refused
+/// Regression: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`, which refused
 /// because of the clean stop. The node had to be replaced.
 #[test]
 fn follower_with_damaged_tail_recovers_with_advised_repair() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut group, leader) = backed_up_cluster(temporary.path());
-    trade_and_back_up(&group.nodes[leader]);
-    group.await_converged(PATIENCE).expect("equal states");
+    let (mut cluster, leader) = backed_up_cluster(temporary.path());
+    trade_and_back_up(&cluster.nodes[leader]);
+    cluster.await_converged(TIMEOUT).expect("equal states");
     let follower = (leader + 1) % NODES;
-    group.stop(follower).expect("an exit");
-    let folder = group.nodes[follower].folder.clone();
+    cluster.stop(follower).expect("an exit");
+    let directory = cluster.nodes[follower].directory.clone();
     flip(
-        &folder,
-        batches(&folder).iter().nth_back(10).expect("batches"),
+        &directory,
+        batches(&directory).iter().nth_back(10).expect("batches"),
     );
 
-    let config = folder.config();
+    let config = directory.config();
     let refused = run(&["serve", "--config", config.to_str().expect("UTF-8")]);
     let error = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(18), "{error}");
@@ -212,26 +212,26 @@ fn follower_with_damaged_tail_recovers_with_advised_repair() {
     let remedy = remedy.split('`').next().expect("a command");
     let mut repair = Command::new(binary());
     repair.args(remedy.replace("DIR", "data").split(' '));
-    let printed = succeed(repair.current_dir(&folder.path));
+    let printed = succeed(repair.current_dir(&directory.path));
     assert!(printed.contains("catches up"), "{printed}");
 
-    group.start(follower).expect("the node listens");
+    cluster.start(follower).expect("the node listens");
     wait_until("it rejoins as a follower", || {
-        let view = status(&folder);
+        let view = status(&directory);
         view.role == NodeRole::Follower && view.leader.is_some()
     });
     // It can become leader, and serves the orders of the truncated batches.
     let transfer = ["transfer", &(follower + 1).to_string()];
     wait_until("its leadership", || {
-        let leading = &group.nodes[status(&folder).leader.unwrap_or(1) as usize - 1];
-        let _ = cluster_command(&leading.folder, &transfer).output_in_time();
-        status(&folder).serving
+        let leading = &cluster.nodes[status(&directory).leader.unwrap_or(1) as usize - 1];
+        let _ = cluster_command(&leading.directory, &transfer).output_in_time();
+        status(&directory).serving
     });
-    let mut client = Raw::logged_in(group.nodes[follower].clients, &folder, 1, 1);
+    let mut client = Raw::logged_in(cluster.nodes[follower].clients, &directory, 1, 1);
     (1..=50).for_each(|user_ref| drop(client.receive_for(b'A', user_ref)));
     client.message(&bid(51));
     client.receive_for(b'A', 51);
-    group.stop(follower).expect("an exit");
+    cluster.stop(follower).expect("an exit");
     let mut verify = Command::new(binary());
-    succeed(verify.args(["journal", "verify"]).arg(folder.data()));
+    succeed(verify.args(["journal", "verify"]).arg(directory.data()));
 }

@@ -26,44 +26,44 @@ pub fn zones_at_noon() -> [String; 2] {
     [hour as i64 - 12, hour as i64 - 11].map(|west| format!("Etc/GMT{west:+}"))
 }
 
-fn replace(folder: &VenueDir, old: &str, new: &str) {
-    let text = std::fs::read_to_string(folder.config()).expect("read");
+fn replace(directory: &VenueDir, old: &str, new: &str) {
+    let text = std::fs::read_to_string(directory.config()).expect("read");
     assert!(text.contains(old), "{old}");
-    std::fs::write(folder.config(), text.replace(old, new)).expect("write");
+    std::fs::write(directory.config(), text.replace(old, new)).expect("write");
 }
 
-/// Story: at the end of summer time, the operator corrected the offset in the configuration and restarted the venue.
+/// Regression: at the end of summer time, the operator corrected the offset in the configuration and restarted the venue.
 /// The day was closed in the middle of trading, its orders were cancelled, and no other day opened until tomorrow.
 #[test]
 fn time_zone_change_keeps_day_open() {
     let [first, second] = zones_at_noon();
     let (fixture, venue) = Fixture::serving(with_day(&format!("time_zone = \"{first}\"")));
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    let before = json(folder, &["show", "day"]);
+    let before = json(directory, &["show", "day"]);
     stop_cleanly(venue);
-    replace(folder, &first, &second);
+    replace(directory, &first, &second);
     let venue = fixture.start();
-    let still = json(folder, &["show", "day"]);
+    let still = json(directory, &["show", "day"]);
     assert_eq!(still["open"], true, "{still}");
     assert_eq!(
         (&still["date"], &still["midnight"]),
         (&before["date"], &before["midnight"])
     );
-    assert_eq!(json(folder, &["show", "status"])["open_orders"], 1);
+    assert_eq!(json(directory, &["show", "status"])["open_orders"], 1);
 
-    replace(folder, &second, &first);
-    assert!(good(folder, &["reload"]).contains("set_day_times"));
-    let applied = good(folder, &["reload", "--apply"]);
+    replace(directory, &second, &first);
+    assert!(good(directory, &["reload"]).contains("set_day_times"));
+    let applied = good(directory, &["reload", "--apply"]);
     assert!(applied.contains("effective immediately: day"), "{applied}");
-    assert_eq!(good(folder, &["reload"]), "no changes\n");
-    assert_eq!(json(folder, &["show", "day"])["open"], true);
+    assert_eq!(good(directory, &["reload"]), "no changes\n");
+    assert_eq!(json(directory, &["show", "day"])["open"], true);
     stop_cleanly(venue);
 }
 
-/// Story: an operator opened a day in the evening, with tomorrow's date. It was closed at midnight,
+/// Regression: an operator opened a day in the evening, with tomorrow's date. It was closed at midnight,
 /// because the schedule mistook the day's midnight for its closing time. `schedule.rs` tests
 /// midnight with an injected time; this test checks the closing time of a running venue.
 #[test]
@@ -72,116 +72,121 @@ fn a_day_opened_for_tomorrow_closes_tomorrow() {
     let section = format!("time_zone = \"{zone}\"\nclose_at = \"23:00\"");
     let config: DayConfig = toml::from_str(&section).expect("a calendar");
     let (fixture, venue) = Fixture::serving(with_day(&section));
-    let folder = &fixture.folder;
-    let today = json(folder, &["show", "day"])["date"]
+    let directory = &fixture.directory;
+    let today = json(directory, &["show", "day"])["date"]
         .as_u64()
         .expect("a date") as u32;
     let ends_ns = day::venue_day(&config, today).expect("today").ends_ns;
     let tomorrow = day::day_at(&config, ends_ns + 2 * 3_600_000_000_000).expect("tomorrow");
-    good(folder, &["--yes", "close-day"]);
-    good(folder, &["open-day", "--date", &tomorrow.date.to_string()]);
-    let shown = json(folder, &["show", "day"]);
+    good(directory, &["--yes", "close-day"]);
+    good(
+        directory,
+        &["open-day", "--date", &tomorrow.date.to_string()],
+    );
+    let shown = json(directory, &["show", "day"]);
     assert_eq!(shown["date"], tomorrow.date);
     assert_eq!(shown["closes_at"], tomorrow.ends_ns);
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     // The schedule polls several times during this sleep.
     std::thread::sleep(Duration::from_millis(300));
-    assert_eq!(json(folder, &["show", "day"])["open"], true);
+    assert_eq!(json(directory, &["show", "day"])["open"], true);
     stop_cleanly(venue);
 }
 
 /// Returns a venue that was killed during a 500 ms auction call with crossing orders.
 fn killed_in_a_call(section: &str) -> Fixture {
     let (fixture, venue) = Fixture::serving(with_day(section));
-    let folder = &fixture.folder;
-    let mut buyer = Raw::logged_in(venue.address, folder, 1, 1);
-    let mut seller = Raw::logged_in(venue.address, folder, 2, 1);
-    good(folder, &["set-state", "volatility-auction", "AAPL"]);
+    let directory = &fixture.directory;
+    let mut buyer = Raw::logged_in(venue.address, directory, 1, 1);
+    let mut seller = Raw::logged_in(venue.address, directory, 2, 1);
+    good(directory, &["set-state", "volatility-auction", "AAPL"]);
     buyer.message(&bid(1));
     buyer.receive_for(b'A', 1);
     seller.message(&order(1, Side::Sell, 10_000));
     seller.receive_for(b'A', 1);
     // The call gets its end time only now. Otherwise it could end on a slow machine before the orders are entered.
-    good(folder, &["halt", "AAPL"]);
+    good(directory, &["halt", "AAPL"]);
     let call = ["start-auction", "AAPL", "volatility", "--duration", "500ms"];
-    good(folder, &call);
+    good(directory, &call);
     venue.kill().expect("an exit");
     std::thread::sleep(Duration::from_millis(600));
     fixture
 }
 
-/// Story: an auction became due while the venue was down. It uncrossed immediately after start-up,
+/// Regression: an auction became due while the venue was down. It uncrossed immediately after start-up,
 /// before any participant could reconnect.
 #[test]
 fn after_outage_setting_controls_overdue_auctions() {
-    let trades =
-        |folder: &VenueDir| json(folder, &["show", "statistics", "AAPL"])[0]["trade_count"].clone();
-    let state = |folder: &VenueDir| json(folder, &["show", "instrument", "AAPL"])["state"].clone();
+    let trades = |directory: &VenueDir| {
+        json(directory, &["show", "statistics", "AAPL"])[0]["trade_count"].clone()
+    };
+    let state =
+        |directory: &VenueDir| json(directory, &["show", "instrument", "AAPL"])["state"].clone();
 
     let fixture = killed_in_a_call("");
-    let (venue, folder) = (fixture.start(), &fixture.folder);
-    wait_until("the term's first batch", || state(folder) == "halted");
-    assert_eq!(trades(folder), 0);
+    let (venue, directory) = (fixture.start(), &fixture.directory);
+    wait_until("the term's first batch", || state(directory) == "halted");
+    assert_eq!(trades(directory), 0);
     wait_until("the log names what is halted", || {
         let log = venue.log_tail();
         log.contains("instruments are halted") && log.contains("AAPL")
     });
     // The buyer reconnects and cancels the order.
-    let mut buyer = Raw::logged_in(venue.address, folder, 1, 0);
+    let mut buyer = Raw::logged_in(venue.address, directory, 1, 0);
     buyer.message(&cancel(1));
     buyer.receive_for(b'C', 1);
-    good(folder, &["resume", "AAPL"]);
+    good(directory, &["resume", "AAPL"]);
     assert_eq!(
-        (trades(folder), state(folder)),
+        (trades(directory), state(directory)),
         (0.into(), "trading".into())
     );
     stop_cleanly(venue);
 
     let fixture = killed_in_a_call("after_outage = \"trade\"");
-    let (venue, folder) = (fixture.start(), &fixture.folder);
-    wait_until("the term's first batch", || state(folder) == "trading");
-    assert_eq!(trades(folder), 1);
+    let (venue, directory) = (fixture.start(), &fixture.directory);
+    wait_until("the term's first batch", || state(directory) == "trading");
+    assert_eq!(trades(directory), 1);
     stop_cleanly(venue);
 }
 
-/// Story: an operator closed the day by mistake and lost a day of trading: `close-day` took effect immediately, and the
+/// Regression: an operator closed the day by mistake and lost a day of trading: `close-day` took effect immediately, and the
 /// same date could not be opened again.
 #[test]
 fn close_can_be_cancelled_and_date_can_be_reopened() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    assert!(good(folder, &["close-day-in", "3600s"]).contains("the day closes at 2"));
+    assert!(good(directory, &["close-day-in", "3600s"]).contains("the day closes at 2"));
     assert!(
-        json(folder, &["show", "day"])["closes_at"]
+        json(directory, &["show", "day"])["closes_at"]
             .as_u64()
             .is_some()
     );
-    assert!(good(folder, &["keep-day"]).contains("stays open"));
-    bad(folder, &["keep-day"], 1, "no close was announced");
-    bad(folder, &["close-day-in", "3601s"], 2, "at most an hour");
+    assert!(good(directory, &["keep-day"]).contains("stays open"));
+    bad(directory, &["keep-day"], 1, "no close was announced");
+    bad(directory, &["close-day-in", "3601s"], 2, "at most an hour");
 
-    good(folder, &["close-day-in", "0s"]);
+    good(directory, &["close-day-in", "0s"]);
     let packets = client.receive_until_closed();
     assert!(
         matches!(&packets[0], Packet::Message(_, m) if m[0] == b'C'),
         "{packets:?}"
     );
     assert_eq!(packets.last(), Some(&Packet::EndOfSession));
-    let date = json(folder, &["show", "day"])["date"]
+    let date = json(directory, &["show", "day"])["date"]
         .as_u64()
         .expect("a date");
-    let closed = || json(folder, &["show", "day"])["open"] == false;
+    let closed = || json(directory, &["show", "day"])["open"] == false;
     wait_until("the close", closed);
 
     let mut last = format!("{date}");
     for again in ["B", "C"] {
-        good(folder, &["reopen-day"]);
-        let day = json(folder, &["show", "day"]);
+        good(directory, &["reopen-day"]);
+        let day = json(directory, &["show", "day"]);
         assert_eq!(day["session_name"], format!("{date}{again}"));
         // A client that missed the end of the previous session can still read its stream.
         let mut late = Raw::connect(venue.address);
@@ -190,7 +195,7 @@ fn close_can_be_cancelled_and_date_can_be_reopened() {
                 .into_bytes()
                 .try_into()
                 .expect("a name"),
-            ..folder.login(1, 1).expect("login")
+            ..directory.login(1, 1).expect("login")
         }));
         let packets = late.receive_until_closed();
         assert_eq!(
@@ -200,23 +205,23 @@ fn close_can_be_cancelled_and_date_can_be_reopened() {
         );
         assert_eq!(packets.last(), Some(&Packet::EndOfSession), "{last}");
         last = format!("{date}{again}");
-        let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+        let mut client = Raw::logged_in(venue.address, directory, 1, 1);
         client.message(&bid(1));
         let (number, _) = client.receive_for(b'A', 1);
         assert!(number < 5, "a stream of its own: {number}");
-        good(folder, &["--yes", "close-day"]);
+        good(directory, &["--yes", "close-day"]);
     }
     stop_cleanly(venue);
     // After a restart, the replay restores these sessions.
     let venue = fixture.start();
     assert_eq!(
-        json(folder, &["show", "day"])["session_name"],
+        json(directory, &["show", "day"])["session_name"],
         format!("{date}C")
     );
     stop_cleanly(venue);
 }
 
-/// Story: an operator opened a day after its usual closing time. The command reported success, but the schedule closed
+/// Regression: an operator opened a day after its usual closing time. The command reported success, but the schedule closed
 /// the day again within a tenth of a second.
 #[test]
 fn open_day_after_closing_time_is_rejected() {
@@ -224,38 +229,38 @@ fn open_day_after_closing_time_is_rejected() {
     let (fixture, venue) = Fixture::serving(with_day(&format!(
         "time_zone = \"{zone}\"\nclose_at = \"01:00\""
     )));
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     bad(
-        folder,
+        directory,
         &["open-day"],
         1,
         "has ended according to the calendar",
     );
-    replace(folder, "\"01:00\"", "\"23:00\"");
-    good(folder, &["reload", "--apply"]);
-    let opens = || json(folder, &["show", "day"])["open"] == true;
+    replace(directory, "\"01:00\"", "\"23:00\"");
+    good(directory, &["reload", "--apply"]);
+    let opens = || json(directory, &["show", "day"])["open"] == true;
     wait_until("the schedule opens the day", opens);
     stop_cleanly(venue);
 }
 
-/// Story: an operator entered a half day whose closing time had passed. The reload closed the day immediately and
+/// Regression: an operator entered a half day whose closing time had passed. The reload closed the day immediately and
 /// cancelled all day orders.
 #[test]
 fn reload_never_closes_open_day_immediately() {
     let [zone, _] = zones_at_noon();
     let section = format!("time_zone = \"{zone}\"\nclose_at = \"23:00\"");
     let (fixture, venue) = Fixture::serving(with_day(&section));
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    let before = json(folder, &["show", "day"]);
+    let before = json(directory, &["show", "day"]);
     let date = before["date"].to_string();
     let dashed = format!("{}-{}-{}", &date[..4], &date[4..6], &date[6..]);
     let half = format!("close_at = \"23:00\"\nhalf_days = {{ {dashed} = \"06:00\" }}");
-    replace(folder, "close_at = \"23:00\"", &half);
+    replace(directory, "close_at = \"23:00\"", &half);
     for command in [&["reload"][..], &["reload", "--apply"]] {
-        let printed = good(folder, command);
+        let printed = good(directory, command);
         for part in [
             "is not applied",
             "06:00:00",
@@ -268,24 +273,24 @@ fn reload_never_closes_open_day_immediately() {
     }
     // The schedule polls several times during this sleep.
     std::thread::sleep(Duration::from_millis(300));
-    assert_eq!(json(folder, &["show", "day"]), before);
-    assert_eq!(json(folder, &["show", "status"])["open_orders"], 1);
+    assert_eq!(json(directory, &["show", "day"]), before);
+    assert_eq!(json(directory, &["show", "status"])["open_orders"], 1);
     stop_cleanly(venue);
 }
 
-/// Story: a participant was disconnected when the day was closed by mistake. During the second
+/// Regression: a participant was disconnected when the day was closed by mistake. During the second
 /// session of that date, no client could fetch the stream of the first. After the next date had
 /// opened, no client could fetch the stream of the second.
 #[test]
 fn all_sessions_of_reopened_date_can_be_fetched() {
     let section = "opening = \"operator\"\n[streams]\nkeep_days = 1";
     let (fixture, venue) = Fixture::serving(with_day(section));
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     let fetch = |address, name: &str| {
         let mut session = [b' '; 10];
         session[10 - name.len()..].copy_from_slice(name.as_bytes());
         let mut client = Raw::connect(address);
-        let login = folder.login(1, 1).expect("login");
+        let login = directory.login(1, 1).expect("login");
         client.send(&login_packet(&Login { session, ..login }));
         client.receive_until_closed()
     };
@@ -297,15 +302,15 @@ fn all_sessions_of_reopened_date_can_be_fetched() {
         assert!(packets.iter().any(cancelled), "{name}: {packets:?}");
         packets
     };
-    good(folder, &["open-day", "--date", "20260105"]);
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    good(directory, &["open-day", "--date", "20260105"]);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     drop(client);
-    good(folder, &["--yes", "close-day"]);
-    good(folder, &["reopen-day"]);
+    good(directory, &["--yes", "close-day"]);
+    good(directory, &["reopen-day"]);
 
-    let mut live = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut live = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in [1, 2] {
         live.message(&bid(user_ref));
         live.receive_for(b'A', user_ref);
@@ -317,8 +322,8 @@ fn all_sessions_of_reopened_date_can_be_fetched() {
         assert_eq!(fetch(venue.address, never), [Packet::Rejected(b'S')]);
     }
     drop(live);
-    good(folder, &["--yes", "close-day"]);
-    good(folder, &["open-day", "--date", "20260106"]);
+    good(directory, &["--yes", "close-day"]);
+    good(directory, &["open-day", "--date", "20260106"]);
 
     let second = whole(venue.address, "20260105B");
     assert_ne!(first, second);

@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 #[test]
 fn demo_passes_its_audit_and_names_its_files() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let folder = temporary.path().join("demo");
-    let folder = folder.to_str().expect("UTF-8");
-    let output = run(&["demo", "--duration", "2s", "--dir", folder]);
+    let directory = temporary.path().join("demo");
+    let directory = directory.to_str().expect("UTF-8");
+    let output = run(&["demo", "--duration", "2s", "--dir", directory]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
@@ -22,22 +22,22 @@ fn demo_passes_its_audit_and_names_its_files() {
         assert!(text.contains(part), "{part:?} is missing: {text}");
     }
     assert!(
-        std::path::Path::new(folder)
+        std::path::Path::new(directory)
             .join("data/journal/journal.meta")
             .exists()
     );
-    // An existing folder is not changed.
-    assert_eq!(run(&["demo", "--dir", folder]).status.code(), Some(1));
+    // An existing directory is not changed.
+    assert_eq!(run(&["demo", "--dir", directory]).status.code(), Some(1));
 }
 
 /// The demo prints a command to run next. That command must work.
 #[test]
 fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let folder = temporary.path().join("demo");
+    let directory = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
         .args(["demo", "--duration", "2s", "--stay", "--dir"])
-        .arg(&folder)
+        .arg(&directory)
         .start()
         .expect("the binary runs");
     wait_until("it stays", || demo.stdout().contains("show book AAPL\n"));
@@ -59,14 +59,16 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
 #[test]
 fn interrupted_demo_stops_venue_and_removes_log_buffer() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let folder = temporary.path().join("demo");
+    let directory = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
         .args(["demo", "--duration", "60s", "--dir"])
-        .arg(&folder)
+        .arg(&directory)
         .start()
         .expect("the binary runs");
     let id = demo.id();
-    wait_until("the venue runs", || folder.join("data/counters").exists());
+    wait_until("the venue runs", || {
+        directory.join("data/counters").exists()
+    });
     lockstep_runtime::signals::terminate(id).expect("signal");
     let output = demo.finish().expect("an exit");
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -82,14 +84,14 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
 #[test]
 fn venue_exits_when_demo_is_killed() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let folder = temporary.path().join("demo");
+    let directory = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
         .args(["demo", "--duration", "60s", "--dir"])
-        .arg(&folder)
+        .arg(&directory)
         .stdout(Stdio::null())
         .spawn()
         .expect("the binary runs");
-    let counters = folder.join("data/counters");
+    let counters = directory.join("data/counters");
     let pid = || {
         let bytes = std::fs::read(&counters).ok()?;
         Some(u32::from_le_bytes(bytes.get(20..24)?.try_into().ok()?))
@@ -123,9 +125,9 @@ fn venue_exits_when_demo_is_killed() {
 #[test]
 fn upgrade_demo_changes_rules_and_passes_its_audit() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let folder = temporary.path().join("demo");
-    let folder = folder.to_str().expect("UTF-8");
-    let output = run(&["demo", "--upgrade", "--duration", "4s", "--dir", folder]);
+    let directory = temporary.path().join("demo");
+    let directory = directory.to_str().expect("UTF-8");
+    let output = run(&["demo", "--upgrade", "--duration", "4s", "--dir", directory]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");

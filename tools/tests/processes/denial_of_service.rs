@@ -1,6 +1,6 @@
 //! Denial of service by unauthenticated clients, and hosts with low resource limits.
 
-use crate::common::{Fixture, LAYOUT, PATIENCE, assert_exit, plan, stop_cleanly};
+use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, plan, stop_cleanly};
 use crate::raw::{Packet, Raw, Witness, bid, login_packet};
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// Creates a wrapper script that runs the binary with different limits on open files.
 fn with_open_files(fixture: &Fixture, limits: &str) -> PathBuf {
-    let path = fixture.folder.path.join("limited");
+    let path = fixture.directory.path.join("limited");
     let text = format!(
         "#!/bin/sh\nulimit {limits} || exit 99\nexec {} \"$@\"\n",
         crate::common::binary().display()
@@ -24,7 +24,7 @@ fn with_open_files(fixture: &Fixture, limits: &str) -> PathBuf {
     path
 }
 
-/// Story: with more idle connections than the limit on open files, the venue exited with 15 as soon
+/// Regression: with more idle connections than the limit on open files, the venue exited with 15 as soon
 /// as it had to open a stream file. One more login had the same effect, under a limit that `doctor`
 /// had accepted.
 #[test]
@@ -36,15 +36,15 @@ fn idle_connections_cannot_exhaust_descriptors() {
     };
     let fixture = Fixture::formatted(plan);
     let limited = with_open_files(&fixture, "-Sn 100");
-    let venue = VenueProcess::start(&limited, &fixture.folder).expect("the venue listens");
-    let mut witness = Witness::new(venue.address, &fixture.folder);
+    let venue = VenueProcess::start(&limited, &fixture.directory).expect("the venue listens");
+    let mut witness = Witness::new(venue.address, &fixture.directory);
     let silent: Vec<_> = (0..300)
         .map(|_| TcpStream::connect(venue.address).expect("connect"))
         .collect();
     // For each session, the venue reads one stream file and writes another.
     let clients: Vec<_> = (3..=30)
         .map(|session| {
-            let mut participant = Raw::logged_in(venue.address, &fixture.folder, session, 1);
+            let mut participant = Raw::logged_in(venue.address, &fixture.directory, session, 1);
             participant.message(&bid(1));
             participant.receive_for(b'A', 1);
             witness.is_served();
@@ -70,23 +70,23 @@ fn a_limit_of_open_files_that_is_too_low_is_reported_at_the_start() {
         &["open files", "600", "LimitNOFILE="],
     );
     let limited = with_open_files(&fixture, "-n 900");
-    let venue = VenueProcess::start(&limited, &fixture.folder).expect("the venue listens");
+    let venue = VenueProcess::start(&limited, &fixture.directory).expect("the venue listens");
     let printed = venue.lines().join("\n");
     assert!(
         printed.contains("connections are served, not 1024"),
         "{printed}"
     );
-    Witness::new(venue.address, &fixture.folder).is_served();
+    Witness::new(venue.address, &fixture.directory).is_served();
     stop_cleanly(venue);
 }
 
-/// Story: 200 logins per second for unknown users blocked legitimate clients whose login packet
+/// Regression: 200 logins per second for unknown users blocked legitimate clients whose login packet
 /// arrived 20 ms after they connected.
 #[test]
 fn login_flood_does_not_block_legitimate_clients() {
     let network = "connections_max = 20".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
-    drop(Raw::logged_in(venue.address, &fixture.folder, 1, 0));
+    drop(Raw::logged_in(venue.address, &fixture.directory, 1, 0));
     let attacker = |number: u32| {
         let user = format!("ZZ{number:04}");
         let login = lockstep_wire::soup::Login::new(&user, "wrong", 0).expect("login");
@@ -95,12 +95,12 @@ fn login_flood_does_not_block_legitimate_clients() {
         attacker
     };
     let mut attackers: Vec<_> = (0..40).map(attacker).collect();
-    let login = login_packet(&fixture.folder.login(1, 0).expect("login"));
+    let login = login_packet(&fixture.directory.login(1, 0).expect("login"));
     let mut logged_in_count = 0;
     let begun = Instant::now();
     while logged_in_count < 5 {
         assert!(
-            begun.elapsed() < PATIENCE,
+            begun.elapsed() < TIMEOUT,
             "only {logged_in_count} logged in"
         );
         let connected = Instant::now();
@@ -120,14 +120,14 @@ fn login_flood_does_not_block_legitimate_clients() {
     stop_cleanly(venue);
 }
 
-/// Story: an attacker and all participants connected through the same TLS tunnel. After the
+/// Regression: an attacker and all participants connected through the same TLS tunnel. After the
 /// attacker's wrong passwords, no participant could log in.
 #[test]
 fn failed_logins_from_same_address_do_not_lock_out_known_users() {
     let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 5\nfailure_period = \"1h\"\n");
     let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
-    let folder = &fixture.folder;
-    drop(Raw::logged_in(venue.address, folder, 1, 0));
+    let directory = &fixture.directory;
+    drop(Raw::logged_in(venue.address, directory, 1, 0));
     let response = |login: &lockstep_wire::soup::Login| {
         let mut client = Raw::connect(venue.address);
         client.send(&login_packet(login));
@@ -142,12 +142,12 @@ fn failed_logins_from_same_address_do_not_lock_out_known_users() {
         1,
         "the limit holds"
     );
-    let participant = folder.login(1, 0).expect("login");
+    let participant = directory.login(1, 0).expect("login");
     assert!(
         matches!(response(&participant), Packet::Accepted(_)),
         "this user has logged in before"
     );
-    let newcomer = folder.login(3, 0).expect("login");
+    let newcomer = directory.login(3, 0).expect("login");
     assert_eq!(response(&newcomer), Packet::Rejected(b'A'));
     stop_cleanly(venue);
 }
@@ -176,7 +176,7 @@ fn login_limits_use_address_from_proxy_header() {
         assert_eq!(response(66, &wrong), Packet::Rejected(b'A'));
     }
     assert_eq!(fixture.counter(CounterId::LoginsLimited), 1);
-    let participant = fixture.folder.login(1, 0).expect("login");
+    let participant = fixture.directory.login(1, 0).expect("login");
     assert_eq!(
         response(66, &participant),
         Packet::Rejected(b'A'),

@@ -15,45 +15,48 @@ fn stdout_and_stderr(output: &Output) -> (String, String) {
     (text(&output.stdout), text(&output.stderr))
 }
 
-/// Story: a halt was needed while the configuration file was half edited. The command refused to run, because it could
+/// Regression: a halt was needed while the configuration file was half edited. The command refused to run, because it could
 /// not read the file.
 #[test]
 fn a_halt_works_with_a_broken_configuration_file() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let text = std::fs::read_to_string(folder.config()).expect("read");
-    std::fs::write(folder.config(), format!("{text}\n[[session]\nid = ")).expect("write");
-    let halted = admin(folder, &["halt", "--all"]);
+    let directory = &fixture.directory;
+    let text = std::fs::read_to_string(directory.config()).expect("read");
+    std::fs::write(directory.config(), format!("{text}\n[[session]\nid = ")).expect("write");
+    let halted = admin(directory, &["halt", "--all"]);
     let (_, log) = stdout_and_stderr(&halted);
     assert_eq!(halted.status.code(), Some(0), "{log}");
     assert!(
         log.contains("admin.sock"),
         "the output names the socket: {log}"
     );
-    assert_eq!(json(folder, &["show", "instruments"])[0]["state"], "halted");
+    assert_eq!(
+        json(directory, &["show", "instruments"])[0]["state"],
+        "halted"
+    );
     // A reload needs the file, so it fails with the file's error. Regression: it printed the error
     // twice, with "continuing" in between.
-    let (_, log) = stdout_and_stderr(&admin(folder, &["reload"]));
+    let (_, log) = stdout_and_stderr(&admin(directory, &["reload"]));
     assert_eq!(log.matches("TOML parse error").count(), 1, "{log}");
     assert!(
         log.contains("nothing was reloaded") && !log.contains("continuing"),
         "{log}"
     );
-    std::fs::remove_file(folder.config()).expect("remove");
-    bad(folder, &["resume", "--all"], 10, "--socket PATH");
+    std::fs::remove_file(directory.config()).expect("remove");
+    bad(directory, &["resume", "--all"], 10, "--socket PATH");
     stop_cleanly(venue);
 }
 
-/// Story: idle connections used all slots of the admin socket, and a halt had to wait for half a
+/// Regression: idle connections used all slots of the admin socket, and a halt had to wait for half a
 /// minute.
 #[test]
 fn idle_connections_do_not_block_operators() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let connect = |_| UnixStream::connect(socket(folder)).expect("connect");
+    let directory = &fixture.directory;
+    let connect = |_| UnixStream::connect(socket(directory)).expect("connect");
     let silent: Vec<_> = (0..300).map(connect).collect();
     std::thread::scope(|scope| {
-        let halt = |symbol| move || good(folder, &["--timeout", "20s", "halt", symbol]);
+        let halt = |symbol| move || good(directory, &["--timeout", "20s", "halt", symbol]);
         let operators: Vec<_> = ["AAPL", "MSFT", "AMZN"].map(halt).into();
         let operators: Vec<_> = operators
             .into_iter()
@@ -67,14 +70,14 @@ fn idle_connections_do_not_block_operators() {
     stop_cleanly(venue);
 }
 
-/// Story: a node did not respond. The halt command waited without a message, so the operator interrupted it, halted
+/// Regression: a node did not respond. The halt command waited without a message, so the operator interrupted it, halted
 /// trading by other means, and later resumed. Then the node responded again and executed the old halt.
 #[test]
 fn timed_out_command_is_reported_and_never_executed_later() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     venue.freeze().expect("SIGSTOP");
-    let halted = admin(folder, &["--timeout", "200ms", "halt", "--all"]);
+    let halted = admin(directory, &["--timeout", "200ms", "halt", "--all"]);
     venue.thaw().expect("SIGCONT");
     let (_, log) = stdout_and_stderr(&halted);
     assert_eq!(halted.status.code(), Some(26), "{log}");
@@ -86,7 +89,7 @@ fn timed_out_command_is_reported_and_never_executed_later() {
         assert!(log.contains(part), "{log} should contain {part:?}");
     }
     assert_eq!(
-        json(folder, &["show", "instruments"])[0]["state"],
+        json(directory, &["show", "instruments"])[0]["state"],
         "trading"
     );
     stop_cleanly(venue);
@@ -97,77 +100,77 @@ fn timed_out_command_is_reported_and_never_executed_later() {
 #[test]
 fn destructive_commands_accept_names_and_preview_their_effect() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
-    let mut other = Raw::logged_in(venue.address, folder, 2, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    let mut other = Raw::logged_in(venue.address, directory, 2, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     client.message(&bid(2));
     client.receive_for(b'A', 2);
     // Without a terminal and without `--yes`, the command only prints what it would do.
     bad(
-        folder,
+        directory,
         &["kill", "--session", "t1"],
         2,
         "every open order of session 1 (T1): 2",
     );
     bad(
-        folder,
+        directory,
         &["kill", "--firm", "demo"],
         2,
         "firm 1 (DEMO), entered by 4 sessions with 2 open orders",
     );
-    bad(folder, &["kill", "--venue"], 2, "--yes");
-    bad(folder, &["close-day"], 2, "2 open orders");
+    bad(directory, &["kill", "--venue"], 2, "--yes");
+    bad(directory, &["close-day"], 2, "2 open orders");
     bad(
-        folder,
+        directory,
         &["mass-cancel", "--firm", "DEMO", "--side", "B"],
         2,
         "limited to those of side B",
     );
-    bad(folder, &["retire", "AAPL"], 2, "its 2 open orders");
-    bad(folder, &["kill", "--firm", "NONE"], 1, "no firm NONE");
-    assert_eq!(json(folder, &["show", "status"])["open_orders"], 2);
+    bad(directory, &["retire", "AAPL"], 2, "its 2 open orders");
+    bad(directory, &["kill", "--firm", "NONE"], 1, "no firm NONE");
+    assert_eq!(json(directory, &["show", "status"])["open_orders"], 2);
     other.message(&order(1, Side::Sell, 10_000));
     other.receive_for(b'E', 1);
     bad(
-        folder,
+        directory,
         &["break-trade", "1"],
         2,
         "trade 1: 100 AAPL, bought by T1 of firm DEMO, sold by T2 of firm DEMO",
     );
-    bad(folder, &["break-trade", "7"], 1, "match number 7");
-    good(folder, &["--yes", "break-trade", "1"]);
+    bad(directory, &["break-trade", "7"], 1, "match number 7");
+    good(directory, &["--yes", "break-trade", "1"]);
     bad(
-        folder,
+        directory,
         &["show", "trade", "1"],
         1,
         "this trade is already broken",
     );
-    good(folder, &["--yes", "kill", "--firm", "demo"]);
+    good(directory, &["--yes", "kill", "--firm", "demo"]);
     client.receive_for(b'C', 2);
-    good(folder, &["enable", "--firm", "DEMO"]);
-    good(folder, &["disable", "--session", "T2"]);
+    good(directory, &["enable", "--firm", "DEMO"]);
+    good(directory, &["disable", "--session", "T2"]);
     assert_eq!(
-        json(folder, &["show", "session", "t2"])["session"]["entry"],
+        json(directory, &["show", "session", "t2"])["session"]["entry"],
         "disabled"
     );
     stop_cleanly(venue);
 }
 
-/// Story: a client order id of `ESC [2J` cleared the screen of the operator who listed the
+/// Regression: a client order id of `ESC [2J` cleared the screen of the operator who listed the
 /// participant's orders.
 #[test]
 fn client_text_is_escaped_on_operator_terminal() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     let mut message = bid(1);
     // The bytes of the client order id in an order.
     message[31..38].copy_from_slice(b"\x1b[2J\nXY");
     client.message(&message);
     client.receive_for(b'A', 1);
-    let shown = good(folder, &["show", "orders", "T1"]);
+    let shown = good(directory, &["show", "orders", "T1"]);
     assert!(
         !shown.contains('\x1b') && shown.contains("\\x1b[2J\\x0aXY"),
         "{shown:?}"
@@ -196,18 +199,18 @@ fn runbook_commands() -> Vec<String> {
     commands
 }
 
-/// Story: on the venue of `lockstep init`, `break-trade` refused a trade of a second ago, and position limits and
+/// Regression: on the venue of `lockstep init`, `break-trade` refused a trade of a second ago, and position limits and
 /// protections failed too: their capacities were 0 by default. All tests had set them.
 #[test]
 fn every_command_of_the_runbook_works_on_a_default_venue() {
     let fixture = Fixture::new(plan());
-    let folder = &fixture.folder;
-    let file = folder.config();
+    let directory = &fixture.directory;
+    let file = directory.config();
     std::fs::remove_file(&file).expect("remove");
     let file = file.to_str().expect("UTF-8");
     let (passwords, _) = stdout_and_stderr(&run(&["init", "--config", file]));
     // Only host-specific settings are changed: port, disk, shared memory and cores.
-    let log_buffer = format!("[data]\nlog_buffer = {:?}", folder.log_buffer());
+    let log_buffer = format!("[data]\nlog_buffer = {:?}", directory.log_buffer());
     let text = std::fs::read_to_string(file)
         .expect("read")
         .replace(":9001", ":0")
@@ -240,31 +243,31 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
         let command = command.replace("GAMA", "ALFA").replace("T1", "ALFA01");
         let command = command.replace("1234", "1").replace("--yes ", "");
         let arguments: Vec<_> = ["--yes"].into_iter().chain(command.split(' ')).collect();
-        good(folder, &arguments);
+        good(directory, &arguments);
     }
-    let status = json(folder, &["show", "status"]);
+    let status = json(directory, &["show", "status"]);
     assert_eq!(status["open_orders"], 0);
-    bad(folder, &["show", "trade", "1"], 1, "already broken");
-    let firm = json(folder, &["show", "firm", "ALFA"]);
+    bad(directory, &["show", "trade", "1"], 1, "already broken");
+    let firm = json(directory, &["show", "firm", "ALFA"]);
     assert_eq!(firm["limits"]["long_max"], 5_000);
     stop_cleanly(venue);
 }
 
-/// Story: the errors were "a value is not allowed" and "a bound of the log is reached".
+/// Regression: the errors were "a value is not allowed" and "a bound of the log is reached".
 #[test]
 fn capacity_error_names_key_value_and_remedy() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         bounds: "positions_max = 0\ntrades_max = 1\nprotections_max = 0\nfirms_max = 3".to_owned(),
         ..plan()
     });
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in [1, 3] {
         client.message(&bid(user_ref));
         client.message(&order(user_ref + 1, Side::Sell, 10_000));
     }
     wait_until("two trades", || {
-        json(folder, &["show", "statistics", "AAPL"])[0]["trade_count"] == 2
+        json(directory, &["show", "statistics", "AAPL"])[0]["trade_count"] == 2
     });
     for (command, capacity) in [
         ("--yes break-trade 1", "trades_max (1)"),
@@ -277,18 +280,18 @@ fn capacity_error_names_key_value_and_remedy() {
         ),
         ("define firm --id 4 --code FOUR", "firms_max (3)"),
     ] {
-        let output = admin(folder, &command.split(' ').collect::<Vec<_>>());
+        let output = admin(directory, &command.split(' ').collect::<Vec<_>>());
         let (out, log) = stdout_and_stderr(&output);
         let text = out + &log;
         assert_eq!(output.status.code(), Some(1), "{command}: {text}");
         let is_named = text.contains(&format!("capacity.{capacity}"));
         assert!(is_named && text.contains("restart"), "{command}: {text}");
     }
-    good(folder, &["--yes", "break-trade", "2"]);
+    good(directory, &["--yes", "break-trade", "2"]);
     stop_cleanly(venue);
 }
 
-/// Story: `halt --all` halted 20,000 instruments and ended with the exit code for "nothing was done", because its response was too
+/// Regression: `halt --all` halted 20,000 instruments and ended with the exit code for "nothing was done", because its response was too
 /// long. Halting one of them fetched all.
 #[test]
 fn commands_on_20_000_instruments_report_success() {
@@ -297,9 +300,9 @@ fn commands_on_20_000_instruments_report_success() {
         bounds: "instruments_max = 20000".to_owned(),
         ..plan()
     });
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     let with_long_timeout =
-        |arguments: &[&str]| good(folder, &[&["--timeout", "200s"], arguments].concat());
+        |arguments: &[&str]| good(directory, &[&["--timeout", "200s"], arguments].concat());
     for (command, state) in [("halt", "halted"), ("resume", "trading")] {
         let printed = with_long_timeout(&[command, "--all"]);
         assert!(printed.ends_with("applied: 19000 more records, which are not listed\n"));
@@ -313,7 +316,7 @@ fn commands_on_20_000_instruments_report_success() {
         );
     }
     assert!(with_long_timeout(&["halt", "C20000"]).ends_with(" C20000 halted\n"));
-    assert_eq!(json(folder, &["status"])["instruments"], 20_000);
+    assert_eq!(json(directory, &["status"])["instruments"], 20_000);
     stop_cleanly(venue);
 }
 
@@ -321,8 +324,8 @@ fn commands_on_20_000_instruments_report_success() {
 /// exit code, the error and the requests.
 fn against(responses: &[&str], arguments: &[&str]) -> (Option<i32>, String, Vec<String>) {
     use std::io::{Read, Write};
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("admin.sock");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("admin.sock");
     let listener = std::os::unix::net::UnixListener::bind(&path).expect("a socket");
     let path = path.to_str().expect("UTF-8");
     std::thread::scope(|scope| {
@@ -352,7 +355,7 @@ fn against(responses: &[&str], arguments: &[&str]) -> (Option<i32>, String, Vec<
     })
 }
 
-/// Story: a command took effect, a later step failed, and the exit code meant "nothing was done".
+/// Regression: a command took effect, a later step failed, and the exit code meant "nothing was done".
 #[test]
 fn failure_after_sending_reports_unknown_outcome() {
     let changing = r#""ok":{"node":3,"state":"reconfiguring"}"#;

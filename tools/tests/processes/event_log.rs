@@ -1,7 +1,7 @@
 //! The event log: its content, and that a stalled reader cannot block the venue.
 
 use crate::admin::{good, json};
-use crate::common::{Fixture, PATIENCE, binary, plan, wait_until};
+use crate::common::{Fixture, TIMEOUT, binary, plan, wait_until};
 use crate::raw::{Packet, Raw, bid, login_packet, typed};
 use crate::venue::{VenueDir, VenueOptions, listening};
 use lockstep_runtime::counters::CounterId;
@@ -26,10 +26,10 @@ impl Drop for Serving {
 }
 
 impl Serving {
-    fn start(folder: &VenueDir, out: impl Into<Stdio>, errors: impl Into<Stdio>) -> Self {
+    fn start(directory: &VenueDir, out: impl Into<Stdio>, errors: impl Into<Stdio>) -> Self {
         let child = Command::new(binary())
             .args(["serve", "--end-with-parent", "--config"])
-            .arg(folder.config())
+            .arg(directory.config())
             .stdin(Stdio::null())
             .stdout(out)
             .stderr(errors)
@@ -43,7 +43,7 @@ impl Serving {
     }
 
     fn end(&mut self) -> Option<i32> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
             if let Some(status) = self.0.try_wait().expect("a child") {
                 return status.code();
@@ -63,14 +63,14 @@ fn full() -> File {
     full.expect("/dev/full")
 }
 
-/// Story: the venue aborted when it could not write the first line of its log, for example with
+/// Regression: the venue aborted when it could not write the first line of its log, for example with
 /// `lockstep serve 2>/dev/full`, after the terminal was closed, or when the process that read the log had ended.
 #[test]
 fn unwritable_log_only_loses_lines() {
     let fixture = Fixture::formatted(plan());
     let (out, theirs) = UnixStream::pair().expect("a socket pair");
-    out.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    let serving = Serving::start(&fixture.folder, OwnedFd::from(theirs), full());
+    out.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    let serving = Serving::start(&fixture.directory, OwnedFd::from(theirs), full());
     let mut out = BufReader::new(out);
     let mut line = String::new();
     let address = loop {
@@ -83,23 +83,23 @@ fn unwritable_log_only_loses_lines() {
     // From now on, nothing reads the standard output.
     drop(out);
     serving.signal(Signal::HUP);
-    let mut client = Raw::logged_in(address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(address, &fixture.directory, 1, 1);
     wait_until("lines are lost", || {
         fixture.counter(CounterId::LogLinesLost) > 0
     });
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    let status = json(&fixture.folder, &["show", "status"]);
+    let status = json(&fixture.directory, &["show", "status"]);
     assert!(status["log_lines_lost"].as_u64() > Some(0), "{status}");
     assert_eq!(serving.stop(), Some(0));
 }
 
-/// Story: the exit code, on which supervisors act, was wrong (101) if the error message could not
+/// Regression: the exit code, on which supervisors act, was wrong (101) if the error message could not
 /// be written.
 #[test]
 fn exit_code_is_independent_of_stderr() {
     let fixture = Fixture::new(plan());
-    let mut serving = Serving::start(&fixture.folder, full(), full());
+    let mut serving = Serving::start(&fixture.directory, full(), full());
     assert_eq!(serving.end(), Some(11));
 }
 
@@ -110,8 +110,8 @@ fn stalled() -> (std::io::PipeReader, std::io::PipeWriter) {
     (reader, writer)
 }
 
-fn entries(folder: &VenueDir, name: &str) -> Vec<Value> {
-    let text = std::fs::read_to_string(folder.path.join(name)).unwrap_or_default();
+fn entries(directory: &VenueDir, name: &str) -> Vec<Value> {
+    let text = std::fs::read_to_string(directory.path.join(name)).unwrap_or_default();
     let lines = text.lines().map(serde_json::from_str);
     lines.map(|line| line.expect("JSON")).collect()
 }
@@ -127,29 +127,29 @@ fn with_log_file(more: &str) -> VenueOptions {
     }
 }
 
-fn address(folder: &VenueDir) -> SocketAddr {
+fn address(directory: &VenueDir) -> SocketAddr {
     let mut found = None;
     wait_until("the log names the address", || {
         let listens = |entry: &Value| Some(listening(entry["event"].as_str()?)?.0);
-        found = entries(folder, "events.log").iter().find_map(listens);
+        found = entries(directory, "events.log").iter().find_map(listens);
         found.is_some()
     });
     found.expect("found")
 }
 
-/// Story: with `serve | less`, the operator thread blocked until the reader continued, and so did
+/// Regression: with `serve | less`, the operator thread blocked until the reader continued, and so did
 /// all admin commands, even the kill switch.
 #[test]
 fn a_log_reader_that_stalls_does_not_delay_the_venue() {
     let fixture = Fixture::formatted(with_log_file(""));
     let (_reader, out) = stalled();
     let (_other_reader, errors) = stalled();
-    let serving = Serving::start(&fixture.folder, out, errors);
-    let mut client = Raw::logged_in(address(&fixture.folder), &fixture.folder, 1, 1);
+    let serving = Serving::start(&fixture.directory, out, errors);
+    let mut client = Raw::logged_in(address(&fixture.directory), &fixture.directory, 1, 1);
     for _ in 0..3 {
         serving.signal(Signal::HUP);
-        good(&fixture.folder, &["halt", "AAPL"]);
-        good(&fixture.folder, &["resume", "AAPL"]);
+        good(&fixture.directory, &["halt", "AAPL"]);
+        good(&fixture.directory, &["resume", "AAPL"]);
     }
     client.message(&bid(1));
     client.receive_for(b'A', 1);
@@ -167,19 +167,19 @@ fn has(entry: &Value, fields: &[(&str, &str)]) -> bool {
     })
 }
 
-/// Story: a day was closed by mistake and opened again, and no client could fetch the stream of its first session.
+/// Regression: a day was closed by mistake and opened again, and no client could fetch the stream of its first session.
 /// The log also omitted clients that fetched an earlier day or were refused it.
 #[test]
 fn fetch_of_earlier_session_is_logged() {
     let fixture = Fixture::formatted(with_log_file(""));
-    let folder = &fixture.folder;
-    let serving = Serving::start(folder, Stdio::null(), Stdio::null());
-    let address = address(folder);
-    let date = json(folder, &["show", "day"])["date"].to_string();
-    good(folder, &["--yes", "close-day"]);
-    good(folder, &["reopen-day"]);
+    let directory = &fixture.directory;
+    let serving = Serving::start(directory, Stdio::null(), Stdio::null());
+    let address = address(directory);
+    let date = json(directory, &["show", "day"])["date"].to_string();
+    good(directory, &["--yes", "close-day"]);
+    good(directory, &["reopen-day"]);
     let ask = |number| {
-        let mut login = folder.login(1, number).expect("a login");
+        let mut login = directory.login(1, number).expect("a login");
         login.session[2..].copy_from_slice(date.as_bytes());
         let mut client = Raw::connect(address);
         client.send(&login_packet(&login));
@@ -199,7 +199,7 @@ fn fetch_of_earlier_session_is_logged() {
     ];
     for fields in wanted {
         wait_until(&format!("{fields:?}"), || {
-            let entries = entries(folder, "events.log");
+            let entries = entries(directory, "events.log");
             entries.iter().any(|entry| has(entry, fields))
         });
     }
@@ -209,10 +209,10 @@ fn fetch_of_earlier_session_is_logged() {
 #[test]
 fn logs_client_operator_and_market_events() {
     let fixture = Fixture::formatted(with_log_file(""));
-    let folder = &fixture.folder;
-    let serving = Serving::start(folder, Stdio::null(), Stdio::null());
-    let address = address(folder);
-    Raw::logged_in(address, folder, 1, 1).hang_up();
+    let directory = &fixture.directory;
+    let serving = Serving::start(directory, Stdio::null(), Stdio::null());
+    let address = address(directory);
+    Raw::logged_in(address, directory, 1, 1).hang_up();
     // Logins with control characters in the name, and far more of them than the log should show.
     let bad_login = |user: &[u8; 6]| {
         let mut client = Raw::connect(address);
@@ -225,7 +225,7 @@ fn logs_client_operator_and_market_events() {
     for _ in 0..150 {
         bad_login(b"X\x1b[2J\n");
     }
-    good(folder, &["--note", "fat finger", "halt", "AAPL"]);
+    good(directory, &["--note", "fat finger", "halt", "AAPL"]);
     let wanted: &[&[(&str, &str)]] = &[
         &[("event", "day opened")],
         &[
@@ -256,13 +256,13 @@ fn logs_client_operator_and_market_events() {
     ];
     for fields in wanted {
         wait_until(&format!("{fields:?}"), || {
-            entries(folder, "events.log")
+            entries(directory, "events.log")
                 .iter()
                 .any(|entry| has(entry, fields))
         });
     }
     let rejected_login = [("user", "X"), ("event", "refused")];
-    let lines = entries(folder, "events.log");
+    let lines = entries(directory, "events.log");
     let lines = lines
         .iter()
         .filter(|entry| has(entry, &rejected_login))
@@ -274,38 +274,38 @@ fn logs_client_operator_and_market_events() {
         (1..=most).contains(&lines),
         "{lines} lines for one unauthenticated client"
     );
-    let text = std::fs::read(folder.path.join("events.log")).expect("the log");
+    let text = std::fs::read(directory.path.join("events.log")).expect("the log");
     assert!(!text.contains(&0x1b));
     // Renames the file, as logrotate does.
-    let renamed = folder.path.join("events.log.1");
-    std::fs::rename(folder.path.join("events.log"), renamed).expect("rename");
+    let renamed = directory.path.join("events.log.1");
+    std::fs::rename(directory.path.join("events.log"), renamed).expect("rename");
     serving.signal(Signal::USR1);
-    wait_until("a new file", || folder.path.join("events.log").exists());
-    let before = entries(folder, "events.log.1").len();
-    good(folder, &["resume", "AAPL"]);
+    wait_until("a new file", || directory.path.join("events.log").exists());
+    let before = entries(directory, "events.log.1").len();
+    good(directory, &["resume", "AAPL"]);
     wait_until("the new file is written", || {
         let resumed = [("event", "trading state"), ("state", "trading")];
-        entries(folder, "events.log")
+        entries(directory, "events.log")
             .iter()
             .any(|entry| has(entry, &resumed))
     });
-    assert_eq!(entries(folder, "events.log.1").len(), before);
+    assert_eq!(entries(directory, "events.log.1").len(), before);
     assert_eq!(serving.stop(), Some(0));
 }
 
-/// Story: a closed terminal sent SIGHUP to the venue, which treated it as a reload and applied a
+/// Regression: a closed terminal sent SIGHUP to the venue, which treated it as a reload and applied a
 /// half-finished configuration.
 #[test]
 fn sighup_is_ignored_with_a_terminal() {
     let fixture = Fixture::formatted(plan());
-    let folder = &fixture.folder;
-    let path = folder.config().with_extension("log");
+    let directory = &fixture.directory;
+    let path = directory.config().with_extension("log");
     let log = File::create(&path).expect("a file");
     // Opening the master side of a pseudo-terminal gives a terminal, too.
     let terminal = File::options().read(true).write(true).open("/dev/ptmx");
     let child = Command::new(binary())
         .args(["serve", "--end-with-parent", "--config"])
-        .arg(folder.config())
+        .arg(directory.config())
         .stdin(terminal.expect("a terminal"))
         .stdout(log.try_clone().expect("a copy"))
         .stderr(log)
@@ -322,11 +322,11 @@ fn sighup_is_ignored_with_a_terminal() {
 #[test]
 fn rust_log_sets_the_level_by_target() {
     let fixture = Fixture::formatted(plan());
-    let folder = &fixture.folder;
-    let path = folder.config().with_extension("log");
+    let directory = &fixture.directory;
+    let path = directory.config().with_extension("log");
     let child = Command::new(binary())
         .args(["serve", "--end-with-parent", "--config"])
-        .arg(folder.config())
+        .arg(directory.config())
         .env("RUST_LOG", "lockstep_storage=debug,lockstep_events=warn")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -336,7 +336,12 @@ fn rust_log_sets_the_level_by_target() {
     let out = BufReader::new(serving.0.stdout.take().expect("a pipe"));
     let mut lines = out.lines().map(|line| line.expect("a line"));
     let address = lines.find_map(|line| listening(&line).map(|(address, _)| address));
-    drop(Raw::logged_in(address.expect("an address"), folder, 1, 1));
+    drop(Raw::logged_in(
+        address.expect("an address"),
+        directory,
+        1,
+        1,
+    ));
     assert_eq!(serving.stop(), Some(0));
     let log = std::fs::read_to_string(&path).expect("the log");
     assert!(log.contains(" DEBUG recovery: log opened"), "{log}");

@@ -7,7 +7,7 @@ use crate::raw::{Raw, bid};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::config::DayConfig;
 use lockstep_api::day;
-use lockstep_journal::folder::read_meta;
+use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{BLOCK_LENGTH, BatchHeader, Checksum};
@@ -17,8 +17,8 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 /// Runs `lockstep feature --config … ARGUMENTS` and returns its exit code, output and error.
-fn feature(folder: &VenueDir, arguments: &[&str]) -> (Option<i32>, String, String) {
-    let config = folder.config();
+fn feature(directory: &VenueDir, arguments: &[&str]) -> (Option<i32>, String, String) {
+    let config = directory.config();
     let mut all = vec!["feature", "--config", config.to_str().expect("UTF-8")];
     all.extend(arguments);
     let output = run(&all);
@@ -31,15 +31,15 @@ fn feature(folder: &VenueDir, arguments: &[&str]) -> (Option<i32>, String, Strin
 }
 
 #[track_caller]
-fn good(folder: &VenueDir, arguments: &[&str]) -> String {
-    let (code, out, error) = feature(folder, arguments);
+fn good(directory: &VenueDir, arguments: &[&str]) -> String {
+    let (code, out, error) = feature(directory, arguments);
     assert_eq!(code, Some(0), "{arguments:?}: {out}{error}");
     out
 }
 
 #[track_caller]
-fn bad(folder: &VenueDir, arguments: &[&str], code: i32, names: &[&str]) {
-    let (found, out, error) = feature(folder, arguments);
+fn bad(directory: &VenueDir, arguments: &[&str], code: i32, names: &[&str]) {
+    let (found, out, error) = feature(directory, arguments);
     let printed = out + &error;
     assert_eq!(found, Some(code), "{arguments:?}: {printed}");
     for name in names {
@@ -51,10 +51,10 @@ fn bad(folder: &VenueDir, arguments: &[&str], code: i32, names: &[&str]) {
 }
 
 /// The changes of `quantity_max` that `history` shows, as (what, before, after).
-fn history(folder: &VenueDir, arguments: &[&str]) -> Vec<[String; 3]> {
+fn history(directory: &VenueDir, arguments: &[&str]) -> Vec<[String; 3]> {
     let mut all = vec!["--json", "history"];
     all.extend(arguments);
-    let text = good(folder, &all);
+    let text = good(directory, &all);
     let line = |line: &str| {
         let change: Value = serde_json::from_str(line).expect("JSON");
         assert_eq!(change["feature"], "quantity_max");
@@ -67,31 +67,34 @@ fn history(folder: &VenueDir, arguments: &[&str]) -> Vec<[String; 3]> {
 #[test]
 fn change_can_be_scheduled_and_guard_reverts_it() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     let plan = ["activate", "post_only_reprice=on", "--at", "day-open"];
-    good(folder, &[&plan[..], &["--guard", "rejects=5/10s"]].concat());
-    let shown = good(folder, &["show", "post_only_reprice"]);
+    good(
+        directory,
+        &[&plan[..], &["--guard", "rejects=5/10s"]].concat(),
+    );
+    let shown = good(directory, &["show", "post_only_reprice"]);
     assert!(shown.contains("on when the next day opens"), "{shown}");
     bad(
-        folder,
+        directory,
         &["activate", "quantity_max=9", "--at", "2020-01-01"],
         1,
         &["has passed"],
     );
     bad(
-        folder,
+        directory,
         &["activate", "quantity_max=9", "--guard", "fills=1/1s"],
         2,
         &["rejects=100/10s"],
     );
-    good(folder, &["revert", "post_only_reprice"]);
-    // Story: the history showed only "dropped: off -> off".
-    let changes = good(folder, &["history"]);
+    good(directory, &["revert", "post_only_reprice"]);
+    // Regression: the history showed only "dropped: off -> off".
+    let changes = good(directory, &["history"]);
     let dropped = "post_only_reprice dropped: on was planned by uid ";
     assert!(changes.contains(dropped), "{changes}");
     // One reject is permitted; the second reverts the feature.
     good(
-        folder,
+        directory,
         &[
             "activate",
             "quantity_max=99",
@@ -99,16 +102,16 @@ fn change_can_be_scheduled_and_guard_reverts_it() {
             "reject-0x13=1/1h,firms=1",
         ],
     );
-    let shown = good(folder, &["show", "quantity_max"]);
+    let shown = good(directory, &["show", "quantity_max"]);
     assert!(shown.contains("0x13 > 1 in 1h"), "{shown}");
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=2 {
         client.message(&bid(user_ref));
         client.receive_for(b'J', user_ref);
     }
     client.message(&bid(3));
     client.receive_for(b'A', 3);
-    assert!(good(folder, &["history"]).contains("reverted by its guard: 99 -> 999999"));
+    assert!(good(directory, &["history"]).contains("reverted by its guard: 99 -> 999999"));
     drop(client);
     stop_cleanly(venue);
 }
@@ -116,57 +119,60 @@ fn change_can_be_scheduled_and_guard_reverts_it() {
 #[test]
 fn feature_activates_between_orders_and_reverts() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    good(folder, &["check", "quantity_max=99"]);
-    bad(folder, &["check", "quantity_max=0"], 1, &["1 to 999999"]);
-    good(folder, &["activate", "quantity_max=99", "--note", "trial"]);
+    good(directory, &["check", "quantity_max=99"]);
+    bad(directory, &["check", "quantity_max=0"], 1, &["1 to 999999"]);
+    good(
+        directory,
+        &["activate", "quantity_max=99", "--note", "trial"],
+    );
     client.message(&bid(2));
     client.receive_for(b'J', 2);
     // A second operator, or a retry, gets an error that names the earlier activation.
     let done = ["already", "since record", "by uid"];
-    bad(folder, &["activate", "quantity_max=99"], 1, &done);
+    bad(directory, &["activate", "quantity_max=99"], 1, &done);
     bad(
-        folder,
+        directory,
         &["activate", "quantity_max=many"],
         2,
         &["whole number"],
     );
     bad(
-        folder,
+        directory,
         &["activate", "speed_bump=1"],
         1,
         &["speed_bump", "feature list"],
     );
-    bad(folder, &["revert", "price_max"], 1, &["not active"]);
-    let listed = good(folder, &["list"]);
+    bad(directory, &["revert", "price_max"], 1, &["not active"]);
+    let listed = good(directory, &["list"]);
     let mut lines = listed.lines().map(|line| line.split_whitespace().take(3));
     assert!(
         lines.any(|line| line.eq(["quantity_max", "99", "yes"])),
         "{listed}"
     );
-    assert!(good(folder, &["history"]).contains("trial"));
+    assert!(good(directory, &["history"]).contains("trial"));
     drop(client);
     stop_cleanly(venue);
 
     let venue = fixture.start();
-    assert!(good(folder, &["show", "quantity_max"]).contains("since "));
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    assert!(good(directory, &["show", "quantity_max"]).contains("since "));
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(3));
     client.receive_for(b'J', 3);
-    good(folder, &["revert", "quantity_max"]);
+    good(directory, &["revert", "quantity_max"]);
     client.message(&bid(4));
     client.receive_for(b'A', 4);
     let changes = [["activated", "999999", "99"], ["reverted", "99", "999999"]];
-    let running = history(folder, &[]);
+    let running = history(directory, &[]);
     assert_eq!(running, changes);
     drop(client);
     stop_cleanly(venue);
-    let data = folder.data();
+    let data = directory.data();
     let data = data.to_str().expect("UTF-8");
-    assert_eq!(history(folder, &[data]), changes);
+    assert_eq!(history(directory, &[data]), changes);
     // The same queries on the data directory, without a node.
     let ask = |arguments: &[&str]| {
         let output = run(&[&["feature", "--dir", data], arguments].concat());
@@ -178,9 +184,9 @@ fn feature_activates_between_orders_and_reverts() {
     assert_eq!(ask(&["check", "quantity_max=99"]).0, Some(0));
     assert_eq!(ask(&["check", "quantity_max=0"]).0, Some(1));
     assert_eq!(ask(&["activate", "quantity_max=99"]).0, Some(2));
-    // Story: there was no output at all.
+    // Regression: there was no output at all.
     assert!(ask(&["nodes"]).1.contains("standalone node"));
-    // Story: given two directories, the command silently read the first.
+    // Regression: given two directories, the command silently read the first.
     assert_eq!(ask(&["history", data]).0, Some(2));
 }
 
@@ -192,9 +198,9 @@ fn history_shows_scheduler_and_retired_overrides() {
     let [zone, _] = zones_at_noon();
     let section = format!("time_zone = \"{zone}\"");
     let (fixture, venue) = Fixture::serving(with_day(&section));
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     let admin = |arguments: &[&str]| {
-        crate::admin::good(folder, &[&["--yes"], arguments].concat());
+        crate::admin::good(directory, &[&["--yes"], arguments].concat());
     };
     let planned = [
         "activate",
@@ -205,33 +211,36 @@ fn history_shows_scheduler_and_retired_overrides() {
         "day-open",
     ];
     good(
-        folder,
+        directory,
         &[&planned[..], &["--guard", "rejects=5/10s"]].concat(),
     );
-    let shown = good(folder, &["show", "looks_max"]);
+    let shown = good(directory, &["show", "looks_max"]);
     assert!(shown.contains("then reverted by Rejects > 5"), "{shown}");
-    good(folder, &["activate", "quantity_max=50", "--symbol", "AAPL"]);
-    // Story: this time meant the opening of the next day.
+    good(
+        directory,
+        &["activate", "quantity_max=50", "--symbol", "AAPL"],
+    );
+    // Regression: this time meant the opening of the next day.
     let past = ["activate", "price_max=9", "--at", "1970-01-01T00:00:00Z"];
-    bad(folder, &past, 1, &["has passed"]);
+    bad(directory, &past, 1, &["has passed"]);
     for code in ["0x00", "0x99"] {
         let guard = format!("reject-{code}=1/10s");
         let guarded = ["activate", "price_max=9", "--guard", &guard];
-        bad(folder, &guarded, 2, &["unknown reject code"]);
+        bad(directory, &guarded, 2, &["unknown reject code"]);
     }
-    // Story: the prompt did not mention that the instrument's override becomes final too.
-    good(folder, &["activate", "quantity_max=500"]);
-    bad(folder, &["finalise", "quantity_max"], 2, &["AAPL 50"]);
+    // Regression: the prompt did not mention that the instrument's override becomes final too.
+    good(directory, &["activate", "quantity_max=500"]);
+    bad(directory, &["finalise", "quantity_max"], 2, &["AAPL 50"]);
     admin(&["retire", "AAPL"]);
     let calendar: DayConfig = toml::from_str(&section).expect("a calendar");
-    let today = crate::admin::json(folder, &["show", "day"])["date"].as_u64();
+    let today = crate::admin::json(directory, &["show", "day"])["date"].as_u64();
     let today = u32::try_from(today.expect("a date")).expect("a date");
     let ends_ns = day::venue_day(&calendar, today).expect("today").ends_ns;
     let tomorrow = day::day_at(&calendar, ends_ns + 2 * 3_600_000_000_000).expect("tomorrow");
     admin(&["close-day"]);
     let date = tomorrow.date.to_string();
     admin(&["open-day", "--date", &date, "--note", "ben"]);
-    let history = good(folder, &["history"]);
+    let history = good(directory, &["history"]);
     let line = |part: &str| {
         let found = history.lines().find(|line| line.contains(part));
         found.unwrap_or_else(|| panic!("{part:?} is missing: {history}"))
@@ -246,39 +255,49 @@ fn history_shows_scheduler_and_retired_overrides() {
 #[test]
 fn activation_waits_for_second_operator() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    good(folder, &["operators", "2"]);
-    let output = good(folder, &["activate", "quantity_max=99"]);
+    let directory = &fixture.directory;
+    good(directory, &["operators", "2"]);
+    let output = good(directory, &["activate", "quantity_max=99"]);
     assert!(output.contains("feature confirm quantity_max"), "{output}");
-    let waits = good(folder, &["operators"]);
+    let waits = good(directory, &["operators"]);
     assert!(waits.contains("quantity_max: 99 by uid"), "{waits}");
-    // Story: the audit export showed "done" for a change that never took effect.
-    let data = folder.data();
+    // Regression: the audit export showed "done" for a change that never took effect.
+    let data = directory.data();
     let data = data.to_str().expect("UTF-8");
-    let out = tempfile::tempdir().expect("a folder");
+    let out = tempfile::tempdir().expect("a directory");
     let to = out.path().to_str().expect("UTF-8");
     let tables = ["--format", "csv", "--table", "operator", "--out", to];
     let exported = run(&[&["journal", "export", data], &tables[..]].concat());
     assert!(exported.status.success(), "{exported:?}");
     let table = std::fs::read_to_string(out.path().join("operator.csv")).expect("a table");
     assert!(table.contains("awaiting confirmation"), "{table}");
-    let history = good(folder, &["history"]);
+    let history = good(directory, &["history"]);
     for part in [
         "requires two operators",
         "change to 99 is awaiting confirmation",
     ] {
         assert!(history.contains(part), "{history}");
     }
-    bad(folder, &["confirm", "quantity_max"], 1, &["another user"]);
-    let shown = good(folder, &["show", "quantity_max"]);
+    bad(
+        directory,
+        &["confirm", "quantity_max"],
+        1,
+        &["another user"],
+    );
+    let shown = good(directory, &["show", "quantity_max"]);
     assert!(shown.contains("99 by uid"), "{shown}");
     assert!(shown.contains("999999"), "{shown}");
-    // Story: a second request silently dropped the first.
-    let output = good(folder, &["operators", "1"]);
+    // Regression: a second request silently dropped the first.
+    let output = good(directory, &["operators", "1"]);
     assert!(output.contains("activate quantity_max=99"), "{output}");
-    good(folder, &["activate", "quantity_max=99"]);
-    good(folder, &["revert", "quantity_max"]);
-    bad(folder, &["confirm", "quantity_max"], 1, &["no such change"]);
+    good(directory, &["activate", "quantity_max=99"]);
+    good(directory, &["revert", "quantity_max"]);
+    bad(
+        directory,
+        &["confirm", "quantity_max"],
+        1,
+        &["no such change"],
+    );
     stop_cleanly(venue);
 }
 
@@ -288,10 +307,10 @@ fn activation_waits_for_second_operator() {
 #[test]
 fn stale_finalisation_and_revert_of_needed_override_are_rejected() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    good(folder, &["activate", "quantity_max=99"]);
+    let directory = &fixture.directory;
+    good(directory, &["activate", "quantity_max=99"]);
     good(
-        folder,
+        directory,
         &["activate", "quantity_max=600", "--symbol", "AAPL"],
     );
     let lot = [
@@ -303,27 +322,27 @@ fn stale_finalisation_and_revert_of_needed_override_are_rejected() {
         "--lot-size",
         "100",
     ];
-    crate::admin::good(folder, &lot);
+    crate::admin::good(directory, &lot);
     let revert = ["revert", "quantity_max", "--symbol", "AAPL"];
-    bad(folder, &revert, 1, &["AAPL could not trade", "99"]);
-    good(folder, &["activate", "quantity_max=100"]);
-    good(folder, &revert);
+    bad(directory, &revert, 1, &["AAPL could not trade", "99"]);
+    good(directory, &["activate", "quantity_max=100"]);
+    good(directory, &revert);
 
-    good(folder, &["activate", "price_max=500"]);
+    good(directory, &["activate", "price_max=500"]);
     let guarded = [
         "activate",
         "price_max=0.01",
         "--guard",
         "rejects=0/1h,firms=1",
     ];
-    good(folder, &guarded);
-    good(folder, &["operators", "2"]);
-    good(folder, &["finalise", "price_max", "--yes"]);
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    good(directory, &guarded);
+    good(directory, &["operators", "2"]);
+    good(directory, &["finalise", "price_max", "--yes"]);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'J', 1);
     let changed = ["has changed since", "500.00 now"];
-    bad(folder, &["confirm", "price_max", "--yes"], 1, &changed);
+    bad(directory, &["confirm", "price_max", "--yes"], 1, &changed);
     drop(client);
     stop_cleanly(venue);
 }
@@ -337,17 +356,17 @@ fn professional_bid(user_ref: u32) -> Vec<u8> {
     message
 }
 
-/// Story: `finalise` was run for the wrong feature. It is irreversible, but did not ask for
+/// Regression: `finalise` was run for the wrong feature. It is irreversible, but did not ask for
 /// confirmation.
 #[test]
 fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
     let snapshots = "\n[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
     let more = LAYOUT.to_owned() + snapshots;
     let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
-    let folder = &fixture.folder;
-    let printed = good(folder, &["activate", "professional_customers=on"]);
+    let directory = &fixture.directory;
+    let printed = good(directory, &["activate", "professional_customers=on"]);
     assert_eq!(printed, "professional_customers is on; it was off\n");
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=2 {
         client.message(&professional_bid(user_ref));
         client.receive_for(b'A', user_ref);
@@ -355,19 +374,19 @@ fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
     // The tests have no terminal.
     let revert = ["revert", "professional_customers"];
     let asks = ["cancels 2 orders", "AAPL", "DEMO", "--yes"];
-    bad(folder, &revert, 2, &asks);
+    bad(directory, &revert, 2, &asks);
     bad(
-        folder,
+        directory,
         &["finalise", "professional_customers"],
         2,
         &["becomes permanent", "--yes"],
     );
-    good(folder, &[&revert[..], &["--yes"]].concat());
+    good(directory, &[&revert[..], &["--yes"]].concat());
     client.receive_for(b'C', 1);
     client.receive_for(b'C', 2);
     // No order uses the feature any more, so no confirmation is needed.
-    good(folder, &["activate", "professional_customers=on"]);
-    good(folder, &revert);
+    good(directory, &["activate", "professional_customers=on"]);
+    good(directory, &revert);
     for (arguments, remedy) in [
         (&["activate", "quantity_max=0"][..], "1 to 999999"),
         (&["activate", "quantity_max=999999"], "already"),
@@ -381,7 +400,7 @@ fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
         (&["finalise", "price_max", "--yes"], "activate it first"),
         (&["confirm", "price_max"], "feature operators"),
     ] {
-        let (code, out, error) = feature(folder, arguments);
+        let (code, out, error) = feature(directory, arguments);
         assert_eq!((code, &*out), (Some(1), ""), "{arguments:?}: {error}");
         assert!(error.contains(remedy), "{arguments:?}: {error}");
         assert_eq!(error.lines().count(), 1, "{arguments:?}: {error}");
@@ -391,8 +410,8 @@ fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
 }
 
 /// Changes the records of the batch that contains `text`, and the checksums of all batches from there on.
-fn forge(folder: &VenueDir, text: &[u8], change: impl Fn(&mut [u8])) {
-    let storage = DirectStorage::open(&folder.journal()).expect("journal");
+fn forge(directory: &VenueDir, text: &[u8], change: impl Fn(&mut [u8])) {
+    let storage = DirectStorage::open(&directory.journal()).expect("journal");
     let meta = read_meta(&storage).expect("meta");
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
     let length = meta.segment_data_length;
@@ -422,15 +441,15 @@ fn forge(folder: &VenueDir, text: &[u8], change: impl Fn(&mut [u8])) {
     for (segment, at, bytes) in forged {
         let file = OpenOptions::new()
             .write(true)
-            .open(&segments(folder)[segment]);
+            .open(&segments(directory)[segment]);
         file.and_then(|file| file.write_all_at(&bytes, at))
             .expect("write");
     }
 }
 
 /// Name and content of each file of the journal, without the lock, which names the last process.
-fn files(folder: &VenueDir) -> Vec<(PathBuf, Vec<u8>)> {
-    let entries = std::fs::read_dir(folder.journal()).expect("journal");
+fn files(directory: &VenueDir) -> Vec<(PathBuf, Vec<u8>)> {
+    let entries = std::fs::read_dir(directory.journal()).expect("journal");
     let paths = entries.map(|entry| entry.expect("entry").path());
     let paths = paths.filter(|path| !path.ends_with("journal.lock"));
     let mut files: Vec<_> = paths
@@ -440,15 +459,15 @@ fn files(folder: &VenueDir) -> Vec<(PathBuf, Vec<u8>)> {
     files
 }
 
-/// Story: after a downgrade, an old binary read data that only the new one understood, and modified
+/// Regression: after a downgrade, an old binary read data that only the new one understood, and modified
 /// the directory before it failed (strimzi#10735).
 #[test]
 fn unsupported_active_feature_exits_with_17_and_changes_nothing() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    good(folder, &["activate", "looks_max=7"]);
+    let directory = &fixture.directory;
+    good(directory, &["activate", "looks_max=7"]);
     // The following batches state that a feature is active.
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=20 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
@@ -456,7 +475,7 @@ fn unsupported_active_feature_exits_with_17_and_changes_nothing() {
     drop(client);
     stop_cleanly(venue);
     // As a newer release would have written it.
-    forge(folder, b"looks_max", |body| {
+    forge(directory, b"looks_max", |body| {
         let mut replace = |old: &[u8], new: &[u8]| {
             let at = body.windows(old.len()).position(|part| part == old);
             let at = at.expect("this text");
@@ -465,12 +484,12 @@ fn unsupported_active_feature_exits_with_17_and_changes_nothing() {
         replace(b"looks_max", b"speedbump");
         replace(b"0.1.0", b"7.1.0");
     });
-    let before = files(folder);
+    let before = files(directory);
     let ended = fixture.serve_until_exit();
     assert_exit(&ended, 17, &["speedbump", "release 7.1.0", "record "]);
-    assert!(files(folder) == before, "the journal was changed");
+    assert!(files(directory) == before, "the journal was changed");
     // A tool that does not support the feature can still describe it.
-    let journal = folder.journal();
+    let journal = directory.journal();
     let journal = journal.to_str().expect("UTF-8");
     let shown = run(&[
         "journal",

@@ -3,7 +3,7 @@
 
 use crate::audit::{compare_hashes, compare_sessions, replay};
 use crate::common::{
-    Fixture, LAYOUT, PATIENCE, assert_exit, binary, plan, stop_cleanly, wait_until,
+    Fixture, LAYOUT, TIMEOUT, assert_exit, binary, plan, stop_cleanly, wait_until,
 };
 use crate::flow::Flow;
 use crate::raw::{Raw, bid, cancel, user_ref_of};
@@ -25,9 +25,9 @@ struct SmallDisk {
 impl SmallDisk {
     /// Mounts the disk at `point`, with a file of `ballast_mib` in it. If this machine does not permit it, prints the reason
     /// and returns `None`.
-    fn mount(folder: &Path, point: &Path, ballast_mib: u32) -> Option<Self> {
+    fn mount(directory: &Path, point: &Path, ballast_mib: u32) -> Option<Self> {
         std::fs::create_dir_all(point).expect("mount point");
-        let image = folder.join("disk.image");
+        let image = directory.join("disk.image");
         let script = format!(
             "truncate -s {DISK_MIB}M {image:?} && mkfs.ext4 -q -F -O ^has_journal {image:?} && \
              mount -o loop {image:?} {point:?} && fallocate -l {ballast_mib}M {point:?}/ballast && \
@@ -59,7 +59,7 @@ impl SmallDisk {
             println!("SKIP: a small disk cannot be mounted here: {}", why.trim());
             return None;
         }
-        let wrapper = folder.join("on-small-disk.sh");
+        let wrapper = directory.join("on-small-disk.sh");
         let disk = Self { holder, wrapper };
         let enter = format!("nsenter --mount=/proc/{}/ns/mnt --", disk.holder.id());
         let text = format!("#!/bin/sh\nexec {enter} {:?} \"$@\"\n", binary());
@@ -78,10 +78,10 @@ impl SmallDisk {
     }
 
     /// Runs `lockstep admin ARGUMENTS` in the namespace. It must succeed.
-    fn admin(&self, folder: &VenueDir, arguments: &[&str]) -> String {
+    fn admin(&self, directory: &VenueDir, arguments: &[&str]) -> String {
         let output = Command::new(&self.wrapper)
             .args(["admin", "--config"])
-            .arg(folder.config())
+            .arg(directory.config())
             .args(arguments)
             .output_in_time()
             .expect("lockstep admin");
@@ -90,13 +90,13 @@ impl SmallDisk {
         String::from_utf8(output.stdout).expect("UTF-8")
     }
 
-    /// Copies the journal to a folder that can be read from outside the namespace.
-    fn journal_copy(&self, folder: &VenueDir) -> PathBuf {
-        let copy = folder.path.join("journal-copy");
+    /// Copies the journal to a directory that can be read from outside the namespace.
+    fn journal_copy(&self, directory: &VenueDir) -> PathBuf {
+        let copy = directory.path.join("journal-copy");
         let output = Command::new("nsenter")
             .arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()))
             .args(["--", "cp", "-r"])
-            .args([folder.journal(), copy.clone()])
+            .args([directory.journal(), copy.clone()])
             .output_in_time();
         assert!(output.expect("nsenter").status.success());
         copy
@@ -116,7 +116,7 @@ impl SmallDisk {
     }
 }
 
-/// Story: the venue exited with 15 instead of 14. The stream file write that filled the disk was a
+/// Regression: the venue exited with 15 instead of 14. The stream file write that filled the disk was a
 /// short write, and `ENOSPC` would only have come with the next one.
 #[test]
 fn full_disk_exits_with_14_and_loses_nothing() {
@@ -129,18 +129,19 @@ fn full_disk_exits_with_14_and_loses_nothing() {
     };
     let fixture = Fixture::new(plan);
     // Leaves so little space that orders fill it within seconds, even on a busy host.
-    let Some(disk) = SmallDisk::mount(&fixture.folder.path, &fixture.folder.data(), 40) else {
+    let Some(disk) = SmallDisk::mount(&fixture.directory.path, &fixture.directory.data(), 40)
+    else {
         return;
     };
-    crate::venue::format(&disk.wrapper, &fixture.folder).expect("format");
-    let start = || VenueProcess::start(&disk.wrapper, &fixture.folder).expect("listens");
-    let mut flow = Flow::new(&fixture.folder, 31).expect("clients");
+    crate::venue::format(&disk.wrapper, &fixture.directory).expect("format");
+    let start = || VenueProcess::start(&disk.wrapper, &fixture.directory).expect("listens");
+    let mut flow = Flow::new(&fixture.directory, 31).expect("clients");
     let venue = start();
-    flow.connect(venue.address, PATIENCE).expect("sessions");
-    flow.trade(PATIENCE, 1_000_000, &mut |_| true)
+    flow.connect(venue.address, TIMEOUT).expect("sessions");
+    flow.trade(TIMEOUT, 1_000_000, &mut |_| true)
         .expect("consistent responses");
-    flow.wait_down(PATIENCE).expect("the venue is gone");
-    let ended = venue.ended(PATIENCE).expect("an exit");
+    flow.wait_down(TIMEOUT).expect("the venue is gone");
+    let ended = venue.ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 14, &["(exit code 14)"]);
     let recorded = flow.totals().acknowledgements;
     assert!(
@@ -149,25 +150,25 @@ fn full_disk_exits_with_14_and_loses_nothing() {
     );
     // The disk is still full: a restart either uses the remaining space or exits with the same
     // code. It corrupts nothing.
-    let mut again = VenueProcess::spawn(&disk.wrapper, &fixture.folder, &[]).expect("a process");
+    let mut again = VenueProcess::spawn(&disk.wrapper, &fixture.directory, &[]).expect("a process");
     match again.wait_listening() {
         Ok(()) => drop(again.kill().expect("an exit")),
         Err(VenueError::Ended { status, log }) => assert_eq!(status.code(), Some(14), "{log}"),
         Err(error) => panic!("{error}"),
     }
-    disk.run("rm", &fixture.folder.data().join("ballast"));
+    disk.run("rm", &fixture.directory.data().join("ballast"));
     let venue = start();
-    flow.connect(venue.address, PATIENCE)
+    flow.connect(venue.address, TIMEOUT)
         .expect("sessions resume");
-    flow.settle(PATIENCE).expect("responses");
+    flow.settle(TIMEOUT).expect("responses");
     let same = flow
-        .reread_streams(venue.address, PATIENCE)
+        .reread_streams(venue.address, TIMEOUT)
         .expect("identical streams");
     assert!(same >= recorded);
     flow.check_trades().expect("consistent trades");
-    flow.log_out(PATIENCE).expect("logout");
+    flow.log_out(TIMEOUT).expect("logout");
     let ended = stop_cleanly(venue);
-    let copy = disk.journal_copy(&fixture.folder);
+    let copy = disk.journal_copy(&fixture.directory);
     let replayed = replay(&copy).expect("an intact journal");
     compare_hashes(ended.state(), &replayed).expect("equal states");
     compare_sessions(&flow, &replayed.machine).expect("matching client records");
@@ -185,7 +186,7 @@ fn is_taken(client: &mut Raw, user_ref: &mut u32) -> bool {
     }
 }
 
-/// Story: a large file was copied to the venue's disk during trading. The venue accepted orders
+/// Regression: a large file was copied to the venue's disk during trading. The venue accepted orders
 /// until it stopped a moment later, and no participant could cancel live orders.
 #[test]
 fn clients_can_cancel_while_disk_is_full() {
@@ -194,19 +195,19 @@ fn clients_can_cancel_while_disk_is_full() {
         ..plan()
     };
     let fixture = Fixture::new(plan);
-    let folder = &fixture.folder;
-    let Some(disk) = SmallDisk::mount(&folder.path, &folder.data(), 24) else {
+    let directory = &fixture.directory;
+    let Some(disk) = SmallDisk::mount(&directory.path, &directory.data(), 24) else {
         return;
     };
-    crate::venue::format(&disk.wrapper, folder).expect("format");
-    let venue = VenueProcess::start(&disk.wrapper, folder).expect("listens");
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    crate::venue::format(&disk.wrapper, directory).expect("format");
+    let venue = VenueProcess::start(&disk.wrapper, directory).expect("listens");
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     let mut user_ref = 0;
     for _ in 0..10 {
         assert!(is_taken(&mut client, &mut user_ref));
     }
     // Fills the disk to the last byte in less than a second.
-    let other = folder.data().join("other");
+    let other = directory.data().join("other");
     disk.shell(&format!("cat /dev/zero > {other:?}"));
     wait_until("orders are refused", || {
         !is_taken(&mut client, &mut user_ref)
@@ -215,31 +216,31 @@ fn clients_can_cancel_while_disk_is_full() {
         client.message(&cancel(live));
         client.receive_for(b'C', live);
     }
-    let status = disk.admin(folder, &["show", "status"]);
+    let status = disk.admin(directory, &["show", "status"]);
     assert!(status.contains("enabled, but CANCEL-ONLY"), "{status}");
     // A restriction that an operator sets meanwhile is independent and stays in force.
-    disk.admin(folder, &["disable", "--venue"]);
+    disk.admin(directory, &["disable", "--venue"]);
     disk.run("rm", &other);
     wait_until("there is free space again", || {
         !disk
-            .admin(folder, &["show", "status"])
+            .admin(directory, &["show", "status"])
             .contains("CANCEL-ONLY")
     });
     assert!(
         !is_taken(&mut client, &mut user_ref),
         "the operator has disabled it"
     );
-    disk.admin(folder, &["enable", "--venue"]);
+    disk.admin(directory, &["enable", "--venue"]);
     assert!(is_taken(&mut client, &mut user_ref));
     // Every message sent while the disk was full is in the stream.
     let next = client.next_number();
     drop(client);
-    let mut again = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut again = Raw::logged_in(venue.address, directory, 1, 1);
     for number in 1..next {
         assert_eq!(again.receive().0, number);
     }
     drop(again);
     let ended = stop_cleanly(venue);
-    let replayed = replay(&disk.journal_copy(folder)).expect("an intact journal");
+    let replayed = replay(&disk.journal_copy(directory)).expect("an intact journal");
     compare_hashes(ended.state(), &replayed).expect("equal states");
 }

@@ -4,7 +4,7 @@
 //! verification has its production cost and the timeout is three seconds. The test prints its
 //! measurements.
 
-use crate::common::{Fixture, PATIENCE, from_environment, plan, stop_cleanly};
+use crate::common::{Fixture, TIMEOUT, from_environment, plan, stop_cleanly};
 use crate::raw::login_packet;
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::config::{HashCost, hash_password};
@@ -22,15 +22,15 @@ struct Client {
 }
 
 impl Client {
-    fn new(folder: &VenueDir, session: u32) -> Self {
+    fn new(directory: &VenueDir, session: u32) -> Self {
         Self {
-            login: login_packet(&folder.login(session, 0).expect("login")),
+            login: login_packet(&directory.login(session, 0).expect("login")),
             attempt: None,
             is_logged_in: false,
         }
     }
 
-    fn step(&mut self, address: SocketAddr, patience: Duration) {
+    fn step(&mut self, address: SocketAddr, timeout: Duration) {
         let Some((stream, begun)) = &mut self.attempt else {
             let mut stream = TcpStream::connect(address).expect("connect");
             stream.write_all(&self.login).expect("send");
@@ -44,7 +44,7 @@ impl Client {
                 assert_eq!(response[2], b'A', "refused: {:?}", &response[..count]);
                 self.is_logged_in = true;
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock && begun.elapsed() <= patience => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock && begun.elapsed() <= timeout => {}
             // The attempt timed out, or the venue had no free connection slot: retry.
             _ => self.attempt = None,
         }
@@ -55,14 +55,14 @@ impl Client {
 fn all_log_in(
     venue: &VenueProcess,
     clients: &mut [Client],
-    patience: Duration,
+    timeout: Duration,
     at_most: Duration,
 ) -> Duration {
     let begun = Instant::now();
     loop {
         let mut missing = 0;
         for client in clients.iter_mut().filter(|client| !client.is_logged_in) {
-            client.step(venue.address, patience);
+            client.step(venue.address, timeout);
             missing += 1;
         }
         if missing == 0 {
@@ -77,7 +77,7 @@ fn all_log_in(
     }
 }
 
-/// Story: 200 clients logged in at the same time and retried after three seconds. Sixteen succeeded
+/// Regression: 200 clients logged in at the same time and retried after three seconds. Sixteen succeeded
 /// and the rest never did, because the venue verified the passwords of connections that were
 /// already closed. After a restart, all passwords had to be verified again.
 #[test]
@@ -96,7 +96,7 @@ fn a_login_storm_ends_and_a_restart_needs_no_new_hashes() {
     hash_password(&Password::new("secret").expect("password"), hash_cost).expect("hash");
     let one_hash = begun.elapsed();
     // The time to check a few passwords.
-    let patience = if is_real {
+    let timeout = if is_real {
         Duration::from_secs(3)
     } else {
         30 * one_hash
@@ -110,12 +110,12 @@ fn a_login_storm_ends_and_a_restart_needs_no_new_hashes() {
     });
     let clients = || -> Vec<_> {
         (1..=count)
-            .map(|s| Client::new(&fixture.folder, s))
+            .map(|s| Client::new(&fixture.directory, s))
             .collect()
     };
     let mut first = clients();
-    let at_most = PATIENCE + 4 * count * one_hash;
-    let took = all_log_in(&venue, &mut first, patience, at_most);
+    let at_most = TIMEOUT + 4 * count * one_hash;
+    let took = all_log_in(&venue, &mut first, timeout, at_most);
     let hashed = fixture.counter(CounterId::PasswordsHashed);
     let (ran, waited) = processor_time(venue.id(), "passwords");
     println!(

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 #[test]
 fn rejected_logins_get_reason_code_and_are_closed() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut witness = Witness::new(venue.address, folder);
-    let good = folder.login(1, 1).expect("login");
+    let directory = &fixture.directory;
+    let mut witness = Witness::new(venue.address, directory);
+    let good = directory.login(1, 1).expect("login");
     let other = |user: &str, password: &str| Login::new(user, password, 1).expect("login");
     let mut blank_number = login_packet(&good);
     blank_number[29..].fill(b' ');
@@ -25,7 +25,7 @@ fn rejected_logins_get_reason_code_and_are_closed() {
         ),
         (
             "L1 unknown user",
-            login_packet(&other("NOBODY", &folder.password)),
+            login_packet(&other("NOBODY", &directory.password)),
             b'A',
         ),
         (
@@ -75,19 +75,21 @@ fn rejected_logins_get_reason_code_and_are_closed() {
 #[test]
 fn data_before_login_and_a_second_login_close() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut witness = Witness::new(venue.address, &fixture.folder);
+    let mut witness = Witness::new(venue.address, &fixture.directory);
     let mut client = Raw::connect(venue.address);
     client.message(&bid(1));
     assert_eq!(client.receive_until_closed(), [], "P8");
     let mut client = Raw::connect(venue.address);
     client.log_out();
     assert_eq!(client.receive_until_closed(), [], "P10");
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 0);
-    client.send(&login_packet(&fixture.folder.login(1, 0).expect("login")));
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 0);
+    client.send(&login_packet(
+        &fixture.directory.login(1, 0).expect("login"),
+    ));
     assert_eq!(client.receive_until_closed(), [], "P9");
     witness.is_served();
     // The order that was sent before the login was not accepted.
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.message(&bid(1));
     assert_eq!(client.receive().1[0], b'S');
     assert_eq!(client.receive_for(b'A', 1).0, 2);
@@ -97,11 +99,11 @@ fn data_before_login_and_a_second_login_close() {
 #[test]
 fn newest_login_replaces_older_connection() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut older = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut older = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     older.message(&bid(1));
     older.receive_for(b'A', 1);
     let next = older.next_number();
-    let mut newer = Raw::logged_in(venue.address, &fixture.folder, 1, next);
+    let mut newer = Raw::logged_in(venue.address, &fixture.directory, 1, next);
     assert_eq!(older.receive_until_closed(), [Packet::EndOfSession]);
     newer.message(&bid(2));
     let (number, _) = newer.receive_for(b'A', 2);
@@ -115,8 +117,8 @@ fn newest_login_replaces_older_connection() {
 #[test]
 fn orders_before_half_close_are_sequenced() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut witness = Witness::new(venue.address, &fixture.folder);
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut witness = Witness::new(venue.address, &fixture.directory);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
     }
@@ -128,7 +130,7 @@ fn orders_before_half_close_are_sequenced() {
     assert_eq!(packets.iter().filter(is_response).count(), 50);
     witness.is_served();
     // The same responses are in its stream, each exactly once.
-    let mut again = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut again = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     assert_eq!(again.receive().1[0], b'S');
     for user_ref in 1..=50 {
         let (number, payload) = again.receive();
@@ -142,7 +144,7 @@ fn orders_before_half_close_are_sequenced() {
 fn session_and_stream_survive_connection_resets() {
     let (fixture, venue) = Fixture::serving(plan());
     for round in 0..20_u32 {
-        let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 0);
+        let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 0);
         client.message(&bid(round + 1));
         // In every second round, the response is unread when the socket is closed, so the kernel
         // resets the connection.
@@ -154,7 +156,7 @@ fn session_and_stream_survive_connection_resets() {
         drop(client);
     }
     // An order sent just before a reset may be lost, but is never executed twice.
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.message(&bid(21));
     let mut last = 0;
     loop {
@@ -176,9 +178,9 @@ fn session_and_stream_survive_connection_resets() {
 fn connection_above_limit_is_closed() {
     let network = "connections_max = 3".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
-    let mut witness = Witness::new(venue.address, &fixture.folder);
-    let mut first = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
-    let _third = Raw::logged_in(venue.address, &fixture.folder, 3, 1);
+    let mut witness = Witness::new(venue.address, &fixture.directory);
+    let mut first = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
+    let _third = Raw::logged_in(venue.address, &fixture.directory, 3, 1);
     let mut refused = Raw::connect(venue.address);
     assert_eq!(refused.receive_until_closed(), []);
     witness.is_served();
@@ -192,8 +194,8 @@ fn idle_session_gets_heartbeats_and_silent_peer_times_out() {
     let network = "heartbeat = \"50ms\"\npeer_timeout = \"1s\"".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     let address = venue.address;
-    let mut alive = Raw::logged_in(address, &fixture.folder, 2, 0);
-    let mut silent = Raw::logged_in(address, &fixture.folder, 1, 0);
+    let mut alive = Raw::logged_in(address, &fixture.directory, 2, 0);
+    let mut silent = Raw::logged_in(address, &fixture.directory, 1, 0);
     let reader = std::thread::spawn(move || (silent.receive_until_closed(), silent.heartbeats()));
     while !reader.is_finished() {
         alive.send(&CLIENT_HEARTBEAT);
@@ -243,8 +245,8 @@ fn closing_soon() -> (Fixture, VenueProcess) {
 #[test]
 fn the_close_expires_day_orders_on_every_stream_and_ends_the_session() {
     let (fixture, venue) = closing_soon();
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
-    let mut idle = Raw::logged_in(venue.address, &fixture.folder, 2, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
+    let mut idle = Raw::logged_in(venue.address, &fixture.directory, 2, 1);
     for user_ref in 1..=3 {
         client.message(&bid(user_ref));
     }
@@ -273,7 +275,9 @@ fn the_close_expires_day_orders_on_every_stream_and_ends_the_session() {
     stop_cleanly(venue);
     let venue = fixture.start();
     let mut late = Raw::connect(venue.address);
-    late.send(&login_packet(&fixture.folder.login(1, 1).expect("login")));
+    late.send(&login_packet(
+        &fixture.directory.login(1, 1).expect("login"),
+    ));
     assert_eq!(late.receive_until_closed(), [Packet::Rejected(b'S')], "L5");
     stop_cleanly(venue);
 }
@@ -281,7 +285,7 @@ fn the_close_expires_day_orders_on_every_stream_and_ends_the_session() {
 #[test]
 fn clean_shutdown_responds_to_all_requests_without_end_of_session() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     let next = client.next_number();
@@ -311,7 +315,7 @@ fn clean_shutdown_responds_to_all_requests_without_end_of_session() {
         recovered.contains(&format!("recovered {sequence} records")),
         "{recovered}"
     );
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, next);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, next);
     assert_eq!(client.receive().0, next);
     stop_cleanly(venue);
 }

@@ -1,6 +1,6 @@
 //! A bit flips in the memory of a running venue: the page "A bit flips in memory" of docs/disaster.md.
 
-use crate::common::{Fixture, LAYOUT, PATIENCE, assert_exit, plan, stop_cleanly, wait_until};
+use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, plan, stop_cleanly, wait_until};
 use crate::raw::{Raw, bid};
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
@@ -65,7 +65,7 @@ fn flip_in(memory: &File, range: std::ops::Range<u64>, bytes: &[u8], copies: &mu
     }
 }
 
-/// Story: a bit flipped in the price of a resting order. The node kept trading for hours with a
+/// Regression: a bit flipped in the price of a resting order. The node kept trading for hours with a
 /// book that no other node had.
 #[test]
 fn bit_flip_stops_node_and_restart_loses_nothing() {
@@ -74,8 +74,8 @@ fn bit_flip_stops_node_and_restart_loses_nothing() {
         more: format!("{LAYOUT}\n{snapshots}\n"),
         ..plan()
     });
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     let mut order = bid(1);
     order[NAME_AT].copy_from_slice(NAME);
     client.message(&order);
@@ -90,13 +90,13 @@ fn bit_flip_stops_node_and_restart_loses_nothing() {
             return;
         }
     }
-    let ended = venue.ended(PATIENCE).expect("an exit");
+    let ended = venue.ended(TIMEOUT).expect("an exit");
     let names = ["the engine's memory does not match the log", "disaster.md"];
     assert_exit(&ended, 19, &names);
 
     // The runbook's remedy is a restart.
     let venue = fixture.start();
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.receive_for(b'A', 1);
     client.message(&bid(2));
     client.receive_for(b'A', 2);

@@ -20,8 +20,8 @@ fn guarded() -> VenueOptions {
 
 /// Runs a command that the state machine must reject with this reason.
 #[track_caller]
-fn refused(folder: &VenueDir, arguments: &[&str], why: &str) {
-    let output = admin(folder, arguments);
+fn refused(directory: &VenueDir, arguments: &[&str], why: &str) {
+    let output = admin(directory, arguments);
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(1), "{arguments:?}: {printed}");
     assert!(printed.contains(why), "{printed} should contain {why:?}");
@@ -30,28 +30,28 @@ fn refused(folder: &VenueDir, arguments: &[&str], why: &str) {
 #[test]
 fn an_operator_calls_auctions_and_sees_their_results() {
     let (fixture, venue) = Fixture::serving(guarded());
-    let folder = &fixture.folder;
-    let mut buyer = Raw::logged_in(venue.address, folder, 1, 1);
-    let mut seller = Raw::logged_in(venue.address, folder, 2, 1);
-    good(folder, &["set-reference-price", "AAPL", "1.00"]);
+    let directory = &fixture.directory;
+    let mut buyer = Raw::logged_in(venue.address, directory, 1, 1);
+    let mut seller = Raw::logged_in(venue.address, directory, 2, 1);
+    good(directory, &["set-reference-price", "AAPL", "1.00"]);
     let called = ["start-auction", "AAPL", "volatility", "--duration", "1h"];
-    assert!(good(folder, &called).contains("state=V"));
+    assert!(good(directory, &called).contains("state=V"));
     buyer.message(&bid(1));
     buyer.receive_for(b'A', 1);
-    let orders = json(folder, &["show", "orders", "1"]);
+    let orders = json(directory, &["show", "orders", "1"]);
     assert_eq!(orders["orders"][0]["cross_type"], "N");
     seller.message(&order(1, Side::Sell, 9_900));
     seller.receive_for(b'A', 1);
-    let shown = json(folder, &["show", "instrument", "AAPL"]);
+    let shown = json(directory, &["show", "instrument", "AAPL"]);
     assert_eq!(shown["state"], "volatility_auction");
     assert!(shown["call_ends"].as_u64().expect("a time") > 0);
     assert_eq!(shown["outcome"]["price"], 10_000);
     assert_eq!(shown["outcome"]["quantity"], 100);
-    assert!(good(folder, &["show", "instrument", "AAPL"]).contains("100 at 1.0000"));
+    assert!(good(directory, &["show", "instrument", "AAPL"]).contains("100 at 1.0000"));
     let opening = ["start-auction", "AAPL", "opening", "--duration", "5ms"];
-    refused(folder, &opening, "may not follow the present one");
+    refused(directory, &opening, "may not follow the present one");
     refused(
-        folder,
+        directory,
         &["set-reference-price", "AAPL", "1.005"],
         "a value is not allowed",
     );
@@ -63,44 +63,44 @@ fn an_operator_calls_auctions_and_sees_their_results() {
         "--trading",
         "11:00",
     ];
-    bad(folder, &late, 2, "must ascend from 00:00");
-    bad(folder, &["set-schedule", "AAPL"], 2, "--none");
+    bad(directory, &late, 2, "must ascend from 00:00");
+    bad(directory, &["set-schedule", "AAPL"], 2, "--none");
     bad(
-        folder,
+        directory,
         &["set-schedule", "AAPL", "--closed", "25"],
         2,
         "not a time of day",
     );
     bad(
-        folder,
+        directory,
         &["start-auction", "NONE", "closing", "--duration", "5ms"],
         1,
         "NONE",
     );
     good(
-        folder,
+        directory,
         &["set-schedule", "AAPL", "--closed", "23:59:59.999"],
     );
-    assert!(good(folder, &["show", "instrument", "AAPL"]).contains("closed 23:59:59.999"));
+    assert!(good(directory, &["show", "instrument", "AAPL"]).contains("closed 23:59:59.999"));
     // The operator ends the auction call, and the orders trade.
-    good(folder, &["set-state", "trading", "AAPL"]);
+    good(directory, &["set-state", "trading", "AAPL"]);
     buyer.receive_for(b'E', 1);
     seller.receive_for(b'E', 1);
-    let day = json(folder, &["show", "statistics", "AAPL"]);
+    let day = json(directory, &["show", "statistics", "AAPL"]);
     assert_eq!(
         (&day[0]["open_price"], &day[0]["volume"]),
         (&10_000.into(), &100.into())
     );
     assert_eq!(
-        json(folder, &["show", "statistics"])
+        json(directory, &["show", "statistics"])
             .as_array()
             .expect("all")
             .len(),
         3
     );
-    assert!(good(folder, &["show", "statistics"]).contains("1.0000"));
+    assert!(good(directory, &["show", "statistics"]).contains("1.0000"));
     // The same firm bought and sold: its net position is zero, and both sides are shown.
-    let positions = json(folder, &["show", "positions", "--firm", "1"]);
+    let positions = json(directory, &["show", "positions", "--firm", "1"]);
     assert_eq!(positions[0]["net"], "0");
     assert_eq!(
         (&positions[0]["bought"], &positions[0]["sold"]),
@@ -108,26 +108,31 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     );
     assert_eq!(
         positions,
-        json(folder, &["show", "positions", "--symbol", "AAPL"])
+        json(directory, &["show", "positions", "--symbol", "AAPL"])
     );
-    good(folder, &["set-position", "1", "AAPL", "-300"]);
+    good(directory, &["set-position", "1", "AAPL", "-300"]);
     assert!(
         good(
-            folder,
+            directory,
             &["show", "positions", "--firm", "1", "--symbol", "AAPL"]
         )
         .contains("-300")
     );
-    bad(folder, &["show", "positions"], 2, "--firm");
-    bad(folder, &["show", "positions", "--firm", "7"], 1, "firm 7");
+    bad(directory, &["show", "positions"], 2, "--firm");
+    bad(
+        directory,
+        &["show", "positions", "--firm", "7"],
+        1,
+        "firm 7",
+    );
     stop_cleanly(venue);
-    in_the_journal(folder);
+    in_the_journal(directory);
 }
 
 /// Checks that `journal inspect` finds all records of an instrument by its symbol, and names their
 /// kinds.
-fn in_the_journal(folder: &VenueDir) {
-    let journal = folder.journal();
+fn in_the_journal(directory: &VenueDir) {
+    let journal = directory.journal();
     let journal = journal.to_str().expect("UTF-8");
     let kinds = |symbol: &str| -> Vec<String> {
         let shown = run(&[
@@ -161,11 +166,11 @@ fn in_the_journal(folder: &VenueDir) {
     }
 }
 
-/// Story: an operator changed one rule of an instrument, and the command reset all other rules to their defaults.
+/// Regression: an operator changed one rule of an instrument, and the command reset all other rules to their defaults.
 #[test]
 fn a_change_names_one_rule_and_keeps_the_rest() {
     let (fixture, venue) = Fixture::serving(guarded());
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     let all = [
         "define",
         "instrument",
@@ -194,7 +199,7 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
         "--indication-interval",
         "500ms",
     ];
-    let printed = good(folder, &all);
+    let printed = good(directory, &all);
     for part in [
         "+tick_band=10.00:0.05",
         "+static_collar=10%",
@@ -202,12 +207,13 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
     ] {
         assert!(printed.contains(part), "{printed} should name {part}");
     }
-    let definition = |folder| json(folder, &["show", "instrument", "AAPL"])["definition"].clone();
-    let mut wanted = definition(folder);
+    let definition =
+        |directory| json(directory, &["show", "instrument", "AAPL"])["definition"].clone();
+    let mut wanted = definition(directory);
     assert_eq!(wanted["tick_bands"][1]["tick_size"], "0.10");
     assert_eq!(wanted["allocation_minimum"], 20);
     good(
-        folder,
+        directory,
         &[
             "define",
             "instrument",
@@ -218,31 +224,31 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
         ],
     );
     wanted["static_collar"] = "15%".into();
-    assert_eq!(definition(folder), wanted);
+    assert_eq!(definition(directory), wanted);
     // The file does not mention these rules, so neither a reload nor a start removes them.
-    assert_eq!(good(folder, &["reload"]), "no changes\n");
+    assert_eq!(good(directory, &["reload"]), "no changes\n");
     bad(
-        folder,
+        directory,
         &["define", "instrument", "--id", "1"],
         2,
         "at least one field",
     );
     // If the file sets a rule to another value, the reload shows the change.
-    let text = std::fs::read_to_string(folder.config()).expect("read");
+    let text = std::fs::read_to_string(directory.config()).expect("read");
     let more = "symbol = \"AAPL\"\nstatic_collar = \"7%\"";
     let printed = text.replace("symbol = \"AAPL\"", more);
-    std::fs::write(folder.config(), printed).expect("write");
-    let shown = good(folder, &["reload"]);
+    std::fs::write(directory.config(), printed).expect("write");
+    let shown = good(directory, &["reload"]);
     assert!(
         shown.ends_with("\n    static_collar 15% -> 7%\n"),
         "{shown}"
     );
     assert_eq!(shown.lines().count(), 2, "{shown}");
-    std::fs::write(folder.config(), text).expect("write");
+    std::fs::write(directory.config(), text).expect("write");
     let session = ["define", "session", "--id", "2", "--self-trade-group", "5"];
-    good(folder, &session);
+    good(directory, &session);
     good(
-        folder,
+        directory,
         &[
             "define",
             "session",
@@ -253,18 +259,18 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
         ],
     );
     good(
-        folder,
+        directory,
         &["define", "session", "--id", "2", "--cancel-on-disconnect"],
     );
-    let shown = |folder| json(folder, &["show", "session", "2"])["session"].clone();
-    assert_eq!(shown(folder)["self_trade_group"], 5);
-    assert_eq!(shown(folder)["self_trade_mode"], "oldest");
-    assert_eq!(shown(folder)["cancel_on_disconnect"], true);
-    let before = shown(folder);
+    let shown = |directory| json(directory, &["show", "session", "2"])["session"].clone();
+    assert_eq!(shown(directory)["self_trade_group"], 5);
+    assert_eq!(shown(directory)["self_trade_mode"], "oldest");
+    assert_eq!(shown(directory)["cancel_on_disconnect"], true);
+    let before = shown(directory);
     stop_cleanly(venue);
     let venue = fixture.start();
-    assert_eq!(definition(folder), wanted);
-    assert_eq!(shown(folder), before);
+    assert_eq!(definition(directory), wanted);
+    assert_eq!(shown(directory), before);
     stop_cleanly(venue);
 }
 
@@ -281,9 +287,9 @@ fn row(text: &str, name: &str) -> Vec<String> {
 #[test]
 fn limits_throttles_and_protections_show_usage() {
     let (fixture, venue) = Fixture::serving(guarded());
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     good(
-        folder,
+        directory,
         &[
             "set-limits",
             "--firm",
@@ -295,11 +301,11 @@ fn limits_throttles_and_protections_show_usage() {
         ],
     );
     good(
-        folder,
+        directory,
         &["set-limits", "--firm", "1", "--order-quantity-max", "500"],
     );
     good(
-        folder,
+        directory,
         &[
             "set-limits",
             "--session",
@@ -308,10 +314,10 @@ fn limits_throttles_and_protections_show_usage() {
             "500.00",
         ],
     );
-    good(folder, &["set-throttle", "T1", "100", "--window", "1m"]);
-    good(folder, &["set-protection", "1", "--executions-max", "3"]);
+    good(directory, &["set-throttle", "T1", "100", "--window", "1m"]);
+    good(directory, &["set-protection", "1", "--executions-max", "3"]);
     good(
-        folder,
+        directory,
         &[
             "set-protection",
             "1",
@@ -321,13 +327,13 @@ fn limits_throttles_and_protections_show_usage() {
             "900",
         ],
     );
-    good(folder, &["set-grace", "5s"]);
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    good(directory, &["set-grace", "5s"]);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     for user_ref in 1..=4 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
-    let firm = json(folder, &["show", "firm", "1"]);
+    let firm = json(directory, &["show", "firm", "1"]);
     let limits = &firm["limits"];
     assert_eq!(limits["open_orders_max"], 9, "the earlier limit is kept");
     assert_eq!(
@@ -336,7 +342,7 @@ fn limits_throttles_and_protections_show_usage() {
     );
     assert_eq!(limits["used"]["open_orders"], 4);
     assert_eq!(limits["used"]["open_notional"], "4000000");
-    let session = json(folder, &["show", "session", "1"]);
+    let session = json(directory, &["show", "session", "1"]);
     assert_eq!(session["throttle"]["messages"], 4);
     assert_eq!(session["throttle"]["window_ns"], 60_000_000_000u64);
     let protections = session["protections"].as_array().expect("a list");
@@ -349,20 +355,20 @@ fn limits_throttles_and_protections_show_usage() {
     client.receive_for(b'A', 5);
     client.message(&bid(6));
     client.receive_for(b'J', 6);
-    let text = good(folder, &["show", "session", "1"]);
+    let text = good(directory, &["show", "session", "1"]);
     assert_eq!(row(&text, "open_notional_max"), ["500.0000", "500.0000"]);
     assert_eq!(row(&text, "open_orders_max"), ["-", "5"]);
     for words in ["100 messages in 1m, 6 used", "group 7"] {
         assert!(text.contains(words), "{text} should contain {words:?}");
     }
-    let text = good(folder, &["show", "firm", "1"]);
+    let text = good(directory, &["show", "firm", "1"]);
     assert_eq!(row(&text, "order_quantity_max"), ["500"]);
     assert_eq!(
-        json(folder, &["show", "status"])["grace_ns"],
+        json(directory, &["show", "status"])["grace_ns"],
         5_000_000_000u64
     );
-    assert_eq!(json(folder, &["show", "capacity"])["positions_max"], 64);
-    bad(folder, &["show", "session", "99"], 1, "session 99");
+    assert_eq!(json(directory, &["show", "capacity"])["positions_max"], 64);
+    bad(directory, &["show", "session", "99"], 1, "session 99");
     stop_cleanly(venue);
 }
 
@@ -371,8 +377,8 @@ fn limits_throttles_and_protections_show_usage() {
 fn show_book_paginates_to_last_level() {
     const LEVELS: u32 = 1_150;
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     let price = |level: u32| 200_000 - u64::from(level) * 100;
     for level in 0..LEVELS {
         client.message(&order(level + 1, Side::Buy, price(level)));
@@ -383,7 +389,7 @@ fn show_book_paginates_to_last_level() {
     }
     client.message(&order(LEVELS + 601, Side::Sell, 310_000));
     client.receive_for(b'A', LEVELS + 601);
-    let book = json(folder, &["show", "book", "AAPL", "--levels", "5000"]);
+    let book = json(directory, &["show", "book", "AAPL", "--levels", "5000"]);
     let bids = book["bids"].as_array().expect("bids");
     let prices: Vec<u64> = bids
         .iter()
@@ -404,8 +410,8 @@ fn show_book_paginates_to_last_level() {
         (&asks[1]["orders"], &asks[1]["quantity"]),
         (&1.into(), &100.into())
     );
-    assert!(good(folder, &["show", "book", "AAPL"]).contains("many"));
-    let mut operator = AdminClient::connect(&socket(folder)).expect("a socket");
+    assert!(good(directory, &["show", "book", "AAPL"]).contains("many"));
+    let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
     let mut ask = |bids_below, asks_above| -> BookView {
         let show = ShowBook {
             symbol: "AAPL".to_owned(),
@@ -432,21 +438,21 @@ fn show_book_paginates_to_last_level() {
     stop_cleanly(venue);
 }
 
-/// Story: when the state machine rejected a definition from the configuration at start-up, only a
+/// Regression: when the state machine rejected a definition from the configuration at start-up, only a
 /// counter showed it.
 #[test]
 fn start_up_logs_rejected_definitions() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
+    let directory = &fixture.directory;
     stop_cleanly(venue);
-    let text = std::fs::read_to_string(folder.config()).expect("read");
+    let text = std::fs::read_to_string(directory.config()).expect("read");
     // MSFT is removed from the file, and a new instrument gets its symbol.
     let changed = text.replace("id = 2\nsymbol = \"MSFT\"", "id = 9\nsymbol = \"MSFT\"");
     assert_ne!(changed, text);
-    std::fs::write(folder.config(), changed).expect("write");
+    std::fs::write(directory.config(), changed).expect("write");
     let venue = fixture.start();
     assert_eq!(
-        json(folder, &["show", "instruments"])
+        json(directory, &["show", "instruments"])
             .as_array()
             .expect("all")
             .len(),

@@ -17,7 +17,7 @@ fn assert_debug_and_close(client: &mut Raw, what: &str) {
 #[test]
 fn garbage_and_other_protocols_get_a_debug_message_and_are_closed() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut witness = Witness::new(venue.address, &fixture.folder);
+    let mut witness = Witness::new(venue.address, &fixture.directory);
     let other_protocols: [&[u8]; 3] = [
         b"GET / HTTP/1.1\r\nHost: venue\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
@@ -57,8 +57,8 @@ fn garbage_and_other_protocols_get_a_debug_message_and_are_closed() {
 #[test]
 fn fragmented_packets_are_reassembled() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut witness = Witness::new(venue.address, &fixture.folder);
-    let login = login_packet(&fixture.folder.login(1, 1).expect("login"));
+    let mut witness = Witness::new(venue.address, &fixture.directory);
+    let login = login_packet(&fixture.directory.login(1, 1).expect("login"));
     // The connection ends after a part of a login packet. The venue sends nothing.
     let mut client = Raw::connect(venue.address);
     client.send(&login[..20]);
@@ -83,7 +83,7 @@ fn fragmented_packets_are_reassembled() {
 fn partial_login_packet_times_out() {
     let network = "login_timeout = \"300ms\"".to_owned();
     let (fixture, venue) = Fixture::serving(crate::venue::VenueOptions { network, ..plan() });
-    let mut witness = Witness::new(venue.address, &fixture.folder);
+    let mut witness = Witness::new(venue.address, &fixture.directory);
     let mut client = Raw::connect(venue.address);
     client.send(b"\x00\x2f");
     assert_eq!(client.receive_until_closed(), []);
@@ -94,7 +94,7 @@ fn partial_login_packet_times_out() {
 #[test]
 fn oversized_empty_and_misplaced_packets_get_a_debug_message_and_are_closed() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut witness = Witness::new(venue.address, &fixture.folder);
+    let mut witness = Witness::new(venue.address, &fixture.directory);
     let mut wrong = vec![
         ("P2 length 0", vec![0, 0]),
         (
@@ -114,7 +114,7 @@ fn oversized_empty_and_misplaced_packets_get_a_debug_message_and_are_closed() {
         for is_logged_in in [false, true] {
             let mut client = if is_logged_in {
                 // Logs in at the next number, so that the venue sends no earlier messages.
-                Raw::logged_in(venue.address, &fixture.folder, 1, 0)
+                Raw::logged_in(venue.address, &fixture.directory, 1, 0)
             } else {
                 Raw::connect(venue.address)
             };
@@ -137,7 +137,9 @@ fn heartbeats_and_debug_packets_are_ignored() {
     .concat();
     let mut client = Raw::connect(venue.address);
     client.send(&noise);
-    client.send(&login_packet(&fixture.folder.login(1, 1).expect("login")));
+    client.send(&login_packet(
+        &fixture.directory.login(1, 1).expect("login"),
+    ));
     assert_eq!(client.next_packet(), Packet::Accepted(1));
     client.send(&noise);
     client.message(&bid(1));
@@ -150,7 +152,7 @@ fn heartbeats_and_debug_packets_are_ignored() {
 #[test]
 fn malformed_messages_get_debug_message_and_are_closed() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut witness = Witness::new(venue.address, &fixture.folder);
+    let mut witness = Witness::new(venue.address, &fixture.directory);
     let order = bid(1);
     let with_options = |options: &[u8]| {
         let mut message = order.clone();
@@ -178,13 +180,13 @@ fn malformed_messages_get_debug_message_and_are_closed() {
         ),
     ];
     for (what, message) in &wrong {
-        let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 0);
+        let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 0);
         client.message(message);
         assert_debug_and_close(&mut client, what);
         witness.is_served();
     }
     // The session is unchanged: the order number 1 is still free, and the invalid messages used no message numbers.
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     client.message(&order);
     assert_eq!(client.receive().1[0], b'S');
     assert_eq!(client.receive_for(b'A', 1).0, 2);
@@ -194,7 +196,7 @@ fn malformed_messages_get_debug_message_and_are_closed() {
 #[test]
 fn invalid_field_values_get_sequenced_rejects() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     // Offsets in Enter Order of OUCH 5.0: side 5, quantity 6, symbol 10, price 18, time in force 26.
     let wrong: [(&str, usize, &[u8], u16); 6] = [
         ("O6 symbol", 10, b"NOSUCH  ", 0x17),

@@ -3,7 +3,7 @@
 use crate::admin::{good, json};
 use crate::cluster::Cluster;
 use crate::common::{
-    Fixture, PATIENCE, assert_exit, binary, plan, run, run_page, stop_cleanly, wait_until,
+    Fixture, TIMEOUT, assert_exit, binary, plan, run, run_page, stop_cleanly, wait_until,
 };
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{Ended, VenueDir, VenueProcess};
@@ -20,14 +20,14 @@ fn poison(user_ref: u32) -> Vec<u8> {
     message
 }
 
-fn skip(folder: &VenueDir, record: u64) -> std::process::Output {
-    let (record, config) = (record.to_string(), folder.config());
+fn skip(directory: &VenueDir, record: u64) -> std::process::Output {
+    let (record, config) = (record.to_string(), directory.config());
     let config = config.to_str().expect("UTF-8");
     run(&["cluster", "skip", &record, "--yes", "--config", config])
 }
 
-fn assert_refused(folder: &VenueDir, record: u64, why: &str) {
-    let output = skip(folder, record);
+fn assert_refused(directory: &VenueDir, record: u64, why: &str) {
+    let output = skip(directory, record);
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{error}");
     assert!(error.contains(why), "{error} should contain {why:?}");
@@ -42,7 +42,7 @@ fn named(ended: &Ended) -> u64 {
     digits.and_then(|text| text.parse().ok()).expect("a number")
 }
 
-/// Story: an order triggered an assertion, and every restart aborted at the same order. The venue
+/// Regression: an order triggered an assertion, and every restart aborted at the same order. The venue
 /// was down until a new binary was built.
 #[test]
 fn single_node_skips_poison_record() {
@@ -51,12 +51,12 @@ fn single_node_skips_poison_record() {
         return;
     }
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
     client.message(&poison(2));
-    let ended = venue.ended(PATIENCE).expect("an exit");
+    let ended = venue.ended(TIMEOUT).expect("an exit");
     assert_eq!(ended.code(), None, "an abort: {}", ended.log);
     let record = named(&ended);
 
@@ -69,30 +69,30 @@ fn single_node_skips_poison_record() {
         assert_exit(&fixture.serve_until_exit(), 30, &names);
     }
     assert_refused(
-        folder,
+        directory,
         record - 1,
         "is not the one that aborted the last run",
     );
-    assert_refused(folder, record + 999, "the log has no record");
-    run_page(PAGE, &folder.path);
-    assert_refused(folder, record, "was applied");
+    assert_refused(directory, record + 999, "the log has no record");
+    run_page(PAGE, &directory.path);
+    assert_refused(directory, record, "was applied");
 
     let venue = fixture.start();
-    let mut witness = Witness::new(venue.address, folder);
+    let mut witness = Witness::new(venue.address, directory);
     witness.is_served();
-    let session = json(folder, &["show", "session", "T1"]);
+    let session = json(directory, &["show", "session", "T1"]);
     assert_eq!(session["session"]["entry"], "disabled");
-    assert_refused(folder, record, "was applied");
-    assert_refused(folder, record + 9_999, "never committed");
-    good(folder, &["enable", "--session", "T1"]);
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    assert_refused(directory, record, "was applied");
+    assert_refused(directory, record + 9_999, "never committed");
+    good(directory, &["enable", "--session", "T1"]);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.receive_for(b'J', 2);
     client.message(&bid(3));
     client.receive_for(b'A', 3);
     let state = stop_cleanly(venue).state().expect("a state");
 
     // Every later replay skips the record, and the log names the operator who decided it.
-    let data = folder.data();
+    let data = directory.data();
     let data = data.to_str().expect("UTF-8");
     let replayed = run(&["journal", "replay", data, "--json"]);
     let replayed: Value = serde_json::from_slice(&replayed.stdout).expect("JSON");
@@ -121,23 +121,23 @@ fn single_node_skips_poison_record() {
     assert_eq!(output.stdout, records.as_bytes(), "it is logged once");
 }
 
-fn status(folder: &VenueDir) -> Value {
-    let config = folder.config();
+fn status(directory: &VenueDir) -> Value {
+    let config = directory.config();
     let config = config.to_str().expect("UTF-8");
     let output = run(&["cluster", "status", "--json", "--config", config]);
     serde_json::from_slice(&output.stdout).unwrap_or_default()
 }
 
 /// Restarts the nodes that have exited, as a supervisor would.
-fn supervise(group: &mut Cluster) {
-    for at in 0..group.nodes.len() {
-        let process = group.nodes[at].process.as_mut();
+fn supervise(cluster: &mut Cluster) {
+    for at in 0..cluster.nodes.len() {
+        let process = cluster.nodes[at].process.as_mut();
         let runs =
             process.is_some_and(|process| VenueProcess::is_running(process).expect("a child"));
         if !runs {
-            group.nodes[at].process = None;
+            cluster.nodes[at].process = None;
             // It may exit again before it listens.
-            let _ = group.start(at);
+            let _ = cluster.start(at);
         }
     }
 }
@@ -151,15 +151,15 @@ fn cluster_skips_poison_record() {
         return;
     }
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let group = Cluster::create(binary(), temporary.path(), 3, &plan(), CLUSTER);
-    let mut group = group.expect("three nodes");
-    (0..3).for_each(|at| group.start(at).expect("a node listens"));
-    let leader = |group: &Cluster| {
-        let leader_id = status(&group.nodes[0].folder)["leader"].as_u64();
+    let cluster = Cluster::create(binary(), temporary.path(), 3, &plan(), CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    (0..3).for_each(|at| cluster.start(at).expect("a node listens"));
+    let leader = |cluster: &Cluster| {
+        let leader_id = status(&cluster.nodes[0].directory)["leader"].as_u64();
         leader_id.map(|node| node as usize - 1)
     };
-    let serves = |group: &Cluster, at: usize| {
-        let config = group.nodes[at].folder.config();
+    let serves = |cluster: &Cluster, at: usize| {
+        let config = cluster.nodes[at].directory.config();
         let config = config.to_str().expect("UTF-8");
         // Only a serving leader accepts commands.
         run(&["admin", "--config", config, "resume", "--all"])
@@ -167,16 +167,16 @@ fn cluster_skips_poison_record() {
             .success()
     };
     wait_until("a leader", || {
-        leader(&group).is_some_and(|at| serves(&group, at))
+        leader(&cluster).is_some_and(|at| serves(&cluster, at))
     });
-    let first = leader(&group).expect("a leader");
-    let folder = group.nodes[first].folder.clone();
-    let mut client = Raw::logged_in(group.nodes[first].clients, &folder, 1, 1);
+    let first = leader(&cluster).expect("a leader");
+    let directory = cluster.nodes[first].directory.clone();
+    let mut client = Raw::logged_in(cluster.nodes[first].clients, &directory, 1, 1);
     client.message(&poison(1));
     client.receive_until_closed();
 
-    let waits = |group: &Cluster, at: usize| {
-        let view = status(&group.nodes[at].folder);
+    let waits = |cluster: &Cluster, at: usize| {
+        let view = status(&cluster.nodes[at].directory);
         let own = view["members"]
             .as_array()
             .and_then(|all| all.get(at))
@@ -188,16 +188,16 @@ fn cluster_skips_poison_record() {
         })
     };
     wait_until("all nodes wait", || {
-        supervise(&mut group);
-        (0..3).all(|at| waits(&group, at)) && leader(&group).is_some()
+        supervise(&mut cluster);
+        (0..3).all(|at| waits(&cluster, at)) && leader(&cluster).is_some()
     });
-    let at = leader(&group).expect("a leader");
-    assert!(!serves(&group, at));
-    run_page(PAGE, &group.nodes[at].folder.path);
+    let at = leader(&cluster).expect("a leader");
+    assert!(!serves(&cluster, at));
+    run_page(PAGE, &cluster.nodes[at].directory.path);
     wait_until("a leader that serves", || {
-        leader(&group).is_some_and(|at| serves(&group, at))
+        leader(&cluster).is_some_and(|at| serves(&cluster, at))
     });
-    let at = leader(&group).expect("a leader");
-    Witness::new(group.nodes[at].clients, &folder).is_served();
-    group.await_converged(PATIENCE).expect("equal states");
+    let at = leader(&cluster).expect("a leader");
+    Witness::new(cluster.nodes[at].clients, &directory).is_served();
+    cluster.await_converged(TIMEOUT).expect("equal states");
 }

@@ -1,6 +1,6 @@
 //! Cluster commands poll the leader until their change is complete. Whatever happens between two requests, they cause one change.
 
-use crate::common::{PATIENCE, binary, succeed, wait_until};
+use crate::common::{TIMEOUT, binary, succeed, wait_until};
 use crate::replace::{NODES, cluster_command, status};
 use crate::standbys::three_nodes;
 use crate::venue::VenueDir;
@@ -41,7 +41,7 @@ fn run_stepped(leader: &VenueDir, arguments: &[&str], mut between: impl FnMut())
 }
 
 fn read_frame(stream: &mut UnixStream) -> io::Result<Vec<u8>> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let mut content = vec![0; u32::from_le_bytes(length) as usize];
@@ -57,14 +57,14 @@ fn nodes(leader: &VenueDir) -> Vec<u64> {
     members.iter().map(|member| member.node).collect()
 }
 
-/// Story: the standby caught up before `cluster add --standby` polled for the first time. That request added a second standby,
+/// Regression: the standby caught up before `cluster add --standby` polled for the first time. That request added a second standby,
 /// and the command waited for it for ever.
 #[test]
 fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
     for add in [&["add", "--standby"][..], &["add"]] {
         let temporary = tempfile::tempdir().expect("temporary directory");
-        let (mut group, leader) = three_nodes(temporary.path());
-        let leader = group.nodes[leader].folder.clone();
+        let (mut cluster, leader) = three_nodes(temporary.path());
+        let leader = cluster.nodes[leader].directory.clone();
         let output = run_stepped(&leader, add, || {
             let nodes = nodes(&leader);
             assert!(
@@ -72,9 +72,9 @@ fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
                 "{add:?} added {:?}",
                 &nodes[NODES..]
             );
-            if nodes.len() > group.nodes.len() {
-                let at = group.create_additional(4).expect("a new node");
-                group.start(at).expect("the node listens");
+            if nodes.len() > cluster.nodes.len() {
+                let at = cluster.create_additional(4).expect("a new node");
+                cluster.start(at).expect("the node listens");
                 succeed(cluster_command(&leader, add).arg("4"));
             }
         });
@@ -83,12 +83,12 @@ fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
     }
 }
 
-/// Story: an operator removed a node that had been added by mistake. The `cluster add` that still waited for it added it again.
+/// Regression: an operator removed a node that had been added by mistake. The `cluster add` that still waited for it added it again.
 #[test]
 fn add_does_not_undo_the_removal_of_its_node() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (group, leader) = three_nodes(temporary.path());
-    let leader = &group.nodes[leader].folder;
+    let (cluster, leader) = three_nodes(temporary.path());
+    let leader = &cluster.nodes[leader].directory;
     let mut is_removed = false;
     let output = run_stepped(leader, &["add", "4"], || {
         if nodes(leader).contains(&4) {
@@ -103,12 +103,12 @@ fn add_does_not_undo_the_removal_of_its_node() {
     assert_eq!(nodes(leader), [1, 2, 3]);
 }
 
-/// Story: two operators set opposite policies. Each poll of one command reverted the change of the other.
+/// Regression: two operators set opposite policies. Each poll of one command reverted the change of the other.
 #[test]
 fn policy_does_not_undo_a_later_change() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (group, leader) = three_nodes(temporary.path());
-    let leader = &group.nodes[leader].folder;
+    let (cluster, leader) = three_nodes(temporary.path());
+    let leader = &cluster.nodes[leader].directory;
     let output = run_stepped(leader, &["policy", "replicated"], || {
         succeed(&mut cluster_command(leader, &["policy", "durable"]));
         let log = std::fs::read_to_string(leader.log()).expect("the log");

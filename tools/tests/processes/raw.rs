@@ -1,6 +1,6 @@
 //! A low-level client that can send arbitrary bytes and makes no assumptions about the responses.
 
-use crate::common::PATIENCE;
+use crate::common::TIMEOUT;
 use crate::venue::VenueDir;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{
@@ -51,10 +51,10 @@ impl Raw {
     }
 
     /// Connects and logs in, and requests messages from `number` on.
-    pub fn logged_in(address: SocketAddr, folder: &VenueDir, session: u32, number: u64) -> Self {
+    pub fn logged_in(address: SocketAddr, directory: &VenueDir, session: u32, number: u64) -> Self {
         let mut client = Self::connect(address);
         client.send(&login_packet(
-            &folder.login(session, number).expect("login"),
+            &directory.login(session, number).expect("login"),
         ));
         match client.next_packet() {
             Packet::Accepted(next) => assert!(number == 0 || next == number),
@@ -110,7 +110,7 @@ impl Raw {
 
     /// Returns the next packet. Panics after 30 s of silence, or after a minute of only heartbeats.
     pub fn next_packet(&mut self) -> Packet {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             if let Some(packet) = self.take() {
                 return packet;
@@ -265,9 +265,9 @@ pub struct Witness {
 }
 
 impl Witness {
-    pub fn new(address: SocketAddr, folder: &VenueDir) -> Self {
+    pub fn new(address: SocketAddr, directory: &VenueDir) -> Self {
         Self {
-            client: Raw::logged_in(address, folder, 2, 1),
+            client: Raw::logged_in(address, directory, 2, 1),
             user_ref: 0,
         }
     }

@@ -23,18 +23,18 @@ const USERS: [Entry<'_>; 4] = [
 /// Rewrites the sessions in the configuration file. Hashes are salted, so each password is hashed
 /// only once to keep its entry unchanged.
 struct File<'a> {
-    folder: &'a VenueDir,
+    directory: &'a VenueDir,
     rest: String,
     hashes: Vec<(String, String)>,
 }
 
 impl<'a> File<'a> {
-    fn new(folder: &'a VenueDir) -> Self {
-        let text = std::fs::read_to_string(folder.config()).expect("read");
+    fn new(directory: &'a VenueDir) -> Self {
+        let text = std::fs::read_to_string(directory.config()).expect("read");
         let (before, sessions) = text.split_once("\n[[session]]").expect("sessions");
         let instruments = sessions.find("\n[[instrument]]").expect("instruments");
         Self {
-            folder,
+            directory,
             rest: format!("{before}{}", &sessions[instruments..]),
             hashes: Vec::new(),
         }
@@ -58,7 +58,7 @@ impl<'a> File<'a> {
                 "\n[[session]]\nid = {id}\nuser = \"{user}\"\nfirm = \"DEMO\"\npassword_argon2id = \"{hash}\"\n"
             );
         }
-        std::fs::write(self.folder.config(), text).expect("write");
+        std::fs::write(self.directory.config(), text).expect("write");
     }
 }
 
@@ -90,17 +90,17 @@ fn assert_logins(venue: &VenueProcess, good: &[(&str, &str)], bad: &[(&str, &str
     }
 }
 
-/// Story: an operator swapped two users in the file by mistake and reloaded it. The state machine
+/// Regression: an operator swapped two users in the file by mistake and reloaded it. The state machine
 /// rejected both changes, but the file's passwords were applied anyway, so neither user could log
 /// in. Valid changes for other users in the same file must still take effect.
 #[test]
 fn rejected_user_change_locks_no_user_out() {
     let fixture = Fixture::formatted(plan());
-    let folder = &fixture.folder;
-    let mut file = File::new(folder);
+    let directory = &fixture.directory;
+    let mut file = File::new(directory);
     file.write(&USERS);
     let venue = fixture.start();
-    assert_eq!(good(folder, &["reload"]), "no changes\n");
+    assert_eq!(good(directory, &["reload"]), "no changes\n");
     let mixed = [
         (1, "T2", "ONE"),
         (2, "T1", "TWO"),
@@ -108,7 +108,7 @@ fn rejected_user_change_locks_no_user_out() {
         (4, "T4", "FOUR"),
     ];
     file.write(&mixed);
-    let applied = admin(folder, &["reload", "--apply"]);
+    let applied = admin(directory, &["reload", "--apply"]);
     let printed = String::from_utf8_lossy(&applied.stdout).into_owned();
     assert_eq!(applied.status.code(), Some(1), "{printed}");
     assert_eq!(
@@ -143,17 +143,17 @@ fn rejected_user_change_locks_no_user_out() {
     );
 }
 
-/// Story: `reload` printed "no changes" although it changed which users could log in.
+/// Regression: `reload` printed "no changes" although it changed which users could log in.
 #[test]
 fn a_reload_shows_changed_logins_but_never_a_hash() {
     let fixture = Fixture::formatted(plan());
-    let folder = &fixture.folder;
-    let mut file = File::new(folder);
+    let directory = &fixture.directory;
+    let mut file = File::new(directory);
     file.write(&USERS);
     let venue = fixture.start();
     // One password is changed, and one user is removed.
     file.write(&[(1, "T1", "NEW"), (2, "T2", "TWO"), (3, "T3", "THREE")]);
-    let shown = good(folder, &["reload"]);
+    let shown = good(directory, &["reload"]);
     let lines: Vec<_> = shown.lines().collect();
     assert_eq!(
         lines,
@@ -162,14 +162,14 @@ fn a_reload_shows_changed_logins_but_never_a_hash() {
             "proposed  login T4 of session 4: removed; the user can no longer log in",
         ]
     );
-    let response = json(folder, &["reload"]).to_string();
+    let response = json(directory, &["reload"]).to_string();
     assert!(
         !response.contains("argon2") && response.contains("password_changed"),
         "{response}"
     );
     assert_logins(&venue, &[("T1", "ONE"), ("T4", "FOUR")], &[("T1", "NEW")]);
-    good(folder, &["reload", "--apply"]);
-    assert_eq!(good(folder, &["reload"]), "no changes\n");
+    good(directory, &["reload", "--apply"]);
+    assert_eq!(good(directory, &["reload"]), "no changes\n");
     assert_logins(
         &venue,
         &[("T1", "NEW"), ("T2", "TWO")],
@@ -182,8 +182,8 @@ fn a_reload_shows_changed_logins_but_never_a_hash() {
 #[test]
 fn users_are_renamed_and_move_in_one_reload() {
     let fixture = Fixture::formatted(plan());
-    let folder = &fixture.folder;
-    let mut file = File::new(folder);
+    let directory = &fixture.directory;
+    let mut file = File::new(directory);
     file.write(&USERS);
     let venue = fixture.start();
     // T1 takes the name that T2 gives up. If the changes were applied in file order, the first
@@ -194,7 +194,7 @@ fn users_are_renamed_and_move_in_one_reload() {
         (3, "T3", "THREE"),
         (4, "T4", "FOUR"),
     ]);
-    good(folder, &["reload", "--apply"]);
+    good(directory, &["reload", "--apply"]);
     assert_logins(
         &venue,
         &[("T2", "ONE"), ("NEWBIE", "TWO")],
@@ -208,25 +208,25 @@ fn users_are_renamed_and_move_in_one_reload() {
         (9, "T3", "THREE"),
         (4, "T4", "FOUR"),
     ]);
-    let moved = admin(folder, &["reload", "--apply"]);
+    let moved = admin(directory, &["reload", "--apply"]);
     assert_eq!(moved.status.code(), Some(1));
     assert_logins(&venue, &[("T3", "THREE")], &[]);
     // An operator command can rename a user too. The user keeps its password.
     good(
-        folder,
+        directory,
         &["define", "session", "--id", "4", "--user", "OTHER"],
     );
     assert_logins(&venue, &[("OTHER", "FOUR")], &[("T4", "FOUR")]);
     stop_cleanly(venue);
 }
 
-/// Story: a user that was removed, or whose session was reassigned, stayed connected and kept
+/// Regression: a user that was removed, or whose session was reassigned, stayed connected and kept
 /// trading. No command could disconnect it.
 #[test]
 fn a_removed_reassigned_or_disconnected_user_loses_its_connection() {
     let fixture = Fixture::formatted(plan());
-    let folder = &fixture.folder;
-    let mut file = File::new(folder);
+    let directory = &fixture.directory;
+    let mut file = File::new(directory);
     file.write(&USERS);
     let venue = fixture.start();
     let log_in = |user, password| {
@@ -248,12 +248,12 @@ fn a_removed_reassigned_or_disconnected_user_loses_its_connection() {
     let [mut one, mut two, mut three, mut four] =
         USERS.map(|(_, user, password)| log_in(user, password));
     file.write(&[(1, "T1", "NEW"), (2, "OTHER", "TWO"), (3, "T3", "THREE")]);
-    good(folder, &["reload", "--apply"]);
-    let sessions = json(folder, &["show", "sessions"]);
+    good(directory, &["reload", "--apply"]);
+    let sessions = json(directory, &["show", "sessions"]);
     let connected = [0, 1, 2, 3].map(|at| sessions[at]["connected"] == true);
     assert_eq!(connected, [true, false, true, false], "{sessions}");
     good(
-        folder,
+        directory,
         &["define", "session", "--id", "3", "--user", "THIRD"],
     );
     for client in [&mut two, &mut three, &mut four] {
@@ -261,13 +261,13 @@ fn a_removed_reassigned_or_disconnected_user_loses_its_connection() {
     }
     // A password change does not disconnect the user.
     good(
-        folder,
+        directory,
         &["define", "session", "--id", "1", "--cancel-on-disconnect"],
     );
     one.message(&bid(1));
     one.receive_for(b'A', 1);
     for _ in 0..2 {
-        good(folder, &["disconnect", "--session", "T1"]);
+        good(directory, &["disconnect", "--session", "T1"]);
     }
     is_closed(&mut one);
     log_in("T1", "NEW").receive_for(b'C', 1);

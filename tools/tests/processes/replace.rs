@@ -3,7 +3,7 @@
 
 use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{PATIENCE, assert_succeeds, binary, plan, segments, wait_until};
+use crate::common::{TIMEOUT, assert_succeeds, binary, plan, segments, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::snapshots::{fill, take};
@@ -26,30 +26,30 @@ fn trade(flow: &mut Flow) {
         .expect("trading");
 }
 
-/// Story: a host was destroyed with its disk. The node could not be replaced, so the cluster of
+/// Regression: a host was destroyed with its disk. The node could not be replaced, so the cluster of
 /// three could not tolerate another failure.
 #[test]
 fn replacement_under_load_restores_fault_tolerance() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
-    let mut group = group.expect("three nodes");
-    (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-    let mut flow = Flow::new(&group.nodes[0].folder, 7).expect("clients");
-    let find_leader = |flow: &mut Flow, group: &Cluster| {
+    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let mut flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
+    let find_leader = |flow: &mut Flow, cluster: &Cluster| {
         let address = flow
-            .find_leader(&group.addresses(), PATIENCE)
+            .find_leader(&cluster.addresses(), TIMEOUT)
             .expect("a leader");
-        group.node_at(address).expect("one of the nodes")
+        cluster.node_at(address).expect("one of the nodes")
     };
-    let leader = find_leader(&mut flow, &group);
+    let leader = find_leader(&mut flow, &cluster);
     trade(&mut flow);
     let lost = (leader + 1) % NODES;
-    group.kill(lost).expect("an exit");
-    std::fs::remove_dir_all(group.nodes[lost].folder.data()).expect("a lost disk");
+    cluster.kill(lost).expect("an exit");
+    std::fs::remove_dir_all(cluster.nodes[lost].directory.data()).expect("a lost disk");
 
     let number = (lost + 1).to_string();
     let arguments = ["replace", &number, "--yes"];
-    let replace = cluster_command(&group.nodes[leader].folder, &arguments).start();
+    let replace = cluster_command(&cluster.nodes[leader].directory, &arguments).start();
     let replace = replace.expect("the binary runs");
     let has_printed = |flow: &mut Flow, text: &str| {
         trade(flow);
@@ -58,8 +58,8 @@ fn replacement_under_load_restores_fault_tolerance() {
     wait_until("the number of the new node", || {
         has_printed(&mut flow, "Start node 4 now")
     });
-    let new = group.create_replacement(lost, 4).expect("a new node");
-    group.start(new).expect("the node listens");
+    let new = cluster.create_replacement(lost, 4).expect("a new node");
+    cluster.start(new).expect("the node listens");
     wait_until("its promotion to voter", || {
         has_printed(&mut flow, "node 4 is now a voter")
     });
@@ -67,39 +67,39 @@ fn replacement_under_load_restores_fault_tolerance() {
 
     // One of the two remaining nodes is the new one. No acknowledgement is lost.
     trade(&mut flow);
-    group.kill(leader).expect("an exit");
-    flow.wait_down(PATIENCE).expect("lost connections");
-    let next = find_leader(&mut flow, &group);
+    cluster.kill(leader).expect("an exit");
+    flow.wait_down(TIMEOUT).expect("lost connections");
+    let next = find_leader(&mut flow, &cluster);
     trade(&mut flow);
-    flow.settle(PATIENCE).expect("responses");
+    flow.settle(TIMEOUT).expect("responses");
     let recorded = flow.totals().acknowledgements;
-    let address = group.nodes[next].clients;
+    let address = cluster.nodes[next].clients;
     let received = flow
-        .reread_streams(address, PATIENCE)
+        .reread_streams(address, TIMEOUT)
         .expect("the same messages");
     assert!(
         recorded > 100 && received >= recorded,
         "{received} of {recorded}"
     );
     flow.check_trades().expect("two sides of each trade");
-    flow.log_out(PATIENCE).expect("logout");
-    group.await_converged(PATIENCE).expect("equal states");
+    flow.log_out(TIMEOUT).expect("logout");
+    cluster.await_converged(TIMEOUT).expect("equal states");
 }
 
-pub fn cluster_command(folder: &VenueDir, arguments: &[&str]) -> Command {
+pub fn cluster_command(directory: &VenueDir, arguments: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.arg("cluster").args(arguments);
-    command.arg("--config").arg(folder.config());
+    command.arg("--config").arg(directory.config());
     command
 }
 
-pub fn status(folder: &VenueDir) -> ClusterView {
-    let output = cluster_command(folder, &["status", "--json"]).output_in_time();
+pub fn status(directory: &VenueDir) -> ClusterView {
+    let output = cluster_command(directory, &["status", "--json"]).output_in_time();
     let output = output.expect("the binary runs");
     serde_json::from_slice(&output.stdout).expect("the status")
 }
 
-/// Story: a venue had traded for years when a node lost its disk. Its replacement received and
+/// Regression: a venue had traded for years when a node lost its disk. Its replacement received and
 /// applied every batch of those years before it could vote. The same happened to one of two new
 /// nodes that shared a configuration: only the one with the highest id used a snapshot.
 #[test]
@@ -109,84 +109,84 @@ fn new_node_syncs_from_snapshot_before_current_day() {
         segment_bytes: 2 << 20,
         ..plan()
     };
-    let group = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
-    let mut group = group.expect("three nodes");
-    (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-    let first = group.nodes[0].folder.clone();
+    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let first = cluster.nodes[0].directory.clone();
     wait_until("a leader", || status(&first).leader.is_some());
     let leader = status(&first).leader.expect("a leader") as usize - 1;
-    let (folder, address) = {
-        let node = &group.nodes[leader];
-        (node.folder.clone(), node.clients)
+    let (directory, address) = {
+        let node = &cluster.nodes[leader];
+        (node.directory.clone(), node.clients)
     };
     // The first day fills more than a segment.
-    let mut client = Raw::logged_in(address, &folder, 1, 1);
+    let mut client = Raw::logged_in(address, &directory, 1, 1);
     fill(&mut client, 1);
-    let snapshots = |group: &Cluster| {
-        for node in &group.nodes {
-            let (code, _, printed) = take(&node.folder, &["--in-process"]);
+    let snapshots = |cluster: &Cluster| {
+        for node in &cluster.nodes {
+            let (code, _, printed) = take(&node.directory, &["--in-process"]);
             assert_eq!(code, 0, "{printed}");
         }
     };
-    snapshots(&group);
-    good(&folder, &["--yes", "close-day"]);
-    good(&folder, &["reopen-day"]);
-    let mut client = Raw::logged_in(address, &folder, 1, 1);
+    snapshots(&cluster);
+    good(&directory, &["--yes", "close-day"]);
+    good(&directory, &["reopen-day"]);
+    let mut client = Raw::logged_in(address, &directory, 1, 1);
     for user_ref in 1..=100 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
-    snapshots(&group);
+    snapshots(&cluster);
 
     let lost = (leader + 1) % NODES;
-    group.kill(lost).expect("an exit");
+    cluster.kill(lost).expect("an exit");
     let number = (lost + 1).to_string();
-    let replace = cluster_command(&folder, &["replace", &number, "--yes"]).start();
+    let replace = cluster_command(&directory, &["replace", &number, "--yes"]).start();
     let replace = replace.expect("the binary runs");
     wait_until("node 4 is added", || {
-        let members = status(&folder).members;
+        let members = status(&directory).members;
         members.iter().any(|member| member.node == 4)
     });
-    let new = group.create_replacement(lost, 4).expect("a new node");
-    let file = group.nodes[new].folder.config();
+    let new = cluster.create_replacement(lost, 4).expect("a new node");
+    let file = cluster.nodes[new].directory.config();
     let text = std::fs::read_to_string(&file).expect("its file");
     let further = "{ node = 5, address = \"127.0.0.1:1\", clients = \"127.0.0.1:2\" }";
     let text = text.replacen("nodes = [", &format!("nodes = [\n  {further},"), 1);
     std::fs::write(&file, text).expect("the file of both new nodes");
-    group.start(new).expect("the node listens");
+    cluster.start(new).expect("the node listens");
     assert_succeeds(replace);
-    let oldest = segments(&group.nodes[new].folder).remove(0);
+    let oldest = segments(&cluster.nodes[new].directory).remove(0);
     let oldest = oldest.to_string_lossy().into_owned();
     assert!(!oldest.ends_with("0000000000000000.segment"), "{oldest}");
 
     // It becomes leader and retransmits the whole day.
-    let transferred = cluster_command(&folder, &["transfer", "4"]).output_in_time();
+    let transferred = cluster_command(&directory, &["transfer", "4"]).output_in_time();
     let transferred = transferred.expect("the binary runs");
     assert!(transferred.status.success(), "{transferred:?}");
-    let mut client = Raw::logged_in(group.nodes[new].clients, &folder, 1, 1);
+    let mut client = Raw::logged_in(cluster.nodes[new].clients, &directory, 1, 1);
     for user_ref in 1..=100 {
         client.receive_for(b'A', user_ref);
     }
     client.message(&bid(101));
     client.receive_for(b'A', 101);
-    let same = cluster_command(&folder, &["digest"]).output_in_time();
+    let same = cluster_command(&directory, &["digest"]).output_in_time();
     let same = same.expect("the binary runs");
     assert!(same.status.success(), "{same:?}");
 }
 
-/// Story: a node was formatted with a wrong key. Even with the right key its peers refused it, and
+/// Regression: a node was formatted with a wrong key. Even with the right key its peers refused it, and
 /// its status blamed them.
 #[test]
 fn node_formatted_with_wrong_key_reports_working_remedy() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
-    let mut group = group.expect("three nodes");
-    let folder = group.nodes[2].folder.clone();
-    let format = |folder: &VenueDir| {
-        std::fs::remove_dir_all(folder.data()).expect("no data");
+    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    let directory = cluster.nodes[2].directory.clone();
+    let format = |directory: &VenueDir| {
+        std::fs::remove_dir_all(directory.data()).expect("no data");
         let made = Command::new(binary())
             .args(["format", "--config"])
-            .arg(folder.config())
+            .arg(directory.config())
             .output_in_time();
         let made = made.expect("the binary runs");
         assert!(made.status.success(), "{made:?}");
@@ -194,21 +194,21 @@ fn node_formatted_with_wrong_key_reports_working_remedy() {
     let key = temporary.path().join("cluster.key");
     let right = std::fs::read(&key).expect("the key");
     std::fs::write(&key, [7; 32]).expect("another key");
-    format(&folder);
+    format(&directory);
     std::fs::write(&key, right).expect("the right key");
-    (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let mut text = String::new();
     wait_until("the reason", || {
-        let output = cluster_command(&folder, &["status"]).output_in_time();
+        let output = cluster_command(&directory, &["status"]).output_in_time();
         text = String::from_utf8_lossy(&output.expect("the binary runs").stdout).into_owned();
         text.contains("fix node 3")
     });
     assert!(text.contains("delete its data directory"), "{text}");
 
-    // Story: the refusal was logged every second for as long as the node ran.
-    let refusing = &group.nodes[0];
+    // Regression: the refusal was logged every second for as long as the node ran.
+    let refusing = &cluster.nodes[0];
     let warnings = || {
-        let log = std::fs::read_to_string(refusing.folder.log()).expect("the log");
+        let log = std::fs::read_to_string(refusing.directory.log()).expect("the log");
         log.matches("it belongs to another cluster").count()
     };
     wait_until("repeated refusals", || {
@@ -216,10 +216,10 @@ fn node_formatted_with_wrong_key_reports_working_remedy() {
     });
     assert_eq!(warnings(), 1);
 
-    group.kill(2).expect("an exit");
+    cluster.kill(2).expect("an exit");
     // The harness sets `data.log_buffer`. Without that, each start has a new one.
-    std::fs::remove_file(folder.path.join("log-buffer")).expect("no log buffer");
-    format(&folder);
-    group.start(2).expect("the node listens");
-    wait_until("a leader", || status(&folder).leader.is_some());
+    std::fs::remove_file(directory.path.join("log-buffer")).expect("no log buffer");
+    format(&directory);
+    cluster.start(2).expect("the node listens");
+    wait_until("a leader", || status(&directory).leader.is_some());
 }

@@ -3,7 +3,7 @@
 use crate::bypass::{bypass_plan, wire};
 use crate::bypass_preflight::{FOR_FALLBACK, LAYOUT, assert_capabilities};
 use crate::cluster::Cluster;
-use crate::common::{Fixture, PATIENCE, binary, plan, stop_cleanly, wait_until};
+use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::replace::{self, CLUSTER, NODES};
@@ -20,10 +20,10 @@ use std::time::Duration;
 const ACK_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Returns a client whose last order and its acknowledgement were bypassed, and the reference of that order.
-fn bypassed_client(wire: &VirtualWire, folder: &VenueDir, venue: &VenueProcess) -> (Raw, u32) {
-    let socket = folder.admin_socket();
-    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
-    let log_in = || Raw::logged_in(venue.address, folder, 1, 0);
+fn bypassed_client(wire: &VirtualWire, directory: &VenueDir, venue: &VenueProcess) -> (Raw, u32) {
+    let socket = directory.admin_socket();
+    let mut admin = AdminClient::connect_within(&socket, TIMEOUT).expect("the admin socket");
+    let log_in = || Raw::logged_in(venue.address, directory, 1, 0);
     let mut client = wire.as_client(log_in).expect("the client namespace");
     let mut user_ref = 0;
     wait_until("the session is bypassed", || {
@@ -59,7 +59,7 @@ fn wait_for_exit(process: u32) {
     });
 }
 
-/// Story: a leader was killed. Clients on the kernel path got an RST after 3 ms. The kernel does
+/// Regression: a leader was killed. Clients on the kernel path got an RST after 3 ms. The kernel does
 /// not have the sequence numbers of bypassed connections, so their clients got nothing: an idle one
 /// detected the failure at its heartbeat after 900 ms, a sending one after 200 ms.
 fn check_quiet_client_is_reset(driver: &str) {
@@ -70,13 +70,13 @@ fn check_quiet_client_is_reset(driver: &str) {
     wait_until("a kill while the session is bypassed", || {
         let (fixture, venue) = Fixture::serving(plan.clone());
         assert_eq!(venue.driver, driver);
-        is_reset_by_kill(&wire, &fixture.folder, venue)
+        is_reset_by_kill(&wire, &fixture.directory, venue)
     });
 }
 
 /// Kills the venue while it has a quiet, bypassed client. Returns whether that client's connection ends with an RST.
-fn is_reset_by_kill(wire: &VirtualWire, folder: &VenueDir, venue: VenueProcess) -> bool {
-    let (mut client, _) = bypassed_client(wire, folder, &venue);
+fn is_reset_by_kill(wire: &VirtualWire, directory: &VenueDir, venue: VenueProcess) -> bool {
+    let (mut client, _) = bypassed_client(wire, directory, &venue);
     // If the client's kernel sent an ACK after the kill, the venue's kernel would respond with an
     // RST.
     venue.freeze().expect("SIGSTOP");
@@ -97,32 +97,33 @@ fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
     };
     wait_until("a kill while the session is bypassed", || {
         let temporary = tempfile::tempdir().expect("temporary directory");
-        let group = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
-        let mut group = group.expect("three nodes");
+        let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
+        let mut cluster = cluster.expect("three nodes");
         // Only one process can use the NIC.
-        let (folder, bypass) = (&mut group.nodes[0].folder, bypass_plan("required"));
-        (folder.plan.listen, folder.plan.network) = (bypass.listen, bypass.network);
-        folder.write_config().expect("write");
-        (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
+        let (directory, bypass) = (&mut cluster.nodes[0].directory, bypass_plan("required"));
+        (directory.plan.listen, directory.plan.network) = (bypass.listen, bypass.network);
+        directory.write_config().expect("write");
+        (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
         wait_until("node 1 is the leader", || {
-            for node in &group.nodes[1..] {
+            for node in &cluster.nodes[1..] {
                 // A follower refuses this.
-                let _ = replace::cluster_command(&node.folder, &["transfer", "1"]).output_in_time();
+                let _ =
+                    replace::cluster_command(&node.directory, &["transfer", "1"]).output_in_time();
             }
-            replace::status(&group.nodes[0].folder).leader == Some(1)
+            replace::status(&cluster.nodes[0].directory).leader == Some(1)
         });
-        let leader = &mut group.nodes[0];
+        let leader = &mut cluster.nodes[0];
         let venue = leader.process.take().expect("a running process");
         // A new leader refuses logins until it has committed its first batch.
         let await_service = || {
-            let mut flow = Flow::new(&leader.folder, 7).expect("clients");
-            let found = flow.find_leader(&[venue.address], PATIENCE);
+            let mut flow = Flow::new(&leader.directory, 7).expect("clients");
+            let found = flow.find_leader(&[venue.address], TIMEOUT);
             found.expect("it serves");
-            flow.log_out(PATIENCE).expect("logout");
+            flow.log_out(TIMEOUT).expect("logout");
         };
         wire.as_client(await_service).expect("the client namespace");
         assert_capabilities(&venue, FOR_FALLBACK);
-        is_reset_by_kill(&wire, &leader.folder, venue)
+        is_reset_by_kill(&wire, &leader.directory, venue)
     });
 }
 
@@ -143,7 +144,7 @@ fn a_quiet_bypassed_client_of_a_killed_venue_is_reset_with_epoll() {
 fn watcher_is_unprivileged_inert_and_exits_with_venue() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
-    let (mut client, user_ref) = bypassed_client(&wire, &fixture.folder, &venue);
+    let (mut client, user_ref) = bypassed_client(&wire, &fixture.directory, &venue);
     let watcher = watcher_of(&venue);
     let descriptors = fs::read_dir(format!("/proc/{watcher}/fd")).expect("its descriptors");
     assert_eq!(descriptors.count(), 1, "only its AF_PACKET socket");

@@ -1,7 +1,7 @@
 //! Resources used while a venue serves: no thread allocates memory for an order, and memory does not grow.
 
 use crate::common::{
-    Fixture, PATIENCE, TWO_THREADS, from_environment, plan, segments, stop_cleanly, wait_until,
+    Fixture, TIMEOUT, TWO_THREADS, from_environment, plan, segments, stop_cleanly, wait_until,
 };
 use crate::flow::Flow;
 use crate::venue::VenueOptions;
@@ -15,7 +15,7 @@ fn trade(fixture: &Fixture, flow: &mut Flow, requests: u64) {
         sums.requests < goal
     })
     .expect("flow");
-    flow.settle(PATIENCE).expect("responses");
+    flow.settle(TIMEOUT).expect("responses");
     fixture.wait_for_process_counters();
 }
 
@@ -30,10 +30,12 @@ fn no_thread_of_serve_allocates_per_order() {
         ..plan()
     };
     let (fixture, venue) = Fixture::serving(plan);
-    let mut flow = Flow::new(&fixture.folder, 21).expect("clients");
-    flow.connect(venue.address, PATIENCE).expect("sessions");
+    let mut flow = Flow::new(&fixture.directory, 21).expect("clients");
+    flow.connect(venue.address, TIMEOUT).expect("sessions");
     trade(&fixture, &mut flow, 20_000);
-    wait_until("the next segment", || segments(&fixture.folder).len() >= 2);
+    wait_until("the next segment", || {
+        segments(&fixture.directory).len() >= 2
+    });
     fixture.wait_for_process_counters();
     let (before, records) = (
         fixture.counter(CounterId::Allocations),
@@ -54,7 +56,7 @@ fn no_thread_of_serve_allocates_per_order() {
     // Shows that the counter works: verifying a password allocates.
     drop(crate::raw::Raw::logged_in(
         venue.address,
-        &fixture.folder,
+        &fixture.directory,
         1,
         0,
     ));
@@ -77,8 +79,8 @@ fn resident_memory_does_not_grow() {
         ..plan()
     };
     let (fixture, venue) = Fixture::serving(plan);
-    let mut flow = Flow::new(&fixture.folder, 22).expect("clients");
-    flow.connect(venue.address, PATIENCE).expect("sessions");
+    let mut flow = Flow::new(&fixture.directory, 22).expect("clients");
+    flow.connect(venue.address, TIMEOUT).expect("sessions");
     trade(&fixture, &mut flow, operations / 2);
     let before = fixture.counter(CounterId::ResidentBytes);
     trade(&fixture, &mut flow, operations / 2);
@@ -96,7 +98,7 @@ fn resident_memory_does_not_grow() {
     stop_cleanly(venue);
 }
 
-/// Story: processes with a lower nice value starved the `segments` thread, until the journal had no
+/// Regression: processes with a lower nice value starved the `segments` thread, until the journal had no
 /// next segment and stalled for seconds.
 #[test]
 fn segment_worker_has_nice_value_of_journal_thread() {
@@ -117,14 +119,14 @@ fn segment_worker_has_nice_value_of_journal_thread() {
         more: format!(
             "[[thread]]\ncore = {core}\nnice = {lower}\nidle = \"park\"\nagents = [\"journal\"]\n\
              [[thread]]\nidle = \"park\"\n\
-             agents = [\"gateway\", \"sequencer\", \"consensus\", \"engine\", \"stream\"]"
+             agents = [\"order_entry\", \"sequencer\", \"consensus\", \"engine\", \"stream\"]"
         ),
         ..plan()
     };
     let (_fixture, venue) = Fixture::serving(plan);
-    // Without another core, the helper thread shares the core of the journal and keeps the nice value of the process.
+    // Without another core, the worker thread shares the core of the journal and keeps the nice value of the process.
     let expected = if cores > 1 { lower } else { own };
-    wait_until("the helper's nice value", || {
+    wait_until("the worker's nice value", || {
         nice_of(venue.id(), "segments") == Some(expected)
     });
     // A thread sets its name when it first runs, which may be after the venue listens.

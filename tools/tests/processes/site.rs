@@ -3,7 +3,7 @@
 use crate::admin;
 use crate::cluster::Cluster;
 use crate::common::{
-    PATIENCE, Page, assert_exit, assert_succeeds, binary, plan, succeed, wait_until,
+    Page, TIMEOUT, assert_exit, assert_succeeds, binary, plan, succeed, wait_until,
 };
 use crate::flow::Flow;
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
@@ -37,10 +37,10 @@ fn fail(command: &mut Command) -> String {
 
 /// Returns the status of one `lockstep doctor` check. The other checks depend on the host and are
 /// ignored.
-fn diagnosis(folder: &VenueDir, name: &str) -> String {
+fn diagnosis(directory: &VenueDir, name: &str) -> String {
     let mut doctor = Command::new(binary());
     doctor.args(["doctor", "--json", "--config"]);
-    let output = doctor.arg(folder.config()).output_in_time();
+    let output = doctor.arg(directory.config()).output_in_time();
     let report: Value = serde_json::from_slice(&output.expect("the binary runs").stdout)
         .expect("the doctor's report");
     let findings = report["findings"].as_array().expect("findings");
@@ -51,7 +51,7 @@ fn diagnosis(folder: &VenueDir, name: &str) -> String {
 
 struct Sites {
     _temporary: TempDir,
-    group: Cluster,
+    cluster: Cluster,
     flow: Flow,
     /// Its index in [`Cluster::nodes`].
     leader: usize,
@@ -60,13 +60,13 @@ struct Sites {
 impl Sites {
     fn new() -> Self {
         let temporary = tempfile::tempdir().expect("temporary directory");
-        let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
-        let mut group = group.expect("three nodes");
-        (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-        let flow = Flow::new(&group.nodes[0].folder, 7).expect("clients");
+        let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+        let mut cluster = cluster.expect("three nodes");
+        (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+        let flow = Flow::new(&cluster.nodes[0].directory, 7).expect("clients");
         let mut sites = Self {
             _temporary: temporary,
-            group,
+            cluster,
             flow,
             leader: 0,
         };
@@ -74,13 +74,13 @@ impl Sites {
         sites
     }
 
-    fn folder(&self, at: usize) -> VenueDir {
-        self.group.nodes[at].folder.clone()
+    fn directory(&self, at: usize) -> VenueDir {
+        self.cluster.nodes[at].directory.clone()
     }
 
     fn find_leader(&mut self) {
-        let address = self.flow.find_leader(&self.group.addresses(), PATIENCE);
-        let leader = self.group.node_at(address.expect("a leader"));
+        let address = self.flow.find_leader(&self.cluster.addresses(), TIMEOUT);
+        let leader = self.cluster.node_at(address.expect("a leader"));
         self.leader = leader.expect("its node");
     }
 
@@ -89,13 +89,13 @@ impl Sites {
         let load = Duration::from_millis(300);
         let traded = self.flow.trade(load, RATE_PER_S, &mut |_| true);
         traded.expect("trading");
-        self.flow.settle(PATIENCE).expect("responses");
+        self.flow.settle(TIMEOUT).expect("responses");
         self.flow.totals().acknowledgements
     }
 
     /// Waits until the standbys have no replication lag.
     fn await_converged(&self) {
-        let leading = self.folder(self.leader);
+        let leading = self.directory(self.leader);
         wait_until("the standbys", || {
             let members = status(&leading).members;
             let mut standbys = members.iter().filter(|member| member.standby);
@@ -105,21 +105,21 @@ impl Sites {
 
     fn add_standby(&mut self) {
         let mut page = Page::open("Set up a standby site");
-        let leading = self.folder(self.leader);
+        let leading = self.directory(self.leader);
         let mut adding = page.next("the leader", &leading);
         let adding = adding.start().expect("bash");
         wait_until("the standby is added", || {
             status(&leading).members.iter().any(|member| member.standby)
         });
         // An operator copies the files, and changes the configuration in an editor.
-        let at = self.group.create_additional(4).expect("a new node");
+        let at = self.cluster.create_additional(4).expect("a new node");
         assert_eq!(at, STANDBY);
-        let new = self.folder(at);
+        let new = self.directory(at);
         fs::remove_dir_all(new.data()).expect("no journal yet");
-        let meta = self.folder(0).journal().join("journal.meta");
+        let meta = self.directory(0).journal().join("journal.meta");
         fs::copy(meta, new.path.join("journal.meta")).expect("a copy");
         succeed(&mut page.next("node 4", &new));
-        self.group.start(at).expect("the node listens");
+        self.cluster.start(at).expect("the node listens");
         assert_succeeds(adding);
         self.await_converged();
         let printed = succeed(&mut page.next("the leader", &leading));
@@ -133,31 +133,31 @@ impl Sites {
 
     fn move_there_and_back(&mut self) {
         let mut page = Page::open("Planned switchover");
-        succeed(&mut page.next("the leader", &self.folder(self.leader)));
+        succeed(&mut page.next("the leader", &self.directory(self.leader)));
         self.flow
-            .wait_down(PATIENCE)
+            .wait_down(TIMEOUT)
             .expect("the old leader disconnects");
         self.find_leader();
         assert_eq!(self.leader, STANDBY);
         let repeated = succeed(&mut cluster_command(
-            &self.folder(STANDBY),
+            &self.directory(STANDBY),
             &["switch-site", "4"],
         ));
         assert!(repeated.contains("nothing was changed"), "{repeated}");
         for at in 0..NODES {
-            self.group.stop(at).expect("an exit");
+            self.cluster.stop(at).expect("an exit");
         }
         self.trade();
-        (0..NODES).for_each(|at| self.group.start(at).expect("the node listens"));
+        (0..NODES).for_each(|at| self.cluster.start(at).expect("the node listens"));
         self.await_converged();
-        succeed(&mut page.next("node 4", &self.folder(STANDBY)));
+        succeed(&mut page.next("node 4", &self.directory(STANDBY)));
         page.close();
         self.flow
-            .wait_down(PATIENCE)
+            .wait_down(TIMEOUT)
             .expect("the old leader disconnects");
         self.find_leader();
         assert_ne!(self.leader, STANDBY);
-        let leading = self.folder(self.leader);
+        let leading = self.directory(self.leader);
         assert_eq!(diagnosis(&leading, "switchover drill"), "pass");
     }
 
@@ -166,8 +166,8 @@ impl Sites {
     fn burn_site_a(&mut self) -> u64 {
         let before = self.trade();
         self.await_converged();
-        let leading = self.folder(self.leader);
-        let node = &self.group.nodes[STANDBY];
+        let leading = self.directory(self.leader);
+        let node = &self.cluster.nodes[STANDBY];
         let process = node.process.as_ref().expect("a running process");
         process.freeze().expect("a signal");
         wait_until("the standby is disconnected", || {
@@ -175,8 +175,8 @@ impl Sites {
         });
         let lost = self.trade() - before;
         admin::good(&leading, &["--note", "strange prices", "halt", "AMZN"]);
-        (0..NODES).for_each(|at| self.group.kill(at).expect("an exit"));
-        let node = &self.group.nodes[STANDBY];
+        (0..NODES).for_each(|at| self.cluster.kill(at).expect("an exit"));
+        let node = &self.cluster.nodes[STANDBY];
         let process = node.process.as_ref().expect("a running process");
         process.thaw().expect("a signal");
         lost
@@ -185,8 +185,8 @@ impl Sites {
     /// Gives a node of site A a new id in its own configuration, with node 4 as the only other
     /// member.
     fn renumber(&self, at: usize, number: usize) {
-        let (this, other) = (self.folder(at), self.folder(STANDBY));
-        let read = |folder: &VenueDir| fs::read_to_string(folder.config()).expect("a file");
+        let (this, other) = (self.directory(at), self.directory(STANDBY));
+        let read = |directory: &VenueDir| fs::read_to_string(directory.config()).expect("a file");
         let line = |text: &str, node: usize| {
             let begin = format!("{{ node = {node},");
             let line = text.lines().find(|line| line.trim().starts_with(&begin));
@@ -220,7 +220,7 @@ fn two_site_runbooks_work_as_written() {
     assert!(lost > 0);
 
     let mut page = Page::open("Site A is lost");
-    let (promoted, old) = (sites.folder(STANDBY), sites.folder(sites.leader));
+    let (promoted, old) = (sites.directory(STANDBY), sites.directory(sites.leader));
     wait_until("the standby loses its leader", || {
         status(&promoted).leader.is_none()
     });
@@ -229,7 +229,7 @@ fn two_site_runbooks_work_as_written() {
 
     // Only the disk was recovered. No later batch records the commit of its last batches.
     let copy = promoted.path.join("old-data");
-    fs::create_dir(&copy).expect("a folder");
+    fs::create_dir(&copy).expect("a directory");
     succeed(Command::new("cp").arg("-r").arg(old.journal()).arg(&copy));
     let listed = succeed(&mut page.next("node 4", &promoted));
     let messages = listed.lines().filter(|line| line.contains(" #")).count();
@@ -247,7 +247,7 @@ fn two_site_runbooks_work_as_written() {
     );
     assert!(listed.contains("\n1 commands from operators"), "{listed}");
 
-    let other = sites.folder((sites.leader + 1) % NODES);
+    let other = sites.directory((sites.leader + 1) % NODES);
     for (old, new, why) in [
         (&promoted.data(), &copy, "swap the two directories"),
         (&copy, &old.data(), "the same journal"),
@@ -257,20 +257,20 @@ fn two_site_runbooks_work_as_written() {
         assert!(error.contains(why), "{error}");
     }
 
-    // Story: the old site was fenced and exited. Then the new site's host was restarted, and the
+    // Regression: the old site was fenced and exited. Then the new site's host was restarted, and the
     // supervisor started the old site: it traded again, and those orders were lost.
-    let end = |folder: &VenueDir| {
-        let process = VenueProcess::spawn(binary(), folder, &[]).expect("a process");
-        let ended = process.ended(PATIENCE).expect("an exit");
+    let end = |directory: &VenueDir| {
+        let process = VenueProcess::spawn(binary(), directory, &[]).expect("a process");
+        let ended = process.ended(TIMEOUT).expect("an exit");
         assert_exit(&ended, 29, &["is fenced", "cluster rejoin"]);
     };
     end(&other);
-    sites.group.kill(STANDBY).expect("an exit");
+    sites.cluster.kill(STANDBY).expect("an exit");
     end(&other);
-    sites.group.start(STANDBY).expect("the node listens");
+    sites.cluster.start(STANDBY).expect("the node listens");
     wait_until("the only node to lead", || status(&promoted).serving);
 
-    // Story: after a power failure of a healthy cluster, an operator ran `rejoin` on two of its
+    // Regression: after a power failure of a healthy cluster, an operator ran `rejoin` on two of its
     // nodes.
     let error = fail(&mut cluster_command(&old, &["rejoin"]));
     assert!(
@@ -291,7 +291,7 @@ fn two_site_runbooks_work_as_written() {
     assert!(error.contains("journal.aside-N"), "{error}");
     let error = fail(&mut cluster_command(&promoted, &["rejoin"]));
     assert!(error.contains("already running"), "{error}");
-    let refused = sites.group.start(sites.leader);
+    let refused = sites.cluster.start(sites.leader);
     assert!(
         refused.is_err(),
         "three such nodes would begin a second, empty venue"
@@ -300,7 +300,7 @@ fn two_site_runbooks_work_as_written() {
     let adding = adding.start().expect("bash");
     wait_until("the node is added", || status(&promoted).members.len() == 2);
     sites.renumber(sites.leader, 5);
-    sites.group.start(sites.leader).expect("the node listens");
+    sites.cluster.start(sites.leader).expect("the node listens");
     assert_succeeds(adding);
     assert_eq!(status(&promoted).members.len(), 2, "one standby was added");
     succeed(&mut page.next("node 4", &promoted));
@@ -324,7 +324,7 @@ fn two_site_runbooks_work_as_written() {
     );
 
     // The only journal of the surviving timeline cannot be set aside by mistake.
-    sites.group.kill(STANDBY).expect("an exit");
+    sites.cluster.kill(STANDBY).expect("an exit");
     let error = fail(&mut cluster_command(&promoted, &["rejoin"]));
     assert!(error.contains("may be the only valid one"), "{error}");
     assert!(promoted.journal().join("journal.meta").exists());

@@ -18,8 +18,8 @@ const FLOODS_MAX: u32 = 10;
 fn slow_consumer_affects_only_itself_and_loses_nothing() {
     let network = "send_buffer_bytes = 16384".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
-    let mut witness = Witness::new(venue.address, &fixture.folder);
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut witness = Witness::new(venue.address, &fixture.directory);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     let mut last = 0;
     let mut bursts = 0;
     while bursts < 2 || fixture.counter(CounterId::SessionsReplaying) == 0 {
@@ -72,7 +72,7 @@ fn flood_gets_backpressure_and_every_order_gets_a_response() {
     let network = "ingress_ring_bytes = 65536".to_owned();
     // Order entry runs on its own thread, and the log buffer is smaller than the flood, so
     // backpressure from the slowest agent must reach it.
-    let more = "batch_bytes_max = 65536\n[[thread]]\nidle = \"yield\"\nagents = [\"gateway\"]\n[[thread]]\nidle = \"park\"\n\
+    let more = "batch_bytes_max = 65536\n[[thread]]\nidle = \"yield\"\nagents = [\"order_entry\"]\n[[thread]]\nidle = \"park\"\n\
         agents = [\"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
     let (fixture, venue) = Fixture::serving(VenueOptions {
         network,
@@ -81,10 +81,10 @@ fn flood_gets_backpressure_and_every_order_gets_a_response() {
         open_orders_max: 4 * FLOOD * FLOODS_MAX,
         ..plan()
     });
-    let (address, folder) = (venue.address, &fixture.folder);
+    let (address, directory) = (venue.address, &fixture.directory);
     let ring_was_full = || fixture.counter(CounterId::IngressFull) > 0;
     let flood = |session| {
-        let mut client = Raw::logged_in(address, folder, session, 1);
+        let mut client = Raw::logged_in(address, directory, session, 1);
         assert_eq!(client.receive().1[0], b'S');
         let mut bursts = 0;
         // If order entry gets less CPU time than the other agents, the ring fills only in a later

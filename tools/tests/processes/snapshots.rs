@@ -9,13 +9,13 @@ use std::path::PathBuf;
 
 const SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
 
-fn data(folder: &VenueDir) -> String {
-    folder.data().to_str().expect("UTF-8").to_owned()
+fn data(directory: &VenueDir) -> String {
+    directory.data().to_str().expect("UTF-8").to_owned()
 }
 
 /// Runs `snapshot take`. Returns its exit code, its JSON output and its standard error.
-pub fn take(folder: &VenueDir, more: &[&str]) -> (i32, Value, String) {
-    let (data, log_buffer) = (data(folder), folder.log_buffer());
+pub fn take(directory: &VenueDir, more: &[&str]) -> (i32, Value, String) {
+    let (data, log_buffer) = (data(directory), directory.log_buffer());
     let log_buffer = log_buffer.to_str().expect("UTF-8");
     let mut arguments = vec![
         "snapshot",
@@ -66,17 +66,17 @@ fn running_node_takes_snapshot_on_request() {
         more: format!("{LAYOUT}\n{SNAPSHOTS}\n"),
         ..plan()
     });
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     trade(&mut client, 1, 20);
-    let (code, first, printed) = take(folder, &[]);
+    let (code, first, printed) = take(directory, &[]);
     assert_eq!(
         (code, &first["by"]),
         (0, &"node".into()),
         "{first} {printed}"
     );
     trade(&mut client, 21, 20);
-    let (code, second, printed) = take(folder, &[]);
+    let (code, second, printed) = take(directory, &[]);
     assert_eq!(
         (code, &second["by"]),
         (0, &"node".into()),
@@ -88,7 +88,7 @@ fn running_node_takes_snapshot_on_request() {
         "{first} {second}"
     );
     // Another process can take a snapshot, too, with the same result: this index has a snapshot already.
-    let (code, third, printed) = take(folder, &["--in-process"]);
+    let (code, third, printed) = take(directory, &["--in-process"]);
     assert_eq!(
         (code, &third["by"]),
         (0, &"this process".into()),
@@ -97,7 +97,7 @@ fn running_node_takes_snapshot_on_request() {
     client.message(&bid(41));
     client.receive_for(b'A', 41);
     stop_cleanly(venue);
-    let verified = run(&["snapshot", "verify", &data(folder), "--replay"]);
+    let verified = run(&["snapshot", "verify", &data(directory), "--replay"]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
     // The next start loads this snapshot.
     let venue = fixture.start();
@@ -109,15 +109,15 @@ fn running_node_takes_snapshot_on_request() {
 #[test]
 fn tool_takes_snapshot_if_node_has_no_agent() {
     let (fixture, venue) = Fixture::serving(plan());
-    let folder = &fixture.folder;
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     trade(&mut client, 1, 5);
-    let socket = folder.data().join("admin.sock");
+    let socket = directory.data().join("admin.sock");
     let socket = socket.to_str().expect("UTF-8");
-    let (code, _, printed) = take(folder, &["--socket", socket]);
+    let (code, _, printed) = take(directory, &["--socket", socket]);
     assert_eq!(code, 1);
     assert!(printed.contains("`snapshot` agent"), "{printed}");
-    let (code, report, printed) = take(folder, &[]);
+    let (code, report, printed) = take(directory, &[]);
     assert_eq!(
         (code, &report["by"]),
         (0, &"this process".into()),
@@ -125,7 +125,7 @@ fn tool_takes_snapshot_if_node_has_no_agent() {
     );
     assert!(report["taken"]["sequence"].as_u64() > Some(10), "{report}");
     stop_cleanly(venue);
-    let verified = run(&["snapshot", "verify", &data(folder), "--replay"]);
+    let verified = run(&["snapshot", "verify", &data(directory), "--replay"]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
 }
 
@@ -140,7 +140,7 @@ struct Sealed {
 impl Sealed {
     /// Runs `journal verify` with this key, and with or without the anchors. Returns the exit code and the report.
     fn verify(&self, key: Option<&PathBuf>, anchored: bool) -> (i32, Value) {
-        let data = data(&self.fixture.folder);
+        let data = data(&self.fixture.directory);
         let mut arguments = vec!["journal", "verify", &data, "--json"];
         if let Some(key) = key {
             arguments.extend(["--key", key.to_str().expect("UTF-8")]);
@@ -156,7 +156,7 @@ impl Sealed {
     }
 
     fn seal_files(&self) -> PathBuf {
-        self.fixture.folder.journal().join("segments.seals")
+        self.fixture.directory.journal().join("segments.seals")
     }
 }
 
@@ -176,19 +176,19 @@ fn sealed() -> Sealed {
         segment_bytes: 2 << 20,
         ..plan()
     });
-    let folder = fixture.folder.path.clone();
-    let (key, wrong_key) = (folder.join("seal.key"), folder.join("wrong.key"));
+    let directory = fixture.directory.path.clone();
+    let (key, wrong_key) = (directory.join("seal.key"), directory.join("wrong.key"));
     fs::write(&key, b"sixteen bytes and a few more").expect("key");
     fs::write(&wrong_key, b"another key of sixteen bytes").expect("key");
-    crate::venue::format(crate::common::binary(), &fixture.folder).expect("format");
+    crate::venue::format(crate::common::binary(), &fixture.directory).expect("format");
     let sealed = Sealed {
         fixture,
         key,
         wrong_key,
-        anchors: folder.join("anchors"),
+        anchors: directory.join("anchors"),
     };
     let venue = sealed.fixture.start();
-    let mut client = Raw::logged_in(venue.address, &sealed.fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &sealed.fixture.directory, 1, 1);
     fill(&mut client, 1);
     fill(&mut client, 1 + ORDERS);
     let mut report = Value::Null;
@@ -230,7 +230,7 @@ fn seals_verify_with_key_and_anchors() {
     // valid.
     let segment = sealed
         .fixture
-        .folder
+        .directory
         .journal()
         .join("0000000000000000.segment");
     let good = fs::read(&segment).expect("segment");

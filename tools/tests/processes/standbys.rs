@@ -1,7 +1,7 @@
 //! Two standbys that are both promoted, with real processes.
 
 use crate::cluster::Cluster;
-use crate::common::{PATIENCE, assert_exit, assert_succeeds, binary, plan, succeed, wait_until};
+use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, plan, succeed, wait_until};
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::site::loss;
@@ -10,22 +10,22 @@ use lockstep_testkit::child::WithDeadline;
 use std::path::Path;
 
 pub fn three_nodes(path: &Path) -> (Cluster, usize) {
-    let group = Cluster::create(binary(), path, NODES, &plan(), CLUSTER);
-    let mut group = group.expect("three nodes");
-    (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-    let first = group.nodes[0].folder.clone();
+    let cluster = Cluster::create(binary(), path, NODES, &plan(), CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let first = cluster.nodes[0].directory.clone();
     wait_until("a leader", || status(&first).leader.is_some());
     let leader = status(&first).leader.expect("a leader") as usize - 1;
     // A leader accepts commands only once it serves clients.
     wait_until("the leader serves", || {
-        status(&group.nodes[leader].folder).serving
+        status(&cluster.nodes[leader].directory).serving
     });
-    (group, leader)
+    (cluster, leader)
 }
 
 /// Force-promotes the node at index `at`.
-fn promote(group: &Cluster, at: usize) {
-    let folder = &group.nodes[at].folder;
+fn promote(cluster: &Cluster, at: usize) {
+    let directory = &cluster.nodes[at].directory;
     let arguments = [
         "promote",
         "--force",
@@ -36,13 +36,13 @@ fn promote(group: &Cluster, at: usize) {
         "unknown",
     ];
     wait_until("its promotion", || {
-        let promoted = cluster_command(folder, &arguments).output_in_time();
+        let promoted = cluster_command(directory, &arguments).output_in_time();
         promoted.expect("the binary runs").status.success()
     });
 }
 
-fn add_standby(group: &mut Cluster, leader: usize, number: usize) -> usize {
-    let leading = group.nodes[leader].folder.clone();
+fn add_standby(cluster: &mut Cluster, leader: usize, number: usize) -> usize {
+    let leading = cluster.nodes[leader].directory.clone();
     let arguments = ["add", "--standby", &number.to_string()];
     let adding = cluster_command(&leading, &arguments).start();
     let adding = adding.expect("the binary runs");
@@ -50,36 +50,41 @@ fn add_standby(group: &mut Cluster, leader: usize, number: usize) -> usize {
         let members = status(&leading).members;
         members.iter().any(|member| member.node == number as u64)
     });
-    let at = group.create_additional(number).expect("a new node");
-    group.start(at).expect("the node listens");
+    let at = cluster.create_additional(number).expect("a new node");
+    cluster.start(at).expect("the node listens");
     assert_succeeds(adding);
     at
 }
 
-/// Story: after a site was lost, two operators independently force-promoted one standby each. Both
+/// Regression: after a site was lost, two operators independently force-promoted one standby each. Both
 /// venues accepted orders for an hour, until the link between them was repaired.
 #[test]
 fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut group, leader) = three_nodes(temporary.path());
-    let standbys = [4, 5].map(|number| add_standby(&mut group, leader, number));
-    let folder = group.nodes[leader].folder.clone();
-    let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
+    let (mut cluster, leader) = three_nodes(temporary.path());
+    let standbys = [4, 5].map(|number| add_standby(&mut cluster, leader, number));
+    let directory = cluster.nodes[leader].directory.clone();
+    let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    group.await_converged(PATIENCE).expect("equal states");
-    (0..NODES).for_each(|at| group.kill(at).expect("an exit"));
+    cluster.await_converged(TIMEOUT).expect("equal states");
+    (0..NODES).for_each(|at| cluster.kill(at).expect("an exit"));
 
     // Simulates a partition between the standbys: while one runs, the other is frozen.
     let mut orders = 2;
     for (at, other, count) in [(standbys[0], standbys[1], 4), (standbys[1], standbys[0], 5)] {
-        let process = |at: usize| group.nodes[at].process.as_ref().expect("a running process");
+        let process = |at: usize| {
+            cluster.nodes[at]
+                .process
+                .as_ref()
+                .expect("a running process")
+        };
         process(other).freeze().expect("a signal");
         process(at).thaw().expect("a signal");
-        promote(&group, at);
-        let folder = group.nodes[at].folder.clone();
+        promote(&cluster, at);
+        let directory = cluster.nodes[at].directory.clone();
         // Including their own records, both have between 8 and 15 records, which ranks as equal.
-        let mut client = Raw::logged_in(group.nodes[at].clients, &folder, 1, 0);
+        let mut client = Raw::logged_in(cluster.nodes[at].clients, &directory, 1, 0);
         for _ in 0..count {
             client.message(&bid(orders));
             client.receive_for(b'A', orders);
@@ -87,98 +92,109 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
         }
     }
     let [earlier, later] = standbys;
-    let process = |at: usize| group.nodes[at].process.as_ref().expect("a running process");
+    let process = |at: usize| {
+        cluster.nodes[at]
+            .process
+            .as_ref()
+            .expect("a running process")
+    };
     process(earlier).thaw().expect("a signal");
-    let process = group.nodes[later]
+    let process = cluster.nodes[later]
         .process
         .take()
         .expect("a running process");
-    let ended = process.ended(PATIENCE).expect("an exit");
+    let ended = process.ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 29, &["node 5 is fenced", "cluster loss"]);
-    let (old, new) = (&group.nodes[later].folder, &group.nodes[earlier].folder);
+    let (old, new) = (
+        &cluster.nodes[later].directory,
+        &cluster.nodes[earlier].directory,
+    );
     let listed = succeed(loss(&old.data()).arg("--new").arg(new.data()));
     // Its session began by restating the first order.
     let total = "\n6 messages to 1 sessions are lost: 5 accepted orders";
     assert!(listed.contains(total), "{listed}");
     wait_until("the other one to serve", || status(new).serving);
     // The nodes of the lost site had nothing that was not on the standbys.
-    let untouched = &group.nodes[0].folder;
+    let untouched = &cluster.nodes[0].directory;
     let listed = succeed(loss(&untouched.data()).arg("--new").arg(new.data()));
     assert!(listed.contains("Nothing is lost"), "{listed}");
 }
 
-/// Story: two nodes of site A failed first. The leader wrote one more order, which only the standby
+/// Regression: two nodes of site A failed first. The leader wrote one more order, which only the standby
 /// received. The standby was force-promoted. Then the two nodes came back while it was unreachable,
 /// and traded. `cluster loss` reported that neither journal belonged to a force-promoted node.
 #[test]
 fn loss_lists_orders_of_lagging_old_site_that_kept_trading() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut group, leader) = three_nodes(temporary.path());
-    let standby = add_standby(&mut group, leader, 4);
-    let folder = group.nodes[leader].folder.clone();
-    let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
+    let (mut cluster, leader) = three_nodes(temporary.path());
+    let standby = add_standby(&mut cluster, leader, 4);
+    let directory = cluster.nodes[leader].directory.clone();
+    let mut client = Raw::logged_in(cluster.nodes[leader].clients, &directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
-    group.await_converged(PATIENCE).expect("equal states");
+    cluster.await_converged(TIMEOUT).expect("equal states");
     let followers: Vec<_> = (0..NODES).filter(|at| *at != leader).collect();
     for at in &followers {
-        group.kill(*at).expect("an exit");
+        cluster.kill(*at).expect("an exit");
     }
-    let records = |group: &Cluster| {
-        let view = status(&group.nodes[standby].folder);
+    let records = |cluster: &Cluster| {
+        let view = status(&cluster.nodes[standby].directory);
         view.promotion.map_or(0, |promotion| promotion.sequence)
     };
-    let before = records(&group);
+    let before = records(&cluster);
     client.message(&bid(2));
-    wait_until("the order at the standby", || records(&group) > before);
-    group.kill(leader).expect("an exit");
-    promote(&group, standby);
+    wait_until("the order at the standby", || records(&cluster) > before);
+    cluster.kill(leader).expect("an exit");
+    promote(&cluster, standby);
 
-    let silent = group.nodes[standby]
+    let silent = cluster.nodes[standby]
         .process
         .as_ref()
         .expect("a running process");
     silent.freeze().expect("a signal");
     for at in &followers {
-        group.start(*at).expect("the node listens");
+        cluster.start(*at).expect("the node listens");
     }
-    let old = group.nodes[followers[0]].folder.clone();
+    let old = cluster.nodes[followers[0]].directory.clone();
     wait_until("the old site", || status(&old).leader.is_some());
     let leader = status(&old).leader.expect("a leader") as usize - 1;
-    let leading = group.nodes[leader].folder.clone();
+    let leading = cluster.nodes[leader].directory.clone();
     wait_until("the leader serves", || status(&leading).serving);
-    let mut client = Raw::logged_in(group.nodes[leader].clients, &leading, 1, 0);
+    let mut client = Raw::logged_in(cluster.nodes[leader].clients, &leading, 1, 0);
     for order in 3..6 {
         client.message(&bid(order));
         client.receive_for(b'A', order);
     }
-    let silent = group.nodes[standby]
+    let silent = cluster.nodes[standby]
         .process
         .as_ref()
         .expect("a running process");
     silent.thaw().expect("a signal");
     for at in followers {
-        let process = group.nodes[at].process.take().expect("a running process");
-        let ended = process.ended(PATIENCE).expect("an exit");
+        let process = cluster.nodes[at].process.take().expect("a running process");
+        let ended = process.ended(TIMEOUT).expect("an exit");
         assert_exit(&ended, 29, &["cluster loss"]);
     }
-    let new = group.nodes[standby].folder.data();
+    let new = cluster.nodes[standby].directory.data();
     let listed = succeed(loss(&leading.data()).arg("--new").arg(new));
     assert!(listed.contains("3 accepted orders"), "{listed}");
 }
 
-/// Story: a promotion silently changed the policy from `replicated` to `durable`, and with it the
+/// Regression: a promotion silently changed the policy from `replicated` to `durable`, and with it the
 /// latency of every order.
 #[test]
 fn a_promotion_announces_that_it_changes_the_policy() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut group, leader) = three_nodes(temporary.path());
-    let folder = group.nodes[leader].folder.clone();
-    succeed(&mut cluster_command(&folder, &["policy", "replicated"]));
+    let (mut cluster, leader) = three_nodes(temporary.path());
+    let directory = cluster.nodes[leader].directory.clone();
+    succeed(&mut cluster_command(&directory, &["policy", "replicated"]));
     for at in (0..NODES).filter(|at| *at != leader) {
-        group.kill(at).expect("an exit");
+        cluster.kill(at).expect("an exit");
     }
-    let mut promote = cluster_command(&folder, &["promote", "--force", "--fenced-by", "it burned"]);
+    let mut promote = cluster_command(
+        &directory,
+        &["promote", "--force", "--fenced-by", "it burned"],
+    );
     promote.args(["--accept-loss", "unknown"]);
     let mut asked = String::new();
     wait_until("the request for confirmation", || {
@@ -192,5 +208,5 @@ fn a_promotion_announces_that_it_changes_the_policy() {
             "{printed}"
         );
     }
-    assert_eq!(status(&folder).policy, ClusterPolicy::Durable);
+    assert_eq!(status(&directory).policy, ClusterPolicy::Durable);
 }

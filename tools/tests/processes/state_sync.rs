@@ -2,7 +2,7 @@
 
 use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{PATIENCE, assert_exit, assert_succeeds, binary, plan, wait_until};
+use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, plan, wait_until};
 use crate::raw::Raw;
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::snapshots::{fill, take};
@@ -22,39 +22,39 @@ fn venue(path: &std::path::Path) -> (Cluster, usize) {
         segment_bytes: 2 << 20,
         ..plan()
     };
-    let group = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
-    let mut group = group.expect("three nodes");
-    (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-    let first = group.nodes[0].folder.clone();
+    let cluster = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let first = cluster.nodes[0].directory.clone();
     wait_until("a leader", || status(&first).leader.is_some());
     let leader = status(&first).leader.expect("a leader") as usize - 1;
-    let node = &group.nodes[leader];
+    let node = &cluster.nodes[leader];
     let snapshots = || {
-        for node in &group.nodes {
-            let (code, _, printed) = take(&node.folder, &["--in-process"]);
+        for node in &cluster.nodes {
+            let (code, _, printed) = take(&node.directory, &["--in-process"]);
             assert_eq!(code, 0, "{printed}");
         }
     };
     let trade = || {
-        let mut client = Raw::logged_in(node.clients, &node.folder, 1, 1);
+        let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
         fill(&mut client, 1);
     };
     // Without an earlier day, a new node gets the log from its beginning.
     trade();
     snapshots();
-    good(&node.folder, &["--yes", "close-day"]);
-    good(&node.folder, &["reopen-day"]);
+    good(&node.directory, &["--yes", "close-day"]);
+    good(&node.directory, &["reopen-day"]);
     trade();
     snapshots();
-    (group, leader)
+    (cluster, leader)
 }
 
 fn has_printed(process: &VenueProcess, text: &str) -> bool {
     process.lines().iter().any(|line| line.contains(text))
 }
 
-fn log_has(folder: &VenueDir, text: &str) -> bool {
-    let log = fs::read_to_string(folder.log());
+fn log_has(directory: &VenueDir, text: &str) -> bool {
+    let log = fs::read_to_string(directory.log());
     log.is_ok_and(|log| log.contains(text))
 }
 
@@ -96,23 +96,23 @@ fn forward(mut from: TcpStream, mut to: TcpStream, left: Option<&AtomicU64>) {
     let _ = to.shutdown(Shutdown::Both);
 }
 
-/// Story: a new node's host was to be moved during state sync. The node did not stop, so an
+/// Regression: a new node's host was to be moved during state sync. The node did not stop, so an
 /// operator killed it, removed its peers from its configuration and started it: a venue with half a
 /// log.
 #[test]
 fn interrupted_state_sync_never_serves_a_partial_log() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut group, leader) = venue(temporary.path());
-    let leading = group.nodes[leader].folder.clone();
+    let (mut cluster, leader) = venue(temporary.path());
+    let leading = cluster.nodes[leader].directory.clone();
     let adding = cluster_command(&leading, &["add", "4"]).start();
     let adding = adding.expect("the binary runs");
     wait_until("node 4 is added", || {
         let members = status(&leading).members;
         members.iter().any(|member| member.node == 4)
     });
-    let new = group.create_additional(4).expect("a new node");
-    let folder = group.nodes[new].folder.clone();
-    let right = fs::read_to_string(folder.config()).expect("its file");
+    let new = cluster.create_additional(4).expect("a new node");
+    let directory = cluster.nodes[new].directory.clone();
+    let right = fs::read_to_string(directory.config()).expect("its file");
     // It reaches its peers through proxies that pass only part of the log.
     let left = Arc::new(AtomicU64::new(300_000));
     let mut slow = right.clone();
@@ -126,9 +126,9 @@ fn interrupted_state_sync_never_serves_a_partial_log() {
             slow = slow.replace(address, &proxy.to_string());
         }
     }
-    fs::write(folder.config(), &slow).expect("its file");
-    let process = VenueProcess::spawn(binary(), &folder, &[]).expect("a process");
-    let part = folder.journal().join("filling");
+    fs::write(directory.config(), &slow).expect("its file");
+    let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
+    let part = directory.journal().join("filling");
     wait_until("the proxies stall", || {
         part.exists() && left.load(Ordering::Relaxed) < 4096
     });
@@ -139,35 +139,35 @@ fn interrupted_state_sync_never_serves_a_partial_log() {
     assert!(part.exists());
 
     let (single_node, _) = right.split_once("[cluster]").expect("its section");
-    fs::write(folder.config(), single_node).expect("its file");
-    let process = VenueProcess::spawn(binary(), &folder, &[]).expect("a process");
-    let ended = process.ended(PATIENCE).expect("an exit");
+    fs::write(directory.config(), single_node).expect("its file");
+    let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
+    let ended = process.ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 10, &["an incomplete state sync", "[cluster]"]);
 
-    fs::write(folder.config(), &right).expect("its file");
-    group.start(new).expect("the node listens");
+    fs::write(directory.config(), &right).expect("its file");
+    cluster.start(new).expect("the node listens");
     assert_succeeds(adding);
-    group.await_converged(PATIENCE).expect("equal states");
+    cluster.await_converged(TIMEOUT).expect("equal states");
 }
 
-/// Story: an operator started a new node before running `cluster add`. The node began with an empty
+/// Regression: an operator started a new node before running `cluster add`. The node began with an empty
 /// journal and waited for batches that no node had any more. No message explained what to do.
 #[test]
 fn new_node_may_start_before_it_is_added() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let (mut group, leader) = venue(temporary.path());
-    let leading = group.nodes[leader].folder.clone();
-    let new = group.create_additional(4).expect("a new node");
-    let folder = group.nodes[new].folder.clone();
-    let process = VenueProcess::spawn(binary(), &folder, &[]).expect("a process");
+    let (mut cluster, leader) = venue(temporary.path());
+    let leading = cluster.nodes[leader].directory.clone();
+    let new = cluster.create_additional(4).expect("a new node");
+    let directory = cluster.nodes[new].directory.clone();
+    let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
     wait_until("its hint", || {
         has_printed(&process, "Run `lockstep cluster add 4` on the leader")
     });
     let hint = "If it is new, run `lockstep cluster add 4` on the leader";
     wait_until("the hint in a peer's log", || {
-        group.nodes[..NODES]
+        cluster.nodes[..NODES]
             .iter()
-            .any(|node| log_has(&node.folder, hint))
+            .any(|node| log_has(&node.directory, hint))
     });
     let added = cluster_command(&leading, &["add", "4"]).output_in_time();
     let added = added.expect("the binary runs");
@@ -176,6 +176,6 @@ fn new_node_may_start_before_it_is_added() {
         &process,
         "only the rest of the log is replicated"
     ));
-    group.nodes[new].process = Some(process);
-    group.await_converged(PATIENCE).expect("equal states");
+    cluster.nodes[new].process = Some(process);
+    cluster.await_converged(TIMEOUT).expect("equal states");
 }

@@ -60,8 +60,8 @@ fn receive_all(address: SocketAddr, login: &Login, last: u64) -> (Raw, StreamDig
     (client, received)
 }
 
-fn login(folder: &VenueDir, session: u32) -> Login {
-    folder.login(session, 1).expect("login")
+fn login(directory: &VenueDir, session: u32) -> Login {
+    directory.login(session, 1).expect("login")
 }
 
 /// Additional memory that the venue may use while it serves a lagging client: that client's
@@ -80,9 +80,9 @@ fn late_client_replays_whole_day_while_others_trade() {
     // The witness sends nothing while the day is traded, which takes long on a busy machine.
     let network = "peer_timeout = \"1h\"".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
-    let folder = &fixture.folder;
-    let mut witness = Witness::new(venue.address, folder);
-    let mut live = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    let mut witness = Witness::new(venue.address, directory);
+    let mut live = Raw::logged_in(venue.address, directory, 1, 1);
     let mut received = StreamDigest::NOTHING;
     let (number, payload) = live.receive();
     received.add(number, &payload);
@@ -96,7 +96,7 @@ fn late_client_replays_whole_day_while_others_trade() {
     let (late, most, served) = std::thread::scope(|scope| {
         let late = scope.spawn(|| {
             let mut client = Raw::connect(address);
-            client.send(&login_packet(&login(folder, 1)));
+            client.send(&login_packet(&login(directory, 1)));
             assert_eq!(client.next_packet(), Packet::Accepted(1));
             let ahead = (next..next + SENT_AHEAD).flat_map(|user_ref| packet(&bid(user_ref)));
             client.send(&ahead.collect::<Vec<u8>>());
@@ -144,7 +144,7 @@ fn late_client_replays_whole_day_while_others_trade() {
     // After a crash, the venue rebuilds identical stream files from the log.
     venue.kill().expect("an exit");
     let venue = fixture.start();
-    let (mut client, again) = receive_all(venue.address, &login(folder, 1), received.count);
+    let (mut client, again) = receive_all(venue.address, &login(directory, 1), received.count);
     assert_eq!(again, received);
     // The stream continues where it was.
     let next = next + SENT_AHEAD;
@@ -160,10 +160,10 @@ fn login_to_closed_day_gets_stream_and_end_of_session() {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"),
         ..plan()
     });
-    let folder = &fixture.folder;
-    good(folder, &["open-day"]);
+    let directory = &fixture.directory;
+    good(directory, &["open-day"]);
     let mut client = Raw::connect(venue.address);
-    client.send(&login_packet(&login(folder, 1)));
+    client.send(&login_packet(&login(directory, 1)));
     let Packet::Accepted(1) = client.next_packet() else {
         panic!("not accepted");
     };
@@ -172,8 +172,8 @@ fn login_to_closed_day_gets_stream_and_end_of_session() {
     received.add(number, &payload);
     trade(&mut client, &mut received, 100);
     client.message(&bid(1_000_000));
-    good(folder, &["show", "orders", "1"]);
-    good(folder, &["--yes", "close-day"]);
+    good(directory, &["show", "orders", "1"]);
+    good(directory, &["--yes", "close-day"]);
     for packet in client.receive_until_closed() {
         match packet {
             Packet::Message(number, payload) => received.add(number, &payload),
@@ -181,7 +181,7 @@ fn login_to_closed_day_gets_stream_and_end_of_session() {
             other => panic!("{other:?}"),
         }
     }
-    let day = good(folder, &["show", "day"]);
+    let day = good(directory, &["show", "day"]);
     let name = day
         .split_whitespace()
         .find(|word| word.len() == 8 && word.starts_with("20"))
@@ -190,7 +190,7 @@ fn login_to_closed_day_gets_stream_and_end_of_session() {
     session[2..].copy_from_slice(name.as_bytes());
     let named = Login {
         session,
-        ..login(folder, 1)
+        ..login(directory, 1)
     };
     let ended = |address| {
         let (mut late, all) = receive_all(address, &named, received.count);
@@ -199,7 +199,7 @@ fn login_to_closed_day_gets_stream_and_end_of_session() {
         assert_eq!(late.receive_until_closed(), [Packet::EndOfSession]);
         // A login without a day's name is a login to trade. There is no open day, so it is refused.
         let mut blank = Raw::connect(address);
-        blank.send(&login_packet(&login(folder, 1)));
+        blank.send(&login_packet(&login(directory, 1)));
         assert_eq!(blank.receive_until_closed(), [Packet::Rejected(b'S')]);
     };
     ended(venue.address);
@@ -214,8 +214,8 @@ fn login_to_closed_day_gets_stream_and_end_of_session() {
 }
 
 /// Returns the name of the day from `show day`, in the format of a login.
-fn session_name(folder: &VenueDir) -> [u8; 10] {
-    let day = good(folder, &["show", "day"]);
+fn session_name(directory: &VenueDir) -> [u8; 10] {
+    let day = good(directory, &["show", "day"]);
     let name = day.split_whitespace();
     let mut name = name.filter(|word| word.len() == 8 && word.starts_with("20"));
     named(name.next().expect("a date"))
@@ -234,7 +234,7 @@ fn ask(address: SocketAddr, login: &Login) -> Vec<Packet> {
     client.receive_until_closed()
 }
 
-/// Story: a client lost its connection a minute before midnight. When it reconnected, the next day had opened, and the
+/// Regression: a client lost its connection a minute before midnight. When it reconnected, the next day had opened, and the
 /// venue refused the login to the earlier day. The client had no way to learn what had happened to its orders.
 #[test]
 fn stream_of_earlier_day_can_be_fetched() {
@@ -242,10 +242,10 @@ fn stream_of_earlier_day_can_be_fetched() {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n[streams]\nkeep_days = 2\n"),
         ..plan()
     });
-    let folder = &fixture.folder;
-    good(folder, &["open-day", "--date", "20260105"]);
-    let monday = session_name(folder);
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    let directory = &fixture.directory;
+    good(directory, &["open-day", "--date", "20260105"]);
+    let monday = session_name(directory);
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     let mut received = StreamDigest::NOTHING;
     let (number, payload) = client.receive();
     received.add(number, &payload);
@@ -255,12 +255,12 @@ fn stream_of_earlier_day_can_be_fetched() {
     received.add(number, &payload);
     drop(client);
     // The order and the stream end with the day, while the client is disconnected.
-    good(folder, &["--yes", "close-day"]);
-    good(folder, &["open-day", "--date", "20260106"]);
+    good(directory, &["--yes", "close-day"]);
+    good(directory, &["open-day", "--date", "20260106"]);
 
     let login = |day, number| Login {
         session: day,
-        ..folder.login(1, number).expect("login")
+        ..directory.login(1, number).expect("login")
     };
     let all = |address: SocketAddr| {
         let packets = ask(address, &login(monday, 1));
@@ -288,7 +288,7 @@ fn stream_of_earlier_day_can_be_fetched() {
 
     // In the meantime, the same session trades on the current day, with orders that are cancelled if the connection is
     // lost. The reader of the earlier day must not affect it.
-    let mut live = Raw::logged_in(venue.address, folder, 1, 1);
+    let mut live = Raw::logged_in(venue.address, directory, 1, 1);
     live.receive();
     live.message(&bid(1));
     live.receive_for(b'A', 1);
@@ -336,9 +336,9 @@ fn stream_of_earlier_day_can_be_fetched() {
 
     // If the file is damaged on disk, the request is refused. The client never receives a part of the stream or wrong
     // messages.
-    let file = folder.data().join("streams/20260105/1.stream");
+    let file = directory.data().join("streams/20260105/1.stream");
     wait_until("the day is sealed", || {
-        let end = std::fs::read(folder.data().join("streams/20260105/ended"));
+        let end = std::fs::read(directory.data().join("streams/20260105/ended"));
         end.is_ok_and(|bytes| bytes[16..32] == [0; 16])
     });
     let whole = std::fs::read(&file).expect("a stream file");
@@ -353,8 +353,8 @@ fn stream_of_earlier_day_can_be_fetched() {
 
     // The venue keeps the two days before the current one.
     for day in ["20260107", "20260108"] {
-        good(folder, &["--yes", "close-day"]);
-        good(folder, &["open-day", "--date", day]);
+        good(directory, &["--yes", "close-day"]);
+        good(directory, &["open-day", "--date", day]);
     }
     wait_until("the day is removed", || !file.exists());
     assert_eq!(ask(venue.address, &login(monday, 1)), refused);

@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{Command, SnapshotView};
 use lockstep_runtime::counters::CounterId;
 use std::net::TcpListener;
 
-/// Story: a second venue was started on the port of the first. It opened a day and began a term in
+/// Regression: a second venue was started on the port of the first. It opened a day and began a term in
 /// its journal before it failed to listen.
 #[test]
 fn port_in_use_is_detected_before_any_write() {
@@ -19,7 +19,7 @@ fn port_in_use_is_detected_before_any_write() {
         listen: address.clone(),
         ..plan()
     });
-    let data = fixture.folder.data();
+    let data = fixture.directory.data();
     let inspect = || {
         let output = run(&[
             "journal",
@@ -39,7 +39,7 @@ fn port_in_use_is_detected_before_any_write() {
     stop_cleanly(venue);
 }
 
-/// Story: the disk was full for a minute when the hourly snapshot was due. The next attempt was an hour later, so a
+/// Regression: the disk was full for a minute when the hourly snapshot was due. The next attempt was an hour later, so a
 /// start in between had to replay two hours.
 #[test]
 fn failed_snapshot_is_retried_soon() {
@@ -47,12 +47,12 @@ fn failed_snapshot_is_retried_soon() {
         more: format!("{LAYOUT}\n[snapshot]\nevery = \"1h\"\n"),
         ..plan()
     });
-    Witness::new(venue.address, &fixture.folder).is_served();
+    Witness::new(venue.address, &fixture.directory).is_served();
     // A directory in place of the lock file makes the snapshot fail.
-    let lock = fixture.folder.journal().join("snapshot.lock");
+    let lock = fixture.directory.journal().join("snapshot.lock");
     let _ = std::fs::remove_file(&lock);
     std::fs::create_dir(&lock).expect("an obstacle");
-    let mut operator = AdminClient::connect(&socket(&fixture.folder)).expect("a socket");
+    let mut operator = AdminClient::connect(&socket(&fixture.directory)).expect("a socket");
     let asked: SnapshotView = operator.ask(Command::TakeSnapshot, None).expect("a ticket");
     assert!(asked.ticket > 0);
     wait_until("it fails", || {
@@ -63,7 +63,7 @@ fn failed_snapshot_is_retried_soon() {
     wait_until("it is tried again", || {
         fixture.counter(CounterId::SnapshotIndex) > 0
     });
-    let status = json(&fixture.folder, &["show", "status"]);
+    let status = json(&fixture.directory, &["show", "status"]);
     assert!(status["index"].as_u64() > Some(0));
     stop_cleanly(venue);
 }

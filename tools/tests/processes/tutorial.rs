@@ -28,7 +28,7 @@ fn every_command_of_the_tutorial_works_as_written() {
         eprintln!("SKIP: the tutorial's client needs python3");
         return;
     }
-    let folder = tempfile::tempdir().expect("temporary directory");
+    let directory = tempfile::tempdir().expect("temporary directory");
     let port = TcpListener::bind("127.0.0.1:0")
         .and_then(|free| free.local_addr())
         .expect("a free port")
@@ -38,7 +38,7 @@ fn every_command_of_the_tutorial_works_as_written() {
         panic!("one client is expected");
     };
     let client = client.replace("9001", &port);
-    std::fs::write(folder.path().join("trade.py"), client).expect("write");
+    std::fs::write(directory.path().join("trade.py"), client).expect("write");
     let mut script = "set -e\n".to_owned();
     let shell = blocks("sh");
     assert!(shell.len() >= 7, "only {} blocks were found", shell.len());
@@ -53,7 +53,7 @@ fn every_command_of_the_tutorial_works_as_written() {
                 "$(awk '/BETA01/ {print $2}' init.txt)",
             );
         match line.as_str() {
-            // The test keeps the values that the tutorial tells the reader to keep. Port and folder are replaced by
+            // The test keeps the values that the tutorial tells the reader to keep. Port and directory are replaced by
             // those of this machine.
             "lockstep init" => {
                 script += "lockstep init | tee init.txt\n";
@@ -70,10 +70,10 @@ fn every_command_of_the_tutorial_works_as_written() {
         }
     }
     let path = std::env::var("PATH").unwrap_or_default();
-    let bin = binary().parent().expect("a folder").display();
+    let bin = binary().parent().expect("a directory").display();
     let output = Command::new("bash")
         .args(["-c", &script])
-        .current_dir(folder.path())
+        .current_dir(directory.path())
         .env("PATH", format!("{bin}:{path}"))
         .output_in_time()
         .expect("bash");

@@ -36,7 +36,7 @@ use std::time::{Duration, Instant, SystemTime};
 const DAYS: u32 = 3;
 const TRADERS: u32 = 4;
 const SLOW: u32 = 2;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const RATE_PER_S: u64 = 5_000;
 /// A run with fewer events of any kind than these proves nothing.
 const KILLS_MIN: u32 = 3;
@@ -90,8 +90,8 @@ fn soak_with_kills_disconnects_and_slow_consumers() {
     println!("soak of {seconds} s, LOCKSTEP_SOAK_SEED={seed}");
     let venues = Venues::new(TRADERS + SLOW);
     let mut soak = Soak {
-        flow: Flow::of_first(&venues.folder, TRADERS, seed).expect("clients"),
-        slow: SlowReaders::new(&venues.folder, TRADERS + 1, SLOW),
+        flow: Flow::of_first(&venues.directory, TRADERS, seed).expect("clients"),
+        slow: SlowReaders::new(&venues.directory, TRADERS + 1, SLOW),
         random: Random::part(seed, 1),
         counts: Counts::default(),
         venues,
@@ -138,9 +138,9 @@ impl Soak {
     fn connect(&mut self, run: &Run) {
         let address = run.address();
         self.flow
-            .connect(address, PATIENCE)
+            .connect(address, TIMEOUT)
             .expect("sessions resume");
-        self.slow.connect(address, PATIENCE);
+        self.slow.connect(address, TIMEOUT);
     }
 
     /// Generates load, drops connections, and runs the slow consumers.
@@ -155,13 +155,13 @@ impl Soak {
             if self.random.chance(300) {
                 let trader = self.random.below(u64::from(TRADERS)) as usize;
                 self.flow
-                    .cut(trader, PATIENCE)
+                    .cut(trader, TIMEOUT)
                     .expect("the connection closes");
                 self.counts.cuts += 1;
             }
             if self.random.chance(200) {
                 let reader = self.random.below(u64::from(SLOW)) as usize;
-                self.slow.cut(reader, PATIENCE);
+                self.slow.cut(reader, TIMEOUT);
                 self.counts.cuts += 1;
             }
             if self.random.chance(500) {
@@ -188,9 +188,9 @@ impl Soak {
             self.counts.kills += 1;
             self.counts.in_doubt += self.slow.unanswered();
             self.flow
-                .wait_down(PATIENCE)
+                .wait_down(TIMEOUT)
                 .expect("connections end with the process");
-            self.slow.wait_down(PATIENCE);
+            self.slow.wait_down(TIMEOUT);
             self.counts.in_doubt += self.flow.totals().unanswered;
         } else {
             self.log_out();
@@ -200,15 +200,15 @@ impl Soak {
     }
 
     fn log_out(&mut self) {
-        self.flow.log_out(PATIENCE).expect("logout");
-        self.slow.log_out(PATIENCE);
+        self.flow.log_out(TIMEOUT).expect("logout");
+        self.slow.log_out(TIMEOUT);
     }
 
     fn settle(&mut self) {
         // A trader whose connection was broken a moment ago must reconnect first.
-        self.flow.wait_ready(PATIENCE).expect("sessions come back");
-        self.flow.settle(PATIENCE).expect("responses");
-        self.slow.settle(PATIENCE);
+        self.flow.wait_ready(TIMEOUT).expect("sessions come back");
+        self.flow.settle(TIMEOUT).expect("responses");
+        self.slow.settle(TIMEOUT);
     }
 
     /// Each client receives the whole day again, from message 1.
@@ -216,13 +216,13 @@ impl Soak {
         let recorded = self.flow.totals().acknowledgements;
         let same = self
             .flow
-            .reread_streams(run.address(), PATIENCE)
+            .reread_streams(run.address(), TIMEOUT)
             .expect("identical streams");
         assert!(
             same >= recorded,
             "{same} of {recorded} messages were retransmitted"
         );
-        let (slow_remembered, slow_same) = self.slow.reread_streams(run.address(), PATIENCE);
+        let (slow_remembered, slow_same) = self.slow.reread_streams(run.address(), TIMEOUT);
         assert!(slow_same >= slow_remembered);
         self.counts.messages += recorded + slow_remembered;
         self.counts.verified += same + slow_same;
@@ -235,8 +235,8 @@ impl Soak {
 
     fn close_day(&mut self, run: Run, day: u32) {
         run.close_day();
-        self.flow.wait_down(PATIENCE).expect("the day ends");
-        self.slow.wait_down(PATIENCE);
+        self.flow.wait_down(TIMEOUT).expect("the day ends");
+        self.slow.wait_down(TIMEOUT);
         let ends = |trader: &Trader| trader.last_end();
         for trader in self
             .flow
@@ -263,18 +263,18 @@ impl Soak {
     /// Compares the clients' records with the state of the node, with a replay in this process, and with
     /// `journal replay`.
     fn audit(&mut self) {
-        let folder = &self.venues.folder;
-        let replayed = replay(&folder.journal()).expect("an intact journal");
+        let directory = &self.venues.directory;
+        let replayed = replay(&directory.journal()).expect("an intact journal");
         let ended = self
             .venues
             .last_state()
             .expect("the last run stopped cleanly");
         compare_hashes(Some(ended), &replayed).expect("equal states");
-        let apart = replay_in_child(binary(), &folder.data()).expect("journal replay");
+        let apart = replay_in_child(binary(), &directory.data()).expect("journal replay");
         compare_hashes(Some(apart), &replayed).expect("equal states");
         let verified = Command::new(binary())
             .args(["journal", "verify"])
-            .arg(folder.data())
+            .arg(directory.data())
             .output_in_time()
             .expect("the binary runs");
         assert_eq!(verified.status.code(), Some(0), "{verified:?}");

@@ -16,21 +16,21 @@ const LAYOUTS: [(&str, &str); 4] = [
     (
         "one thread",
         "[[thread]]\nidle = \"park\"\n\
-         agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]",
+         agents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]",
     ),
     (
         "separate disk thread",
-        "[[thread]]\nidle = \"yield\"\nagents = [\"gateway\", \"sequencer\", \"consensus\", \"engine\"]\n\
+        "[[thread]]\nidle = \"yield\"\nagents = [\"order_entry\", \"sequencer\", \"consensus\", \"engine\"]\n\
          [[thread]]\nidle = \"park\"\nagents = [\"journal\", \"stream\"]",
     ),
     (
         "separate order entry thread",
-        "[[thread]]\nidle = \"yield\"\nagents = [\"gateway\"]\n[[thread]]\nidle = \"park\"\n\
+        "[[thread]]\nidle = \"yield\"\nagents = [\"order_entry\"]\n[[thread]]\nidle = \"park\"\n\
          agents = [\"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]",
     ),
     (
         "a thread each",
-        "[[thread]]\nidle = \"park\"\nagents = [\"gateway\"]\n[[thread]]\nidle = \"park\"\nagents = [\"sequencer\"]\n\
+        "[[thread]]\nidle = \"park\"\nagents = [\"order_entry\"]\n[[thread]]\nidle = \"park\"\nagents = [\"sequencer\"]\n\
          [[thread]]\nidle = \"park\"\nagents = [\"consensus\"]\n[[thread]]\nidle = \"park\"\nagents = [\"journal\"]\n\
          [[thread]]\nidle = \"park\"\nagents = [\"engine\"]\n[[thread]]\nidle = \"park\"\nagents = [\"stream\"]",
     ),
@@ -41,9 +41,9 @@ const DAY: &str = "[day]\nopening = \"operator\"\n";
 /// increase.
 const FIRST_DATE: u32 = 20_200_101;
 
-/// A venue's folder, with a description of each run.
+/// A venue's directory, with a description of each run.
 pub struct Venues {
-    pub folder: VenueDir,
+    pub directory: VenueDir,
     runs: Vec<String>,
     last_state: Option<(String, u64)>,
     has_io_uring: bool,
@@ -65,10 +65,10 @@ impl Venues {
             more: format!("{}\n{DAY}", LAYOUTS[0].1),
             ..VenueOptions::default()
         };
-        let folder = VenueDir::create(temporary.path(), plan).expect("configuration");
-        format(binary(), &folder).expect("format");
+        let directory = VenueDir::create(temporary.path(), plan).expect("configuration");
+        format(binary(), &directory).expect("format");
         Self {
-            folder,
+            directory,
             runs: Vec::new(),
             last_state: None,
             has_io_uring: probe().io_uring.is_ok(),
@@ -89,15 +89,15 @@ impl Venues {
         } else {
             "epoll"
         };
-        self.folder.plan.policy = policy;
-        self.folder.plan.more = format!("{threads}\n{DAY}");
-        self.folder.plan.network = format!("driver = \"{driver}\"\nsend_buffer_bytes = 16384");
-        self.folder.write_config().expect("configuration");
+        self.directory.plan.policy = policy;
+        self.directory.plan.more = format!("{threads}\n{DAY}");
+        self.directory.plan.network = format!("driver = \"{driver}\"\nsend_buffer_bytes = 16384");
+        self.directory.write_config().expect("configuration");
         self.runs.push(format!("{policy} {layout} {driver}"));
-        let process = VenueProcess::start(binary(), &self.folder).expect("the venue listens");
+        let process = VenueProcess::start(binary(), &self.directory).expect("the venue listens");
         Run {
             process,
-            config: self.folder.config(),
+            config: self.directory.config(),
         }
     }
 

@@ -27,7 +27,7 @@ pub struct SlowReaders {
 
 impl SlowReaders {
     /// Creates clients for `count` sessions, beginning with session `first`.
-    pub fn new(folder: &VenueDir, first: u32, count: u32) -> Self {
+    pub fn new(directory: &VenueDir, first: u32, count: u32) -> Self {
         let limits = Limits {
             connections_max: count * 4,
             ..Limits::default()
@@ -35,11 +35,11 @@ impl SlowReaders {
         let driver = AnyDriver::new(DriverKind::Epoll, &limits).expect("driver");
         let mut traders = Traders::new(driver, TraderLimits::default(), true);
         for session in first..first + count {
-            traders.add(folder.login(session, 1).expect("login"));
+            traders.add(directory.login(session, 1).expect("login"));
         }
         Self {
             traders,
-            symbol: symbol(&folder.plan.symbols[0]).expect("a symbol"),
+            symbol: symbol(&directory.plan.symbols[0]).expect("a symbol"),
             behind_max: 0,
         }
     }

@@ -201,8 +201,8 @@ mod tests {
     /// request was delivered.
     #[test]
     fn times_out_on_unresponsive_node() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("s");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("s");
         let _listener = UnixListener::bind(&path).unwrap();
         let timeout = Duration::from_millis(20);
         let mut client = AdminClient::connect_within(&path, timeout).unwrap();

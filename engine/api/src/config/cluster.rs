@@ -2,7 +2,7 @@
 
 use super::units::{Milliseconds, Unit};
 use super::validate;
-use lockstep_journal::folder::AcknowledgementPolicy;
+use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_raft::VOTERS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -27,7 +27,7 @@ pub use cluster::{ClusterConfig, ClusterNode};
 pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName};
 use definition::{InstrumentFields, SessionFields};
 pub use instrument::InstrumentConfig;
-pub use lockstep_journal::folder::AcknowledgementPolicy;
+pub use lockstep_journal::directory::AcknowledgementPolicy;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 pub use lockstep_runtime::notation::TimeOfDay;

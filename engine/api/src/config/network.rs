@@ -47,7 +47,7 @@ pub struct NetworkConfig {
     /// Network driver.
     #[serde(default)]
     pub driver: DriverChoice,
-    /// How long the gateway's thread polls the NIC before it sleeps, so that a request does not wait for an interrupt.
+    /// How long order entry's thread polls the NIC before it sleeps, so that a request does not wait for an interrupt.
     /// Polling occupies the core. Requires Linux 6.9, the driver `io_uring` and the idle strategy `park`; has no effect
     /// on a spinning thread or with kernel bypass.
     #[serde(default, rename = "busy_poll", with = "Microseconds")]
@@ -94,10 +94,10 @@ pub struct NetworkConfig {
         with = "Milliseconds"
     )]
     pub peer_timeout_ms: u64,
-    /// Size of the ring from the gateway to the sequencer; a power of two, at least 64KiB.
+    /// Size of the ring from order entry to the sequencer; a power of two, at least 64KiB.
     #[serde(default = "defaults::ingress_ring_bytes", with = "Bytes")]
     pub ingress_ring_bytes: u32,
-    /// Size of the ring from the engine to the gateway and the stream store; a power of two, at least 64KiB.
+    /// Size of the ring from the engine to order entry and the stream store; a power of two, at least 64KiB.
     #[serde(default = "defaults::egress_ring_bytes", with = "Bytes")]
     pub egress_ring_bytes: u32,
 }

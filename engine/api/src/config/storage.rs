@@ -4,7 +4,7 @@
 use super::units::{Bytes, Seconds, Unit};
 use super::validate;
 use lockstep_journal::BATCH_LENGTH_MAX;
-use lockstep_journal::folder::AcknowledgementPolicy;
+use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_journal::storage::LANE_DEPTH_MAX;
 use lockstep_journal::stream::STREAM_SESSIONS_MAX;
 use schemars::JsonSchema;
@@ -263,7 +263,11 @@ impl JournalConfig {
                  {max} and a quarter of both log_buffer_bytes and segment_bytes"
             ));
         }
-        validate::range("journal.batch_records_max", self.batch_records_max, 1..=65_536)
+        validate::range(
+            "journal.batch_records_max",
+            self.batch_records_max,
+            1..=65_536,
+        )
     }
 }
 

@@ -107,12 +107,12 @@ fn errors_name_the_invalid_entry() {
             "top_share",
         ),
         (
-            &format!("{SMALL}\n[[thread]]\nidle = \"spin\"\nagents = [\"gateway\"]"),
+            &format!("{SMALL}\n[[thread]]\nidle = \"spin\"\nagents = [\"order_entry\"]"),
             "exactly one",
         ),
         (
             &format!(
-                "{SMALL}\n[[thread]]\nidle = \"spin\"\nnice = -21\nagents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]"
+                "{SMALL}\n[[thread]]\nidle = \"spin\"\nnice = -21\nagents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]"
             ),
             "nice = -21: must be -20 to 19",
         ),

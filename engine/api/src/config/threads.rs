@@ -18,7 +18,7 @@ pub enum Idle {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum AgentName {
-    Gateway,
+    OrderEntry,
     Sequencer,
     Consensus,
     Journal,
@@ -31,7 +31,7 @@ pub enum AgentName {
 impl AgentName {
     /// The mandatory agents in data-flow order. Agents that share a thread run and stop in this order.
     pub const ALL: [Self; 6] = [
-        Self::Gateway,
+        Self::OrderEntry,
         Self::Sequencer,
         Self::Consensus,
         Self::Journal,

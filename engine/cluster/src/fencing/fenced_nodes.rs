@@ -57,7 +57,7 @@ pub struct FencedNode {
     /// Its peer address. Port 0: unknown.
     pub address: SocketAddr,
     /// The timeline that began when it was fenced.
-    pub lineage: u64,
+    pub timeline_id: u64,
     /// The last record before that timeline.
     pub since: u64,
     pub state: FenceState,
@@ -74,17 +74,17 @@ impl FencedNodes {
     /// returns the address of a node.
     pub fn add_membership(
         &mut self,
-        group: &Membership,
+        membership: &Membership,
         this: NodeId,
-        (lineage, since): (u64, u64),
+        (timeline_id, since): (u64, u64),
         address: impl Fn(NodeId) -> Option<SocketAddr>,
     ) {
-        for node in group.nodes().into_iter().filter(|node| *node != this) {
+        for node in membership.nodes().into_iter().filter(|node| *node != this) {
             let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
             self.merge(FencedNode {
                 node,
                 address: address(node).unwrap_or(unknown),
-                lineage,
+                timeline_id,
                 since,
                 state: FenceState::Pending,
             });
@@ -97,25 +97,26 @@ impl FencedNodes {
 
     /// The nodes to notify of the current timeline. Any other entries are from a promotion that a
     /// crash has undone.
-    pub fn valid(&self, lineage: u64) -> impl Iterator<Item = &FencedNode> {
+    pub fn valid(&self, timeline_id: u64) -> impl Iterator<Item = &FencedNode> {
         let generation = timeline::generation;
         self.iter().filter(move |known| {
-            known.lineage == lineage || generation(known.lineage) < generation(lineage)
+            known.timeline_id == timeline_id
+                || generation(known.timeline_id) < generation(timeline_id)
         })
     }
 
-    /// Removes the entries of a promotion that a crash has undone. `lineage`: the current timeline.
-    pub fn remove_invalid(&mut self, lineage: u64) {
+    /// Removes the entries of a promotion that a crash has undone. `timeline_id`: the current timeline.
+    pub fn remove_invalid(&mut self, timeline_id: u64) {
         let mut valid = Self::default();
-        for (slot, known) in valid.nodes.iter_mut().zip(self.valid(lineage)) {
+        for (slot, known) in valid.nodes.iter_mut().zip(self.valid(timeline_id)) {
             *slot = Some(*known);
         }
         *self = valid;
     }
 
-    /// The last record before the timeline `lineage`; 0 = unknown.
-    pub fn since(&self, lineage: u64) -> u64 {
-        let mut known = self.iter().filter(|known| known.lineage == lineage);
+    /// The last record before the timeline `timeline_id`; 0 = unknown.
+    pub fn since(&self, timeline_id: u64) -> u64 {
+        let mut known = self.iter().filter(|known| known.timeline_id == timeline_id);
         known.next().map_or(0, |known| known.since)
     }
 
@@ -124,7 +125,7 @@ impl FencedNodes {
         let mut known = self.nodes.iter_mut().flatten();
         if let Some(known) = known.find(|known| known.node == received.node) {
             // A promotion may be repeated after a crash. The later one wins.
-            let order = |known: &FencedNode| (known.lineage, known.state);
+            let order = |known: &FencedNode| (known.timeline_id, known.state);
             let mut next = match order(&received) > order(known) {
                 true => received,
                 false => *known,
@@ -170,12 +171,12 @@ impl FencedNodes {
             let FencedNode {
                 node,
                 address,
-                lineage,
+                timeline_id,
                 since,
                 state,
             } = known;
             let name = state.name();
-            let _ = writeln!(text, "{node} {address} {lineage:016x} {name} {since}");
+            let _ = writeln!(text, "{node} {address} {timeline_id:016x} {name} {since}");
         }
         text
     }
@@ -184,7 +185,7 @@ impl FencedNodes {
         let mut words = line.split_whitespace();
         let node = NodeId(words.next()?.parse().ok()?);
         let address = words.next()?.parse().ok()?;
-        let lineage = u64::from_str_radix(words.next()?, 16).ok()?;
+        let timeline_id = u64::from_str_radix(words.next()?, 16).ok()?;
         let name = words.next()?;
         let (state, _) = FenceState::ALL
             .into_iter()
@@ -193,7 +194,7 @@ impl FencedNodes {
         Some(FencedNode {
             node,
             address,
-            lineage,
+            timeline_id,
             since,
             state,
         })
@@ -230,11 +231,11 @@ mod tests {
     use super::*;
     use lockstep_journal::storage::MemoryStorage;
 
-    fn fenced(node: u64, lineage: u64, state: FenceState) -> FencedNode {
+    fn fenced(node: u64, timeline_id: u64, state: FenceState) -> FencedNode {
         FencedNode {
             node: NodeId(node),
             address: SocketAddr::from(([10, 0, 0, node as u8], 9100)),
-            lineage,
+            timeline_id,
             since: 5,
             state,
         }

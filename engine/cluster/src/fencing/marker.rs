@@ -45,10 +45,10 @@ impl Marker {
             each node of this site"
         );
         let TimelineRank {
-            lineage,
+            timeline_id,
             records_log2,
         } = by;
-        if let Err(error) = (self.0)(&format!("{what}\n{lineage} {records_log2}\n")) {
+        if let Err(error) = (self.0)(&format!("{what}\n{timeline_id} {records_log2}\n")) {
             tracing::error!(%error, "cluster: cannot write the fencing marker: do not start this node before `lockstep cluster rejoin`");
         }
         Fatal::new(ExitCode::Removed, what)
@@ -65,7 +65,7 @@ pub fn read<S: Storage>(journal: &S) -> Result<Option<TimelineRank>, Fatal> {
     let mut numbers = text.lines().nth(1).unwrap_or_default().split(' ');
     let timeline_rank = (|| {
         Some(TimelineRank {
-            lineage: numbers.next()?.parse().ok()?,
+            timeline_id: numbers.next()?.parse().ok()?,
             records_log2: numbers.next()?.parse().ok()?,
         })
     })();

@@ -12,8 +12,8 @@ const NS_PER_MS: u64 = 1_000_000;
 /// They are followed by the time of the last promotion in ms (42 bits) and a random number (12
 /// bits). So two promotions never start the same timeline, not even those of two copies of one
 /// node.
-pub fn generation(lineage: u64) -> u64 {
-    lineage >> GENERATION_SHIFT
+pub fn generation(timeline_id: u64) -> u64 {
+    timeline_id >> GENERATION_SHIFT
 }
 
 /// The id of the timeline that a forced promotion starts.
@@ -27,7 +27,7 @@ pub fn next_timeline(before: u64, wall_ns: u64, random: u64) -> u64 {
 /// What decides whether a timeline supersedes another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TimelineRank {
-    pub lineage: u64,
+    pub timeline_id: u64,
     /// The bit length of its record count since the promotion. Both clusters may be trading when
     /// they connect. With the exact count, two pairs of nodes could come to opposite results a
     /// moment apart, and all nodes would exit.
@@ -36,10 +36,10 @@ pub struct TimelineRank {
 
 impl TimelineRank {
     /// `records`: since the last promotion.
-    pub fn new(lineage: u64, records: u64) -> Self {
+    pub fn new(timeline_id: u64, records: u64) -> Self {
         let records_log2 = (u64::BITS - records.leading_zeros()) as u8;
         Self {
-            lineage,
+            timeline_id,
             records_log2,
         }
     }
@@ -47,9 +47,9 @@ impl TimelineRank {
     /// Whether this timeline fences the other one. The one with more promotions wins, then the one
     /// with more records, then the one that began earlier.
     pub fn supersedes(&self, other: &Self) -> bool {
-        let order = generation(self.lineage).cmp(&generation(other.lineage));
+        let order = generation(self.timeline_id).cmp(&generation(other.timeline_id));
         let order = order.then(self.records_log2.cmp(&other.records_log2));
-        order.then(other.lineage.cmp(&self.lineage)) == Ordering::Greater
+        order.then(other.timeline_id.cmp(&self.timeline_id)) == Ordering::Greater
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
             TimelineRank::new(next_timeline(0, ms * NS_PER_MS, random), records)
         };
         let again =
-            |before: TimelineRank| TimelineRank::new(next_timeline(before.lineage, 0, 4), 1);
+            |before: TimelineRank| TimelineRank::new(next_timeline(before.timeline_id, 0, 4), 1);
         for (supersedes, ends) in [
             (at(8, 4, 5_000_000), at(7, 5, 60)),
             (at(7, 5, 1_000), at(8, 4, 1_001)),

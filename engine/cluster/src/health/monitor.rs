@@ -9,7 +9,7 @@ use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
 use crate::transport::{PeerEvent, Peers};
 use jiff::Timestamp;
-use lockstep_journal::folder::{Acknowledged, NodeIds, PeerJournals};
+use lockstep_journal::directory::{Acknowledged, NodeIds, PeerJournals};
 use lockstep_net::Connections;
 use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::status::Status;

@@ -4,7 +4,7 @@
 //! the log, so two states that diverge stay different. A node that diverges from a quorum halts.
 
 use crate::protocol::control::{ControlMessage, LogReport, StateDigest};
-use lockstep_journal::folder::NodeIds;
+use lockstep_journal::directory::NodeIds;
 use lockstep_journal::state_sync::TransferProgress;
 use lockstep_pipeline::digests::DigestHistory;
 use lockstep_raft::NodeId;

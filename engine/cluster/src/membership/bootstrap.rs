@@ -2,7 +2,7 @@
 
 use crate::protocol::members;
 use lockstep_api::config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
-use lockstep_journal::folder::{HardStateLoad, read_meta};
+use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_raft::{Membership, NodeId};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -28,17 +28,17 @@ pub fn configured_membership(config: &Config) -> Membership {
 pub fn refuse_single_node_start<S: Storage>(data: &S) -> Result<(), Fatal> {
     // Recovery reports what cannot be read.
     let read = || {
-        let journal = data.open_folder(JOURNAL_DIRECTORY).ok()?;
+        let journal = data.open_directory(JOURNAL_DIRECTORY).ok()?;
         let meta = read_meta(&journal).ok()?;
         let load = HardStateLoad::read(&journal, &meta).ok()?;
-        members::of_stored(&load.state.group)
+        members::of_stored(&load.state.membership)
     };
-    match read().filter(|group| group.voters.len() > 1) {
-        Some(group) => {
+    match read().filter(|cluster| cluster.voters.len() > 1) {
+        Some(cluster) => {
             let what = format!(
                 "this journal belongs to a cluster with the nodes {:?}. As a single node it may be missing acknowledged orders: restore the \
                 section `[cluster]` in the configuration",
-                group.voters
+                cluster.voters
             );
             Err(Fatal::new(ExitCode::Configuration, what))
         }

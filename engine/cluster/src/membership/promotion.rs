@@ -134,7 +134,7 @@ impl PromotionRefused {
 /// A promotion that is not yet in both the log and the hard state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promotion {
-    pub lineage: u64,
+    pub timeline_id: u64,
     fenced_by: String,
     identity: String,
 }
@@ -258,12 +258,12 @@ impl ClusterState {
         if let Some(leader) = raft.leader() {
             return Err(PromotionRefused::HasLeader(leader));
         }
-        let group = raft.membership();
+        let current = raft.membership();
         let this = raft.node();
         let is_here =
             |node: NodeId| node == this || self.connected.iter().any(|(other, _)| *other == node);
         // A joint configuration needs both quorums.
-        let sets = [group.voters, group.leaving_voters];
+        let sets = [current.voters, current.leaving_voters];
         let sets = sets.iter().filter(|set| !set.is_empty());
         let count = |set: &NodeSet| (set.iter().filter(|n| is_here(*n)).count(), set.len());
         if let Some((reached, voters)) = sets.map(count).min_by_key(|(r, all)| 2 * r > *all)
@@ -313,9 +313,9 @@ impl ClusterState {
 }
 
 impl Promotion {
-    pub fn new(lineage: u64, request: PromotionRequest) -> Self {
+    pub fn new(timeline_id: u64, request: PromotionRequest) -> Self {
         Self {
-            lineage,
+            timeline_id,
             fenced_by: request.fenced_by,
             identity: request.identity,
         }

@@ -5,7 +5,7 @@
 use super::capabilities::CapabilitiesBody;
 use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline::TimelineRank;
-use lockstep_journal::folder::{Acknowledged, NodeIds};
+use lockstep_journal::directory::{Acknowledged, NodeIds};
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
 use lockstep_pipeline::audit::Fragment;
@@ -364,7 +364,7 @@ impl ControlMessage {
                 let body = FencedBody {
                     node: fenced.node.0.into(),
                     address: fenced.address.into(),
-                    timeline: fenced.lineage.into(),
+                    timeline: fenced.timeline_id.into(),
                     since: fenced.since.into(),
                     _reserved: U64::ZERO,
                 };
@@ -374,7 +374,7 @@ impl ControlMessage {
                 Layout::new(Kind::Audit, fragment.bytes).with(fragment.index, fragment.last_term)
             }
             Self::Superseded(by) => {
-                Layout::of_numbers(Kind::Superseded, &[by.lineage, by.records_log2.into()])
+                Layout::of_numbers(Kind::Superseded, &[by.timeline_id, by.records_log2.into()])
             }
         };
         transmute!(layout)
@@ -485,7 +485,7 @@ impl ControlMessage {
                 Self::Fenced(FencedNode {
                     node: NodeId(body.node.get()),
                     address: body.address.into(),
-                    lineage: body.timeline.get(),
+                    timeline_id: body.timeline.get(),
                     since: body.since.get(),
                     state: FenceState::of_number(flags)?,
                 })
@@ -496,7 +496,7 @@ impl ControlMessage {
                 bytes: body,
             }),
             Kind::Superseded => Self::Superseded(TimelineRank {
-                lineage: words[0],
+                timeline_id: words[0],
                 records_log2: words[1] as u8,
             }),
         })
@@ -522,7 +522,7 @@ mod tests {
             ControlMessage::Fenced(FencedNode {
                 node: NodeId(1),
                 address: address.parse().unwrap(),
-                lineage: 2,
+                timeline_id: 2,
                 since: 3,
                 state,
             })
@@ -585,7 +585,7 @@ mod tests {
                 bytes: std::array::from_fn(|at| at as u8),
             }),
             ControlMessage::Superseded(TimelineRank {
-                lineage: 1,
+                timeline_id: 1,
                 records_log2: 2,
             }),
             ControlMessage::ChunkRequest(at),

@@ -3,7 +3,7 @@
 //! A batch of the kind `Membership` has one record, which only consensus reads. It takes effect when it is committed.
 
 use lockstep_api::config::definition::record;
-use lockstep_journal::folder::{NodeIds, StoredMembership};
+use lockstep_journal::directory::{NodeIds, StoredMembership};
 use lockstep_raft::{AcknowledgePolicy, Membership, NodeId, NodeSet};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::SetMembers;
@@ -39,7 +39,7 @@ pub fn signed_record(
         standbys: stored.standbys,
         leaving_stay: stored.leaving_stay.into(),
         _reserved: [0; 5],
-        lineage: stored.lineage,
+        timeline_id: stored.timeline_id,
         highest_node: stored.highest_node,
     };
     record(&body, parts, identity)
@@ -70,7 +70,7 @@ pub fn of_batch(kind: u8, body: &[u8]) -> Result<Option<Membership>, Unreadable>
         },
         standbys: body.standbys,
         leaving_stay: body.leaving_stay == 1,
-        lineage: body.lineage,
+        timeline_id: body.timeline_id,
         highest_node: body.highest_node,
     });
     let membership = membership.filter(Membership::is_valid);
@@ -92,7 +92,7 @@ pub fn to_stored(index: u64, membership: &Membership) -> StoredMembership {
         learners: numbers(&membership.learners),
         standbys: bits(membership),
         leaving_stay: membership.leaving_stay,
-        lineage: membership.lineage,
+        timeline_id: membership.timeline_id,
         highest_node: membership.highest_node.0,
         is_replicated: membership.policy == AcknowledgePolicy::Replicated,
     }
@@ -105,7 +105,7 @@ fn bits(membership: &Membership) -> u8 {
     standbys.fold(0, |bits, (position, _)| bits | 1 << position)
 }
 
-/// `None`: the node has never been part of a group.
+/// `None`: the node has never been part of a cluster.
 pub fn of_stored(stored: &StoredMembership) -> Option<Membership> {
     let learners = stored.learners.iter().enumerate();
     let standbys = learners.filter(|(position, _)| stored.standbys & 1 << position != 0);
@@ -119,7 +119,7 @@ pub fn of_stored(stored: &StoredMembership) -> Option<Membership> {
         standbys: set(&numbers),
         leaving_stay: stored.leaving_stay,
         policy: policy(stored),
-        lineage: stored.lineage,
+        timeline_id: stored.timeline_id,
         highest_node: NodeId(stored.highest_node),
     };
     Some(membership).filter(|membership| !membership.voters.is_empty())
@@ -141,19 +141,19 @@ pub fn set(numbers: &NodeIds) -> NodeSet {
 }
 
 /// Whether `node` votes now, or did before a change that is in progress.
-pub fn is_voter(group: &StoredMembership, node: NodeId) -> bool {
-    let voters = [group.voters, group.leaving_voters];
+pub fn is_voter(membership: &StoredMembership, node: NodeId) -> bool {
+    let voters = [membership.voters, membership.leaving_voters];
     voters.iter().flatten().any(|voter| *voter == node.0)
 }
 
-pub fn is_member(group: &StoredMembership, node: NodeId) -> bool {
-    is_voter(group, node) || group.learners.contains(&node.0)
+pub fn is_member(membership: &StoredMembership, node: NodeId) -> bool {
+    is_voter(membership, node) || membership.learners.contains(&node.0)
 }
 
 /// Whether the node has a timeline, by which peers may refuse it. A node that is catching up has
 /// only a membership from before it joined, perhaps from before the loss of a site.
-pub fn has_timeline(group: &StoredMembership, node: NodeId) -> bool {
-    group.is_cluster() && is_member(group, node)
+pub fn has_timeline(membership: &StoredMembership, node: NodeId) -> bool {
+    membership.is_cluster() && is_member(membership, node)
 }
 
 #[cfg(test)]
@@ -163,18 +163,20 @@ mod tests {
 
     #[test]
     fn membership_round_trips() {
-        let group = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
-        let learner = group.with(MembershipChange::AddLearner(NodeId(4))).unwrap();
+        let membership = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
+        let learner = membership
+            .with(MembershipChange::AddLearner(NodeId(4)))
+            .unwrap();
         let joint = learner.with(MembershipChange::Replace {
             old: NodeId(2),
             new: NodeId(4),
         });
-        let replicated = group.with_policy(AcknowledgePolicy::Replicated);
+        let replicated = membership.with_policy(AcknowledgePolicy::Replicated);
         let standby = learner.with(MembershipChange::AddStandby(NodeId(7)));
         let standby = standby.unwrap();
         let moving = standby.with(MembershipChange::SwitchSite).unwrap();
         let promoted = standby.with_sole_voter(NodeId(7), 0x0020_0000_feed_0001);
-        let usual = [group, learner, joint.unwrap(), replicated];
+        let usual = [membership, learner, joint.unwrap(), replicated];
         for membership in usual.into_iter().chain([standby, moving, promoted]) {
             let stored = to_stored(7, &membership);
             assert_eq!((stored.index, of_stored(&stored)), (7, Some(membership)));

@@ -70,13 +70,14 @@ impl<D: Driver> Replica<D> {
         let random = self.host.platform.random_id();
         let random = random.map_err(|_| PromotionRefused::Busy)?;
         let random = u64::from_le_bytes(*random.first_chunk().expect("sixteen bytes"));
-        let group = *self.log.raft.membership();
-        let lineage = timeline::next_timeline(group.lineage, self.host.platform.wall_ns(), random);
+        let cluster = *self.log.raft.membership();
+        let timeline_id =
+            timeline::next_timeline(cluster.timeline_id, self.host.platform.wall_ns(), random);
         tracing::warn!(
             after_sequence = preview.sequence,
             fenced_by = request.fenced_by,
             identity = request.identity,
-            lineage,
+            timeline_id,
             "cluster: an operator force-promotes this node, in a new timeline"
         );
         let known = self.host.status.addresses.all();
@@ -84,26 +85,26 @@ impl<D: Driver> Replica<D> {
             let known = known.iter().find(|known| known.node == node.0);
             known.map(|known| known.link)
         };
-        self.fencing.nodes.remove_invalid(group.lineage);
-        let begins = (lineage, preview.sequence);
+        self.fencing.nodes.remove_invalid(cluster.timeline_id);
+        let begins = (timeline_id, preview.sequence);
         if !self.peers.is_drill {
             self.fencing
                 .nodes
-                .add_membership(&group, self.node, begins, address);
+                .add_membership(&cluster, self.node, begins, address);
         }
         self.health.time.handle_promotion();
         self.peers.isolate(&mut self.driver);
-        let id = self.fencing.first_timeline.numbered(lineage);
+        let id = self.fencing.first_timeline.numbered(timeline_id);
         // In a term below the loss term, the next leader would start another timeline for the same loss.
         let term_min = Term(self.peers.loss_term);
-        self.log.force_promote(lineage, id, term_min);
+        self.log.force_promote(timeline_id, id, term_min);
         assert_eq!(
             self.log.raft.membership().nodes(),
             [self.node],
             "a promoted node has no peers"
         );
         self.lifecycle
-            .begin_promotion(Promotion::new(lineage, request));
+            .begin_promotion(Promotion::new(timeline_id, request));
         Ok(preview)
     }
 
@@ -130,8 +131,8 @@ impl<D: Driver> Replica<D> {
 
     /// The fenced nodes that have not rejoined yet, for `cluster status`.
     fn fenced_nodes(&self) -> Vec<FencedNode> {
-        let lineage = self.log.raft.membership().lineage;
-        let waiting = self.fencing.nodes.valid(lineage);
+        let timeline_id = self.log.raft.membership().timeline_id;
+        let waiting = self.fencing.nodes.valid(timeline_id);
         let waiting = waiting.filter(|known| known.state != FenceState::Settled);
         waiting.copied().collect()
     }
@@ -209,7 +210,7 @@ impl<D: Driver> Replica<D> {
     /// The view on which a forced promotion or recovery is decided.
     fn cluster_state(&self, now: Now) -> ClusterState {
         let is_member = self.membership.is_member_in_log
-            || members::is_member(&self.persistence.stored.group, self.node);
+            || members::is_member(&self.persistence.stored.membership, self.node);
         let is_up = |node| self.peers.is_up(node);
         ClusterState::new(&self.health, &self.log, now, is_member, is_up)
     }

@@ -40,8 +40,8 @@ impl<D: Driver> Replica<D> {
     /// Sends the list of fenced nodes to one peer, or to all.
     pub(super) fn send_fenced_nodes(&mut self, to: Option<NodeId>) {
         let connections = self.driver.connections();
-        let lineage = self.log.raft.membership().lineage;
-        for known in self.fencing.nodes.valid(lineage) {
+        let timeline_id = self.log.raft.membership().timeline_id;
+        for known in self.fencing.nodes.valid(timeline_id) {
             self.peers.send_control(connections, |node| {
                 let is_addressed = to.is_none_or(|to| to == node);
                 is_addressed.then_some(ControlMessage::Fenced(*known))
@@ -51,7 +51,7 @@ impl<D: Driver> Replica<D> {
 
     /// Updates which fenced nodes the transport keeps contacting. An address that now belongs to a member is skipped.
     pub(super) fn update_fenced_peers(&mut self) {
-        let lineage = self.log.raft.membership().lineage;
+        let timeline_id = self.log.raft.membership().timeline_id;
         let known = self.host.status.addresses.all();
         let members = known.iter().map(|known| (NodeId(known.node), known.link));
         let members: Vec<_> = members
@@ -60,7 +60,7 @@ impl<D: Driver> Replica<D> {
         let has_moved_in =
             |known: &FencedNode| members.iter().any(|(_, address)| *address == known.address);
         // This includes nodes that an operator has removed, in case one returns after all.
-        let mut waiting = self.fencing.nodes.valid(lineage).collect::<Vec<_>>();
+        let mut waiting = self.fencing.nodes.valid(timeline_id).collect::<Vec<_>>();
         waiting.retain(|known| known.address.port() != 0 && !has_moved_in(known));
         let waiting = waiting.iter().map(|known| (known.node, known.address));
         let waiting: Vec<_> = waiting.collect();
@@ -70,8 +70,8 @@ impl<D: Driver> Replica<D> {
 
     /// Counts the records since the last promotion, as far as this node has them.
     pub(super) fn update_timeline_rank(&mut self) {
-        let lineage = self.log.raft.membership().lineage;
-        if lineage == 0 {
+        let timeline_id = self.log.raft.membership().timeline_id;
+        if timeline_id == 0 {
             return;
         }
         let own = self.log.last_tail().next_sequence.saturating_sub(1);
@@ -83,8 +83,8 @@ impl<D: Driver> Replica<D> {
         let last = peer_reports
             .map(|position| position.sequence)
             .fold(own, u64::max);
-        let records = last.saturating_sub(self.fencing.nodes.since(lineage));
-        let timeline_rank = TimelineRank::new(lineage, records);
+        let records = last.saturating_sub(self.fencing.nodes.since(timeline_id));
+        let timeline_rank = TimelineRank::new(timeline_id, records);
         self.peers.set_records_log2(timeline_rank.records_log2);
     }
 

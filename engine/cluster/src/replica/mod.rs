@@ -179,7 +179,10 @@ impl<D: Driver> Replica<D> {
     /// that refuses it and has a later membership. A joining node is refused for the same reason,
     /// but was never a member and keeps running.
     fn check_removed(&mut self, now: Now) -> Result<(), Fatal> {
-        let (current, stored) = (&self.membership.current, &self.persistence.stored.group);
+        let (current, stored) = (
+            &self.membership.current,
+            &self.persistence.stored.membership,
+        );
         let is_removed_by_peer = self.peers.removed_index() > current.index;
         // The fast path, taken in nearly every duty cycle.
         if current.index <= stored.index && !is_removed_by_peer {
@@ -327,7 +330,7 @@ impl<D: Driver> Consensus for Replica<D> {
         let membership = self.log.poll_membership()?;
         tracing::info!(?membership, "cluster: membership change");
         let promotion = self.lifecycle.promotion();
-        let promotion = promotion.filter(|coming| coming.lineage == membership.lineage);
+        let promotion = promotion.filter(|coming| coming.timeline_id == membership.timeline_id);
         Some(match promotion {
             Some(promotion) => promotion.record(&membership),
             None => members::to_record(&membership),
@@ -338,7 +341,7 @@ impl<D: Driver> Consensus for Replica<D> {
         let committed = self.log.poll_commit();
         // A snapshot has no membership, so nothing after a membership change is applied before the hard state has it.
         let is_membership_stored =
-            self.log.raft.membership_index().0 <= self.persistence.stored.group.index;
+            self.log.raft.membership_index().0 <= self.persistence.stored.membership.index;
         if self.lifecycle.may_commit() && is_membership_stored {
             assert!(
                 committed.index >= self.committed.index,

@@ -11,8 +11,8 @@ use crate::protocol::control::GossipAddress;
 use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
 use crate::transport::{self, LinkCounters, PeerEndpoint, StandbyCounters};
-use lockstep_journal::folder::StoredMembership;
-use lockstep_journal::{Follower, Lineage, LogTail};
+use lockstep_journal::directory::StoredMembership;
+use lockstep_journal::{Follower, LogTail, TimelineId};
 use lockstep_net::{Limits, Waker};
 use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::logins::SharedLogins;
@@ -106,7 +106,7 @@ pub(crate) struct Fencing {
     /// The id that this machine had in a fenced site, if it has rejoined from there.
     pub previous_id: Option<NodeId>,
     /// The timeline of the log's first batch, from which the ids of later ones are derived.
-    pub first_timeline: Lineage,
+    pub first_timeline: TimelineId,
 }
 
 /// The link to the admin server's thread.

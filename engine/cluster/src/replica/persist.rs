@@ -6,7 +6,7 @@ use super::Replica;
 use super::parts::PersistInputs;
 use crate::protocol::members;
 use crate::replication::hard_state::PersistentState;
-use lockstep_journal::folder::PeerJournals;
+use lockstep_journal::directory::PeerJournals;
 use lockstep_net::Driver;
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_raft::HardState;
@@ -59,17 +59,17 @@ impl<D: Driver> Replica<D> {
             self.health.report_soon();
         }
         (self.persistence.stored, self.persistence.clean_inputs) = (stored, None);
-        let timeline = stored.group.lineage;
+        let timeline = stored.membership.timeline_id;
         if self
             .lifecycle
             .promotion()
-            .is_some_and(|promotion| promotion.lineage == timeline)
+            .is_some_and(|promotion| promotion.timeline_id == timeline)
         {
             self.lifecycle.finish_promotion(timeline);
         }
         let is_promoting = self.lifecycle.promotion().is_some();
-        if !is_promoting && members::has_timeline(&stored.group, self.node) {
-            self.peers.set_lineage(timeline);
+        if !is_promoting && members::has_timeline(&stored.membership, self.node) {
+            self.peers.set_timeline(timeline);
         }
         assert_eq!(
             self.peers.is_isolated(),
@@ -109,20 +109,21 @@ impl<D: Driver> Replica<D> {
         };
         // A node does not store its own removal, so that it can detect at its next start that it
         // was a member.
-        let has_left =
-            members::is_member(&stored.group, self.node) && !members::is_member(current, self.node);
-        let group = if is_settled && !has_left {
+        let has_left = members::is_member(&stored.membership, self.node)
+            && !members::is_member(current, self.node);
+        let membership = if is_settled && !has_left {
             *current
         } else {
-            stored.group
+            stored.membership
         };
         // A crash undoes a promotion whose membership is not stored, so the restriction must outlast it.
         let promotion = self.lifecycle.promotion();
-        let restriction = if promotion.is_some_and(|promotion| promotion.lineage != group.lineage) {
-            stored.restriction
-        } else {
-            inputs.restriction
-        };
+        let restriction =
+            if promotion.is_some_and(|promotion| promotion.timeline_id != membership.timeline_id) {
+                stored.restriction
+            } else {
+                inputs.restriction
+            };
         PersistentState {
             hard_state: next.unwrap_or(stored.hard_state),
             restriction,
@@ -130,7 +131,7 @@ impl<D: Driver> Replica<D> {
             loss_term: inputs.loss_term,
             journals,
             fenced: self.fencing.nodes,
-            group,
+            membership,
         }
     }
 
@@ -141,7 +142,7 @@ impl<D: Driver> Replica<D> {
         if membership.voters.as_slice() == [self.node] {
             return false;
         }
-        members::of_stored(&stored.group).is_none()
+        members::of_stored(&stored.membership).is_none()
             || membership.is_voter(self.node) && !self.knows_all_voters(&stored.journals)
     }
 

@@ -2,7 +2,7 @@
 
 use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::archive::{Archive, LayeredStorage};
-use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::reader::{
     JournalReader, ReadError, ReadOptions, TermAt, oldest_index, terms_before,
 };
@@ -11,7 +11,7 @@ use lockstep_journal::storage::Storage;
 use lockstep_journal::{Checksum, LogTail};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::event_log::Warnings;
-use lockstep_runtime::helper::{Helper, Wake};
+use lockstep_runtime::worker::{Wake, Worker};
 use std::time::Duration;
 
 /// A response ends with the batch that reaches this size.
@@ -105,7 +105,7 @@ impl<S: Storage> CatchUpReader<S> {
         offer: StateSyncSender<S>,
     ) -> (Self, Requester<ReadRequest, ReadResponse>) {
         let (requester, requests) = mailbox::create();
-        let helper = Self {
+        let worker = Self {
             storage,
             archive,
             meta,
@@ -114,7 +114,7 @@ impl<S: Storage> CatchUpReader<S> {
             reader: None,
             warnings: Warnings::default(),
         };
-        (helper, requester)
+        (worker, requester)
     }
 
     /// The journal layered over the current content of its archive.
@@ -231,7 +231,7 @@ impl<S: Storage> CatchUpReader<S> {
     }
 }
 
-impl<S: Storage> Helper for CatchUpReader<S>
+impl<S: Storage> Worker for CatchUpReader<S>
 where
     JournalReader<LayeredStorage<S>>: Send,
 {

@@ -2,13 +2,13 @@
 
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::mailbox::{self, Requester, Responder};
-use lockstep_journal::folder::{
+use lockstep_journal::directory::{
     self, AcknowledgementPolicy, HardStateFile, PeerJournals, StoredMembership,
 };
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_raft::{HardState, Restriction};
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::helper::{Helper, Wake};
+use lockstep_runtime::worker::{Wake, Worker};
 
 /// The state that a node must keep across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,12 +18,12 @@ pub struct PersistentState {
     pub restriction: Option<Restriction>,
     /// Whether peers may rely on batches that are only in this node's log buffer.
     pub has_unsynced_acks: bool,
-    /// See [`folder::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of its `restriction`.
+    /// See [`directory::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of its `restriction`.
     pub loss_term: u64,
     /// The journal id, incarnation and acknowledged position of each peer.
     pub journals: PeerJournals,
     /// The membership. It has no voters until this node has connected to all of them.
-    pub group: StoredMembership,
+    pub membership: StoredMembership,
     /// The nodes that must be notified that they are fenced.
     pub fenced: FencedNodes,
 }
@@ -49,13 +49,13 @@ impl<S: Storage> HardStateWriter<S> {
         fenced: FencedNodes,
     ) -> (Self, Requester<PersistentState, WriteResult>) {
         let (requester, requests) = mailbox::create();
-        let helper = Self {
+        let worker = Self {
             file,
             journal,
             fenced,
             requests,
         };
-        (helper, requester)
+        (worker, requester)
     }
 
     fn store(&mut self, state: PersistentState) -> WriteResult {
@@ -69,16 +69,16 @@ impl<S: Storage> HardStateWriter<S> {
         let owed_index = match state.restriction {
             None => 0,
             Some(Restriction::TruncatedTail) => before.owed_index,
-            Some(Restriction::DataLoss) => folder::OWED_UNKNOWN,
+            Some(Restriction::DataLoss) => directory::OWED_UNKNOWN,
         };
-        self.file.store(&folder::HardState {
+        self.file.store(&directory::HardState {
             term: state.hard_state.term.0,
             vote: state.hard_state.vote.map_or(0, |node| node.0),
             owed_index,
             has_truncated_tail: state.restriction == Some(Restriction::TruncatedTail),
             loss_term: state.loss_term,
             members: state.journals,
-            group: state.group,
+            membership: state.membership,
             policy: Some(match state.has_unsynced_acks {
                 true => AcknowledgementPolicy::Replicated,
                 false => AcknowledgementPolicy::Durable,
@@ -89,7 +89,7 @@ impl<S: Storage> HardStateWriter<S> {
     }
 }
 
-impl<S: Storage> Helper for HardStateWriter<S>
+impl<S: Storage> Worker for HardStateWriter<S>
 where
     HardStateFile<S>: Send,
 {

@@ -6,8 +6,8 @@ use crate::mailbox::Requester;
 use crate::protocol::members::{self, Unreadable};
 use lockstep_journal::state_sync::ChunkPosition;
 use lockstep_journal::{
-    BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, FollowError, Follower, Lineage,
-    LogBuffer, LogTail,
+    BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, FollowError, Follower, LogBuffer,
+    LogTail, TimelineId,
 };
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_raft::message::Body;
@@ -193,15 +193,15 @@ impl ReplicatedLog {
         self.is_following && !self.is_truncating
     }
 
-    /// See [`RaftNode::force_promote`]. `id`: of the new lineage, for the headers of the batches.
-    pub fn force_promote(&mut self, lineage: u64, id: Lineage, term_min: Term) {
+    /// See [`RaftNode::force_promote`]. `id`: of the new timeline, for the headers of the batches.
+    pub fn force_promote(&mut self, timeline_id: u64, id: TimelineId, term_min: Term) {
         assert!(
             self.may_force_promote(),
             "the end of the log may still change"
         );
-        self.follower.set_lineage(id);
+        self.follower.set_timeline(id);
         self.changes = Changes {
-            wanted: Some(self.raft.force_promote(lineage, term_min)),
+            wanted: Some(self.raft.force_promote(timeline_id, term_min)),
             is_forced: true,
             ..Changes::default()
         };

@@ -4,7 +4,7 @@ use crate::handshake::{HELLO_LENGTH, HandshakeError, Hello, Identity, MAC_LENGTH
 use crate::protocol::control::{ChunkHeader, ControlMessage};
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
 use crate::replication::catch_up::checksum;
-use lockstep_journal::folder::NodeStart;
+use lockstep_journal::directory::NodeStart;
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_raft::NodeId;
 use lockstep_runtime::platform::SharedPlatform;

@@ -16,7 +16,7 @@ use crate::protocol::members;
 use crate::replication::outbox::CHUNKS_IN_FLIGHT_MAX;
 use link::{Link, LocalNode, Refusal, SharedProgress};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
-use lockstep_journal::folder::{LOCK_NAME, NodeStart, read_meta};
+use lockstep_journal::directory::{LOCK_NAME, NodeStart, read_meta};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncReceiver, is_unfinished};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
@@ -62,7 +62,7 @@ pub fn run(
     let mut peers: Vec<_> = peers
         .map(|member| (NodeId(member.node), member.address))
         .collect();
-    let journal = data.open_folder(JOURNAL_DIRECTORY).ok();
+    let journal = data.open_directory(JOURNAL_DIRECTORY).ok();
     // Recovery reports what is wrong with the directory.
     let journal = journal.and_then(|journal| Some((read_meta(&journal).ok()?, journal)));
     let Some((meta, journal)) = journal.filter(|_| !peers.is_empty()) else {
@@ -78,7 +78,7 @@ pub fn run(
         Err(StorageError::Locked { .. }) => return Ok(()),
         locked => locked.map_err(|e| storage_fatal(&e))?,
     };
-    let streams = data.create_folder(STREAM_DIRECTORY);
+    let streams = data.create_directory(STREAM_DIRECTORY);
     let streams = streams.map_err(|e| storage_fatal(&e))?;
     let local = LocalNode {
         identity: Identity {
@@ -88,8 +88,8 @@ pub fn run(
             segment_data_length: meta.segment_data_length,
             // This node accepts no batches yet.
             ring_length: 0,
-            group: members::to_stored(0, &configured_membership(config)),
-            lineage: None,
+            membership: members::to_stored(0, &configured_membership(config)),
+            timeline_id: None,
             records_log2: 0,
             start: NodeStart::default(),
             key: key.clone(),
@@ -184,7 +184,7 @@ pub fn run(
 /// complete it.
 pub fn refuse_incomplete(data: &DirectStorage) -> Result<(), Fatal> {
     // Recovery reports what cannot be read.
-    let journal = data.open_folder(JOURNAL_DIRECTORY);
+    let journal = data.open_directory(JOURNAL_DIRECTORY);
     match journal.and_then(|journal| is_unfinished(&journal)) {
         Ok(true) => Err(Fatal::new(
             ExitCode::Configuration,

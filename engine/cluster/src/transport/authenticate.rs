@@ -167,7 +167,7 @@ impl Peers {
                 (Stage::Closing, bytes.len())
             })),
             Stage::Connecting | Stage::Contested { .. } | Stage::Up { .. } | Stage::Closing => {
-                unreachable!("no greeting is expected")
+                unreachable!("no handshake is expected")
             }
         };
         match stepped {
@@ -387,15 +387,15 @@ impl Peers {
         match self.journals.get(node.0) {
             Some(known) if known == journal_id => return true,
             // No peer has relied on a node without a vote, so it may start over with a new journal.
-            Some(_) if members::is_voter(&self.identity.group, node) => return false,
+            Some(_) if members::is_voter(&self.identity.membership, node) => return false,
             Some(_) => self.journals.retain(|known| known != node.0),
             None => {}
         }
         if !self.journals.insert(node.0, journal_id) {
             // The table is full: drop former members. All current members fit.
-            let group = self.identity.group;
+            let membership = self.identity.membership;
             self.journals
-                .retain(|known| members::is_member(&group, NodeId(known)));
+                .retain(|known| members::is_member(&membership, NodeId(known)));
             return self.journals.insert(node.0, journal_id);
         }
         true

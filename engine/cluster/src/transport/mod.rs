@@ -15,7 +15,7 @@ use crate::protocol::members;
 use crate::replication::catch_up::{ReadBatches, ReadChunk};
 use crate::replication::log::{BufferSpace, MessageOutcome, ReplicatedLog};
 use crate::replication::outbox::{Outbox, SEND_BUFFER_BYTES};
-use lockstep_journal::folder::{Acknowledged, NodeStart, PeerJournals, StoredMembership};
+use lockstep_journal::directory::{Acknowledged, NodeStart, PeerJournals, StoredMembership};
 use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId,
 };
@@ -146,7 +146,7 @@ struct Peer {
     outbox: Outbox,
     version: Option<BuildVersion>,
     report: Option<ReportMember>,
-    /// Why the last greeting failed, and when.
+    /// Why the last handshake failed, and when.
     last_error: Option<(HandshakeError, u64)>,
     probe: Probe,
 }
@@ -160,7 +160,7 @@ pub struct LinkStatus {
     pub version: Option<BuildVersion>,
     /// The peer's capabilities, if it was ever connected.
     pub report: Option<ReportMember>,
-    /// Why the last greeting failed, unless one has succeeded since.
+    /// Why the last handshake failed, unless one has succeeded since.
     pub last_error: Option<HandshakeError>,
 }
 
@@ -351,11 +351,11 @@ impl Peers {
     /// The length of the shortest log buffer among this node and the members that were ever
     /// connected. It limits uncommitted batches.
     pub fn shortest_ring(&self) -> u64 {
-        let group = &self.identity.group;
+        let membership = &self.identity.membership;
         let members = self
             .peers
             .iter()
-            .filter(|p| members::is_member(group, p.endpoint.node));
+            .filter(|p| members::is_member(membership, p.endpoint.node));
         let lengths = members.filter_map(|peer| peer.ring_length);
         lengths.fold(self.identity.ring_length, u64::min)
     }
@@ -403,14 +403,14 @@ impl Peers {
     }
 
     /// Sets the membership that this node presents in handshakes.
-    pub fn set_membership(&mut self, group: StoredMembership) {
-        self.identity.group = group;
+    pub fn set_membership(&mut self, membership: StoredMembership) {
+        self.identity.membership = membership;
     }
 
     /// Sets the timeline that is in the hard state, and ends the isolation. Nodes of other
     /// timelines are refused.
-    pub fn set_lineage(&mut self, lineage: u64) {
-        self.identity.lineage = Some(lineage);
+    pub fn set_timeline(&mut self, timeline_id: u64) {
+        self.identity.timeline_id = Some(timeline_id);
         self.is_isolated = false;
     }
 
@@ -428,7 +428,7 @@ impl Peers {
     }
 
     /// Closes all connections for a forced promotion, and discards their pending input. No peer
-    /// connects before [`Self::set_lineage`].
+    /// connects before [`Self::set_timeline`].
     pub fn isolate(&mut self, driver: &mut impl Driver) {
         self.is_isolated = true;
         for connection in &mut self.connections {
@@ -474,7 +474,7 @@ impl Peers {
     fn is_address_reassigned(&self, peer: PeerEndpoint) -> bool {
         let has_taken_over =
             |(node, address): &(_, _)| *node > peer.node && Some(*address) == peer.address;
-        !members::is_member(&self.identity.group, peer.node)
+        !members::is_member(&self.identity.membership, peer.node)
             && self.member_addresses.iter().any(has_taken_over)
     }
 
@@ -567,7 +567,8 @@ impl Peers {
                 false => RETRY_NS,
             };
         // Without a timeline of its own, this node cannot fence another.
-        let may_connect = !self.is_isolated && (!peer.is_fenced || self.identity.lineage.is_some());
+        let may_connect =
+            !self.is_isolated && (!peer.is_fenced || self.identity.timeline_id.is_some());
         let Some(address) = peer
             .endpoint
             .address

@@ -27,7 +27,7 @@ impl CommandContext {
             identity: identity.to_owned(),
         };
         let entry = match command {
-            _ if self.group.is_none() || !command.has_effect() => return Ok(()),
+            _ if self.cluster.is_none() || !command.has_effect() => return Ok(()),
             Command::AcceptLoss(_) => {
                 self.status.audit.offer(Some(entry()));
                 return Ok(());

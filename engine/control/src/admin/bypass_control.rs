@@ -8,7 +8,7 @@ use lockstep_xdp::{BypassCommand, BypassReport, BypassRequests, BypassView};
 use std::time::Duration;
 
 /// Longer than the sleep of an idle order entry agent.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// Client of the kernel bypass driver.
@@ -35,7 +35,7 @@ impl BypassControl {
                 "kernel bypass is unavailable on this host; see the event log for the cause",
             )
         })?;
-        let until_ns = self.steps.now_ns() + PATIENCE.as_nanos() as u64;
+        let until_ns = self.steps.now_ns() + TIMEOUT.as_nanos() as u64;
         requests.put(command);
         let response = self.steps.wait_until(until_ns, PAUSE, || requests.take());
         let Some(response) = response.await else {

@@ -32,9 +32,9 @@ impl CommandContext {
     pub(super) async fn cluster_status(&mut self) -> Result<ClusterStatus, Problem> {
         let single_node =
             "this node is not in a cluster: `cluster.nodes` in its configuration is empty";
-        let group = self.group.as_mut();
-        let group = group.ok_or_else(|| Problem::new(ProblemCode::NotFound, single_node))?;
-        match group.ask(AdminRequest::Status).await {
+        let cluster = self.cluster.as_mut();
+        let cluster = cluster.ok_or_else(|| Problem::new(ProblemCode::NotFound, single_node))?;
+        match cluster.ask(AdminRequest::Status).await {
             Some(AdminResponse::Status(status)) => Ok(*status),
             _ => Err(timed_out()),
         }
@@ -86,8 +86,8 @@ impl CommandContext {
         identity: &str,
     ) -> Result<(), Problem> {
         self.cluster_status().await?;
-        let group = self.group.as_mut().ok_or_else(timed_out)?;
-        match group.ask(AdminRequest::AcceptLoss(accepted)).await {
+        let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
+        match cluster.ask(AdminRequest::AcceptLoss(accepted)).await {
             Some(AdminResponse::AcceptLoss(Ok(()))) => {
                 tracing::warn!(identity, "cluster: possible data loss accepted");
                 Ok(())
@@ -108,13 +108,13 @@ impl CommandContext {
         is_standby: bool,
     ) -> Result<MembershipChange, Problem> {
         self.cluster_status().await?;
-        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let request = AdminRequest::Join(JoinRequest {
             old: old.map(NodeId),
             new: new.map(NodeId),
             is_standby,
         });
-        let (node, progress) = match group.ask(request).await {
+        let (node, progress) = match cluster.ask(request).await {
             Some(AdminResponse::Join(Ok(reply))) => reply,
             Some(AdminResponse::Join(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
@@ -122,11 +122,11 @@ impl CommandContext {
         Ok(join_view(node.0, old, progress))
     }
 
-    /// Takes the next step to remove a node from the group.
+    /// Takes the next step to remove a node from the cluster.
     pub(super) async fn remove_node(&mut self, node: u64) -> Result<MembershipChange, Problem> {
         self.cluster_status().await?;
-        let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let progress = match group.ask(AdminRequest::Remove(NodeId(node))).await {
+        let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
+        let progress = match cluster.ask(AdminRequest::Remove(NodeId(node))).await {
             Some(AdminResponse::Remove(Ok(progress))) => progress,
             Some(AdminResponse::Remove(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
@@ -142,7 +142,7 @@ impl CommandContext {
     ) -> Result<PolicyView, Problem> {
         let SetPolicy { policy, dry_run } = requested;
         self.cluster_status().await?;
-        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let wanted = match policy {
             ClusterPolicy::Durable => AcknowledgePolicy::Durable,
             ClusterPolicy::Replicated => AcknowledgePolicy::Replicated,
@@ -151,7 +151,7 @@ impl CommandContext {
             true => AdminRequest::CheckPolicy(wanted),
             false => AdminRequest::SetPolicy(wanted),
         };
-        let (started, done) = match group.ask(request).await {
+        let (started, done) = match cluster.ask(request).await {
             Some(AdminResponse::SetPolicy(Ok(()))) if dry_run => {
                 let what = "the requested policy is not in force: another command changed it, or the change was lost in an \
                             election. See `lockstep cluster status`";
@@ -180,7 +180,7 @@ impl CommandContext {
         identity: &str,
     ) -> Result<PromotionView, Problem> {
         let status = self.cluster_status().await?;
-        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let request = PromotionRequest {
             fenced_by: requested.fenced_by.clone(),
             identity: identity.to_owned(),
@@ -189,18 +189,18 @@ impl CommandContext {
             since_ns: status.now_ns,
             dry_run: requested.dry_run,
         };
-        let until_ns = group.steps().now_ns() + PROBE_TIMEOUT_NS;
+        let until_ns = cluster.steps().now_ns() + PROBE_TIMEOUT_NS;
         loop {
-            let refused = match group.ask(AdminRequest::Promote(request.clone())).await {
+            let refused = match cluster.ask(AdminRequest::Promote(request.clone())).await {
                 Some(AdminResponse::Promote(Ok(preview))) => return Ok(promotion_view(&preview)),
                 Some(AdminResponse::Promote(Err(refused))) => refused,
                 _ => return Err(timed_out()),
             };
-            if !refused.is_pending() || group.steps().now_ns() >= until_ns {
+            if !refused.is_pending() || cluster.steps().now_ns() >= until_ns {
                 let what = format!("{refused}; nothing was done");
                 return Err(Problem::new(ProblemCode::Refused, what));
             }
-            group.steps().pause(TRANSFER_PAUSE).await;
+            cluster.steps().pause(TRANSFER_PAUSE).await;
         }
     }
 
@@ -217,16 +217,16 @@ impl CommandContext {
             committed: status.consensus.committed,
             may_begin: self.status.is_serving(),
         };
-        let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let requested_ns = group.steps().now_ns();
+        let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
+        let requested_ns = cluster.steps().now_ns();
         let (mut changing_ns, mut moved) = (None, false);
         loop {
             let Some(AdminResponse::SwitchSite(progress)) =
-                group.ask(AdminRequest::SwitchSite(request)).await
+                cluster.ask(AdminRequest::SwitchSite(request)).await
             else {
                 return Err(switch_unconfirmed(to));
             };
-            let now_ns = group.steps().now_ns();
+            let now_ns = cluster.steps().now_ns();
             match progress {
                 Ok(SwitchProgress::Done {
                     leader,
@@ -262,7 +262,7 @@ impl CommandContext {
             {
                 return Err(switch_unconfirmed(to));
             }
-            group.steps().pause(TRANSFER_PAUSE).await;
+            cluster.steps().pause(TRANSFER_PAUSE).await;
         }
     }
 
@@ -281,9 +281,9 @@ impl CommandContext {
                 after_ms: 0,
             });
         }
-        let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let begun_ns = group.steps().now_ns();
-        match group
+        let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
+        let begun_ns = cluster.steps().now_ns();
+        match cluster
             .ask(AdminRequest::Transfer(requested.to.map(NodeId)))
             .await
         {
@@ -306,10 +306,10 @@ impl CommandContext {
         begun_ns: u64,
     ) -> Result<TransferView, Problem> {
         let from = status.consensus.node.0;
-        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let until_ns = begun_ns + TRANSFER_TIMEOUTS * status.silence_ns;
         let successor = || Some(self.status.leader()).filter(|node| *node != 0 && *node != from);
-        let steps = group.steps();
+        let steps = cluster.steps();
         let Some(to) = steps.wait_until(until_ns, TRANSFER_PAUSE, successor).await else {
             let what = "timed out waiting for the new leader; see `lockstep cluster status`";
             return Err(Problem::new(ProblemCode::TimedOut, what));

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
     use lockstep_api::admin::protocol::ChangeState;
 
-    /// Story: `cluster add` waited for a machine, and wrote five lines a second to the event log.
+    /// Regression: `cluster add` waited for a machine, and wrote five lines a second to the event log.
     #[test]
     fn logs_polled_command_only_on_state_change() {
         let mut repeats = RepeatFilter::default();

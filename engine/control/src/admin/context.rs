@@ -23,7 +23,7 @@ pub struct CommandContext {
     pub config: Config,
     pub queries: EngineQueries,
     /// Client of the consensus agent. `None` on a single node.
-    pub group: Option<ReplicaClient>,
+    pub cluster: Option<ReplicaClient>,
     pub submitter: Submitter,
     pub schedule: Schedule,
     pub passwords: Passwords,

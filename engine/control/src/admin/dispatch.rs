@@ -239,7 +239,7 @@ impl CommandContext {
             data_directory: self.config.data.directory.display().to_string(),
             policy: match self.config.acknowledge.policy {
                 // The configuration only sets a new cluster's initial policy.
-                _ if self.group.is_some() => match self.status.may_defer_writes() {
+                _ if self.cluster.is_some() => match self.status.may_defer_writes() {
                     true => "replicated".to_owned(),
                     false => "durable".to_owned(),
                 },

@@ -131,10 +131,10 @@ mod tests {
     #[test]
     fn logs_only_missing_reports() {
         let platform = SimulatedMachine::new(1, 1, Path::new("none"));
-        let group = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
+        let cluster = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
         let report = |node| capabilities::of_this_binary(node, &platform);
         let nodes = |reports: Vec<ReportMember>| reports.iter().map(|r| r.node).collect::<Vec<_>>();
-        let missing = missing_reports(&[], &group, [report(2), report(1), report(9)].into_iter());
+        let missing = missing_reports(&[], &cluster, [report(2), report(1), report(9)].into_iter());
         assert_eq!(nodes(missing), [2, 1]);
         let known = [1, 2, 3].map(|node| {
             Member::reporting(ReportMember {
@@ -142,7 +142,7 @@ mod tests {
                 ..report(node)
             })
         });
-        let missing = missing_reports(&known, &group, [known[0].report, report(2)].into_iter());
+        let missing = missing_reports(&known, &cluster, [known[0].report, report(2)].into_iter());
         assert_eq!(nodes(missing), [2]);
     }
 

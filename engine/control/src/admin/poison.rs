@@ -18,7 +18,7 @@ impl CommandContext {
         if self.status.held().map(|held| held.0) != Some(sequence) {
             return Err(refused(self.why_not_skippable(sequence)));
         }
-        if self.group.is_some() {
+        if self.cluster.is_some() {
             let held = self.status.held_index().map_or(u64::MAX, |index| index.0);
             let status = self.cluster_status().await?;
             let has = |state: Option<_>| state.is_some_and(|index| index >= held);

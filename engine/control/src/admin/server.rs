@@ -355,19 +355,19 @@ fn identity(peer: &Peer, note: Option<&str>) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn config(folder: &Path, more: &str) -> Config {
+    fn config(directory: &Path, more: &str) -> Config {
         let text = format!(
             "[data]\ndirectory = {:?}\n[network]\nlisten = \"127.0.0.1:0\"\n{more}",
-            folder
+            directory
         );
         Config::parse(&text).unwrap()
     }
 
     #[test]
     fn replaces_only_a_stale_socket() {
-        let folder = tempfile::tempdir().unwrap();
-        let config = config(folder.path(), "");
-        let path = config.admin.socket_path(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let config = config(directory.path(), "");
+        let path = config.admin.socket_path(directory.path());
         drop(UnixListener::bind(&path).unwrap());
         let server = AdminServer::bind(&config).unwrap().unwrap();
         let mode = fs::metadata(&path).unwrap().permissions().mode();
@@ -382,14 +382,14 @@ mod tests {
         assert_eq!(fs::read_to_string(&path).unwrap(), "mine");
     }
 
-    /// Story: the list of a host's admin sockets had one at `/admin.sock`, because it was bound as `data/admin.sock`.
+    /// Regression: the list of a host's admin sockets had one at `/admin.sock`, because it was bound as `data/admin.sock`.
     #[test]
     fn binds_an_absolute_path() {
         let here = std::env::current_dir().unwrap();
-        let folder = tempfile::tempdir_in(&here).unwrap();
-        let relative = folder.path().strip_prefix(&here).unwrap();
+        let directory = tempfile::tempdir_in(&here).unwrap();
+        let relative = directory.path().strip_prefix(&here).unwrap();
         let server = AdminServer::bind(&config(relative, "")).unwrap().unwrap();
-        assert_eq!(server.path(), folder.path().join("admin.sock"));
+        assert_eq!(server.path(), directory.path().join("admin.sock"));
         assert!(UnixStream::connect(server.path()).is_ok());
     }
 
@@ -397,13 +397,13 @@ mod tests {
     /// ignored.
     #[test]
     fn a_path_that_is_too_long_is_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let deep = folder.path().join("d".repeat(120));
+        let directory = tempfile::tempdir().unwrap();
+        let deep = directory.path().join("d".repeat(120));
         assert!(AdminServer::bind(&config(&deep, "")).unwrap().is_err());
         let section = format!("[admin]\nsocket = {deep:?}");
-        let refused = AdminServer::bind(&config(folder.path(), &section)).unwrap_err();
+        let refused = AdminServer::bind(&config(directory.path(), &section)).unwrap_err();
         assert_eq!(refused.code, ExitCode::Configuration);
-        let off = config(folder.path(), "[admin]\nenabled = false");
+        let off = config(directory.path(), "[admin]\nenabled = false");
         assert!(AdminServer::bind(&off).unwrap().is_err());
     }
 

@@ -89,8 +89,8 @@ impl Submitter {
         records: &[Vec<u8>],
         identity: &str,
     ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
-        let patience_ns = RESULT_TIMEOUT.as_nanos() as u64;
-        self.submit_until(records, identity, |waited_ns| waited_ns >= patience_ns)
+        let timeout_ns = RESULT_TIMEOUT.as_nanos() as u64;
+        self.submit_until(records, identity, |waited_ns| waited_ns >= timeout_ns)
             .await
     }
 
@@ -174,8 +174,8 @@ mod tests {
     use lockstep_record::event::{Control, Refusal};
     use lockstep_record::{LogIndex, PartTag, Record, Sequence};
     use lockstep_runtime::agent::Now;
-    use lockstep_runtime::helper::Wake;
     use lockstep_runtime::task::Task;
+    use lockstep_runtime::worker::Wake;
 
     /// With more records than may be in flight, each gets its own result, and each has the identity.
     #[test]

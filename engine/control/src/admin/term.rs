@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// Poll interval while waiting for the engine to reach the term.
 const ENGINE_PAUSE: Duration = Duration::from_micros(200);
-/// The grace period of a new group. `set-grace` changes it.
+/// The grace period of a new cluster. `set-grace` changes it.
 const GRACE: Duration = Duration::from_secs(30);
 
 /// The configured definitions that were missing from the log after batch `index`.
@@ -155,8 +155,8 @@ impl CommandContext {
     /// diverged node serves no client. If peers lag, the wait times out and their digests are
     /// compared while clients are served.
     async fn await_agreement(&mut self, index: LogIndex, steps: &Steps) {
-        let patience_ns = self.config.cluster.election_timeout_ms * 1_000_000;
-        let until_ns = steps.now_ns() + patience_ns;
+        let timeout_ns = self.config.cluster.election_timeout_ms * 1_000_000;
+        let until_ns = steps.now_ns() + timeout_ns;
         let agreed = || (self.status.confirmed_index() >= index).then_some(());
         let agreed = steps.wait_until(until_ns, ENGINE_PAUSE, agreed).await;
         if agreed.is_none() {

@@ -221,7 +221,7 @@ fn instrument_change_keeps_omitted_fields() {
     );
 }
 
-/// Story: only a raw record could set a session's self-trade prevention, and any change of the session by an operator
+/// Regression: only a raw record could set a session's self-trade prevention, and any change of the session by an operator
 /// removed it.
 #[test]
 fn session_change_keeps_omitted_fields() {
@@ -247,7 +247,7 @@ fn session_change_keeps_omitted_fields() {
     assert_eq!(now.self_trade_group, 9);
 }
 
-/// Story: an operator who lowered one limit of a firm removed all others.
+/// Regression: an operator who lowered one limit of a firm removed all others.
 #[test]
 fn limit_change_keeps_omitted_limits() {
     let mut venue = Venue::new();

@@ -1,7 +1,7 @@
 //! Collects the agents and workers of a node. Each `add_*` method wires one crate.
 //!
 //! To add a pipeline stage, give it an [`AgentName`] and a stop order, and call [`Builder::add_agent`]. To add a consumer of the
-//! committed log, pass it a [`LogAccess`] and call [`Builder::add_helper`], as [`Builder::add_backup`] does.
+//! committed log, pass it a [`LogAccess`] and call [`Builder::add_worker`], as [`Builder::add_backup`] does.
 
 use super::parts::{Parts, setup_fatal};
 use super::venue::{Control, Sessions};
@@ -18,7 +18,7 @@ use lockstep_control::admin::BypassControl;
 use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
 use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext};
-use lockstep_control::run::{Commands, OperatorHelper, OperatorParts, Skips};
+use lockstep_control::run::{Commands, OperatorParts, OperatorWorker, Skips};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{Limits, Waker};
@@ -38,12 +38,12 @@ use lockstep_runtime::agent::{Agent, Stop};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::Bucket;
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::helper::Helper;
 use lockstep_runtime::keyed_hash::KeyedHash;
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::ring;
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::task::Steps;
+use lockstep_runtime::worker::Worker;
 use lockstep_storage::archiver::{ArchiverParts, ArchiverWorker};
 use lockstep_storage::backup::BackupWorker;
 use lockstep_storage::recovery::{Recovered, ReplicaLog};
@@ -65,7 +65,7 @@ pub(super) struct Builder<'a> {
     pub stop: Arc<Stop>,
     pub snapshot_request: Arc<SnapshotRequest>,
     pub agents: Vec<(AgentName, MakeAgent)>,
-    pub helpers: Vec<Box<dyn Helper>>,
+    pub workers: Vec<Box<dyn Worker>>,
 }
 
 /// How a replica is connected to its peers and to the rest of the node.
@@ -137,7 +137,7 @@ impl<'a> Builder<'a> {
             stop: Arc::default(),
             snapshot_request: Arc::default(),
             agents: Vec::new(),
-            helpers: Vec::new(),
+            workers: Vec::new(),
         }
     }
 
@@ -145,8 +145,8 @@ impl<'a> Builder<'a> {
         self.agents.push((name, prebuilt(agent)));
     }
 
-    pub fn add_helper(&mut self, helper: impl Helper + 'static) {
-        self.helpers.push(Box::new(helper));
+    pub fn add_worker(&mut self, worker: impl Worker + 'static) {
+        self.workers.push(Box::new(worker));
     }
 
     /// Adds a cluster replica as the consensus agent, with its workers. Returns the channel for admin requests.
@@ -176,7 +176,7 @@ impl<'a> Builder<'a> {
             ends.peers,
         )?;
         self.agents.push((AgentName::Consensus, built.agent));
-        self.helpers.extend(built.helpers);
+        self.workers.extend(built.workers);
         Ok(built.requests)
     }
 
@@ -188,7 +188,7 @@ impl<'a> Builder<'a> {
         streams: S,
     ) -> Result<(), Fatal> {
         let boot_id = self.platform.boot_id().map_err(setup_fatal("boot id"))?;
-        self.add_helper(ArchiverWorker::new(
+        self.add_worker(ArchiverWorker::new(
             self.config,
             parts,
             &log.storage,
@@ -208,7 +208,7 @@ impl<'a> Builder<'a> {
             .filter(|_| self.config.archive.continuous)
         {
             let buffer = Arc::clone(&log.buffer);
-            self.add_helper(BackupWorker::new(
+            self.add_worker(BackupWorker::new(
                 &log.storage,
                 &log.meta,
                 archive,
@@ -265,11 +265,11 @@ impl<'a> Builder<'a> {
         self.add_agent(AgentName::Stream, store);
 
         let (verifier, cache_checker, hashers) = Verifier::new(sessions.verifier);
-        self.add_helper(stream_loader);
-        self.add_helper(cache_checker);
+        self.add_worker(stream_loader);
+        self.add_worker(cache_checker);
         hashers
             .into_iter()
-            .for_each(|hasher| self.add_helper(hasher));
+            .for_each(|hasher| self.add_worker(hasher));
 
         let hash_key = self
             .platform
@@ -308,7 +308,7 @@ impl<'a> Builder<'a> {
         };
         let make: MakeAgent =
             Box::new(move || Ok(Box::new(OrderEntryAgent::new(order_entry, setup)?)));
-        self.agents.push((AgentName::Gateway, make));
+        self.agents.push((AgentName::OrderEntry, make));
         Ok(())
     }
 
@@ -324,7 +324,7 @@ impl<'a> Builder<'a> {
                 .cluster
                 .is_some()
                 .then(|| ClusterMonitor::new(report())),
-            group: ends
+            cluster: ends
                 .cluster
                 .map(|requests| ReplicaClient::new(requests, steps.clone())),
             submitter: Submitter::new(
@@ -351,7 +351,7 @@ impl<'a> Builder<'a> {
             feature_changes: Vec::new(),
             unfinished: Default::default(),
         };
-        self.add_helper(OperatorHelper::new(OperatorParts {
+        self.add_worker(OperatorWorker::new(OperatorParts {
             context,
             server: ends.server,
             opening: state.opening,

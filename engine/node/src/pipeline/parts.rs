@@ -95,15 +95,15 @@ impl<N: Network> Parts<N> {
 
 /// The workers' external dependencies.
 #[derive(Debug)]
-pub struct HelperParts<S: Storage> {
+pub struct WorkerParts<S: Storage> {
     pub archiver: ArchiverParts<S>,
     /// `None`: the admin socket is not served.
     pub admin: Option<AdminServer>,
-    /// Nice value of the helper that creates segments.
+    /// Nice value of the worker that creates segments.
     pub segments_nice: Option<i32>,
 }
 
-impl<S: Storage> HelperParts<S> {
+impl<S: Storage> WorkerParts<S> {
     /// Returns parts without an archive, a seal key or an admin socket.
     pub fn none() -> Self {
         Self {

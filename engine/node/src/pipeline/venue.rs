@@ -54,7 +54,7 @@ impl Venue {
         config: &Config,
         recovered: &Recovered<S>,
         parts: &Parts<N>,
-        gateway_waker: Option<Waker>,
+        order_entry_waker: Option<Waker>,
         counters: &Counters,
     ) -> Result<Self, Fatal> {
         let (machine, log) = (&recovered.machine, &recovered.log);
@@ -73,7 +73,7 @@ impl Venue {
             },
             connections_max: (parts.connections_max + SPARE_CONNECTIONS) as usize,
             hash_threads: config.logins.hash_threads as usize,
-            waker: gateway_waker,
+            waker: order_entry_waker,
         };
         name_instruments(config, machine);
         let day = machine.day();

@@ -14,7 +14,7 @@
 //! ```
 #![expect(
     clippy::disallowed_methods,
-    reason = "the login cache is a file in `Platform::memory_folder`, not on the disk"
+    reason = "the login cache is a file in `Platform::memory_directory`, not on the disk"
 )]
 
 use super::{Credential, network_of};
@@ -36,7 +36,7 @@ use zeroize::Zeroizing;
 const MAGIC: &[u8; 8] = b"LKSPROOF";
 const HEADER: usize = 4_096;
 const KEY_AT: usize = 16;
-const FOLDER_AT: usize = 50;
+const DIRECTORY_AT: usize = 50;
 const ENTRY: usize = 64;
 const KEY: usize = 32;
 /// Long enough that a participant who logs in once a week stays cached.
@@ -95,26 +95,26 @@ impl LoginCache {
         ))
     }
 
-    /// Opens the cache of the data directory `folder`, as the previous process in this boot left
+    /// Opens the cache of the data directory `directory`, as the previous process in this boot left
     /// it.
     ///
     /// `journal` is the journal's id as text. A copy of the directory has its own cache.
     pub fn open_for_directory(
-        folder: &Path,
+        directory: &Path,
         journal: &str,
         sessions_max: u32,
         platform: SharedPlatform,
     ) -> io::Result<Self> {
-        let memory = platform.memory_folder().to_owned();
+        let memory = platform.memory_directory().to_owned();
         remove_orphans(&memory);
-        let folder = folder.canonicalize()?;
-        let name = format!("lockstep-{journal}{}", ending(&folder.metadata()?));
-        Self::in_file(&memory.join(name), &folder, sessions_max, platform)
+        let directory = directory.canonicalize()?;
+        let name = format!("lockstep-{journal}{}", ending(&directory.metadata()?));
+        Self::in_file(&memory.join(name), &directory, sessions_max, platform)
     }
 
     fn in_file(
         path: &Path,
-        folder: &Path,
+        directory: &Path,
         sessions_max: u32,
         platform: SharedPlatform,
     ) -> io::Result<Self> {
@@ -131,7 +131,7 @@ impl LoginCache {
         }
         let key = new_key(&platform)?;
         file.set_len(0)?;
-        file.write_all_at(&header(&key, folder), 0)?;
+        file.write_all_at(&header(&key, directory), 0)?;
         Ok(Self::new(&*key, sessions_max, Some(file), platform))
     }
 
@@ -269,14 +269,14 @@ fn equal(a: &[u8; 32], b: &[u8; 32]) -> bool {
     a.ct_eq(b).into()
 }
 
-fn header(key: &[u8; KEY], folder: &Path) -> Zeroizing<Vec<u8>> {
+fn header(key: &[u8; KEY], directory: &Path) -> Zeroizing<Vec<u8>> {
     let mut header = Zeroizing::new(vec![0; HEADER]);
     header[..8].copy_from_slice(MAGIC);
     header[KEY_AT..KEY_AT + KEY].copy_from_slice(key);
-    let folder = folder.as_os_str().as_bytes();
-    let length = folder.len().min(HEADER - FOLDER_AT);
-    header[FOLDER_AT - 2..FOLDER_AT].copy_from_slice(&(length as u16).to_le_bytes());
-    header[FOLDER_AT..FOLDER_AT + length].copy_from_slice(&folder[..length]);
+    let directory = directory.as_os_str().as_bytes();
+    let length = directory.len().min(HEADER - DIRECTORY_AT);
+    header[DIRECTORY_AT - 2..DIRECTORY_AT].copy_from_slice(&(length as u16).to_le_bytes());
+    header[DIRECTORY_AT..DIRECTORY_AT + length].copy_from_slice(&directory[..length]);
     header
 }
 
@@ -302,8 +302,8 @@ fn decode(entry: &[u8]) -> Option<CachedLogin> {
 /// Opens or creates a file that only this user can read. It must be on a memory-backed file system.
 fn open_private(path: &Path) -> io::Result<File> {
     let refused = |why: &str| io::Error::other(format!("{}: {why}", path.display()));
-    let folder = path.parent().unwrap_or(path);
-    if Volatility::of(folder)? == Volatility::Durable {
+    let directory = path.parent().unwrap_or(path);
+    if Volatility::of(directory)? == Volatility::Durable {
         return Err(refused("is not in memory"));
     }
     let file = OpenOptions::new()
@@ -353,7 +353,7 @@ fn remove_orphans(memory: &Path) {
 pub struct LoginCacheFile {
     pub path: PathBuf,
     /// The data directory to which it belongs.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
 }
 
 impl LoginCacheFile {
@@ -365,8 +365,8 @@ impl LoginCacheFile {
             let name = name.to_string_lossy();
             let path = entry.path();
             let named = name.starts_with("lockstep-") && name.ends_with(SUFFIX);
-            let folder = named.then(|| folder_named_in(&path)).flatten()?;
-            Some(Self { path, folder })
+            let directory = named.then(|| directory_named_in(&path)).flatten()?;
+            Some(Self { path, directory })
         });
         let mut files: Vec<Self> = files.collect();
         files.sort_by(|a, b| a.path.cmp(&b.path));
@@ -377,7 +377,7 @@ impl LoginCacheFile {
     /// path.
     pub fn is_wanted(&self) -> bool {
         let name = self.path.to_string_lossy();
-        let status = self.folder.metadata();
+        let status = self.directory.metadata();
         status.is_ok_and(|status| name.ends_with(&ending(&status)))
     }
 }
@@ -387,7 +387,7 @@ fn ending(status: &Metadata) -> String {
     format!("-{:x}-{:x}{SUFFIX}", status.dev(), status.ino())
 }
 
-fn folder_named_in(path: &Path) -> Option<PathBuf> {
+fn directory_named_in(path: &Path) -> Option<PathBuf> {
     let file = OpenOptions::new()
         .read(true)
         .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
@@ -396,13 +396,13 @@ fn folder_named_in(path: &Path) -> Option<PathBuf> {
     let mut header = vec![0; HEADER];
     file.read_exact_at(&mut header, 0).ok()?;
     let length = usize::from(u16::from_le_bytes([
-        header[FOLDER_AT - 2],
-        header[FOLDER_AT - 1],
+        header[DIRECTORY_AT - 2],
+        header[DIRECTORY_AT - 1],
     ]));
-    let folder = header.get(FOLDER_AT..FOLDER_AT + length)?;
+    let directory = header.get(DIRECTORY_AT..DIRECTORY_AT + length)?;
     header
         .starts_with(MAGIC)
-        .then(|| PathBuf::from(std::ffi::OsStr::from_bytes(folder)))
+        .then(|| PathBuf::from(std::ffi::OsStr::from_bytes(directory)))
 }
 
 #[cfg(test)]
@@ -411,7 +411,7 @@ mod tests {
     use lockstep_runtime::platform::ThisMachine;
     use lockstep_wire::soup::User;
 
-    const FOLDER_OF_FILES: &str = "/dev/shm";
+    const DIRECTORY_OF_FILES: &str = "/dev/shm";
 
     const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
     const REMOTE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
@@ -456,7 +456,7 @@ mod tests {
     /// at 50 ms each.
     #[test]
     fn peer_verified_password_is_a_cache_hit() {
-        let key = SealKey::new(b"the key of the group").unwrap();
+        let key = SealKey::new(b"the key of the cluster").unwrap();
         let logins = [(); 2].map(|()| Arc::new(SharedLogins::new(10)));
         let [one, two] = logins.each_ref().map(|logins| {
             let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
@@ -473,7 +473,7 @@ mod tests {
         assert_eq!(check("secret", REMOTE), Lookup::Hit);
         assert_eq!(check("wrong", HOME), Lookup::Miss);
         // A replicated entry is useless without the cluster key.
-        let other = SealKey::new(b"the key of another group").unwrap();
+        let other = SealKey::new(b"the key of another cluster").unwrap();
         let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
         let other = cache.share(&other, Arc::clone(&logins[1]));
         assert_eq!(other.check(&alice, &password("secret"), HOME), Lookup::Miss);
@@ -482,15 +482,15 @@ mod tests {
     /// Regression: after a restart every participant needed a hash again, which took minutes.
     #[test]
     fn cache_survives_process_and_is_per_directory() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
         let journal = format!("test-{}", std::process::id());
         let alice = credential("ALICE", 3, "hash");
-        let of = |folder: &Path| {
-            LoginCache::open_for_directory(folder, &journal, 10, ThisMachine::shared()).unwrap()
+        let of = |directory: &Path| {
+            LoginCache::open_for_directory(directory, &journal, 10, ThisMachine::shared()).unwrap()
         };
-        of(folder.path()).insert(&alice, &password("secret"), HOME);
-        let again = of(folder.path());
+        of(directory.path()).insert(&alice, &password("secret"), HOME);
+        let again = of(directory.path());
         assert_eq!(
             again.check(&alice, &password("secret"), HOME),
             Lookup::HitFromUsualNetwork
@@ -498,20 +498,21 @@ mod tests {
         let copy = of(other.path());
         assert_eq!(copy.check(&alice, &password("secret"), HOME), Lookup::Miss);
         let files = || {
-            let entries = std::fs::read_dir(FOLDER_OF_FILES).unwrap().flatten();
+            let entries = std::fs::read_dir(DIRECTORY_OF_FILES).unwrap().flatten();
             let names = entries.map(|entry| entry.file_name().into_string().unwrap());
             names.filter(|name| name.contains(&journal)).count()
         };
         assert_eq!(files(), 2);
-        drop((folder, other));
-        remove_orphans(Path::new(FOLDER_OF_FILES));
+        drop((directory, other));
+        remove_orphans(Path::new(DIRECTORY_OF_FILES));
         assert_eq!(files(), 0, "orphaned caches are removed");
     }
 
     #[test]
     fn rejects_world_readable_file() {
         use std::os::unix::fs::PermissionsExt;
-        let path = Path::new(FOLDER_OF_FILES).join(format!("lockstep-open-{}", std::process::id()));
+        let path =
+            Path::new(DIRECTORY_OF_FILES).join(format!("lockstep-open-{}", std::process::id()));
         std::fs::write(&path, "").unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
         let refused =

@@ -1,16 +1,16 @@
 //! Tests of `network_of`, and a threaded verifier for other tests.
 
 use super::*;
-use lockstep_runtime::helper::start_helper;
 use lockstep_runtime::platform::ThisMachine;
+use lockstep_runtime::worker::start_worker;
 
 /// Runs a verifier's workers on threads, as in a venue. The threads end with the verifier.
 pub(crate) fn on_threads(parts: VerifierParts) -> Verifier {
     let (verifier, cache_worker, hash_workers) = Verifier::new(parts);
     let platform = ThisMachine::shared();
-    start_helper(cache_worker, &platform, &Arc::default()).unwrap();
-    for helper in hash_workers {
-        start_helper(helper, &platform, &Arc::default()).unwrap();
+    start_worker(cache_worker, &platform, &Arc::default()).unwrap();
+    for worker in hash_workers {
+        start_worker(worker, &platform, &Arc::default()).unwrap();
     }
     verifier
 }

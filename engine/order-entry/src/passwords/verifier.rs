@@ -10,7 +10,7 @@ use crate::passwords::cache::Lookup;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_net::{ConnectionId, Waker};
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::helper::{Helper, Wake};
+use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_wire::soup::{Password, User};
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -291,7 +291,7 @@ impl Drop for CacheWorker {
     }
 }
 
-impl Helper for CacheWorker {
+impl Worker for CacheWorker {
     fn name(&self) -> &'static str {
         "logins"
     }
@@ -319,7 +319,7 @@ impl Helper for CacheWorker {
     }
 }
 
-impl Helper for HashWorker {
+impl Worker for HashWorker {
     fn name(&self) -> &'static str {
         "passwords"
     }

@@ -5,7 +5,7 @@ use super::*;
 use lockstep_record::command::Login;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::read_counter;
-use lockstep_runtime::helper::{Helper, Wake};
+use lockstep_runtime::worker::{Wake, Worker};
 
 const ATTACKER: &str = "192.0.2.66:9";
 /// This address is in the harness's `network.proxies`.

@@ -3,11 +3,11 @@
 use super::*;
 use crate::sequencer::{BatchLimits, Sequencer, SequencerAgent};
 use crate::status::AppliedDigest;
-use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
+use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Journal, StartOptions};
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::MemoryStorage;
-use lockstep_journal::{ClusterId, JournalId, Lineage, LogTail as JournalTail};
+use lockstep_journal::{ClusterId, JournalId, LogTail as JournalTail, TimelineId};
 use lockstep_runtime::clock::{BatchClock, WallClock};
 use lockstep_runtime::counters::{CounterId, Counters};
 use std::sync::Mutex;
@@ -63,7 +63,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     let options = FormatOptions {
         cluster_id: ClusterId([1; 16]),
         journal_id: JournalId([2; 16]),
-        lineage: Lineage([3; 16]),
+        timeline_id: TimelineId([3; 16]),
         segment_data_length: 1 << 20,
         created: 4,
     };
@@ -85,7 +85,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     let journal = Journal::open(&storage, &start).unwrap();
     let buffer = Arc::clone(&journal.buffer);
     let reader = buffer.reader().unwrap();
-    let appender = buffer.appender(options.lineage).unwrap();
+    let appender = buffer.appender(options.timeline_id).unwrap();
     let counters = Counters::create(&memory.path().join("counters")).unwrap();
     let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
     let (script, leadership) = (Arc::<Mutex<Script>>::default(), Arc::default());

@@ -1,10 +1,10 @@
 use super::*;
 use crate::status::AppliedDigest;
-use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
+use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Journal, StartOptions};
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::{DirectStorage, MemoryStorage};
-use lockstep_journal::{Appender, ClusterId, JournalId, Lineage, LogTail, SealFields};
+use lockstep_journal::{Appender, ClusterId, JournalId, LogTail, SealFields, TimelineId};
 use lockstep_record::LogIndex;
 use lockstep_record::command::DayClose;
 use lockstep_runtime::counters::read_counter;
@@ -18,7 +18,7 @@ fn journal<S: Storage>(storage: &S, directory: &TempDir) -> Journal<S> {
     let options = FormatOptions {
         cluster_id: ClusterId([1; 16]),
         journal_id: JournalId([2; 16]),
-        lineage: Lineage([3; 16]),
+        timeline_id: TimelineId([3; 16]),
         segment_data_length: SEGMENT_LENGTH,
         created: 4,
     };
@@ -70,7 +70,9 @@ fn truncation_does_not_wait_for_write_timer() {
     let journal = journal(&MemoryStorage::new(), &directory);
     let buffer = Arc::clone(&journal.buffer);
     let mut follower = buffer.follower().unwrap();
-    let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
+    let mut appender = buffer
+        .appender(journal.directory.meta().timeline_id)
+        .unwrap();
     let counters = Counters::create(&directory.path().join("counters")).unwrap();
     let mut agent = agent(&journal, &counters);
     agent.status.set_may_defer_writes(true);
@@ -106,7 +108,9 @@ fn deferred_writes_meet_deadline_at_every_rate() {
         let directory = tempfile::tempdir().unwrap();
         let journal = journal(&MemoryStorage::new(), &directory);
         let buffer = Arc::clone(&journal.buffer);
-        let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
+        let mut appender = buffer
+            .appender(journal.directory.meta().timeline_id)
+            .unwrap();
         let counters = Counters::create(&directory.path().join("counters")).unwrap();
         let mut agent = agent(&journal, &counters);
         agent.status.set_may_defer_writes(true);
@@ -141,7 +145,9 @@ fn segment_stall_is_counted_until_segment_is_ready() {
     let storage = DirectStorage::create(&directory.path().join("journal")).unwrap();
     let journal = journal(&storage, &directory);
     let buffer = Arc::clone(&journal.buffer);
-    let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
+    let mut appender = buffer
+        .appender(journal.directory.meta().timeline_id)
+        .unwrap();
     let mut preparer = journal.preparer();
     let path = directory.path().join("counters");
     let counters = Counters::create(&path).unwrap();

@@ -3,7 +3,7 @@
 
 use crate::journal::storage_fatal;
 use hex::FromHex;
-use lockstep_journal::folder::SKIPPED_NAME;
+use lockstep_journal::directory::SKIPPED_NAME;
 use lockstep_journal::storage::{Storage, StorageError, remove_file, replace_file};
 use lockstep_journal::{BootId, Checksum};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -107,7 +107,7 @@ pub fn read_poison<S: Storage>(journal: &S) -> Result<Option<Poison>, StorageErr
 /// Removes the file once the record is resolved.
 pub fn remove_poison<S: Storage>(journal: &S) -> Result<(), StorageError> {
     remove_file(journal, POISON_NAME)?;
-    journal.sync_folder()
+    journal.sync_directory()
 }
 
 /// The skipped records, in ascending order.

@@ -80,7 +80,7 @@ impl RaftNode {
     /// The sequencer must write the returned membership in a batch of its own, and nothing may be
     /// applied before that batch is committed. A restart without that batch undoes the promotion.
     /// The node will lead in `term_min` or a later term.
-    pub fn force_promote(&mut self, lineage: u64, term_min: Term) -> Membership {
+    pub fn force_promote(&mut self, timeline_id: u64, term_min: Term) -> Membership {
         assert!(
             !self.is_leader(),
             "a leader has a quorum, and needs no promotion"
@@ -92,7 +92,9 @@ impl RaftNode {
         let latest = self.pending_membership().unwrap_or(self.membership);
         // Pending memberships stay in the log, and the new one supersedes them.
         self.store_mut().memberships.clear();
-        let mut next = self.membership.with_sole_voter(self.config.node, lineage);
+        let mut next = self
+            .membership
+            .with_sole_voter(self.config.node, timeline_id);
         next.highest_node = next.highest_node.max(latest.highest_node);
         next.policy = self.policy_after_promotion();
         self.apply_membership(next);

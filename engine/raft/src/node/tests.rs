@@ -291,7 +291,7 @@ fn acknowledgements_from_memory_are_unsynced_until_they_are_stored() {
 /// Regression: the journals of a cluster were on a file system in memory. The change to `durable`
 /// succeeded, and each node then refused to start.
 #[test]
-fn a_group_with_a_volatile_disk_cannot_become_durable() {
+fn a_cluster_with_a_volatile_disk_cannot_become_durable() {
     let mut leader = raft_node(3, AcknowledgePolicy::Replicated, false);
     lead(&mut leader, 3);
     let reply = |is_volatile| {

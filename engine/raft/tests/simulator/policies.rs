@@ -53,7 +53,7 @@ pub fn run(seed: u64, mutant: Mutant) -> u64 {
 fn change_policies(world: &mut World, choice: &mut Random) {
     for _ in 0..choice.range(1, 5) {
         if world.leader().is_some() {
-            // It is refused if the group has this policy, or if the last change is not complete.
+            // It is refused if the cluster has this policy, or if the last change is not complete.
             let _ = world.change(MembershipChange::SetPolicy(*choice.pick(&POLICIES)));
         }
         let pause = *choice.pick(&[500 * US, 5 * MS, 20 * MS]);
@@ -61,7 +61,7 @@ fn change_policies(world: &mut World, choice: &mut Random) {
     }
 }
 
-/// Each seed is one group.
+/// Each seed is one cluster.
 #[test]
 fn repeated_policy_changes_lose_nothing() {
     try_seeds(200, run);

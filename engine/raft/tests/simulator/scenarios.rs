@@ -477,7 +477,7 @@ fn node_in_state_sync_does_not_count() {
                 })
         });
         assert!(!world.raft(leader).membership().is_member(lost));
-        // It counts now: the group survives the loss of as many nodes as before.
+        // It counts now: the cluster survives the loss of as many nodes as before.
         for gone in &others(&world, leader)[1..=voters as usize / 2] {
             world.kill(*gone);
         }

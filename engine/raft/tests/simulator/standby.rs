@@ -84,7 +84,7 @@ fn a_learner_has_the_log_and_no_vote() {
 /// was always above the limit, so `cluster add --standby` never ended, and a site switch was
 /// impossible.
 #[test]
-fn a_distant_standby_of_a_busy_group_can_take_over() {
+fn a_distant_standby_of_a_busy_cluster_can_take_over() {
     let (mut world, leader, _) = serving(1, AcknowledgePolicy::Durable);
     let standby = NodeId(2);
     world.change(MembershipChange::AddStandby(standby)).unwrap();

@@ -160,7 +160,7 @@ mod tests {
         assert!(accepted.contains("1 h before"), "{accepted}");
     }
 
-    /// Story: a start with the wrong year wrote batches, and at every later start the clock was behind the log.
+    /// Regression: a start with the wrong year wrote batches, and at every later start the clock was behind the log.
     #[test]
     fn a_clock_far_ahead_of_the_log_is_refused_before_it_writes() {
         let refused = compare_with_log(NOW + 365 * DAY_NS, NOW, false).unwrap_err();

@@ -163,8 +163,8 @@ impl Platform for SteadyClock {
         self.platform.program()
     }
 
-    fn memory_folder(&self) -> &Path {
-        self.platform.memory_folder()
+    fn memory_directory(&self) -> &Path {
+        self.platform.memory_directory()
     }
 
     fn must_stop(&self) -> bool {
@@ -209,7 +209,7 @@ mod tests {
         }
     }
 
-    /// Story: time synchronisation set the clocks of all nodes three hours forward. The leader ended its process, and the
+    /// Regression: time synchronisation set the clocks of all nodes three hours forward. The leader ended its process, and the
     /// next one wrote the new time into the log. The trading day closed at noon, and venue time can never go back.
     #[test]
     fn cluster_time_ignores_a_clock_step() {

@@ -171,10 +171,10 @@ pub fn exit_message(text: &str) {
     finish(FLUSH_TIMEOUT);
 }
 
-/// Waits until everything reported before is written or dropped, at most `patience`.
-pub fn finish(patience: Duration) {
+/// Waits until everything reported before is written or dropped, at most `timeout`.
+pub fn finish(timeout: Duration) {
     let Some(queue) = QUEUE.get() else { return };
-    let until = Instant::now() + patience;
+    let until = Instant::now() + timeout;
     let (written, wait) = sync_channel(1);
     let mut entry = Entry::Written(written);
     while let Err(TrySendError::Full(back)) = queue.sender.try_send(entry) {

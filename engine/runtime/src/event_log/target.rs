@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 /// A pipe that is ready accepts this many bytes at once without waiting.
 const PIECE_LENGTH: usize = 4096;
 /// How long a working target may delay the following lines.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct Target {
@@ -41,12 +41,12 @@ impl Target {
 
     /// Writes a line, which must end with a line feed. Returns false if it is lost.
     pub fn write(&mut self, line: &str) -> bool {
-        let patience = if self.has_failed {
+        let timeout = if self.has_failed {
             Duration::ZERO
         } else {
-            PATIENCE
+            TIMEOUT
         };
-        let until = Instant::now() + patience;
+        let until = Instant::now() + timeout;
         let written = self
             .catch_up(until)
             .and_then(|()| self.write_until(line.as_bytes(), until));
@@ -131,7 +131,7 @@ mod tests {
         assert!(written >= 16, "{written}");
         let begun = Instant::now();
         assert!((0..500).all(|_| !target.write(&line)));
-        assert!(begun.elapsed() < PATIENCE, "each line waited again");
+        assert!(begun.elapsed() < TIMEOUT, "each line waited again");
         let mut head = vec![0; 40_000];
         reader.read_exact(&mut head).unwrap();
         assert!(target.write("after\n"));

@@ -86,7 +86,7 @@ impl Writer {
                     }
                 }
                 Entry::Symbols(symbols) => self.names.symbols.extend(symbols),
-                // If this fails, the start reports it for the other helpers.
+                // If this fails, the start reports it for the other workers.
                 Entry::KeepOff(cores) => {
                     let _ = affinity::keep_off(&cores);
                 }

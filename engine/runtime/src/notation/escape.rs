@@ -35,7 +35,7 @@ fn is_plain(letter: char) -> bool {
 mod tests {
     use super::*;
 
-    /// Story: a client order id with `ESC [2J` cleared the operator's screen, and one with a line end added a row to a
+    /// Regression: a client order id with `ESC [2J` cleared the operator's screen, and one with a line end added a row to a
     /// table.
     #[test]
     fn nothing_that_steers_a_terminal_is_left() {

@@ -2,7 +2,7 @@
 
 use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
-use lockstep_journal::folder::{
+use lockstep_journal::directory::{
     AcknowledgementPolicy, FormatOptions, HardState, OpenOptions, format,
 };
 use lockstep_journal::journal::{Host, Journal, StartOptions};
@@ -11,8 +11,8 @@ use lockstep_journal::segment::{SegmentHeader, SegmentPreparer, segment_name};
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
-    Appender, BootId, ClusterId, Follower, JournalId, Lineage, LogBufferId, LogBufferReader,
-    LogPosition, LogTail, RING_LENGTH_MIN, SealFields,
+    Appender, BootId, ClusterId, Follower, JournalId, LogBufferId, LogBufferReader, LogPosition,
+    LogTail, RING_LENGTH_MIN, SealFields, TimelineId,
 };
 use std::fmt::Display;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ impl Replica {
         let options = FormatOptions {
             cluster_id: ClusterId([1; 16]),
             journal_id: JournalId([number as u8 + 1; 16]),
-            lineage: Lineage([1; 16]),
+            timeline_id: TimelineId([1; 16]),
             segment_data_length: DATA_LENGTH,
             created: 0,
         };
@@ -115,7 +115,7 @@ impl Replica {
             owed_index: 0,
             boots: 1,
             starts: 0,
-            memory: crate::machine::memory_folder().map_err(refused)?,
+            memory: crate::machine::memory_directory().map_err(refused)?,
         };
         replica.start(committed)?;
         Ok(replica)
@@ -133,7 +133,7 @@ impl Replica {
             host: Some(Host {
                 boot_id: BootId([self.boots; 16]),
                 log_buffer_id: LogBufferId(log_buffer_id),
-                log_buffer_folder: self.memory.path().to_owned(),
+                log_buffer_directory: self.memory.path().to_owned(),
             }),
             log_buffer_path: None,
             ring_length: RING_LENGTH_MIN,
@@ -149,8 +149,8 @@ impl Replica {
         let consensus = buffer.reader().map_err(refused)?;
         let engine = buffer.committed_reader().map_err(refused)?;
         let mut follower = buffer.follower().map_err(refused)?;
-        let lineage = journal.folder.meta().lineage;
-        let mut appender = buffer.appender(lineage).map_err(refused)?;
+        let timeline_id = journal.directory.meta().timeline_id;
+        let mut appender = buffer.appender(timeline_id).map_err(refused)?;
         appender.deactivate();
         follower.resume().map_err(refused)?;
         self.process = Some(Process {
@@ -211,7 +211,7 @@ impl Replica {
     ) -> Result<(), Violation> {
         self.process = None;
         self.storage = self.storage.power_cut(|| random.happens(50));
-        self.memory = crate::machine::memory_folder().map_err(refused)?;
+        self.memory = crate::machine::memory_directory().map_err(refused)?;
         self.boots = self.boots.wrapping_add(1).max(1);
         self.start(committed)
     }

@@ -18,7 +18,7 @@ use lockstep_api::admin::protocol::{
     SetPolicy, TransferLeadership,
 };
 use lockstep_cluster::protocol::members;
-use lockstep_journal::folder::StoredMembership;
+use lockstep_journal::directory::StoredMembership;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
@@ -73,9 +73,9 @@ impl ClusterOperator {
     }
 
     /// Draws a command that is possible. The weights keep the cluster near three voters and the policy `durable`.
-    fn choose(&mut self, group: &StoredMembership, has_free_host: bool) -> ClusterCommand {
-        let voters = members::set(&group.voters).len();
-        let standbys = members::set(&group.learners).len();
+    fn choose(&mut self, membership: &StoredMembership, has_free_host: bool) -> ClusterCommand {
+        let voters = members::set(&membership.voters).len();
+        let standbys = members::set(&membership.learners).len();
         let can_shrink = voters + standbys > 2;
         let weight = |kind| match kind {
             ClusterCommand::Add if has_free_host && voters < 3 => 8,
@@ -85,7 +85,7 @@ impl ClusterOperator {
             ClusterCommand::Remove if voters > 1 && can_shrink => 1,
             ClusterCommand::RemoveStandby if standbys > 0 && can_shrink => standbys,
             ClusterCommand::Replace if has_free_host && voters >= 3 => 8,
-            ClusterCommand::Policy if group.is_replicated => 16,
+            ClusterCommand::Policy if membership.is_replicated => 16,
             ClusterCommand::Policy if voters > 1 => 1,
             ClusterCommand::SwitchSite if standbys > voters => 16,
             ClusterCommand::SwitchSite if standbys > 0 => 5,
@@ -190,8 +190,9 @@ impl World {
             (_, None) => "a node has not caught up".to_owned(),
         };
         let stored = |machine: &Machine| {
-            let (node, group) = (machine.config.cluster.node, machine.hard_state().group);
-            let [voters, old] = [group.voters, group.leaving_voters].map(|set| members::set(&set));
+            let (node, membership) = (machine.config.cluster.node, machine.hard_state().membership);
+            let [voters, old] =
+                [membership.voters, membership.leaving_voters].map(|set| members::set(&set));
             format!("node id {node} has voters {voters:?}, old voters {old:?}")
         };
         let nodes = self.machines.iter().filter(|m| m.role == Role::Node);
@@ -206,16 +207,16 @@ impl World {
         let Some(leader) = self.leader() else {
             return;
         };
-        let group = self.machines[leader].hard_state().group;
+        let membership = self.machines[leader].hard_state().membership;
         let is_ready = |machine: &Machine| {
             let stored = machine.hard_state();
-            machine.node.is_some() && stored.group == group && stored.owed_index == 0
+            machine.node.is_some() && stored.membership == membership && stored.owed_index == 0
         };
         let mut nodes = self.machines.iter().filter(|m| m.role == Role::Node);
-        if group.leaving_voters[0] != 0 || !nodes.all(is_ready) {
+        if membership.leaving_voters[0] != 0 || !nodes.all(is_ready) {
             return;
         }
-        let operation = self.plan_command(operator, leader, &group);
+        let operation = self.plan_command(operator, leader, &membership);
         self.trace
             .note(format_args!("the operator begins {operation:?}"));
         operator.injection = self.plan_injection(operator, &operation);
@@ -226,15 +227,15 @@ impl World {
         &self,
         operator: &mut ClusterOperator,
         leader: usize,
-        group: &StoredMembership,
+        membership: &StoredMembership,
     ) -> Operation {
         use ClusterCommand::*;
-        let [voters, standbys] = [group.voters, group.learners].map(|nodes| {
+        let [voters, standbys] = [membership.voters, membership.learners].map(|nodes| {
             let hosts = nodes.into_iter().filter_map(|node| self.host_of(node));
             hosts.collect::<Vec<_>>()
         });
         let free = self.machines.iter().position(|m| m.role == Role::Free);
-        let kind = operator.choose(group, free.is_some());
+        let kind = operator.choose(membership, free.is_some());
         let followers: Vec<_> = voters.iter().copied().filter(|at| *at != leader).collect();
         let leaving = match kind {
             Remove | Replace => Some(*operator.random.pick(&followers)),
@@ -254,14 +255,14 @@ impl World {
             Remove | RemoveStandby => Command::RemoveNode(RemoveNode { node }),
             Replace => Command::ReplaceNode(ReplaceNode { node, by: new }),
             Policy => Command::SetPolicy(SetPolicy {
-                policy: match group.is_replicated {
+                policy: match membership.is_replicated {
                     true => ClusterPolicy::Durable,
                     false => ClusterPolicy::Replicated,
                 },
                 dry_run: false,
             }),
             SwitchSite => Command::SwitchSite(protocol::SwitchSite {
-                to: group.learners[0],
+                to: membership.learners[0],
             }),
             Transfer => Command::TransferLeadership(TransferLeadership::default()),
         };

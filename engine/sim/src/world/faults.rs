@@ -145,12 +145,12 @@ pub fn inject_due(world: &mut World) -> Result<(), Violation> {
 }
 
 /// Suspends the leader's order entry, and transfers leadership to another node.
-fn preempt_gateway(world: &mut World) {
+fn preempt_order_entry(world: &mut World) {
     if let Some(at) = world.leader() {
         world
             .trace
             .note(format_args!("order entry of node {at} is suspended"));
-        world.machines[at].preempt_gateway(PREEMPTION_NS_MAX);
+        world.machines[at].preempt_order_entry(PREEMPTION_NS_MAX);
         let command = Command::TransferLeadership(TransferLeadership::default());
         command_node(world, at, command, None);
         world.rush_until_ns = world.now_ns + RUSH_NS;
@@ -248,7 +248,7 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
                 .note(format_args!("hard-state writes of host {at} stall"));
             world.machines[at].stall_hard_state(random.around(mean));
         }
-        FaultKind::Preemption => preempt_gateway(world),
+        FaultKind::Preemption => preempt_order_entry(world),
         FaultKind::Transfers => {
             let command = Command::TransferLeadership(TransferLeadership::default());
             command_node(world, at, command, Some(kind));

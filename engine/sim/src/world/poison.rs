@@ -33,7 +33,7 @@ impl World {
         let journal = self.machines[at]
             .disk
             .inner()
-            .open_folder(JOURNAL_DIRECTORY);
+            .open_directory(JOURNAL_DIRECTORY);
         let journal = journal.map_err(|e| failed(e.to_string()))?;
         let poison = read_poison(&journal).map_err(|e| failed(e.to_string()))?;
         let Some(poison) = poison else {

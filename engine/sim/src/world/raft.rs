@@ -23,7 +23,7 @@ impl RaftChecker {
     /// Log matching: batches with the same term and index are equal, and so are all before them.
     fn check_appended(&mut self, at: usize, header: &BatchHeader) -> Result<(), Violation> {
         let (term, index) = (header.term, header.index);
-        let known = self.appended.entry((header.lineage.0, term, index));
+        let known = self.appended.entry((header.timeline_id.0, term, index));
         if *known.or_insert(header.header_checksum) != header.header_checksum {
             let what = format!(
                 "log matching: node {at} has a batch {index} of term {term} that differs from an earlier log"

@@ -74,7 +74,7 @@ pub(crate) struct Sites {
     /// Counts the histories.
     pub history: u32,
     /// The timeline of the current history, as the nodes store it.
-    lineage: u64,
+    timeline_id: u64,
     /// The auditor of the previous history, and whether it has read that log to its end.
     before: Option<(Auditor, bool)>,
 }
@@ -95,7 +95,7 @@ impl Sites {
             noticed_ns: 0,
             candidates: Vec::new(),
             history: 0,
-            lineage: 0,
+            timeline_id: 0,
             before: None,
         }
     }
@@ -530,11 +530,11 @@ impl World {
     /// Checks whether host `at` has been promoted. Call this only when its hard state can no longer
     /// be lost.
     pub(super) fn check_promotion(&mut self, at: usize) -> Result<(), Violation> {
-        let lineage = self.machines[at].lineage();
-        if self.sites.step != Step::Promote(at) || lineage <= self.sites.lineage {
+        let timeline_id = self.machines[at].timeline_id();
+        if self.sites.step != Step::Promote(at) || timeline_id <= self.sites.timeline_id {
             return Ok(());
         }
-        self.sites.lineage = lineage;
+        self.sites.timeline_id = timeline_id;
         self.trace.note(format_args!(
             "host {at} is promoted; the old cluster had committed batch {}",
             self.auditor.index()

@@ -4,7 +4,7 @@
 use crate::replay::Replayer;
 use crate::stream_agent::{StreamSink, StreamStore};
 use lockstep_core::StateMachine;
-use lockstep_journal::folder::JournalFolder;
+use lockstep_journal::directory::JournalDirectory;
 use lockstep_journal::journal::{Journal, OpenError, StartOptions, VerifiedPosition};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::recovery::RecoveryError;
@@ -55,12 +55,12 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     /// Starts the journal, then applies its batches, on one thread.
     pub fn run_sequential<S: Storage>(
         mut self,
-        folder: JournalFolder<S>,
+        directory: JournalDirectory<S>,
         options: &StartOptions,
         snapshot_ms: u64,
     ) -> Result<Replayed<S>, Fatal> {
         self.begin_terms(&options.from);
-        let journal = Journal::start(folder, options, None).map_err(|e| open_fatal(&e))?;
+        let journal = Journal::start(directory, options, None).map_err(|e| open_fatal(&e))?;
         self.apply_rest(&journal, options.from)?;
         self.finish(journal, snapshot_ms)
     }
@@ -72,21 +72,21 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     )]
     pub fn run<S: Storage>(
         mut self,
-        folder: JournalFolder<S>,
+        directory: JournalDirectory<S>,
         options: &StartOptions,
         snapshot_ms: u64,
     ) -> Result<Replayed<S>, Fatal> {
         self.begin_terms(&options.from);
         let verified = VerifiedPosition::new(options.from.position);
-        let meta = *folder.meta();
+        let meta = *directory.meta();
         let read = ReadOptions {
             from: options.from,
             until: None,
             verify: false,
         };
-        let mut reader = JournalReader::new(folder.storage().clone(), &meta, read);
+        let mut reader = JournalReader::new(directory.storage().clone(), &meta, read);
         let opened = std::thread::scope(|scope| {
-            let verify = scope.spawn(|| Journal::start(folder, options, Some(&verified)));
+            let verify = scope.spawn(|| Journal::start(directory, options, Some(&verified)));
             // If applying fails, the verifier may still find the root cause.
             let applied = self.apply_verified(&mut reader, &verified, &verify);
             if applied.as_ref().is_err_and(Fatal::is_stop) {

@@ -16,9 +16,9 @@ use apply::{MembersRecord, Replay, Replayed};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
-use lockstep_journal::folder::{
-    AcknowledgementPolicy, HardStateFile, HardStateLoad, JournalFolder, JournalMeta, OpenOptions,
-    StoredMembership, read_meta, refuse_unfinished,
+use lockstep_journal::directory::{
+    AcknowledgementPolicy, HardStateFile, HardStateLoad, JournalDirectory, JournalMeta,
+    OpenOptions, StoredMembership, read_meta, refuse_unfinished,
 };
 use lockstep_journal::journal::{Host, Journal, OpenError, StartOptions};
 use lockstep_journal::reader::terms_before;
@@ -27,7 +27,7 @@ use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
-    Appender, Follower, Lineage, LogBuffer, LogBufferId, LogBufferReader, LogTail,
+    Appender, Follower, LogBuffer, LogBufferId, LogBufferReader, LogTail, TimelineId,
 };
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_pipeline::journal::{
@@ -57,7 +57,7 @@ pub struct Recovered<S: Storage = DirectStorage> {
 pub struct OpenLog<S: Storage = DirectStorage> {
     /// Standalone: a new term that no earlier run has used. Cluster: this node's current term.
     pub term: u64,
-    /// See [`lockstep_journal::folder::HardState::loss_term`].
+    /// See [`lockstep_journal::directory::HardState::loss_term`].
     pub loss_term: u64,
     /// The end of the log.
     pub tail: LogTail,
@@ -124,11 +124,11 @@ impl<S: Storage> Finish<S> {
         let commit_index = self.journal.buffer.commit_index();
         let stopped = self.journal.stopped(commit_index);
         stopped.map_err(|e| open_fatal(&OpenError::HardState(e)))?;
-        let folder = &self.journal.folder;
+        let directory = &self.journal.directory;
         // If this fails, the next start takes longer.
         let _ = self
             .owner
-            .end(folder.storage(), folder.meta(), commit_index);
+            .end(directory.storage(), directory.meta(), commit_index);
         self.journal.remove_log_buffer();
         Ok(())
     }
@@ -186,7 +186,7 @@ pub fn host_of(platform: &SharedPlatform) -> Result<Host, Fatal> {
         Ok(Host {
             boot_id: platform.boot_id()?,
             log_buffer_id: LogBufferId(platform.random_id()?),
-            log_buffer_folder: platform.memory_folder().to_owned(),
+            log_buffer_directory: platform.memory_directory().to_owned(),
         })
     };
     ids().map_err(|e| open_fatal(&OpenError::Ids(e)))
@@ -212,7 +212,7 @@ pub fn recover_in<S: Storage>(
 ) -> Result<Recovered<S>, Fatal> {
     let (host, report) = (context.host.clone(), context.report);
     let begun = Stopwatch::start(&context.platform);
-    let storage = data.open_folder(JOURNAL_DIRECTORY).map_err(|e| {
+    let storage = data.open_directory(JOURNAL_DIRECTORY).map_err(|e| {
         let fatal = storage_fatal(&e);
         let hint = match config.cluster.is_enabled() {
             true => {
@@ -229,17 +229,18 @@ pub fn recover_in<S: Storage>(
         allow_volatile: config.acknowledge.allow_volatile,
     };
     // The lock is taken before anything is changed, including the stream files.
-    let folder = JournalFolder::open(storage.clone(), open).map_err(|e| directory_fatal(&e))?;
+    let directory =
+        JournalDirectory::open(storage.clone(), open).map_err(|e| directory_fatal(&e))?;
     (context.reserve_address)()?;
-    let root = data.create_folder(STREAM_DIRECTORY);
+    let root = data.create_directory(STREAM_DIRECTORY);
     let mut streams = DayStreams::new(root.map_err(|e| storage_fatal(&e))?, host.boot_id)?;
     streams.keep(&config.streams);
     let owner = StreamOwner::new(data.clone(), host.boot_id);
     // In a copied directory, the stream files may be older or newer than the log.
     let wrote_last = |load: HardStateLoad| {
-        !load.is_copy && owner.wrote_last(&load.state, &storage, folder.meta())
+        !load.is_copy && owner.wrote_last(&load.state, &storage, directory.meta())
     };
-    let load = HardStateLoad::read(&storage, folder.meta());
+    let load = HardStateLoad::read(&storage, directory.meta());
     if load
         .as_ref()
         .is_ok_and(|load| load.is_copy && load.state.policy.is_some())
@@ -254,15 +255,16 @@ pub fn recover_in<S: Storage>(
         (context.commit_mode == CommitMode::SingleNode).then(|| owner.keep_extent(streams.root()));
     let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
     let capacity = context.platform.capacity();
-    let mut begin = start_point::choose(&storage, folder.meta(), &mut streams, capacity, &report)?;
+    let mut begin =
+        start_point::choose(&storage, directory.meta(), &mut streams, capacity, &report)?;
     let start = poison::Start {
         commit_mode: context.commit_mode,
         boot: host.boot_id,
         program: &|| context.platform.program(),
         report,
     };
-    let exclusions = poison::exclusions(&storage, folder.meta(), &begin.from, &start)?;
-    let unlogged = poison::unlogged(&storage, folder.meta(), &exclusions)?;
+    let exclusions = poison::exclusions(&storage, directory.meta(), &begin.from, &start)?;
+    let unlogged = poison::unlogged(&storage, directory.meta(), &exclusions)?;
     begin.replayer = (begin.replayer)
         .clustered(context.commit_mode == CommitMode::Cluster)
         .excluding(exclusions.clone());
@@ -287,16 +289,16 @@ pub fn recover_in<S: Storage>(
     };
     let replayed = if context.uses_one_thread {
         let replay = Replay::new(begin.replayer, &mut streams, report, begun);
-        replay.run_sequential(folder, &options, snapshot_ms)?
+        replay.run_sequential(directory, &options, snapshot_ms)?
     } else if streams.is_continuing() {
         let replay = Replay::new(begin.replayer, &mut streams, report, begun);
-        replay.run(folder, &options, snapshot_ms)?
+        replay.run(directory, &options, snapshot_ms)?
     } else {
         let (mut sender, writer) = stream_pipe::pair();
         std::thread::scope(|scope| {
             let writing = scope.spawn(|| writer.run(&mut streams));
             let replay = Replay::new(begin.replayer, &mut sender, report, begun);
-            let replayed = replay.run(folder, &options, snapshot_ms);
+            let replayed = replay.run(directory, &options, snapshot_ms);
             drop(sender);
             match writing.join() {
                 Ok(written) => written.and(replayed),
@@ -349,13 +351,13 @@ pub fn recover_in<S: Storage>(
 /// persists it in the hard state.
 fn policy<S: Storage>(config: &Config, storage: &S) -> AcknowledgementPolicy {
     // Read errors are reported later, by recovery.
-    let group = || {
+    let membership = || {
         let meta = read_meta(storage).ok()?;
         let load = HardStateLoad::read(storage, &meta).ok()?;
-        Some(load.state.group).filter(StoredMembership::is_cluster)
+        Some(load.state.membership).filter(StoredMembership::is_cluster)
     };
-    match config.cluster.is_enabled().then(group).flatten() {
-        Some(group) if group.is_replicated => AcknowledgementPolicy::Replicated,
+    match config.cluster.is_enabled().then(membership).flatten() {
+        Some(membership) if membership.is_replicated => AcknowledgementPolicy::Replicated,
         Some(_) => AcknowledgementPolicy::Durable,
         None => config.acknowledge.policy,
     }
@@ -390,9 +392,9 @@ fn whole_history<S: Storage>(
     let Some(first) = terms.first().copied().filter(|(index, _)| *index > 1) else {
         return Ok(terms);
     };
-    let folder = &journal.folder;
+    let directory = &journal.directory;
     let mut all =
-        terms_before(folder.storage(), folder.meta(), first).map_err(|e| read_fatal(&e))?;
+        terms_before(directory.storage(), directory.meta(), first).map_err(|e| read_fatal(&e))?;
     if all.last().is_some_and(|last| last.1 == first.1) {
         terms.remove(0);
     }
@@ -423,8 +425,10 @@ fn open_log<S: Storage>(
         }
     };
     // In a cluster the follower, which is the first writer, sets the timeline.
-    let lineage = lineage(journal.folder.storage(), journal.folder.meta())?;
-    let appender = buffer.appender(lineage).map_err(|e| log_buffer_fatal(&e))?;
+    let timeline_id = timeline_id(journal.directory.storage(), journal.directory.meta())?;
+    let appender = buffer
+        .appender(timeline_id)
+        .map_err(|e| log_buffer_fatal(&e))?;
     Ok(OpenLog {
         term,
         loss_term: journal.hard_state.state().loss_term,
@@ -436,18 +440,18 @@ fn open_log<S: Storage>(
         engine_reader,
         writer: journal.writer(),
         preparer: journal.preparer(),
-        storage: journal.folder.storage().clone(),
-        meta: *journal.folder.meta(),
+        storage: journal.directory.storage().clone(),
+        meta: *journal.directory.meta(),
         member,
         hold: None,
     })
 }
 
 /// The timeline in which this node's log continues.
-fn lineage<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Lineage, Fatal> {
+fn timeline_id<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<TimelineId, Fatal> {
     let load = HardStateLoad::read(storage, meta);
     let load = load.map_err(|e| open_fatal(&OpenError::HardState(e)))?;
-    Ok(meta.lineage.numbered(load.state.group.lineage))
+    Ok(meta.timeline_id.numbered(load.state.membership.timeline_id))
 }
 
 fn member_log<S: Storage>(
@@ -460,7 +464,7 @@ fn member_log<S: Storage>(
     // This must come before the appender is taken. Otherwise the appender would be active.
     let resumed = follower.resume();
     assert!(resumed.is_ok(), "a new log buffer has no other writer");
-    let hard_state = HardStateFile::open(journal.folder.storage(), journal.folder.meta());
+    let hard_state = HardStateFile::open(journal.directory.storage(), journal.directory.meta());
     Ok(ReplicaLog {
         follower,
         hard_state: hard_state.map_err(|e| open_fatal(&OpenError::HardState(e)))?,

@@ -1,7 +1,7 @@
 //! Startup handling of a record that aborted the last run (`lockstep_pipeline::poison`).
 
-use lockstep_journal::folder::{
-    AcknowledgementPolicy, HardStateLoad, JournalFolder, JournalMeta, OpenOptions,
+use lockstep_journal::directory::{
+    AcknowledgementPolicy, HardStateLoad, JournalDirectory, JournalMeta, OpenOptions,
 };
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::recovery::CommitMode;
@@ -159,7 +159,7 @@ fn described<S: Storage>(
     what: &str,
     commit_mode: CommitMode,
 ) -> String {
-    let (sequence, folder) = (poison.sequence, journal.describe());
+    let (sequence, directory) = (poison.sequence, journal.describe());
     let (does, place) = match commit_mode {
         CommitMode::SingleNode => ("The venue cannot start with it", "here"),
         CommitMode::Cluster => (
@@ -170,7 +170,7 @@ fn described<S: Storage>(
     format!(
         "record {sequence} ({what}) aborted the last run: {}\n{does}. To continue without it, run `lockstep cluster skip {sequence}` \
          {place}. A fixed release retries it automatically. If the machine was at fault, for example its memory, remove \
-         {folder}/{} and restart (docs/disaster.md, \"A record stops every node\")",
+         {directory}/{} and restart (docs/disaster.md, \"A record stops every node\")",
         poison.why,
         lockstep_pipeline::poison::POISON_NAME,
     )
@@ -217,11 +217,12 @@ pub fn skip_while_stopped<S: Storage>(journal: &S, sequence: u64, by: &str) -> R
         policy: AcknowledgementPolicy::Local,
         allow_volatile: true,
     };
-    let folder = JournalFolder::open(journal.clone(), open).map_err(|e| directory_fatal(&e))?;
+    let directory =
+        JournalDirectory::open(journal.clone(), open).map_err(|e| directory_fatal(&e))?;
     let poison = read_poison(journal).map_err(|e| storage_fatal(&e))?;
     let named = poison.map(|poison| poison.sequence);
     if named != Some(sequence) {
-        let what = match (find(journal, folder.meta(), sequence)?.what, named) {
+        let what = match (find(journal, directory.meta(), sequence)?.what, named) {
             (None, _) => format!("the log has no record {sequence}"),
             (Some(what), Some(named)) => {
                 format!(

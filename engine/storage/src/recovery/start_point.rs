@@ -6,7 +6,7 @@ use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, load};
 use crate::streams::{DayStreams, day_directory};
 use lockstep_core::image::LoadError;
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::segment::segment_number;
 use lockstep_journal::snapshot::{self, SnapshotError, SnapshotFile};
 use lockstep_journal::storage::Storage;

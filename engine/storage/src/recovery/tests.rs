@@ -18,10 +18,10 @@ use lockstep_api::config::{
 };
 use lockstep_api::proposals;
 use lockstep_core::Capacity;
-use lockstep_journal::folder::{FormatOptions, HardState, format};
+use lockstep_journal::directory::{FormatOptions, HardState, format};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::snapshot::{self, snapshot_name};
-use lockstep_journal::{ClusterId, JournalId, Lineage, Published, SealFields};
+use lockstep_journal::{ClusterId, JournalId, Published, SealFields, TimelineId};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{DayClose, DayOpen, EnterOrder, Login};
 use lockstep_record::*;
@@ -47,7 +47,7 @@ fn reported() -> Vec<String> {
 
 /// A venue without threads. Tests recover it, run it step by step, and leave it as a kill would.
 struct Venue {
-    folder: TempDir,
+    directory: TempDir,
     config: Config,
 }
 
@@ -65,7 +65,7 @@ const DAY: [u8; 10] = *b"DAY0000001";
 const FORMAT: FormatOptions = FormatOptions {
     cluster_id: ClusterId([1; 16]),
     journal_id: JournalId([2; 16]),
-    lineage: Lineage([3; 16]),
+    timeline_id: TimelineId([3; 16]),
     segment_data_length: 1 << 20,
     created: 4,
 };
@@ -93,16 +93,16 @@ fn config(data: &str) -> Config {
 
 impl Venue {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let data = format!(
             "directory = {:?}\nlog_buffer = {:?}\n",
-            folder.path(),
-            folder.path().join("buffer")
+            directory.path(),
+            directory.path().join("buffer")
         );
         let config = config(&data);
         let storage = DirectStorage::create(&journal_directory(&config)).unwrap();
         format(&storage, &FORMAT).unwrap();
-        Self { folder, config }
+        Self { directory, config }
     }
 
     fn storage(&self) -> DirectStorage {
@@ -462,7 +462,7 @@ fn r22_a_log_that_ends_before_a_snapshot_is_refused() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4096 + end - 600..].fill(0);
     std::fs::write(&path, bytes).unwrap();
-    std::fs::remove_file(fixture.venue.folder.path().join("buffer")).unwrap();
+    std::fs::remove_file(fixture.venue.directory.path().join("buffer")).unwrap();
     let fatal = fixture.venue.try_start().err().expect("refused");
     assert_eq!(fatal.code, ExitCode::JournalDamaged, "{fatal}");
 }
@@ -470,8 +470,8 @@ fn r22_a_log_that_ends_before_a_snapshot_is_refused() {
 #[test]
 fn r23_newer_snapshot_format_is_skipped_or_refused() {
     let fixture = Fixture::new();
-    let folder = journal_directory(&fixture.venue.config);
-    let path = folder.join(snapshot_name(fixture.in_day));
+    let directory = journal_directory(&fixture.venue.config);
+    let path = directory.join(snapshot_name(fixture.in_day));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[8] = 9;
     bytes[112..128].fill(0);
@@ -482,8 +482,11 @@ fn r23_newer_snapshot_format_is_skipped_or_refused() {
     assert_reported(&lines, "newer");
     fixture.assert_from(&lines, fixture.before_day);
     // There is no other snapshot, and the beginning of the log is gone.
-    std::fs::remove_file(folder.join(snapshot_name(fixture.before_day))).unwrap();
-    let (first, later) = (folder.join(segment_name(0)), folder.join(segment_name(1)));
+    std::fs::remove_file(directory.join(snapshot_name(fixture.before_day))).unwrap();
+    let (first, later) = (
+        directory.join(segment_name(0)),
+        directory.join(segment_name(1)),
+    );
     std::fs::rename(first, later).unwrap();
     let fatal = fixture.venue.try_start().err().expect("refused");
     assert_eq!(fatal.code, ExitCode::NewerFormat, "{fatal}");
@@ -492,11 +495,14 @@ fn r23_newer_snapshot_format_is_skipped_or_refused() {
 #[test]
 fn r24_trimmed_log_without_snapshot_is_refused() {
     let fixture = Fixture::new();
-    let folder = journal_directory(&fixture.venue.config);
-    let (first, later) = (folder.join(segment_name(0)), folder.join(segment_name(1)));
+    let directory = journal_directory(&fixture.venue.config);
+    let (first, later) = (
+        directory.join(segment_name(0)),
+        directory.join(segment_name(1)),
+    );
     std::fs::rename(first, later).unwrap();
     for index in [fixture.before_day, fixture.in_day] {
-        std::fs::remove_file(folder.join(snapshot_name(index))).unwrap();
+        std::fs::remove_file(directory.join(snapshot_name(index))).unwrap();
     }
     let fatal = fixture.venue.try_start().err().expect("refused");
     assert_eq!(fatal.code, ExitCode::JournalDamaged, "{fatal}");
@@ -506,21 +512,21 @@ fn r24_trimmed_log_without_snapshot_is_refused() {
 #[test]
 fn r25_partial_snapshot_is_ignored() {
     let fixture = Fixture::new();
-    let folder = journal_directory(&fixture.venue.config);
-    let whole = std::fs::read(folder.join(snapshot_name(fixture.in_day))).unwrap();
+    let directory = journal_directory(&fixture.venue.config);
+    let whole = std::fs::read(directory.join(snapshot_name(fixture.in_day))).unwrap();
     let half = format!("{:016}.snapshot.preparing", fixture.in_day + 5);
-    std::fs::write(folder.join(&half), &whole[..whole.len() / 2]).unwrap();
+    std::fs::write(directory.join(&half), &whole[..whole.len() / 2]).unwrap();
     let lines = fixture.assert_recovers();
     fixture.assert_from(&lines, fixture.in_day);
     fixture.venue.snapshot();
-    assert!(!folder.join(half).exists());
+    assert!(!directory.join(half).exists());
 }
 
 #[test]
 fn r26_damage_before_snapshot_is_ignored() {
     let fixture = Fixture::new();
     fixture.venue.damage(&segment_name(0), 4096 + 900);
-    std::fs::remove_file(fixture.venue.folder.path().join("buffer")).unwrap();
+    std::fs::remove_file(fixture.venue.directory.path().join("buffer")).unwrap();
     let lines = fixture.assert_recovers();
     fixture.assert_from(&lines, fixture.in_day);
 }
@@ -578,8 +584,8 @@ fn r27_missing_streams_of_past_day_do_not_block_startup() {
     let end = node.kill();
     let stream = stream_directory(&fixture.venue.config).join("DAY0000002/1.stream");
     let good = std::fs::read(&stream).unwrap();
-    let folder = journal_directory(&fixture.venue.config);
-    std::fs::remove_file(folder.join(snapshot_name(fixture.before_day))).unwrap();
+    let directory = journal_directory(&fixture.venue.config);
+    std::fs::remove_file(directory.join(snapshot_name(fixture.before_day))).unwrap();
     std::fs::remove_dir_all(stream_directory(&fixture.venue.config)).unwrap();
     reported();
     let node = fixture.venue.start();
@@ -617,7 +623,7 @@ fn stream_files_are_continued_only_in_same_boot() {
         fixture.assert_recovers();
         // An interrupted start does not make the files valid.
         std::fs::write(&stream, &marked).unwrap();
-        std::fs::remove_file(fixture.venue.folder.path().join("streams.life")).unwrap();
+        std::fs::remove_file(fixture.venue.directory.path().join("streams.life")).unwrap();
         fixture.assert_recovers();
     }
 }
@@ -634,7 +640,7 @@ fn stream_files_are_continued_after_a_clean_stop() {
     let mut marked = good.clone();
     // Only the end of a file is read before it is continued.
     marked[10] ^= 1;
-    let stopped = fixture.venue.folder.path().join("stopped");
+    let stopped = fixture.venue.directory.path().join("stopped");
     let journal = journal_directory(&fixture.venue.config);
     // Overwrite existing files in place, because a journal directory detects a copy by their
     // inodes.
@@ -653,7 +659,7 @@ fn stream_files_are_continued_after_a_clean_stop() {
         }
     };
     copy(&journal, &stopped);
-    let owner_file = fixture.venue.folder.path().join("streams.life");
+    let owner_file = fixture.venue.directory.path().join("streams.life");
     let owner = std::fs::read(&owner_file).unwrap();
     // The files are continued: their content is not read, and only the missing part is written.
     std::fs::write(&stream, &marked).unwrap();
@@ -708,7 +714,7 @@ fn stream_files_end_with_the_log() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4096 + end + 2000..].fill(0);
     std::fs::write(&path, bytes).unwrap();
-    std::fs::remove_file(fixture.venue.folder.path().join("buffer")).unwrap();
+    std::fs::remove_file(fixture.venue.directory.path().join("buffer")).unwrap();
     let (hash, sequence) = fixture.venue.start().kill();
     fixture.assert_from(&reported(), fixture.in_day);
     assert!(sequence < fixture.sequence);
@@ -768,11 +774,11 @@ fn snapshot_between_days_keeps_closed_day_streams() {
 #[test]
 fn the_same_batch_gives_the_same_bytes() {
     let fixture = Fixture::new();
-    let folder = journal_directory(&fixture.venue.config);
-    let path = folder.join(snapshot_name(fixture.venue.snapshot()));
+    let directory = journal_directory(&fixture.venue.config);
+    let path = directory.join(snapshot_name(fixture.venue.snapshot()));
     let after_snapshot = std::fs::read(&path).unwrap();
     for index in snapshot::list(&fixture.venue.storage()).unwrap() {
-        std::fs::remove_file(folder.join(snapshot_name(index))).unwrap();
+        std::fs::remove_file(directory.join(snapshot_name(index))).unwrap();
     }
     fixture.venue.snapshot();
     assert_eq!(std::fs::read(&path).unwrap(), after_snapshot);
@@ -788,7 +794,7 @@ struct AgentHarness {
 
 impl AgentHarness {
     fn new(fixture: &Fixture, node: &NodeRun) -> Self {
-        let path = fixture.venue.folder.path().join("agent.counters");
+        let path = fixture.venue.directory.path().join("agent.counters");
         let counters = Counters::create(&path).unwrap();
         let request = Arc::new(SnapshotRequest::default());
         let config = SnapshotConfig {
@@ -858,7 +864,7 @@ fn agent_snapshots_by_records_by_time_and_on_request() {
 #[test]
 fn external_process_takes_snapshot_on_demand() {
     let fixture = Fixture::new();
-    let buffer = Some(fixture.venue.folder.path().join("buffer"));
+    let buffer = Some(fixture.venue.directory.path().join("buffer"));
     let storage = fixture.venue.storage();
     let mut on_report = |line: &str| report(line);
     let header = take(&storage, buffer.clone(), &mut on_report)

@@ -10,7 +10,7 @@ use super::trial::{Trial, TrialRequest};
 use lockstep_api::config::SnapshotConfig;
 use lockstep_core::Capacity;
 use lockstep_journal::LogBuffer;
-use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::pages::StatePages;
 use lockstep_runtime::agent::{Agent, Now};

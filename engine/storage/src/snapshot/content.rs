@@ -7,7 +7,7 @@ use lockstep_journal::snapshot::{
 };
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::StreamMarks;
-use lockstep_journal::{ClusterId, Lineage, LogTail};
+use lockstep_journal::{ClusterId, LogTail, TimelineId};
 use lockstep_pipeline::poison::mark;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
@@ -92,7 +92,7 @@ pub fn save<S: Storage>(
     machine: &StateMachine,
     streams: &StreamMarkSink,
     tail: &LogTail,
-    (cluster_id, lineage): (ClusterId, Lineage),
+    (cluster_id, timeline_id): (ClusterId, TimelineId),
 ) -> Result<SnapshotHeader, StorageError> {
     assert_eq!(
         tail.index,
@@ -117,7 +117,7 @@ pub fn save<S: Storage>(
     writer.bytes(&streams.marks.encode())?;
     writer.finish(&SnapshotInfo {
         cluster_id,
-        lineage,
+        timeline_id,
         tail: *tail,
         digest: machine.digest(),
         feature_set_version: machine.features().set_version,

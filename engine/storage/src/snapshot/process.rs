@@ -10,7 +10,7 @@
 use super::backoff::Backoff;
 use super::shadow::Shadow;
 use lockstep_core::Capacity;
-use lockstep_journal::folder::{HardStateLoad, JournalMeta, read_meta};
+use lockstep_journal::directory::{HardStateLoad, JournalMeta, read_meta};
 use lockstep_journal::journal::own_log_buffer;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
 use lockstep_journal::reader::{JournalReader, ReadOptions};

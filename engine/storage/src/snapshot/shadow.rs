@@ -6,12 +6,12 @@
 use super::content::{StreamMarkSink, Unusable, open_newest, save};
 use crate::replay::Replayer;
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::snapshot::{SnapshotHeader, read_back};
 use lockstep_journal::storage::{Storage, StorageFile, WriteMode};
-use lockstep_journal::{Lineage, LogTail};
+use lockstep_journal::{LogTail, TimelineId};
 use lockstep_pipeline::journal::{read_fatal, storage_fatal};
 use lockstep_pipeline::poison::Exclusions;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -24,7 +24,7 @@ pub struct Shadow<S: Storage> {
     streams: StreamMarkSink,
     reader: JournalReader<S>,
     /// The timeline of the last applied batch.
-    lineage: Lineage,
+    timeline_id: TimelineId,
     /// Segments before this one are known to be synced.
     synced: u64,
     /// Index of the last known snapshot; 0 = none.
@@ -43,16 +43,16 @@ impl<S: Storage> Shadow<S> {
         let mut on_report = |unusable: &Unusable| report(&format!("snapshot: {unusable}"));
         let newest = open_newest(storage, meta.cluster_id, capacity, &mut on_report)
             .map_err(|e| storage_fatal(&e))?;
-        let (replayer, streams, from, lineage) = match newest {
+        let (replayer, streams, from, timeline_id) = match newest {
             Some(loaded) => {
                 let info = &loaded.header.info;
                 let replayer = Replayer::after_snapshot(loaded.machine);
-                (replayer, loaded.streams, info.tail, info.lineage)
+                (replayer, loaded.streams, info.tail, info.timeline_id)
             }
             None => {
                 let replayer = Replayer::new(StateMachine::new(capacity));
                 let streams = StreamMarkSink::default();
-                (replayer, streams, LogTail::EMPTY, meta.lineage)
+                (replayer, streams, LogTail::EMPTY, meta.timeline_id)
             }
         };
         let options = ReadOptions {
@@ -66,7 +66,7 @@ impl<S: Storage> Shadow<S> {
             meta: *meta,
             replayer: replayer.excluding(Exclusions::read(storage)?),
             streams,
-            lineage,
+            timeline_id,
             synced: from.position.segment(meta.segment_data_length),
             last_saved: from.index,
         })
@@ -86,7 +86,7 @@ impl<S: Storage> Shadow<S> {
             let Some(batch) = next.map_err(|e| read_fatal(&e))? else {
                 break;
             };
-            self.lineage = batch.header.lineage;
+            self.timeline_id = batch.header.timeline_id;
             self.streams.index = batch.header.index;
             self.replayer.apply(&batch, &mut self.streams)?;
             applied += 1;
@@ -115,7 +115,7 @@ impl<S: Storage> Shadow<S> {
             return Err(Fatal::new(ExitCode::CheckFailed, what));
         }
         self.sync_log().map_err(|e| storage_fatal(&e))?;
-        let ids = (self.meta.cluster_id, self.lineage);
+        let ids = (self.meta.cluster_id, self.timeline_id);
         let (machine, tail) = (&self.replayer.machine, *self.reader.tail());
         let header = save(&self.storage, machine, &self.streams, &tail, ids)
             .map_err(|e| storage_fatal(&e))?;

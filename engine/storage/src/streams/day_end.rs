@@ -11,7 +11,7 @@ use lockstep_runtime::fatal::Fatal;
 impl<S: Storage> DayStreams<S> {
     /// Ends a day when the next begins: records what was sent, for logins that request this day.
     pub(super) fn end_day(&mut self, next: &[u8; 10]) -> Result<(), Fatal> {
-        let (Some(folder), day) = (self.folder.clone(), self.session_name) else {
+        let (Some(directory), day) = (self.directory.clone(), self.session_name) else {
             return Ok(());
         };
         if day == *next {
@@ -26,9 +26,9 @@ impl<S: Storage> DayStreams<S> {
             }
         }
         let end = DayEnd::unsealed(self.boot_id, marks);
-        let known = DayEnd::read(&folder).map_err(|e| storage_fatal(&e))?;
+        let known = DayEnd::read(&directory).map_err(|e| storage_fatal(&e))?;
         if !known.is_some_and(|known| known.is_sealed() && known.has_same_counts(&end)) {
-            end.write(&folder).map_err(|e| stream_fatal(&e.into()))?;
+            end.write(&directory).map_err(|e| stream_fatal(&e.into()))?;
         }
         if let Some(keep) = &self.keep {
             let next = String::from_utf8_lossy(next).trim().to_owned();
@@ -46,7 +46,7 @@ impl<S: Storage> DayStreams<S> {
         let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
         let mut later = days.iter().filter(|day| **day > current);
         match date_of(&current) {
-            Some(_) => later.try_for_each(|day| self.root.remove_folder(day)),
+            Some(_) => later.try_for_each(|day| self.root.remove_directory(day)),
             None => Ok(()),
         }
         .map_err(|e| storage_fatal(&e))
@@ -62,8 +62,11 @@ impl<S: Storage> DayStreams<S> {
         let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
         let mut incomplete = Vec::new();
         for day in days.into_iter().rev().filter(|day| *day < current) {
-            let folder = self.root.open_folder(&day).map_err(|e| storage_fatal(&e))?;
-            if !DayEnd::recover(&folder, self.boot_id).map_err(|e| stream_fatal(&e))? {
+            let directory = self
+                .root
+                .open_directory(&day)
+                .map_err(|e| storage_fatal(&e))?;
+            if !DayEnd::recover(&directory, self.boot_id).map_err(|e| stream_fatal(&e))? {
                 incomplete.push(day);
             }
         }

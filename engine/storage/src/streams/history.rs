@@ -11,7 +11,7 @@ use lockstep_api::config::StreamsConfig;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamError, StreamScan, read_packets};
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::helper::{Helper, Wake};
+use lockstep_runtime::worker::{Wake, Worker};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
@@ -219,12 +219,12 @@ pub struct HistoryWorker<S: Storage> {
 #[derive(Debug)]
 struct Sealing<S> {
     day: String,
-    folder: S,
+    directory: S,
     end: DayEnd,
     after: u32,
 }
 
-impl<S: Storage> Helper for HistoryWorker<S> {
+impl<S: Storage> Worker for HistoryWorker<S> {
     fn name(&self) -> &'static str {
         "stream-history"
     }
@@ -268,8 +268,8 @@ impl<S: Storage> HistoryWorker<S> {
         let _ = self.responses.send(response);
     }
 
-    fn folder(&self, cursor: &StreamCursor) -> Result<S, StreamError> {
-        Ok(self.root.open_folder(&day_directory(&cursor.day))?)
+    fn directory(&self, cursor: &StreamCursor) -> Result<S, StreamError> {
+        Ok(self.root.open_directory(&day_directory(&cursor.day))?)
     }
 
     fn take(&mut self, query: Query, now: Now) {
@@ -294,9 +294,9 @@ impl<S: Storage> HistoryWorker<S> {
                 mut buffer,
             } => {
                 let target = &mut buffer[..length_max];
-                let read = self.folder(&cursor).and_then(|folder| {
+                let read = self.directory(&cursor).and_then(|directory| {
                     let first = (cursor.session, cursor.number);
-                    read_packets(&folder, first, (cursor.offset, cursor.end), target)
+                    read_packets(&directory, first, (cursor.offset, cursor.end), target)
                 });
                 let mut next = cursor;
                 let length = match read {
@@ -342,11 +342,11 @@ impl<S: Storage> HistoryWorker<S> {
         let reader = search.reader;
         let not_found = Ok(Some(Response::NotFound { reader }));
         // The day is not retained.
-        let Ok(folder) = self.folder(&search.cursor) else {
+        let Ok(directory) = self.directory(&search.cursor) else {
             return not_found;
         };
         let Some(scan) = &mut search.scan else {
-            let Some(end) = DayEnd::read(&folder)? else {
+            let Some(end) = DayEnd::read(&directory)? else {
                 let waits = now.monotonic_ns < search.until_ns;
                 return if waits { Ok(None) } else { not_found };
             };
@@ -362,7 +362,7 @@ impl<S: Storage> HistoryWorker<S> {
             search.scan = Some(StreamScan::new(session, mark, search.number, sealed));
             return Ok(None);
         };
-        if !scan.advance(&folder, &mut self.buffer)? {
+        if !scan.advance(&directory, &mut self.buffer)? {
             return Ok(None);
         }
         let offset = scan.offset();
@@ -391,15 +391,15 @@ impl<S: Storage> HistoryWorker<S> {
             if self.unsealable.contains(day) {
                 continue;
             }
-            let Ok(folder) = self.root.open_folder(day) else {
+            let Ok(directory) = self.root.open_directory(day) else {
                 continue;
             };
-            match DayEnd::read(&folder) {
+            match DayEnd::read(&directory) {
                 Ok(Some(end)) if end.is_sealed() => {}
                 Ok(Some(end)) => {
                     self.sealing = Some(Sealing {
                         day: day.clone(),
-                        folder,
+                        directory,
                         end,
                         after: 0,
                     });
@@ -418,9 +418,12 @@ impl<S: Storage> HistoryWorker<S> {
 
     fn seal(&mut self, mut sealing: Sealing<S>) {
         let Sealing {
-            folder, end, after, ..
+            directory,
+            end,
+            after,
+            ..
         } = &mut sealing;
-        match end.seal(folder, *after, &mut self.buffer) {
+        match end.seal(directory, *after, &mut self.buffer) {
             Ok(Some(session)) => {
                 sealing.after = session;
                 self.sealing = Some(sealing);

@@ -11,7 +11,7 @@
 //! ahead of its log.
 
 use super::retention::days;
-use lockstep_journal::folder::{HardState, JournalMeta};
+use lockstep_journal::directory::{HardState, JournalMeta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
 use lockstep_journal::{BootId, Checksum, LogBufferId};
@@ -27,14 +27,14 @@ pub struct StreamExtent(String, u64);
 impl StreamExtent {
     /// Measures the trading session `day` in the streams directory.
     pub fn of<S: Storage>(root: &S, day: String) -> Result<Self, StorageError> {
-        let folder = match root.open_folder(&day) {
+        let directory = match root.open_directory(&day) {
             Err(StorageError::NotFound { .. }) => return Ok(Self(day, 0)),
             opened => opened?,
         };
         let mut bytes = 0;
-        for name in folder.list()? {
+        for name in directory.list()? {
             if name.ends_with(".stream") {
-                bytes += folder.stat(&name)?.length;
+                bytes += directory.stat(&name)?.length;
             }
         }
         Ok(Self(day, bytes))
@@ -45,7 +45,7 @@ impl StreamExtent {
 #[derive(Debug)]
 pub struct StreamOwner<S: Storage> {
     /// The data directory.
-    folder: S,
+    directory: S,
     boot_id: BootId,
 }
 
@@ -70,14 +70,14 @@ fn checksum_of<S: Storage>(storage: &S, meta: &JournalMeta, index: u64) -> Optio
 }
 
 impl<S: Storage> StreamOwner<S> {
-    /// `folder` is the data directory, and `boot_id` the current boot.
-    pub fn new(folder: S, boot_id: BootId) -> Self {
-        Self { folder, boot_id }
+    /// `directory` is the data directory, and `boot_id` the current boot.
+    pub fn new(directory: S, boot_id: BootId) -> Self {
+        Self { directory, boot_id }
     }
 
     /// Returns whether the process that `state` describes wrote the stream files, in this boot.
     pub fn wrote_last(&self, state: &HardState, storage: &S, meta: &JournalMeta) -> bool {
-        let Ok(known) = self.folder.map(NAME) else {
+        let Ok(known) = self.directory.map(NAME) else {
             return false;
         };
         if self.boot_id != state.boot_id {
@@ -112,7 +112,7 @@ impl<S: Storage> StreamOwner<S> {
     /// [`Self::clear_extent`], so that it survives an interrupted start.
     pub fn keep_extent(&self, root: &S) -> Result<StreamExtent, StorageError> {
         let stored = || {
-            let text = self.folder.map(EXTENT_NAME).ok()?;
+            let text = self.directory.map(EXTENT_NAME).ok()?;
             let (day, bytes) = str::from_utf8(&text).ok()?.split_once(' ')?;
             Some(StreamExtent(day.to_owned(), bytes.parse().ok()?))
         };
@@ -127,23 +127,23 @@ impl<S: Storage> StreamOwner<S> {
     /// Call it when the hard state has the result of the comparison.
     pub fn clear_extent(&self) {
         // If this fails, the next start compares with the same extent again.
-        let _ = self.folder.delete(EXTENT_NAME);
+        let _ = self.directory.delete(EXTENT_NAME);
     }
 
     /// The file is not synced: after a power failure the stream files are not reused, whatever it
     /// contains.
     fn write(&self, name: &str, text: &str) -> Result<(), StorageError> {
-        remove_file(&self.folder, PREPARING_NAME)?;
-        let file = self.folder.create(PREPARING_NAME, WriteMode::Buffered)?;
+        remove_file(&self.directory, PREPARING_NAME)?;
+        let file = self.directory.create(PREPARING_NAME, WriteMode::Buffered)?;
         file.write_at(0, text.as_bytes())?;
-        self.folder.rename(PREPARING_NAME, name)
+        self.directory.rename(PREPARING_NAME, name)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_journal::folder::{FormatOptions, format, read_meta};
+    use lockstep_journal::directory::{FormatOptions, format, read_meta};
     use lockstep_journal::storage::MemoryStorage;
 
     /// For the state after a clean stop see `recovery/tests.rs`.

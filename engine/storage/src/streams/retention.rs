@@ -15,7 +15,7 @@ pub fn day_directory(session_name: &[u8; 10]) -> String {
 /// The latest day that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
 pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<String>, StorageError> {
     for day in days(root)? {
-        let end = match root.open_folder(&day) {
+        let end = match root.open_directory(&day) {
             Err(StorageError::NotFound { .. }) => None,
             opened => DayEnd::read(&opened?)?,
         };
@@ -64,7 +64,7 @@ pub fn prune<S: Storage>(
         let too_many = dates > keep.keep_days;
         let too_much = keep.keep_bytes != 0 && bytes > keep.keep_bytes;
         if too_many || too_much {
-            root.remove_folder(&day)?;
+            root.remove_directory(&day)?;
             removed.push(day);
         }
     }
@@ -73,11 +73,11 @@ pub fn prune<S: Storage>(
 
 /// Size of a day's files. Files that cannot be read do not count.
 pub fn day_bytes<S: Storage>(root: &S, day: &str) -> u64 {
-    let Ok(folder) = root.open_folder(day) else {
+    let Ok(directory) = root.open_directory(day) else {
         return 0;
     };
-    let names = folder.list().unwrap_or_default();
-    let lengths = names.iter().filter_map(|name| folder.stat(name).ok());
+    let names = directory.list().unwrap_or_default();
+    let lengths = names.iter().filter_map(|name| directory.stat(name).ok());
     lengths.map(|info| info.length).sum()
 }
 
@@ -89,11 +89,11 @@ mod tests {
     fn left(keep: &StreamsConfig, current: &str) -> Vec<String> {
         let root = MemoryStorage::new();
         for day in ["20261101", "20261102", "20261103", "20261104", "notes"] {
-            let folder = root.create_folder(day).unwrap();
-            folder.put("1.stream", &[0; 100]);
+            let directory = root.create_directory(day).unwrap();
+            directory.put("1.stream", &[0; 100]);
         }
         prune(&root, keep, current).unwrap();
-        let notes = root.open_folder("notes").unwrap();
+        let notes = root.open_directory("notes").unwrap();
         assert!(notes.get("1.stream").is_some());
         days(&root).unwrap()
     }
@@ -125,7 +125,7 @@ mod tests {
     fn sessions_of_one_date_are_pruned_together() {
         let root = MemoryStorage::new();
         for day in ["20261101", "20261102", "20261102B", "20261102C", "20261103"] {
-            root.create_folder(day).unwrap();
+            root.create_directory(day).unwrap();
         }
         let keep = StreamsConfig {
             keep_days: 1,

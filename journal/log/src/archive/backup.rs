@@ -6,7 +6,7 @@
 //! alone.
 
 use super::{Archive, ArchiveError, ArchiveKind};
-use crate::folder::{JournalMeta, SKIPPED_NAME};
+use crate::directory::{JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{JournalReader, ReadOptions};
 use crate::seal::Hash;
@@ -100,13 +100,13 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         let Some(last) = last.filter(|last| Some(last.number) != self.compared) else {
             return Ok(());
         };
-        let (folder, name) = (self.archive.storage().describe(), segment_name(last.number));
+        let (directory, name) = (self.archive.storage().describe(), segment_name(last.number));
         if last.number >= open {
-            return Err(ArchiveError::Ahead { folder, name });
+            return Err(ArchiveError::Ahead { directory, name });
         }
         match self.journal.map(&name) {
             Ok(bytes) if Hash::from(Sha256::digest(&bytes[..])) != last.hash => {
-                Err(ArchiveError::OtherLog { folder, name })
+                Err(ArchiveError::OtherLog { directory, name })
             }
             Ok(_) | Err(StorageError::NotFound { .. }) => {
                 self.compared = Some(last.number);
@@ -180,20 +180,20 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
             Err(StorageError::NotFound { .. }) => storage.create(&name, WriteMode::Buffered)?,
             file => file?,
         };
-        let folder = storage.describe();
+        let directory = storage.describe();
         let begin = LogPosition(number * self.meta.segment_data_length);
         let mut known = vec![0; CHUNK_LENGTH as usize];
         let header = file.read_at(0, &mut known[..BLOCK_LENGTH as usize])?;
         if header == BLOCK_LENGTH as usize && known[CLUSTER_ID] != block[CLUSTER_ID] {
-            return Err(ArchiveError::OtherLog { folder, name });
+            return Err(ArchiveError::OtherLog { directory, name });
         }
         let there = begin.plus(file.length()?.saturating_sub(BLOCK_LENGTH));
         if there > until {
-            return Err(ArchiveError::Ahead { folder, name });
+            return Err(ArchiveError::Ahead { directory, name });
         }
         file.write_at(0, block)?;
         file.sync()?;
-        storage.sync_folder()?;
+        storage.sync_directory()?;
         let mut copied = begin;
         while copied < there {
             let length = (there.0 - copied.0).min(CHUNK_LENGTH) as usize;
@@ -204,7 +204,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
             file.read_at(offset, known)?;
             source.read_at(offset, here)?;
             if *known != here[..length] {
-                return Err(ArchiveError::OtherLog { folder, name });
+                return Err(ArchiveError::OtherLog { directory, name });
             }
             copied = copied.plus(length as u64);
         }
@@ -317,7 +317,7 @@ pub fn restore_open_segment<A: Storage, J: Storage>(
     if !names.iter().any(|name| name == SKIPPED_NAME) {
         copy_small(storage, journal, SKIPPED_NAME)?;
     }
-    journal.sync_folder()?;
+    journal.sync_directory()?;
     Ok(restored)
 }
 
@@ -325,7 +325,7 @@ pub fn restore_open_segment<A: Storage, J: Storage>(
 mod tests {
     use super::*;
     use crate::BootId;
-    use crate::folder::{AcknowledgementPolicy, rebuild_metadata};
+    use crate::directory::{AcknowledgementPolicy, rebuild_metadata};
     use crate::recovery::{CommitMode, RecoveryOptions, recover};
     use crate::storage::MemoryStorage;
     use crate::testing::{DATA_LENGTH, Harness};

@@ -1,4 +1,4 @@
-//! A journal folder together with its archive, for readers. Files that were removed from the journal are read from
+//! A journal directory together with its archive, for readers. Files that were removed from the journal are read from
 //! their compressed copies.
 //!
 //! Only reads fall back to the archive. Writes, locks and removals go to the journal directory, so
@@ -29,10 +29,10 @@ pub fn set_archive_location<S: Storage>(journal: &S, archive: &S) -> Result<(), 
     let path = archive.location()?;
     let has_mark = exists(archive, ARCHIVE_MARK_NAME)?;
     if archive_location(journal)?.as_ref() == Some(&path) {
-        let folder = archive.describe();
+        let directory = archive.describe();
         return has_mark
             .then_some(())
-            .ok_or(ArchiveError::NotMounted { folder });
+            .ok_or(ArchiveError::NotMounted { directory });
     }
     if !has_mark {
         replace_file(archive, ARCHIVE_MARK_NAME, b"")?;
@@ -65,7 +65,7 @@ pub struct LayeredStorage<S: Storage = DirectStorage> {
 #[derive(Debug)]
 struct Layer<S: Storage> {
     archive: Archive<S>,
-    /// Archived files by their names in the journal folder.
+    /// Archived files by their names in the journal directory.
     kinds: HashMap<String, (ArchiveKind, u64)>,
 }
 
@@ -133,16 +133,16 @@ impl<S: Storage> Storage for LayeredStorage<S> {
     }
 
     /// The archive has no subdirectories.
-    fn open_folder(&self, name: &str) -> Result<Self, StorageError> {
-        self.journal.open_folder(name).map(Self::new)
+    fn open_directory(&self, name: &str) -> Result<Self, StorageError> {
+        self.journal.open_directory(name).map(Self::new)
     }
 
-    fn create_folder(&self, name: &str) -> Result<Self, StorageError> {
-        self.journal.create_folder(name).map(Self::new)
+    fn create_directory(&self, name: &str) -> Result<Self, StorageError> {
+        self.journal.create_directory(name).map(Self::new)
     }
 
-    fn remove_folder(&self, name: &str) -> Result<(), StorageError> {
-        self.journal.remove_folder(name)
+    fn remove_directory(&self, name: &str) -> Result<(), StorageError> {
+        self.journal.remove_directory(name)
     }
 
     fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
@@ -192,8 +192,8 @@ impl<S: Storage> Storage for LayeredStorage<S> {
         self.journal.file_id(name)
     }
 
-    fn sync_folder(&self) -> Result<(), StorageError> {
-        self.journal.sync_folder()
+    fn sync_directory(&self) -> Result<(), StorageError> {
+        self.journal.sync_directory()
     }
 
     fn lock(&self, name: &str) -> Result<Self::Lock, StorageError> {

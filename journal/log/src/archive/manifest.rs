@@ -26,7 +26,7 @@ impl ArchiveKind {
         }
     }
 
-    /// Name of the file in the journal folder.
+    /// Name of the file in the journal directory.
     pub fn name(self, number: u64) -> String {
         match self {
             Self::Segment => segment_name(number),
@@ -42,7 +42,7 @@ pub struct ArchiveEntry {
     pub kind: ArchiveKind,
     /// Number of the segment, or index of the snapshot.
     pub number: u64,
-    /// Bytes of the file in the journal folder.
+    /// Bytes of the file in the journal directory.
     pub length: u64,
     /// SHA-256 of the original file.
     pub hash: Hash,
@@ -53,7 +53,7 @@ pub struct ArchiveEntry {
 }
 
 impl ArchiveEntry {
-    /// Name of the file in the journal folder.
+    /// Name of the file in the journal directory.
     pub fn name(&self) -> String {
         self.kind.name(self.number)
     }

@@ -1,18 +1,18 @@
-//! The archive: compressed copies of journal files in another folder, with a manifest (docs/journal-format.md,
+//! The archive: compressed copies of journal files in another directory, with a manifest (docs/journal-format.md,
 //! "Archive").
 //!
 //! A file is removed from the journal only after its copy was synced, read back and compared, and is in the manifest.
 //! [`retention`] decides what may be removed; it always keeps what recovery or the day's streams need.
 
+mod archiver;
 mod backup;
-mod keeper;
 mod layered;
 mod manifest;
 pub mod retention;
 mod store;
 
+pub use archiver::{Archiver, Removed};
 pub use backup::{BackupProgress, ContinuousBackup, restore_open_segment};
-pub use keeper::{Keeper, Removed};
 pub use layered::{ARCHIVE_LOCATION_NAME, LayeredStorage, archive_location, set_archive_location};
 pub use manifest::{ArchiveEntry, ArchiveKind, MANIFEST_NAME};
 pub use store::Archive;
@@ -46,35 +46,35 @@ pub enum ArchiveError {
     },
     /// The archive holds a different file of this name, from a diverged log.
     #[error(
-        "{folder} has another {name}: it belongs to another log, perhaps to a copy of this folder, or this log was \
-         truncated since; give this folder an archive of its own"
+        "{directory} has another {name}: it belongs to another log, perhaps to a copy of this directory, or this log was \
+         truncated since; give this directory an archive of its own"
     )]
     OtherLog {
         /// Path of the archive.
-        folder: String,
+        directory: String,
         /// Name of the conflicting file.
         name: String,
     },
     /// The backup extends past the end of this journal.
     #[error(
-        "{folder} has more in {name} than this journal. If the node does not catch up with it, the journal is missing records, and this node has no \
+        "{directory} has more in {name} than this journal. If the node does not catch up with it, the journal is missing records, and this node has no \
          backup. Keep the copy. Restoring from it loses what this node has acknowledged since its start: see docs/disaster.md, \"The backup is \
          ahead of the journal\""
     )]
     Ahead {
         /// Path of the archive.
-        folder: String,
+        directory: String,
         /// Name of the file that is ahead.
         name: String,
     },
     /// The archive's marker file is missing, so its disk is probably not mounted.
     #[error(
-        "{folder} is empty, but this journal has an archive there: is its disk mounted? If you have emptied or replaced the archive, remove \
-         the file {ARCHIVE_LOCATION_NAME} from the journal folder"
+        "{directory} is empty, but this journal has an archive there: is its disk mounted? If you have emptied or replaced the archive, remove \
+         the file {ARCHIVE_LOCATION_NAME} from the journal directory"
     )]
     NotMounted {
         /// Path of the archive.
-        folder: String,
+        directory: String,
     },
     /// A file failed verification right after it was written.
     #[error("{name}: the copy just written differs from the file")]

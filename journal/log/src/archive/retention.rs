@@ -59,7 +59,7 @@ pub fn plan(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Checksum, ClusterId, Lineage, LogPosition, LogTail};
+    use crate::{Checksum, ClusterId, LogPosition, LogTail, TimelineId};
 
     const LENGTH: u64 = 8192;
 
@@ -68,7 +68,7 @@ mod tests {
     fn info(index: u64, stream_index: u64) -> SnapshotInfo {
         SnapshotInfo {
             cluster_id: ClusterId([1; 16]),
-            lineage: Lineage([3; 16]),
+            timeline_id: TimelineId([3; 16]),
             tail: LogTail {
                 position: LogPosition(index * LENGTH + 4096),
                 index,

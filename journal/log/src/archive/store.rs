@@ -1,4 +1,4 @@
-//! The archive folder: adds files, verifies them and restores them.
+//! The archive directory: adds files, verifies them and restores them.
 
 use super::manifest::{MANIFEST_PREPARING_NAME, stored_name};
 use super::{ArchiveEntry, ArchiveError, ArchiveKind, MANIFEST_NAME};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const CHUNK_LENGTH: usize = 1 << 20;
 
-/// Held while a file is added: a node, `journal archive` and a copy of the node's folder may all use one archive.
+/// Held while a file is added: a node, `journal archive` and a copy of the node's directory may all use one archive.
 const LOCK_NAME: &str = "archive.lock";
 /// Attempts to take the lock, and the delay between them. Adding a file takes seconds.
 const LOCK_TRIES: usize = 600;
@@ -25,7 +25,7 @@ pub struct Archive<A: Storage> {
 }
 
 impl<A: Storage> Archive<A> {
-    /// Reads the manifest. An empty folder is an empty archive.
+    /// Reads the manifest. An empty directory is an empty archive.
     pub fn open(storage: A) -> Result<Self, ArchiveError> {
         let entries = Self::read_manifest(&storage)?;
         Ok(Self { storage, entries })
@@ -102,8 +102,8 @@ impl<A: Storage> Archive<A> {
                 return Ok(known);
             }
             if kind == ArchiveKind::Segment {
-                let folder = self.storage.describe();
-                return Err(ArchiveError::OtherLog { folder, name });
+                let directory = self.storage.describe();
+                return Err(ArchiveError::OtherLog { directory, name });
             }
         }
         let stored = stored_name(kind, number);
@@ -159,7 +159,7 @@ impl<A: Storage> Archive<A> {
         })?;
         sink.file.sync()?;
         self.storage.rename(&preparing, stored)?;
-        self.storage.sync_folder()?;
+        self.storage.sync_directory()?;
         Ok((sink.offset, sink.hash.finalize().into()))
     }
 
@@ -178,7 +178,7 @@ impl<A: Storage> Archive<A> {
         }
         self.storage
             .rename(MANIFEST_PREPARING_NAME, MANIFEST_NAME)?;
-        Ok(self.storage.sync_folder()?)
+        Ok(self.storage.sync_directory()?)
     }
 
     /// Reads a copy back and compares both hashes.
@@ -225,7 +225,7 @@ impl<A: Storage> Archive<A> {
         file.sync()?;
         drop(file);
         journal.rename(&preparing, &name)?;
-        Ok(journal.sync_folder()?)
+        Ok(journal.sync_directory()?)
     }
 
     /// Decompresses and verifies an archived file in memory.

@@ -1,11 +1,11 @@
 use super::retention::Retention;
 use super::*;
-use crate::folder::AcknowledgementPolicy;
+use crate::directory::AcknowledgementPolicy;
 use crate::segment::segment_name;
 use crate::snapshot::{SnapshotInfo, SnapshotWriter, snapshot_name};
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage, Storage};
-use crate::testing::{DATA_LENGTH, Harness, disk_folder};
-use crate::{Lineage, LogTail};
+use crate::testing::{DATA_LENGTH, Harness, disk_directory};
+use crate::{LogTail, TimelineId};
 
 const ONE: Retention = Retention {
     keep: 1,
@@ -32,7 +32,7 @@ fn snapshot(storage: &MemoryStorage, tail: &LogTail) {
     writer.bytes(&tail.index.to_le_bytes()).unwrap();
     let info = SnapshotInfo {
         cluster_id: crate::ClusterId([1; 16]),
-        lineage: Lineage([3; 16]),
+        timeline_id: TimelineId([3; 16]),
         tail: *tail,
         digest: 0,
         feature_set_version: 0,
@@ -52,10 +52,10 @@ fn files(storage: &MemoryStorage) -> Vec<String> {
 }
 
 fn keep<S: Storage, A: Storage>(storage: &S, archive: A) -> Result<Vec<Removed>, ArchiveError> {
-    let meta = crate::folder::read_meta(storage).expect("a journal");
-    let mut keeper = Keeper::new(storage, &meta, Some(Archive::open(archive)?), ONE);
+    let meta = crate::directory::read_meta(storage).expect("a journal");
+    let mut archiver = Archiver::new(storage, &meta, Some(Archive::open(archive)?), ONE);
     let mut gone = Vec::new();
-    while let Some(kept) = keeper.do_work(u64::MAX, u64::MAX, u64::MAX)? {
+    while let Some(kept) = archiver.do_work(u64::MAX, u64::MAX, u64::MAX)? {
         gone.push(kept);
     }
     Ok(gone)
@@ -140,7 +140,7 @@ fn a_damaged_snapshot_is_neither_trimmed_nor_counted() {
     assert_eq!(segments.count(), 1, "segment 1 is needed by the older one");
 }
 
-/// Story: without an archive nothing was ever removed, and snapshots filled the disk.
+/// Regression: without an archive nothing was ever removed, and snapshots filled the disk.
 #[test]
 fn without_archive_removes_only_snapshots() {
     let harness = journal();
@@ -152,14 +152,15 @@ fn without_archive_removes_only_snapshots() {
             .collect::<Vec<_>>()
     };
     let log = segments(&harness.storage);
-    let mut keeper = Keeper::<_, MemoryStorage>::new(&harness.storage, &harness.meta, None, ONE);
+    let mut archiver =
+        Archiver::<_, MemoryStorage>::new(&harness.storage, &harness.meta, None, ONE);
     assert_eq!(
-        keeper.do_work(u64::MAX, 0, 0).unwrap(),
+        archiver.do_work(u64::MAX, 0, 0).unwrap(),
         None,
         "not sealed yet"
     );
     let mut gone = 0;
-    while keeper
+    while archiver
         .do_work(u64::MAX, u64::MAX, u64::MAX)
         .unwrap()
         .is_some()
@@ -176,15 +177,18 @@ fn without_archive_removes_only_snapshots() {
 /// the other process had finished, which deadlocks the single-threaded simulator.
 #[test]
 fn skips_locked_archive() {
-    let (harness, folder) = (journal(), MemoryStorage::new());
-    let archive = Archive::open(folder.clone()).unwrap();
-    let mut keeper = Keeper::new(&harness.storage, &harness.meta, Some(archive), ONE);
+    let (harness, directory) = (journal(), MemoryStorage::new());
+    let archive = Archive::open(directory.clone()).unwrap();
+    let mut archiver = Archiver::new(&harness.storage, &harness.meta, Some(archive), ONE);
     let before = files(&harness.storage);
-    let other = folder.lock("archive.lock").unwrap();
-    assert_eq!(keeper.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap(), None);
+    let other = directory.lock("archive.lock").unwrap();
+    assert_eq!(
+        archiver.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap(),
+        None
+    );
     assert_eq!(files(&harness.storage), before);
     drop(other);
-    let kept = keeper.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap();
+    let kept = archiver.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap();
     assert!(kept.is_some_and(|kept| kept.stored_length > 0));
 }
 
@@ -192,37 +196,37 @@ fn skips_locked_archive() {
 fn retains_unsealed_files() {
     let harness = journal();
     let archive = Archive::open(MemoryStorage::new()).unwrap();
-    let mut keeper = Keeper::new(&harness.storage, &harness.meta, Some(archive), ONE);
-    assert_eq!(keeper.do_work(u64::MAX, 0, 0).unwrap(), None);
-    let kept = keeper.do_work(u64::MAX, 1, 0).unwrap().unwrap();
+    let mut archiver = Archiver::new(&harness.storage, &harness.meta, Some(archive), ONE);
+    assert_eq!(archiver.do_work(u64::MAX, 0, 0).unwrap(), None);
+    let kept = archiver.do_work(u64::MAX, 1, 0).unwrap().unwrap();
     assert_eq!((kept.kind, kept.number), (ArchiveKind::Segment, 0));
-    assert_eq!(keeper.do_work(u64::MAX, 1, 0).unwrap(), None);
+    assert_eq!(archiver.do_work(u64::MAX, 1, 0).unwrap(), None);
 }
 
 #[test]
 fn a_damaged_copy_or_manifest_is_found() {
     let harness = journal();
-    let folder = MemoryStorage::new();
-    keep(&harness.storage, folder.clone()).unwrap();
-    let text = folder.get(MANIFEST_NAME).unwrap();
+    let directory = MemoryStorage::new();
+    keep(&harness.storage, directory.clone()).unwrap();
+    let text = directory.get(MANIFEST_NAME).unwrap();
     for at in 0..text.len() {
         let mut bad = text.clone();
         bad[at] ^= 1;
-        folder.put(MANIFEST_NAME, &bad);
-        let result = Archive::open(folder.clone());
+        directory.put(MANIFEST_NAME, &bad);
+        let result = Archive::open(directory.clone());
         assert!(
             matches!(result, Err(ArchiveError::Manifest { .. })),
             "byte {at}"
         );
     }
-    folder.put(MANIFEST_NAME, &text);
-    let archive = Archive::open(folder.clone()).unwrap();
+    directory.put(MANIFEST_NAME, &text);
+    let archive = Archive::open(directory.clone()).unwrap();
     let entry = archive.entries()[2];
-    let good = folder.get(&entry.stored_name()).unwrap();
+    let good = directory.get(&entry.stored_name()).unwrap();
     for at in (0..good.len()).step_by(7) {
         let mut bad = good.clone();
         bad[at] ^= 0x20;
-        folder.put(&entry.stored_name(), &bad);
+        directory.put(&entry.stored_name(), &bad);
         let damaged = archive.restore(&harness.storage, entry.kind, entry.number);
         assert!(
             matches!(damaged, Err(ArchiveError::Damaged { .. })),
@@ -284,7 +288,7 @@ fn archiving_is_crash_safe() {
 
 #[test]
 fn round_trip_on_disk() {
-    let (journal, archive) = (disk_folder(), disk_folder());
+    let (journal, archive) = (disk_directory(), disk_directory());
     let storage = DirectStorage::open(journal.path()).unwrap();
     let mut harness = Harness::new(storage, AcknowledgementPolicy::Local);
     while harness.buffer.published_position().0 < DATA_LENGTH + 5000 {

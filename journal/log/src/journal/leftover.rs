@@ -1,15 +1,15 @@
-//! Finds the log buffers that earlier processes left in shared memory: this folder's own, and those of other folders.
+//! Finds the log buffers that earlier processes left in shared memory: this directory's own, and those of other directories.
 //!
 //! A copy of a directory has the same ids as the original and continues the same log, so ids do not
 //! identify the owner of a log buffer. The hard state names the right one, and is valid only in the
-//! file to which it was written (`folder::HardStateLoad`).
+//! file to which it was written (`directory::HardStateLoad`).
 
 use super::{Host, OpenError};
-use crate::folder::{
-    HardState, HardStateError, HardStateFile, HardStateLoad, JournalFolder, NamedLogBuffer,
+use crate::directory::{
+    HardState, HardStateError, HardStateFile, HardStateLoad, JournalDirectory, NamedLogBuffer,
 };
 use crate::log_buffer::{
-    DEFAULT_FOLDER, Identity, ObservedLogBuffer, Owner, PreviousLogBuffer, list,
+    DEFAULT_DIRECTORY, Identity, ObservedLogBuffer, Owner, PreviousLogBuffer, list,
 };
 use crate::recovery::Finding;
 use crate::storage::{Storage, StorageError};
@@ -21,10 +21,10 @@ use thiserror::Error;
 fn observe(
     named: &NamedLogBuffer,
     configured: Option<&Path>,
-    log_buffer_folder: &Path,
+    log_buffer_directory: &Path,
 ) -> Result<Option<ObservedLogBuffer>, LogBufferError> {
-    let default = LogBuffer::path_in(log_buffer_folder, named.id);
-    // The configured path is tried too, because the log buffer may have been moved together with the folder.
+    let default = LogBuffer::path_in(log_buffer_directory, named.id);
+    // The configured path is tried too, because the log buffer may have been moved together with the directory.
     let candidates = [Some(named.path.as_path()), configured, Some(&default)];
     for path in candidates.into_iter().flatten() {
         match ObservedLogBuffer::open_positions(path) {
@@ -37,24 +37,24 @@ fn observe(
     Ok(None)
 }
 
-/// Returns the path of the log buffer of this folder's last run, if that run did not stop cleanly and the file still
+/// Returns the path of the log buffer of this directory's last run, if that run did not stop cleanly and the file still
 /// exists. For tools on the machine of that run.
 pub fn own_log_buffer(
     load: &HardStateLoad,
     configured: Option<&Path>,
 ) -> Result<Option<PathBuf>, LogBufferError> {
-    own_log_buffer_in(Path::new(DEFAULT_FOLDER), load, configured)
+    own_log_buffer_in(Path::new(DEFAULT_DIRECTORY), load, configured)
 }
 
 fn own_log_buffer_in(
-    log_buffer_folder: &Path,
+    log_buffer_directory: &Path,
     load: &HardStateLoad,
     configured: Option<&Path>,
 ) -> Result<Option<PathBuf>, LogBufferError> {
     let Some(named) = &load.log_buffer else {
         return Ok(None);
     };
-    let found = observe(named, configured, log_buffer_folder)?;
+    let found = observe(named, configured, log_buffer_directory)?;
     Ok(found.map(|found| found.path))
 }
 
@@ -66,7 +66,7 @@ pub(super) fn take_own(
     owner: &Owner,
     host: &Host,
 ) -> Result<Option<PreviousLogBuffer>, LogBufferError> {
-    let Some(path) = own_log_buffer_in(&host.log_buffer_folder, load, configured)? else {
+    let Some(path) = own_log_buffer_in(&host.log_buffer_directory, load, configured)? else {
         return Ok(None);
     };
     let previous = PreviousLogBuffer::open(&path)?;
@@ -76,8 +76,8 @@ pub(super) fn take_own(
     }))
 }
 
-/// Handles a folder that was copied or moved here while it was in use. If the original folder is gone and only its log
-/// buffer has the last acknowledged batches, the start is refused. If the original still exists, this folder is a copy,
+/// Handles a directory that was copied or moved here while it was in use. If the original directory is gone and only its log
+/// buffer has the last acknowledged batches, the start is refused. If the original still exists, this directory is a copy,
 /// which is only reported.
 pub(super) fn check_original(
     load: &HardStateLoad,
@@ -88,20 +88,20 @@ pub(super) fn check_original(
     let Some(named) = named.filter(|named| named.boot_id == host.boot_id) else {
         return Ok(None);
     };
-    let Some(found) = observe(named, None, &host.log_buffer_folder)? else {
+    let Some(found) = observe(named, None, &host.log_buffer_directory)? else {
         return Ok(Some(Finding::CopiedWithoutLogBuffer));
     };
     let missing = found.commit_index.saturating_sub(tail.index);
     if missing > 0 && !found.owner().exists() && !is_in_use(&found.path) {
         return Err(OpenError::LeftBehind {
             log_buffer: found.path,
-            folder: found.folder,
+            directory: found.directory,
             missing,
             last_index: tail.index,
         });
     }
-    let folder = found.folder;
-    Ok(Some(Finding::Copied { folder, missing }))
+    let directory = found.directory;
+    Ok(Some(Finding::Copied { directory, missing }))
 }
 
 fn is_in_use(path: &Path) -> bool {
@@ -113,7 +113,7 @@ fn is_in_use(path: &Path) -> bool {
 
 /// Finds this directory's log buffers of the current boot that its hard state does not name.
 fn unnamed(owner: &Owner, named: LogBufferId, host: &Host) -> Vec<ObservedLogBuffer> {
-    let mut found = list(&host.log_buffer_folder);
+    let mut found = list(&host.log_buffer_directory);
     found.retain(|buffer| {
         let identity = &buffer.identity;
         identity.hard_state.is_same(&owner.hard_state)
@@ -168,13 +168,13 @@ pub enum TakeError {
     },
     /// The directory that owns the log buffer still exists.
     #[error(
-        "log buffer {path} belongs to {folder}, which still exists: start that folder, and it will contain the last batches"
+        "log buffer {path} belongs to {directory}, which still exists: start that directory, and it will contain the last batches"
     )]
     OwnerExists {
         /// Path of the log buffer.
         path: PathBuf,
         /// Path of the owning directory.
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// The log buffer could not be opened or written.
     #[error(transparent)]
@@ -193,16 +193,16 @@ pub enum TakeError {
 /// Reassigns a log buffer to this directory, at an operator's command, and returns its path. The
 /// next start recovers its batches. `path` names it if the hard state does not.
 pub fn take_log_buffer<S: Storage>(
-    folder: &JournalFolder<S>,
+    directory: &JournalDirectory<S>,
     path: Option<&Path>,
 ) -> Result<PathBuf, TakeError> {
-    let (storage, meta) = (folder.storage(), folder.meta());
+    let (storage, meta) = (directory.storage(), directory.meta());
     let load = HardStateLoad::read(storage, meta)?;
     let named = load.original_log_buffer.or(load.log_buffer);
     let found = match (path, named) {
         (Some(path), _) => Some(path.to_owned()),
         (None, Some(named)) => {
-            observe(&named, None, Path::new(DEFAULT_FOLDER))?.map(|found| found.path)
+            observe(&named, None, Path::new(DEFAULT_DIRECTORY))?.map(|found| found.path)
         }
         (None, None) => None,
     };
@@ -216,10 +216,10 @@ pub fn take_log_buffer<S: Storage>(
         return Err(TakeError::OtherJournal { path });
     };
     let mut hard_state = HardStateFile::open(storage, meta)?;
-    let new_owner = super::owner(folder, hard_state.file_id());
+    let new_owner = super::owner(directory, hard_state.file_id());
     if owner.exists() && !owner.hard_state.is_same(&new_owner.hard_state) {
-        let folder = owner.folder;
-        return Err(TakeError::OwnerExists { path, folder });
+        let directory = owner.directory;
+        return Err(TakeError::OwnerExists { path, directory });
     }
     // This order matters: if the process dies in between, the same command can be repeated.
     buffer.give_to(&new_owner)?;

@@ -1,8 +1,8 @@
-//! Tests of folders, their copies, and their log buffers in shared memory.
+//! Tests of directories, their copies, and their log buffers in shared memory.
 
 use super::*;
-use crate::folder::{AcknowledgementPolicy, FormatOptions, format};
-use crate::log_buffer::{DEFAULT_FOLDER, list};
+use crate::directory::{AcknowledgementPolicy, FormatOptions, format};
+use crate::log_buffer::{DEFAULT_DIRECTORY, list};
 use crate::recovery::{CommitMode, Finding};
 use crate::storage::DirectStorage;
 use crate::{RING_LENGTH_MIN, SealFields};
@@ -25,30 +25,30 @@ impl Host {
         Self(tempfile::tempdir().unwrap())
     }
 
-    fn folder(&self, name: &str) -> PathBuf {
+    fn directory(&self, name: &str) -> PathBuf {
         self.0.path().canonicalize().unwrap().join(name)
     }
 
     fn log_buffers(&self) -> Vec<PathBuf> {
         let here = self.0.path().canonicalize().unwrap();
-        let mut found = list(Path::new(DEFAULT_FOLDER));
-        found.retain(|buffer| buffer.folder.starts_with(&here));
+        let mut found = list(Path::new(DEFAULT_DIRECTORY));
+        found.retain(|buffer| buffer.directory.starts_with(&here));
         found.into_iter().map(|buffer| buffer.path).collect()
     }
 
     /// A new journal whose node is killed when `count` batches are acknowledged and none has reached the disk.
     fn crashed(&self, name: &str, count: u64) -> PathBuf {
-        let folder = self.folder(name);
-        let storage = DirectStorage::create(&folder).unwrap();
+        let directory = self.directory(name);
+        let storage = DirectStorage::create(&directory).unwrap();
         format(&storage, &FormatOptions::new_cluster(0).unwrap()).unwrap();
-        let journal = start(&folder).unwrap();
+        let journal = start(&directory).unwrap();
         acknowledge(&journal, count);
-        folder
+        directory
     }
 
     /// `cp -a`
     fn copy(&self, from: &Path, name: &str) -> PathBuf {
-        let to = self.folder(name);
+        let to = self.directory(name);
         std::fs::create_dir(&to).unwrap();
         for entry in std::fs::read_dir(from).unwrap() {
             let entry = entry.unwrap();
@@ -75,13 +75,13 @@ fn options() -> StartOptions {
     }
 }
 
-fn start(folder: &Path) -> Result<Journal<DirectStorage>, OpenError> {
-    Journal::open(&DirectStorage::open(folder).unwrap(), &options())
+fn start(directory: &Path) -> Result<Journal<DirectStorage>, OpenError> {
+    Journal::open(&DirectStorage::open(directory).unwrap(), &options())
 }
 
 fn acknowledge(journal: &Journal<DirectStorage>, count: u64) {
-    let lineage = journal.folder.meta().lineage;
-    let mut appender = journal.buffer.appender(lineage).unwrap();
+    let timeline_id = journal.directory.meta().timeline_id;
+    let mut appender = journal.buffer.appender(timeline_id).unwrap();
     for _ in 0..count {
         let tail = *appender.tail();
         appender.begin(8).unwrap();
@@ -114,7 +114,7 @@ fn copy_does_not_take_original_log_buffer() {
     let rehearsal = start(&copy).unwrap();
     assert_eq!(rehearsal.recovery.tail.index, 0);
     let finding = Finding::Copied {
-        folder: original.clone(),
+        directory: original.clone(),
         missing: 5,
     };
     assert_eq!(rehearsal.recovery.findings, [finding]);
@@ -133,10 +133,10 @@ fn copy_does_not_take_original_log_buffer() {
 fn the_replay_verifies_batches_that_recovery_has_written() {
     use std::os::unix::fs::FileExt;
     let host = Host::new();
-    let folder = host.crashed("venue", 1);
-    let journal = start(&folder).unwrap();
+    let directory = host.crashed("venue", 1);
+    let journal = start(&directory).unwrap();
     assert_eq!(journal.recovery.pending_batches, 1);
-    let segment = folder.join(crate::segment::segment_name(0));
+    let segment = directory.join(crate::segment::segment_name(0));
     let segment = std::fs::File::options().write(true).open(segment).unwrap();
     let body = crate::position::BLOCK_LENGTH + crate::BATCH_HEADER_LENGTH as u64;
     segment.write_all_at(&[6], body).unwrap();
@@ -148,7 +148,7 @@ fn the_replay_verifies_batches_that_recovery_has_written() {
 }
 
 #[test]
-fn two_copies_of_a_running_folder_run_beside_it() {
+fn two_copies_of_a_running_directory_run_beside_it() {
     let host = Host::new();
     let original = host.crashed("original", 3);
     let running = start(&original).unwrap();
@@ -161,10 +161,10 @@ fn two_copies_of_a_running_folder_run_beside_it() {
 }
 
 #[test]
-fn a_renamed_folder_finds_its_log_buffer() {
+fn a_renamed_directory_finds_its_log_buffer() {
     let host = Host::new();
     let before = host.crashed("before", 5);
-    let after = host.folder("after");
+    let after = host.directory("after");
     std::fs::rename(before, &after).unwrap();
     assert_eq!(start(&after).unwrap().recovery.tail.index, 5);
     // The start has removed the log buffer of the last run, which would otherwise leak.
@@ -184,14 +184,14 @@ fn move_after_crash_requires_log_buffer_decision() {
     let text = refused.to_string();
     assert!(text.contains("--take-log-buffer") && text.contains("old-disk"));
     let storage = DirectStorage::open(&new_disk).unwrap();
-    let folder = JournalFolder::open(storage, options().open).unwrap();
-    take_log_buffer(&folder, None).unwrap();
-    drop(folder);
+    let directory = JournalDirectory::open(storage, options().open).unwrap();
+    take_log_buffer(&directory, None).unwrap();
+    drop(directory);
     assert_eq!(start(&new_disk).unwrap().recovery.tail.index, 5);
 }
 
 #[test]
-fn a_moved_folder_starts_without_the_log_buffer_when_the_operator_removes_it() {
+fn a_moved_directory_starts_without_the_log_buffer_when_the_operator_removes_it() {
     let host = Host::new();
     let old_disk = host.crashed("old-disk", 5);
     let new_disk = host.copy(&old_disk, "new-disk");
@@ -210,21 +210,21 @@ fn take_fails_while_owner_exists() {
     let original = host.crashed("original", 5);
     let copy = host.copy(&original, "copy");
     let storage = DirectStorage::open(&copy).unwrap();
-    let folder = JournalFolder::open(storage, options().open).unwrap();
-    let refused = take_log_buffer(&folder, None).unwrap_err();
-    assert!(matches!(refused, TakeError::OwnerExists { folder, .. } if folder == original));
+    let directory = JournalDirectory::open(storage, options().open).unwrap();
+    let refused = take_log_buffer(&directory, None).unwrap_err();
+    assert!(matches!(refused, TakeError::OwnerExists { directory, .. } if directory == original));
 }
 
-/// Story: the copy's configuration still named the original's log buffer.
+/// Regression: the copy's configuration still named the original's log buffer.
 #[test]
 fn rejects_copy_naming_original_log_buffer() {
     let host = Host::new();
     let original = host.crashed("original", 0);
     let shared = StartOptions {
-        log_buffer_path: Some(host.folder("log-buffer")),
+        log_buffer_path: Some(host.directory("log-buffer")),
         ..options()
     };
-    let open = |folder: &Path| Journal::open(&DirectStorage::open(folder).unwrap(), &shared);
+    let open = |directory: &Path| Journal::open(&DirectStorage::open(directory).unwrap(), &shared);
     let journal = open(&original).unwrap();
     acknowledge(&journal, 4);
     let copy = host.copy(&original, "copy");
@@ -237,22 +237,26 @@ fn rejects_copy_naming_original_log_buffer() {
     assert_eq!(start(&original).unwrap().recovery.tail.index, 4);
 }
 
-/// Story: a backup was copied over the files of a crashed folder. Then the hard state is the same file, but names no
+/// Regression: a backup was copied over the files of a crashed directory. Then the hard state is the same file, but names no
 /// log buffer.
 #[test]
 fn stale_hard_state_does_not_hide_last_batches() {
     let host = Host::new();
-    let folder = host.crashed("folder", 0);
-    let backup = host.copy(&folder, "backup");
-    acknowledge(&start(&folder).unwrap(), 6);
-    std::fs::copy(backup.join(HARD_STATE_NAME), folder.join(HARD_STATE_NAME)).unwrap();
-    let refused = start(&folder).unwrap_err();
+    let directory = host.crashed("directory", 0);
+    let backup = host.copy(&directory, "backup");
+    acknowledge(&start(&directory).unwrap(), 6);
+    std::fs::copy(
+        backup.join(HARD_STATE_NAME),
+        directory.join(HARD_STATE_NAME),
+    )
+    .unwrap();
+    let refused = start(&directory).unwrap_err();
     let OpenError::LogBuffer(LogBufferError::Unsaved { path, found: 6, .. }) = refused else {
         panic!("{refused}")
     };
-    let storage = DirectStorage::open(&folder).unwrap();
-    let held = JournalFolder::open(storage, options().open).unwrap();
+    let storage = DirectStorage::open(&directory).unwrap();
+    let held = JournalDirectory::open(storage, options().open).unwrap();
     take_log_buffer(&held, Some(&path)).unwrap();
     drop(held);
-    assert_eq!(start(&folder).unwrap().recovery.tail.index, 6);
+    assert_eq!(start(&directory).unwrap().recovery.tail.index, 6);
 }

@@ -222,7 +222,7 @@ impl Appender {
         BatchHeader {
             kind: fields.kind,
             cluster_id: self.head.buffer.identity().cluster_id,
-            lineage: self.head.lineage,
+            timeline_id: self.head.timeline_id,
             term: fields.term,
             index: fields.index,
             first_sequence: fields.first_sequence,

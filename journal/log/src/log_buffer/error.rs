@@ -33,14 +33,14 @@ pub enum LogBufferError {
     },
     /// The log buffer belongs to another journal directory (row R29).
     #[error(
-        "log buffer {path} belongs to the journal in {folder} and may hold batches that it has acknowledged; \
+        "log buffer {path} belongs to the journal in {directory} and may hold batches that it has acknowledged; \
          name another file in `data.log_buffer`, or remove this one if that journal is not wanted any more"
     )]
-    OtherFolder {
+    OtherDirectory {
         /// Path of the log buffer.
         path: PathBuf,
         /// Path of the owning directory.
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// The log buffer has committed batches that are missing from the log (row R30).
     #[error(

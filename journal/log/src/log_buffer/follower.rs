@@ -11,7 +11,7 @@ use super::truncation::Step;
 use super::{LogBuffer, Published};
 use crate::batch::{BATCH_HEADER_LENGTH, BATCH_MAGIC, BatchError, BatchHeader, OrderError};
 use crate::position::BLOCK_LENGTH;
-use crate::{Lineage, LogPosition, LogTail};
+use crate::{LogPosition, LogTail, TimelineId};
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -129,8 +129,8 @@ impl Follower {
 
     /// Sets the timeline of the batches that this node writes as the leader. Appending a replicated
     /// batch overrides it.
-    pub fn set_lineage(&mut self, lineage: Lineage) {
-        self.head.lineage = lineage;
+    pub fn set_timeline(&mut self, timeline_id: TimelineId) {
+        self.head.timeline_id = timeline_id;
     }
 
     /// The log buffer that this follower writes to.
@@ -282,7 +282,7 @@ impl Follower {
             .writer
             .publish(position, &header_bytes, end, header.index);
         self.head.tail = LogTail::after(&header, position);
-        self.head.lineage = header.lineage;
+        self.head.timeline_id = header.timeline_id;
         Ok(Published {
             index: header.index,
             position,

@@ -7,7 +7,7 @@
 use super::LogBuffer;
 use super::mapping::RingWriter;
 use crate::position::{RING_LENGTH_MIN, body_length_max};
-use crate::{Lineage, LogPosition, LogTail};
+use crate::{LogPosition, LogTail, TimelineId};
 use std::sync::{Arc, PoisonError};
 use thiserror::Error;
 
@@ -22,8 +22,8 @@ const _: () = assert!(RESERVE_LENGTH < RING_LENGTH_MIN / 4);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End {
     pub tail: LogTail,
-    /// Lineage of the last batch that this process added; `None` if there is none.
-    pub lineage: Option<Lineage>,
+    /// Timeline of the last batch that this process added; `None` if there is none.
+    pub timeline_id: Option<TimelineId>,
 }
 
 /// The reason why a handle cannot start writing.
@@ -52,20 +52,20 @@ pub(super) struct Head {
     pub writer: RingWriter,
     /// The end of the log, which the next batch must continue.
     pub tail: LogTail,
-    pub lineage: Lineage,
+    pub timeline_id: TimelineId,
     /// Bytes from the last record, or from the tail, up to this block boundary are zero.
     pub zeroed: LogPosition,
 }
 
 impl Head {
     /// Creates a head that is not active yet.
-    pub fn new(buffer: Arc<LogBuffer>, writer: RingWriter, lineage: Lineage) -> Self {
+    pub fn new(buffer: Arc<LogBuffer>, writer: RingWriter, timeline_id: TimelineId) -> Self {
         let tail = buffer.tail;
         Self {
             buffer,
             writer,
             tail,
-            lineage,
+            timeline_id,
             zeroed: tail.position,
         }
     }
@@ -93,7 +93,7 @@ impl Head {
         }
         *idle = None;
         self.tail = tail;
-        self.lineage = end.lineage.unwrap_or(self.lineage);
+        self.timeline_id = end.timeline_id.unwrap_or(self.timeline_id);
         self.writer.activate();
         // The other handle leaves zeros after the end, up to the end of its block.
         self.zeroed = tail.position.block_ceil();
@@ -106,9 +106,9 @@ impl Head {
             return;
         }
         self.writer.deactivate();
-        let (tail, lineage) = (self.tail, Some(self.lineage));
+        let (tail, timeline_id) = (self.tail, Some(self.timeline_id));
         let idle = self.buffer.idle_end.lock();
-        *idle.unwrap_or_else(PoisonError::into_inner) = Some(End { tail, lineage });
+        *idle.unwrap_or_else(PoisonError::into_inner) = Some(End { tail, timeline_id });
     }
 
     /// The longest body that fits.

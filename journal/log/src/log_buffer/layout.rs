@@ -29,7 +29,7 @@ pub const FREED_POSITION: usize = 640;
 const CONSUMERS: usize = 768;
 /// Offset of the journal directory's path, padded with zeros; see [`super::Owner`]. The checksum
 /// does not cover it.
-pub const FOLDER: usize = 2048;
+pub const DIRECTORY: usize = 2048;
 /// Two cache lines: the processor fetches them in pairs.
 const COUNTER_STRIDE: usize = 128;
 
@@ -49,7 +49,7 @@ pub const fn ring_offset(ring_length: u64) -> u64 {
 /// The value of an unused consumer slot, which keeps no bytes from being overwritten.
 pub const NO_CONSUMER: u64 = u64::MAX;
 
-const _: () = assert!(CONSUMERS + CONSUMERS_MAX * COUNTER_STRIDE <= FOLDER);
+const _: () = assert!(CONSUMERS + CONSUMERS_MAX * COUNTER_STRIDE <= DIRECTORY);
 
 pub const fn consumer(slot: usize) -> usize {
     CONSUMERS + slot * COUNTER_STRIDE
@@ -67,7 +67,7 @@ pub const SEES_NO_TRUNCATION: u64 = u64::MAX;
 pub struct Identity {
     /// The cluster whose log it holds.
     pub cluster_id: ClusterId,
-    /// The journal whose log it holds. A copied journal folder has the same id.
+    /// The journal whose log it holds. A copied journal directory has the same id.
     pub journal_id: JournalId,
     /// A new id for each initialisation. The journal's hard state names the log buffer in use by it.
     pub log_buffer_id: LogBufferId,
@@ -84,23 +84,23 @@ pub struct Identity {
     pub process: u32,
     /// The offset of the ring in the file, in bytes; see the function `ring_offset`.
     pub ring_offset: u32,
-    /// Identity of the owner's file `hard.state`. It distinguishes the owner from copies of its folder.
+    /// Identity of the owner's file `hard.state`. It distinguishes the owner from copies of its directory.
     pub hard_state: FileId,
 }
 
 /// Encodes the path of the journal directory for the header block. A path that is too long is
 /// truncated.
-pub fn encode_folder(folder: &Path) -> [u8; BLOCK_LENGTH as usize - FOLDER] {
-    let mut bytes = [0; BLOCK_LENGTH as usize - FOLDER];
-    let text = folder.as_os_str().as_bytes();
+pub fn encode_directory(directory: &Path) -> [u8; BLOCK_LENGTH as usize - DIRECTORY] {
+    let mut bytes = [0; BLOCK_LENGTH as usize - DIRECTORY];
+    let text = directory.as_os_str().as_bytes();
     let length = text.len().min(bytes.len());
     bytes[..length].copy_from_slice(&text[..length]);
     bytes
 }
 
-/// Reads the path of the journal folder from a whole header block.
-pub fn decode_folder(header: &[u8]) -> PathBuf {
-    let bytes = &header[FOLDER..];
+/// Reads the path of the journal directory from a whole header block.
+pub fn decode_directory(header: &[u8]) -> PathBuf {
+    let bytes = &header[DIRECTORY..];
     let length = bytes.iter().position(|byte| *byte == 0);
     PathBuf::from(OsStr::from_bytes(&bytes[..length.unwrap_or(bytes.len())]))
 }

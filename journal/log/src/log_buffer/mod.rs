@@ -1,8 +1,8 @@
 //! The log buffer: the newest part of the log, as a ring in shared memory that survives the process.
 //!
 //! The sequencer's [`Appender`] builds batches in it. The engine, replication and the journal's writer read them there
-//! without a copy. Space is reused only when all of them have finished with it, and a folder never uses the log buffer
-//! of another folder. The layout is in docs/journal-format.md, "Log buffer".
+//! without a copy. Space is reused only when all of them have finished with it, and a directory never uses the log buffer
+//! of another directory. The layout is in docs/journal-format.md, "Log buffer".
 
 mod appender;
 mod error;
@@ -43,8 +43,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// The default folder of log buffers.
-pub const DEFAULT_FOLDER: &str = "/dev/shm";
+/// The default directory of log buffers.
+pub const DEFAULT_DIRECTORY: &str = "/dev/shm";
 
 /// The settings of a new log buffer.
 #[derive(Clone, Debug)]
@@ -92,21 +92,21 @@ pub struct LogBuffer {
 }
 
 impl LogBuffer {
-    /// The default path of the log buffer with this id. Each initialisation has a new id, so two journal folders never
+    /// The default path of the log buffer with this id. Each initialisation has a new id, so two journal directories never
     /// share a path, even if one is a copy of the other.
     pub fn default_path(log_buffer_id: LogBufferId) -> PathBuf {
-        Self::path_in(Path::new(DEFAULT_FOLDER), log_buffer_id)
+        Self::path_in(Path::new(DEFAULT_DIRECTORY), log_buffer_id)
     }
 
-    /// Like [`Self::default_path`], in another folder.
-    pub(crate) fn path_in(folder: &Path, log_buffer_id: LogBufferId) -> PathBuf {
-        folder.join(format!("lockstep-{log_buffer_id}.log"))
+    /// Like [`Self::default_path`], in another directory.
+    pub(crate) fn path_in(directory: &Path, log_buffer_id: LogBufferId) -> PathBuf {
+        directory.join(format!("lockstep-{log_buffer_id}.log"))
     }
 
-    /// Creates a log buffer, or initialises this folder's own again, so that the log continues after `tail`.
+    /// Creates a log buffer, or initialises this directory's own again, so that the log continues after `tail`.
     ///
     /// `prefix` holds the log's bytes from the start of the block that contains `tail.position` up to that position. The
-    /// batches of an existing buffer are lost, so recovery must have saved them before. A buffer of another folder is
+    /// batches of an existing buffer are lost, so recovery must have saved them before. A buffer of another directory is
     /// refused, and so is one with committed batches that are missing from the log up to `tail`. All memory is reserved
     /// first: too little memory gives an error or a shorter ring, never a SIGBUS.
     pub fn create(
@@ -150,8 +150,8 @@ impl LogBuffer {
             ring_offset: layout::ring_offset(ring_length) as u32,
             hard_state: options.owner.hard_state,
         };
-        let folder = layout::encode_folder(&options.owner.folder);
-        file.write_all_at(&folder, layout::FOLDER as u64)
+        let directory = layout::encode_directory(&options.owner.directory);
+        file.write_all_at(&directory, layout::DIRECTORY as u64)
             .map_err(|error| failed("write", error))?;
         let mut mapping = Mapping::new(&file, &identity).map_err(|e| failed("map", e))?;
         mapping.initialise(&identity.encode(), committed, tail, bytes);
@@ -166,7 +166,7 @@ impl LogBuffer {
             follower_taken: AtomicBool::new(false),
             idle_end: Mutex::new(Some(End {
                 tail: *tail,
-                lineage: None,
+                timeline_id: None,
             })),
             truncation: Truncation::default(),
             consumers_taken: AtomicUsize::new(0),
@@ -196,11 +196,14 @@ impl LogBuffer {
 
     /// Returns the sequencer's handle, which can write at once. Call it only once, after all readers and the follower
     /// were taken.
-    pub fn appender(self: &Arc<Self>, lineage: crate::Lineage) -> Result<Appender, LogBufferError> {
+    pub fn appender(
+        self: &Arc<Self>,
+        timeline_id: crate::TimelineId,
+    ) -> Result<Appender, LogBufferError> {
         if self.appender_taken.swap(true, Ordering::AcqRel) {
             return Err(LogBufferError::AppenderTaken);
         }
-        let mut head = self.head(lineage);
+        let mut head = self.head(timeline_id);
         // If a follower is active, this fails, and the appender starts with `resume_at`.
         let _ = head.activate(None);
         Ok(Appender::new(head))
@@ -215,7 +218,7 @@ impl LogBuffer {
             return Err(LogBufferError::AppenderTaken);
         }
         self.mapping.keep_uncommitted();
-        Ok(Follower::new(self.head(crate::Lineage::ZERO)))
+        Ok(Follower::new(self.head(crate::TimelineId::ZERO)))
     }
 
     /// Limits the bytes of uncommitted batches that the appender adds. A leader with a larger ring
@@ -225,9 +228,9 @@ impl LogBuffer {
         self.mapping.set_uncommitted_max(bytes);
     }
 
-    fn head(self: &Arc<Self>, lineage: crate::Lineage) -> Head {
+    fn head(self: &Arc<Self>, timeline_id: crate::TimelineId) -> Head {
         let writer = RingWriter::new(Arc::clone(&self.mapping));
-        Head::new(Arc::clone(self), writer, lineage)
+        Head::new(Arc::clone(self), writer, timeline_id)
     }
 
     /// Returns a consumer's handle, which starts where the log of this buffer starts. Take all readers before the appender:

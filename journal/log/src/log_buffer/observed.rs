@@ -3,7 +3,7 @@
 //! The owner may be running. Positions are read before the bytes, and the bytes are copied. If the owner overwrites
 //! some of them meanwhile, their checksum fails and they are ignored.
 
-use super::layout::decode_folder;
+use super::layout::decode_directory;
 use super::layout::{COMMIT_INDEX, COMMIT_POSITION, DURABLE_POSITION, FREED_POSITION};
 use super::layout::{CONSUMERS_MAX, IDENTITY_LENGTH, Identity, NO_CONSUMER, consumer};
 use super::layout::{PUBLISHED_INDEX, PUBLISHED_POSITION};
@@ -21,9 +21,9 @@ use std::path::{Path, PathBuf};
 /// Bytes copied by one read.
 const COPY_LENGTH: usize = 1 << 20;
 
-/// Returns all log buffers in `folder` that have a default name, with positions and indices only.
-pub fn list(folder: &Path) -> Vec<ObservedLogBuffer> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+/// Returns all log buffers in `directory` that have a default name, with positions and indices only.
+pub fn list(directory: &Path) -> Vec<ObservedLogBuffer> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut found: Vec<_> = entries
         .filter(|entry| {
             let name = entry.file_name();
@@ -43,8 +43,8 @@ pub struct ObservedLogBuffer {
     pub path: PathBuf,
     /// The identity in the header block.
     pub identity: Identity,
-    /// The journal folder that the log buffer belongs to.
-    pub folder: PathBuf,
+    /// The journal directory that the log buffer belongs to.
+    pub directory: PathBuf,
     /// The end of the last published batch.
     pub published_position: LogPosition,
     /// Index of that batch.
@@ -84,7 +84,7 @@ impl ObservedLogBuffer {
     /// The journal directory that the log buffer belongs to.
     pub fn owner(&self) -> Owner {
         Owner {
-            folder: self.folder.clone(),
+            directory: self.directory.clone(),
             hard_state: self.identity.hard_state,
         }
     }
@@ -120,7 +120,7 @@ impl ObservedLogBuffer {
         Self {
             path: path.to_owned(),
             identity,
-            folder: decode_folder(header),
+            directory: decode_directory(header),
             published_position: position(PUBLISHED_POSITION),
             published_index: get_u64(header, PUBLISHED_INDEX),
             durable_position: position(DURABLE_POSITION),
@@ -192,7 +192,7 @@ impl ObservedLogBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::folder::AcknowledgementPolicy;
+    use crate::directory::AcknowledgementPolicy;
     use crate::storage::MemoryStorage;
     use crate::testing::Harness;
 
@@ -235,8 +235,8 @@ mod tests {
 
     #[test]
     fn rejects_invalid_header() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("buffer");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("buffer");
         for bytes in [vec![], vec![0; 4096], vec![7; 70_000]] {
             std::fs::write(&path, bytes).unwrap();
             let error = ObservedLogBuffer::open(&path).unwrap_err();

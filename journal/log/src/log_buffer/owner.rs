@@ -1,16 +1,16 @@
 //! Identifies the journal directory that a log buffer belongs to.
 //!
-//! A copy of a folder has the same ids and continues the same log. Each folder must still use only its own log buffer.
+//! A copy of a directory has the same ids and continues the same log. Each directory must still use only its own log buffer.
 
-use crate::folder::HARD_STATE_NAME;
+use crate::directory::HARD_STATE_NAME;
 use crate::storage::FileId;
 use std::path::PathBuf;
 
-/// The journal folder that a log buffer belongs to.
+/// The journal directory that a log buffer belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Owner {
     /// Path of the directory.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// Id of its `hard.state`.
     pub hard_state: FileId,
 }
@@ -19,7 +19,7 @@ impl Owner {
     /// Whether the directory still exists at that path. If not, it was moved or removed, or this
     /// process cannot access it.
     pub fn exists(&self) -> bool {
-        let found = FileId::of_path(&self.folder.join(HARD_STATE_NAME));
+        let found = FileId::of_path(&self.directory.join(HARD_STATE_NAME));
         found.is_ok_and(|found| found.is_same(&self.hard_state))
     }
 }

@@ -1,7 +1,7 @@
 //! The log buffer that an earlier process left. Recovery reads it before it is initialised again.
 
-use super::layout::{CONSUMERS_MAX, FOLDER, IDENTITY_LENGTH, Identity, ring_offset};
-use super::layout::{decode_folder, encode_folder};
+use super::layout::{CONSUMERS_MAX, DIRECTORY, IDENTITY_LENGTH, Identity, ring_offset};
+use super::layout::{decode_directory, encode_directory};
 use super::mapping::Mapping;
 use super::owner::Owner;
 use super::{COMMIT_INDEX, DURABLE_POSITION, LogBufferError, PUBLISHED_POSITION};
@@ -24,7 +24,7 @@ pub struct PreviousLogBuffer {
     file: File,
     path: PathBuf,
     identity: Result<Identity, HeaderBlockError>,
-    folder: PathBuf,
+    directory: PathBuf,
     commit_index: u64,
     mapping: Option<Mapping>,
 }
@@ -110,7 +110,7 @@ impl PreviousLogBuffer {
             file,
             path: path.to_owned(),
             identity,
-            folder: decode_folder(&header),
+            directory: decode_directory(&header),
             commit_index: get_u64(&header, COMMIT_INDEX),
             mapping: None,
         })
@@ -121,11 +121,11 @@ impl PreviousLogBuffer {
         &self.path
     }
 
-    /// The folder that the log buffer belongs to, if its header is valid.
+    /// The directory that the log buffer belongs to, if its header is valid.
     pub fn owner(&self) -> Option<Owner> {
         let identity = self.identity.ok()?;
         Some(Owner {
-            folder: self.folder.clone(),
+            directory: self.directory.clone(),
             hard_state: identity.hard_state,
         })
     }
@@ -141,11 +141,11 @@ impl PreviousLogBuffer {
             hard_state: owner.hard_state,
             ..identity
         };
-        let folder = encode_folder(&owner.folder);
-        let written = self.file.write_all_at(&folder, FOLDER as u64);
+        let directory = encode_directory(&owner.directory);
+        let written = self.file.write_all_at(&directory, DIRECTORY as u64);
         let written = written.and_then(|()| self.file.write_all_at(&given.encode(), 0));
         written.map_err(|error| LogBufferError::io("write", &self.path, &error))?;
-        (self.identity, self.folder) = (Ok(given), owner.folder.clone());
+        (self.identity, self.directory) = (Ok(given), owner.directory.clone());
         Ok(())
     }
 
@@ -186,7 +186,7 @@ impl PreviousLogBuffer {
         identity.filter(|identity| identity.boot_id == boot_id)
     }
 
-    /// Refuses a log buffer that another folder may still need. That folder may be a copy of this one, or its original.
+    /// Refuses a log buffer that another directory may still need. That directory may be a copy of this one, or its original.
     pub(crate) fn refuse_foreign(
         &self,
         journal_id: JournalId,
@@ -198,8 +198,8 @@ impl PreviousLogBuffer {
                 if identity.journal_id != journal_id
                     || !identity.hard_state.is_same(&owner.hard_state) =>
             {
-                let (path, folder) = (self.path.clone(), self.folder.clone());
-                Err(LogBufferError::OtherFolder { path, folder })
+                let (path, directory) = (self.path.clone(), self.directory.clone());
+                Err(LogBufferError::OtherDirectory { path, directory })
             }
             _ => Ok(()),
         }

@@ -1,20 +1,20 @@
 use super::*;
 use crate::batch::BatchView;
 use crate::position::batch_length;
-use crate::{BatchError, Lineage};
+use crate::{BatchError, TimelineId};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
 const SEGMENT: u64 = 256 << 10;
 
-fn options(folder: &TempDir) -> LogBufferOptions {
-    crate::testing::log_buffer_options(folder, SEGMENT)
+fn options(directory: &TempDir) -> LogBufferOptions {
+    crate::testing::log_buffer_options(directory, SEGMENT)
 }
 
 fn create() -> (TempDir, Arc<LogBuffer>) {
-    let folder = tempfile::tempdir().unwrap();
-    let buffer = LogBuffer::create(&options(&folder), &LogTail::EMPTY, &[]).unwrap();
-    (folder, buffer)
+    let directory = tempfile::tempdir().unwrap();
+    let buffer = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
+    (directory, buffer)
 }
 
 /// The fields that continue the appender's tail.
@@ -42,9 +42,9 @@ fn append(appender: &mut Appender, record: &[u8]) -> Published {
 
 #[test]
 fn a_batch_reads_back_verified_and_the_chain_holds() {
-    let (_folder, buffer) = create();
+    let (_directory, buffer) = create();
     let mut reader = buffer.reader().unwrap();
-    let mut appender = buffer.appender(Lineage([3; 16])).unwrap();
+    let mut appender = buffer.appender(TimelineId([3; 16])).unwrap();
     let mut tail = LogTail::EMPTY;
     for n in 1..=10u8 {
         let published = append(&mut appender, &[n; 48]);
@@ -64,9 +64,9 @@ fn a_batch_reads_back_verified_and_the_chain_holds() {
 
 #[test]
 fn erase_zeroes_open_batch() {
-    let (folder, buffer) = create();
+    let (directory, buffer) = create();
     let mut reader = buffer.reader().unwrap();
-    let mut appender = buffer.appender(Lineage::ZERO).unwrap();
+    let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
     let first = append(&mut appender, &[1; 8]);
     appender.begin(8192).unwrap();
     for _ in 0..1024 {
@@ -79,7 +79,7 @@ fn erase_zeroes_open_batch() {
     assert_eq!(appender.push(&[0xff; 8]), Err(BatchFull));
     appender.erase();
     assert_eq!(appender.tail().index, 1);
-    let file = std::fs::read(folder.path().join("buffer")).unwrap();
+    let file = std::fs::read(directory.path().join("buffer")).unwrap();
     let tail_offset = 4096 + first.end().0 as usize;
     assert!(crate::bytes::all_zero(&file[tail_offset..]));
     append(&mut appender, &[2; 8]);
@@ -89,9 +89,9 @@ fn erase_zeroes_open_batch() {
 
 #[test]
 fn slow_consumer_or_disk_causes_backpressure() {
-    let (_folder, buffer) = create();
+    let (_directory, buffer) = create();
     let mut reader = buffer.reader().unwrap();
-    let mut appender = buffer.appender(Lineage::ZERO).unwrap();
+    let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
     let record = [9; 4096];
     let mut appended = 0;
     while appender.begin(record.len()).is_ok() {
@@ -123,8 +123,8 @@ fn slow_consumer_or_disk_causes_backpressure() {
 
 #[test]
 fn durable_block_is_not_overwritten() {
-    let (_folder, buffer) = create();
-    let mut appender = buffer.appender(Lineage::ZERO).unwrap();
+    let (_directory, buffer) = create();
+    let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
     append(&mut appender, &[1; 8]);
     buffer.publish_durable(buffer.published_position());
     let mut last = LogPosition(0);
@@ -141,11 +141,11 @@ fn durable_block_is_not_overwritten() {
 /// committed without that batch, and only a commit frees the ring.
 #[test]
 fn full_ring_accepts_term_start_batches() {
-    let ((_folders, buffer), (_others, other)) = (create(), create());
+    let ((_directories, buffer), (_others, other)) = (create(), create());
     let mut reader = buffer.reader().unwrap();
     let (_follower, mut follower) = (buffer.follower().unwrap(), other.follower().unwrap());
     follower.resume().unwrap();
-    let mut appender = buffer.appender(Lineage::ZERO).unwrap();
+    let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
     for length in [4096, 64, 8] {
         while appender.begin(length).is_ok() {
             appender.push(&[7; 4096][..length]).unwrap();
@@ -175,16 +175,16 @@ fn full_ring_accepts_term_start_batches() {
 /// and the cluster deadlocked.
 #[test]
 fn uncommitted_bytes_fit_smallest_peer_ring() {
-    let ((long_folder, _), (_folder, short)) = (create(), create());
-    let mut long = options(&long_folder);
+    let ((long_directory, _), (_directory, short)) = (create(), create());
+    let mut long = options(&long_directory);
     long.ring_length *= 4;
-    long.path = long_folder.path().join("long");
+    long.path = long_directory.path().join("long");
     let long = LogBuffer::create(&long, &LogTail::EMPTY, &[]).unwrap();
     let mut reader = long.reader().unwrap();
     let (_unused, mut follower) = (long.follower().unwrap(), short.follower().unwrap());
     follower.resume().unwrap();
     long.set_uncommitted_max(short.identity().ring_length);
-    let mut appender = long.appender(Lineage::ZERO).unwrap();
+    let mut appender = long.appender(TimelineId::ZERO).unwrap();
     let fill = |appender: &mut Appender| {
         let mut appended = 0;
         while appender.begin(4096).is_ok() {
@@ -210,8 +210,8 @@ fn uncommitted_bytes_fit_smallest_peer_ring() {
 
 #[test]
 fn one_owner_one_appender_readers_first() {
-    let (folder, buffer) = create();
-    let second = LogBuffer::create(&options(&folder), &LogTail::EMPTY, &[]);
+    let (directory, buffer) = create();
+    let second = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]);
     let own = std::process::id();
     assert!(matches!(second, Err(LogBufferError::Locked { process: Some(id), .. }) if id == own));
     let readers: Vec<_> = (0..CONSUMERS_MAX)
@@ -221,9 +221,9 @@ fn one_owner_one_appender_readers_first() {
         buffer.reader(),
         Err(LogBufferError::TooManyConsumers)
     ));
-    let appender = buffer.appender(Lineage::ZERO).unwrap();
+    let appender = buffer.appender(TimelineId::ZERO).unwrap();
     assert!(matches!(
-        buffer.appender(Lineage::ZERO),
+        buffer.appender(TimelineId::ZERO),
         Err(LogBufferError::AppenderTaken)
     ));
     assert!(matches!(
@@ -231,17 +231,17 @@ fn one_owner_one_appender_readers_first() {
         Err(LogBufferError::AppenderTaken)
     ));
     drop((readers, appender, buffer));
-    LogBuffer::create(&options(&folder), &LogTail::EMPTY, &[]).unwrap();
+    LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
 }
 
 #[test]
 fn survives_owner_exit() {
-    let (folder, buffer) = create();
+    let (directory, buffer) = create();
     let id = buffer.identity().log_buffer_id;
-    let mut appender = buffer.appender(Lineage([3; 16])).unwrap();
+    let mut appender = buffer.appender(TimelineId([3; 16])).unwrap();
     let end = append(&mut appender, &[7; 40]).end();
     drop((appender, buffer));
-    let mut previous = PreviousLogBuffer::open(&folder.path().join("buffer"))
+    let mut previous = PreviousLogBuffer::open(&directory.path().join("buffer"))
         .unwrap()
         .unwrap();
     let image = previous.image().unwrap();
@@ -251,54 +251,54 @@ fn survives_owner_exit() {
     let batch = BatchView::verified(image.ring, LogPosition(0)).unwrap();
     assert_eq!(batch.body(), [7; 40]);
     assert!(
-        PreviousLogBuffer::open(&folder.path().join("none"))
+        PreviousLogBuffer::open(&directory.path().join("none"))
             .unwrap()
             .is_none()
     );
 }
 
-/// Story: a copy of a data directory was started with a configuration that named the original's log buffer.
+/// Regression: a copy of a data directory was started with a configuration that named the original's log buffer.
 #[test]
 fn rejects_foreign_log_buffer() {
-    let (folder, buffer) = create();
+    let (directory, buffer) = create();
     drop(buffer);
     let other_journal = LogBufferOptions {
         journal_id: JournalId([9; 16]),
-        ..options(&folder)
+        ..options(&directory)
     };
-    let mut copy = options(&folder);
+    let mut copy = options(&directory);
     copy.owner.hard_state.inode = 77;
     for other in [other_journal, copy] {
         let refused = LogBuffer::create(&other, &LogTail::EMPTY, &[]).unwrap_err();
-        let named = folder.path().display().to_string();
-        assert!(matches!(refused, LogBufferError::OtherFolder { .. }));
+        let named = directory.path().display().to_string();
+        assert!(matches!(refused, LogBufferError::OtherDirectory { .. }));
         assert!(refused.to_string().contains(&named), "{refused}");
     }
-    LogBuffer::create(&options(&folder), &LogTail::EMPTY, &[]).unwrap();
+    LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
 }
 
-/// Story: an older hard state was put in place after a crash. Then nothing names the log buffer that holds the newest
+/// Regression: an older hard state was put in place after a crash. Then nothing names the log buffer that holds the newest
 /// batches.
 #[test]
 fn keeps_unsaved_committed_batches() {
-    let (folder, buffer) = create();
-    let mut appender = buffer.appender(Lineage::ZERO).unwrap();
+    let (directory, buffer) = create();
+    let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
     let published = append(&mut appender, &[1; 8]);
     buffer.publish_commit(published.index, published.end());
     let tail = *appender.tail();
     drop((appender, buffer));
-    let refused = LogBuffer::create(&options(&folder), &LogTail::EMPTY, &[]);
+    let refused = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]);
     assert!(matches!(
         refused,
         Err(LogBufferError::Unsaved { found: 1, .. })
     ));
     let prefix = vec![1; tail.position.0 as usize];
-    LogBuffer::create(&options(&folder), &tail, &prefix).unwrap();
+    LogBuffer::create(&options(&directory), &tail, &prefix).unwrap();
 }
 
 #[test]
 fn impossible_lengths_are_refused() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (ring_length, segment_data_length) in [
         (RING_LENGTH_MIN - 1, SEGMENT),
         (RING_LENGTH_MIN / 2, SEGMENT),
@@ -307,7 +307,7 @@ fn impossible_lengths_are_refused() {
         let options = LogBufferOptions {
             ring_length,
             segment_data_length,
-            ..options(&folder)
+            ..options(&directory)
         };
         assert!(LogBuffer::create(&options, &LogTail::EMPTY, &[]).is_err());
     }
@@ -315,9 +315,9 @@ fn impossible_lengths_are_refused() {
 
 #[test]
 fn a_damaged_header_is_not_a_batch() {
-    let (_folder, buffer) = create();
+    let (_directory, buffer) = create();
     let mut reader = buffer.reader().unwrap();
-    let mut appender = buffer.appender(Lineage::ZERO).unwrap();
+    let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
     append(&mut appender, &[5; 16]);
     let bytes = reader.next_published().unwrap().bytes().to_vec();
     // All of the header and the records, but not the padding.
@@ -372,9 +372,9 @@ proptest! {
     /// Writes many rounds of the ring, with gaps at segment ends, and compares it with a queue.
     #[test]
     fn the_ring_is_a_queue(steps in steps()) {
-        let (folder, buffer) = create();
+        let (directory, buffer) = create();
         let mut reader = buffer.reader().unwrap();
-        let mut appender = buffer.appender(Lineage::ZERO).unwrap();
+        let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
         let mut model = std::collections::VecDeque::new();
         let mut number = 0;
         for step in steps {
@@ -420,7 +420,7 @@ proptest! {
             }
             // The bytes after the last batch in its block are zero, because the block may be written at any time.
             let end = buffer.published_position();
-            let ring = File::open(folder.path().join("buffer")).unwrap();
+            let ring = File::open(directory.path().join("buffer")).unwrap();
             let mut rest = vec![0xee; (end.block_ceil().0 - end.0) as usize];
             let at = 4096 + end.0 % RING_LENGTH_MIN;
             ring.read_exact_at(&mut rest, at).unwrap();
@@ -432,9 +432,9 @@ proptest! {
 /// As in production: sequencer, disk and engine have their own threads, and the ring is filled many times.
 #[test]
 fn threads_pass_batches_through_many_laps() {
-    let (_folder, buffer) = create();
+    let (_directory, buffer) = create();
     let mut reader = buffer.reader().unwrap();
-    let mut appender = buffer.appender(Lineage::ZERO).unwrap();
+    let mut appender = buffer.appender(TimelineId::ZERO).unwrap();
     const BATCHES: u64 = 20_000;
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -498,13 +498,13 @@ fn huge_bytes(path: &Path) -> u64 {
 #[test]
 fn shared_memory_ring_uses_huge_pages() {
     let shm = Path::new("/dev/shm");
-    let Ok(folder) = tempfile::tempdir_in(shm) else {
+    let Ok(directory) = tempfile::tempdir_in(shm) else {
         println!("SKIP: no /dev/shm to write to");
         return;
     };
     let options = LogBufferOptions {
         ring_length: 4 << 20,
-        ..options(&folder)
+        ..options(&directory)
     };
     for run in 0..3u8 {
         let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap();
@@ -514,7 +514,7 @@ fn shared_memory_ring_uses_huge_pages() {
             return;
         }
         assert_eq!(huge_bytes(&options.path), 2 * options.ring_length);
-        let mut appender = buffer.appender(Lineage([3; 16])).unwrap();
+        let mut appender = buffer.appender(TimelineId([3; 16])).unwrap();
         let last = (0..100)
             .map(|_| append(&mut appender, &[run; 60_000]))
             .find(|published| published.end().0 > 3 << 20)
@@ -531,18 +531,19 @@ fn shared_memory_ring_uses_huge_pages() {
 
 #[test]
 fn falls_back_to_small_pages() {
-    let folder = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
-    let short = LogBuffer::create(&options(&folder), &LogTail::EMPTY, &[]).unwrap();
+    let directory =
+        tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+    let short = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
     assert_eq!(short.memory(), RingMemory::SmallPages { code: 0 });
     assert_eq!(short.identity().ring_offset, 4096);
     drop(short);
     let options = LogBufferOptions {
         ring_length: 4 << 20,
-        ..options(&folder)
+        ..options(&directory)
     };
     let long = LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap();
     assert_eq!(u64::from(long.identity().ring_offset), 2 << 20);
-    let mut appender = long.appender(Lineage([3; 16])).unwrap();
+    let mut appender = long.appender(TimelineId([3; 16])).unwrap();
     append(&mut appender, &[7; 60_000]);
     let text = long.memory().to_string();
     assert!(text.contains("huge"), "{text}");

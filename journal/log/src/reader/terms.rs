@@ -1,7 +1,7 @@
 //! Finds the term boundaries of a log without reading all batches.
 
 use super::{JournalReader, ReadError, ReadOptions, check};
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::segment::SegmentSource;
 use crate::storage::Storage;
 use crate::{LogPosition, LogTail};

@@ -1,9 +1,9 @@
 use super::*;
 use crate::Published;
-use crate::folder::AcknowledgementPolicy;
+use crate::directory::AcknowledgementPolicy;
 use crate::position::BATCH_LENGTH_MAX;
 use crate::storage::{DirectStorage, MemoryStorage, StorageFile, WriteMode};
-use crate::testing::{DATA_LENGTH, Harness, disk_folder};
+use crate::testing::{DATA_LENGTH, Harness, disk_directory};
 
 fn journal(batches: u64) -> Harness<MemoryStorage> {
     let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
@@ -42,8 +42,8 @@ fn a_live_journal_is_followed() {
 
 #[test]
 fn a_live_journal_on_disk_is_followed_through_its_mapping() {
-    let folder = disk_folder();
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let directory = disk_directory();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     let mut harness = Harness::new(storage.clone(), AcknowledgementPolicy::Durable);
     let mut reader = JournalReader::new(storage, &harness.meta, ReadOptions::ALL);
     for n in 1..=60u64 {
@@ -56,8 +56,8 @@ fn a_live_journal_on_disk_is_followed_through_its_mapping() {
 
 #[test]
 fn follows_live_journal_with_direct_reads() {
-    let folder = disk_folder();
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let directory = disk_directory();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     let data_length = BATCH_LENGTH_MAX;
     let policy = AcknowledgementPolicy::Durable;
     let mut harness = Harness::with_length(storage.clone(), policy, data_length);
@@ -89,8 +89,8 @@ fn follows_live_journal_with_direct_reads() {
 /// core.
 #[test]
 fn concurrent_reader_does_not_map_open_segments() {
-    let folder = disk_folder();
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let directory = disk_directory();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     let mut harness = Harness::new(storage.clone(), AcknowledgementPolicy::Durable);
     while harness.appender.tail().position.0 < 5 * DATA_LENGTH + BLOCK_LENGTH {
         harness.append(1, &[800], 0);
@@ -102,7 +102,7 @@ fn concurrent_reader_does_not_map_open_segments() {
         while reader.next_batch().unwrap().is_some() {
             let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
             let ours = |number: &u64| {
-                let path = folder.path().join(crate::segment::segment_name(*number));
+                let path = directory.path().join(crate::segment::segment_name(*number));
                 maps.contains(path.to_str().unwrap())
             };
             seen.extend((0..=end).filter(ours));

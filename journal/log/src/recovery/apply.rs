@@ -4,7 +4,7 @@
 use super::Recovery;
 use super::ring::Ring;
 use crate::LogPosition;
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::log_buffer::LogBufferImage;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_number;
@@ -52,7 +52,7 @@ impl Recovery {
             None => None,
         };
         self.sync_end(storage, meta)?;
-        storage.sync_folder()?;
+        storage.sync_directory()?;
         Ok(Applied { cut_file, prepared })
     }
 

@@ -3,7 +3,7 @@
 use super::apply::{for_each_segment, keep, zero};
 use super::remains::Remains;
 use super::walk::Walk;
-use crate::folder::{HardState, HardStateError, HardStateFile, JournalMeta, OWED_UNKNOWN};
+use crate::directory::{HardState, HardStateError, HardStateFile, JournalMeta, OWED_UNKNOWN};
 use crate::segment::SegmentSource;
 use crate::storage::{Storage, StorageError};
 use crate::{LogBufferId, LogPosition, LogTail};
@@ -49,7 +49,7 @@ pub fn cut_at<S: Storage>(
     // Stored before any batch is zeroed: after a crash in between, the log is shorter and appears
     // complete.
     state.loss_term = state.loss_term_after_repair();
-    if state.group.is_cluster() {
+    if state.membership.is_cluster() {
         state.owed_index = OWED_UNKNOWN;
     }
     hard_state.store(&state)?;
@@ -67,7 +67,7 @@ pub fn cut_at<S: Storage>(
         stopped_index,
         ..state
     })?;
-    storage.sync_folder()?;
+    storage.sync_directory()?;
     Ok(name)
 }
 

@@ -3,7 +3,7 @@
 use super::RecoveryOptions;
 use super::ring::Ring;
 use crate::batch::OrderError;
-use crate::folder::{HardState, HardStateError};
+use crate::directory::{HardState, HardStateError};
 use crate::header_block::HeaderBlockError;
 use crate::header_block::remedy;
 use crate::reader::EndReason;
@@ -66,7 +66,7 @@ pub enum Finding {
     /// A batch on disk had been truncated by consensus, and the log buffer has its replacement
     /// (R31).
     #[error(
-        "segment {segment}: batch {index} of term {old_term} was removed by its group and replaced by the \
+        "segment {segment}: batch {index} of term {old_term} was removed by its cluster and replaced by the \
          one of term {term}, which the log buffer has"
     )]
     Replaced {
@@ -132,18 +132,18 @@ pub enum Finding {
     },
     /// The directory is a copy of one that was in use (R28).
     #[error(
-        "this folder is a copy of {}, which was in use at that time; each has its own log buffer{}", .folder.display(),
+        "this directory is a copy of {}, which was in use at that time; each has its own log buffer{}", .directory.display(),
         missing_from_copy(*.missing)
     )]
     Copied {
         /// Path of the original directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The number of committed batches of the original that the copy does not have.
         missing: u64,
     },
     /// The directory was copied or moved while in use, and the original's log buffer is gone (R28).
     #[error(
-        "this folder was copied or moved here while it was in use, and the log buffer of that run is gone: under \
+        "this directory was copied or moved here while it was in use, and the log buffer of that run is gone: under \
          policy local, batches that were acknowledged but not yet on disk are missing here"
     )]
     CopiedWithoutLogBuffer,

@@ -18,7 +18,7 @@ pub(crate) use apply::read_log;
 pub use cut::{CutError, cut_at};
 pub use finding::{Cut, Damage, Finding, RecoveryError, Witness};
 
-use crate::folder::{HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta};
+use crate::directory::{HARD_STATE_NAME, HardState, HardStateError, HardStateLoad, JournalMeta};
 use crate::header_block::HeaderBlockError;
 use crate::journal::VerifiedPosition;
 use crate::log_buffer::LogBufferImage;
@@ -41,7 +41,7 @@ pub enum CommitMode {
     Cluster,
 }
 
-/// The input of recovery, in addition to the folder.
+/// The input of recovery, in addition to the directory.
 #[derive(Clone, Copy, Debug)]
 pub struct RecoveryOptions<'a> {
     /// Where recovery starts: the beginning of the log, or the end of the log at a verified snapshot.
@@ -55,7 +55,7 @@ pub struct RecoveryOptions<'a> {
     pub held_sequence: u64,
     /// Id of the current boot.
     pub boot_id: BootId,
-    /// The log buffer of this folder's last run, if the file exists. It is used only if the hard state names it.
+    /// The log buffer of this directory's last run, if the file exists. It is used only if the hard state names it.
     pub log_buffer: Option<LogBufferImage<'a>>,
 }
 
@@ -177,7 +177,7 @@ pub(crate) fn recover_with_progress<S: Storage>(
     let is_end_proven = ring.is_some() || recovery.is_clean_stop();
     recovery.has_truncated_tail = hard_state.has_truncated_tail
         || options.commit_mode == CommitMode::Cluster && recovery.cut.is_some() && !is_end_proven;
-    // In a group, a new leader's batch can reach the disk before its term does.
+    // In a cluster, a new leader's batch can reach the disk before its term does.
     let (stored, log) = (recovery.hard_state.term, recovery.tail.term);
     if options.commit_mode == CommitMode::SingleNode && stored < log {
         let behind = Finding::HardStateBehind { stored, log };
@@ -196,8 +196,9 @@ fn witness(
     options: &RecoveryOptions<'_>,
 ) -> Option<Witness> {
     // The only node of a `durable` cluster commits a batch when it is on this disk, and no peer can send it again.
-    let (stored, group) = (&recovery.hard_state, &recovery.hard_state.group);
-    let commits_locally = group.is_cluster() && !group.is_replicated && stored.is_only_copy();
+    let (stored, membership) = (&recovery.hard_state, &recovery.hard_state.membership);
+    let commits_locally =
+        membership.is_cluster() && !membership.is_replicated && stored.is_only_copy();
     let (later, owed_index) = match (options.commit_mode, remains.witness) {
         // On a replica this proves nothing: a quorum may have committed the batch before this node
         // had stored it, and the last write was torn.
@@ -323,7 +324,7 @@ fn load_hard_state<S: Storage>(
     }
 }
 
-/// The id of the log buffer that continues this log. In a copied folder it is the original's: the caller has decided to
+/// The id of the log buffer that continues this log. In a copied directory it is the original's: the caller has decided to
 /// use it.
 fn named(load: &HardStateLoad) -> LogBufferId {
     let named = load.log_buffer.as_ref();

@@ -3,7 +3,7 @@
 
 use super::Witness;
 use crate::batch::BATCH_MAGIC;
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::position::BATCH_ALIGNMENT;
 use crate::segment::SegmentSource;
 use crate::storage::{Storage, StorageError};

@@ -2,7 +2,7 @@
 
 use super::{Finding, RecoveryOptions};
 use crate::batch::BATCH_HEADER_LENGTH;
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::log_buffer::LogBufferImage;
 use crate::reader::{EndReason, check};
 use crate::{BatchHeader, LogBufferId, LogPosition};

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::batch::OrderError;
-use crate::folder::{AcknowledgementPolicy, HardStateFile, META_NAME, read_meta};
+use crate::directory::{AcknowledgementPolicy, HardStateFile, META_NAME, read_meta};
 use crate::reader::{JournalReader, ReadOptions};
 use crate::segment::segment_name;
 use crate::storage::MemoryStorage;

@@ -5,7 +5,7 @@
 
 use super::ring::Ring;
 use super::{Finding, Recovery, Rewrite};
-use crate::folder::{HardState, JournalMeta};
+use crate::directory::{HardState, JournalMeta};
 use crate::journal::VerifiedPosition;
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{EndReason, check};

@@ -2,7 +2,7 @@
 
 use super::{Hash, SEAL_LENGTH, Seal, SealError, SealKey, SealKind};
 use crate::ClusterId;
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 
 /// Reads all complete entries. An incomplete last entry is torn and is ignored.
@@ -62,7 +62,7 @@ impl<S: Storage> SealChain<S> {
         }
         let file = match storage.create(kind.file_name(), WriteMode::Buffered) {
             Ok(file) => {
-                storage.sync_folder()?;
+                storage.sync_directory()?;
                 file
             }
             Err(StorageError::Exists { .. }) => {

@@ -2,7 +2,7 @@
 
 use super::{SealChain, SealError, SealKey, SealKind};
 use crate::LogPosition;
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::{segment_name, segment_number};
 use crate::snapshot::{self, snapshot_name};

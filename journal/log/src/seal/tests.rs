@@ -1,5 +1,5 @@
 use super::*;
-use crate::folder::{AcknowledgementPolicy, JournalMeta};
+use crate::directory::{AcknowledgementPolicy, JournalMeta};
 use crate::segment::segment_name;
 use crate::storage::{Fault, FaultyStorage, MemoryStorage, Storage};
 use crate::testing::{DATA_LENGTH, Harness};

@@ -1,7 +1,7 @@
 //! Verifies files against their seals, and reports every mismatch.
 
 use super::{Hash, Seal, SealError, SealKey, SealKind, read_seals};
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;

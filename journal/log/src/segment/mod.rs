@@ -11,7 +11,7 @@ use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageBytes, StorageError};
 use crate::writer::SEGMENTS_AHEAD;
-use crate::{Checksum, ClusterId, JournalId, Lineage, LogPosition};
+use crate::{Checksum, ClusterId, JournalId, LogPosition, TimelineId};
 use std::mem::offset_of;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -81,7 +81,7 @@ pub struct SegmentHeader {
     /// differ.
     pub journal_id: JournalId,
     /// The timeline of the log's first batch. It allows `journal.meta` to be rebuilt.
-    pub lineage: Lineage,
+    pub timeline_id: TimelineId,
     /// The segment number, which exposes a file that was renamed or copied over another one.
     pub number: u64,
     /// Bytes of log in each segment. Log positions can be translated without `journal.meta`.
@@ -93,7 +93,7 @@ pub struct SegmentHeader {
 #[repr(C)]
 struct RawHeader {
     prefix: Prefix,
-    lineage: Lineage,
+    timeline_id: TimelineId,
     number: U64,
     first_position: U64,
     data_length: U64,
@@ -113,7 +113,7 @@ impl SegmentHeader {
     pub fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
         header_block::encode(&RawHeader {
             prefix: Prefix::new(MAGIC, self.cluster_id, self.journal_id),
-            lineage: self.lineage,
+            timeline_id: self.timeline_id,
             number: self.number.into(),
             first_position: self.first_position().0.into(),
             data_length: self.data_length.into(),
@@ -132,7 +132,7 @@ impl SegmentHeader {
         let header = Self {
             cluster_id: raw.prefix.cluster_id,
             journal_id: raw.prefix.journal_id,
-            lineage: raw.lineage,
+            timeline_id: raw.timeline_id,
             number: raw.number.get(),
             data_length: raw.data_length.get(),
         };
@@ -168,7 +168,7 @@ mod tests {
         let header = SegmentHeader {
             cluster_id: ClusterId([1; 16]),
             journal_id: JournalId([2; 16]),
-            lineage: Lineage([3; 16]),
+            timeline_id: TimelineId([3; 16]),
             number: 5,
             data_length: 8192,
         };

@@ -6,7 +6,7 @@
 
 use super::{preparing_name, segment_file_length, segment_name};
 use crate::LogPosition;
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile, WriteMode, remove_file};
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -26,7 +26,7 @@ pub struct SegmentSupply {
     /// Read only if a segment is missing, so no thread takes this lock while segments are available.
     failure: Mutex<Option<StorageError>>,
     /// The thread to wake when more segments are wanted.
-    helper: OnceLock<Thread>,
+    worker: OnceLock<Thread>,
 }
 
 impl SegmentSupply {
@@ -41,10 +41,10 @@ impl SegmentSupply {
     /// Requests all segments below `number`.
     pub fn want(&self, number: u64) {
         if self.wanted.fetch_max(number, Ordering::AcqRel) < number {
-            // Either the helper sees the new value before it parks for the first time, or this thread sees the helper.
+            // Either the worker sees the new value before it parks for the first time, or this thread sees the worker.
             fence(Ordering::SeqCst);
-            if let Some(helper) = self.helper.get() {
-                helper.unpark();
+            if let Some(worker) = self.worker.get() {
+                worker.unpark();
             }
         }
     }
@@ -107,7 +107,7 @@ impl<S: Storage> SegmentPreparer<S> {
     /// Makes the current thread the one that is woken when more segments are wanted.
     pub fn wake_this_thread(&self) {
         // An earlier registration stays: a second worker would have nothing to do.
-        let _ = self.supply.helper.set(std::thread::current());
+        let _ = self.supply.worker.set(std::thread::current());
         fence(Ordering::SeqCst);
     }
 
@@ -221,7 +221,7 @@ fn finish<S: Storage>(
     file.write_at(0, &header)?;
     file.sync()?;
     storage.rename(&preparing_name(number), &segment_name(number))?;
-    storage.sync_folder()
+    storage.sync_directory()
 }
 
 #[cfg(test)]
@@ -315,7 +315,7 @@ mod tests {
         let supply = SegmentSupply::new(1);
         let mut preparer = SegmentPreparer::new(MemoryStorage::new(), meta, Arc::clone(&supply));
         let (ready, parks) = std::sync::mpsc::channel();
-        let helper = std::thread::spawn(move || {
+        let worker = std::thread::spawn(move || {
             preparer.wake_this_thread();
             ready.send(()).unwrap();
             // This parks for ever unless the thread is woken.
@@ -326,7 +326,7 @@ mod tests {
         parks.recv().unwrap();
         supply.want(1);
         supply.want(2);
-        helper.join().unwrap();
+        worker.join().unwrap();
     }
 
     fn assert_whole(storage: &MemoryStorage, meta: &JournalMeta, name: &str) {

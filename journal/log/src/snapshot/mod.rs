@@ -15,7 +15,7 @@ pub use writer::SnapshotWriter;
 use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageError};
-use crate::{Checksum, ClusterId, JournalId, Lineage, LogPosition, LogTail};
+use crate::{Checksum, ClusterId, JournalId, LogPosition, LogTail, TimelineId};
 use std::mem::offset_of;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -48,7 +48,7 @@ pub fn snapshot_index(name: &str) -> Option<u64> {
     digits.parse().ok()
 }
 
-/// Indices of all snapshots in a folder, ascending.
+/// Indices of all snapshots in a directory, ascending.
 pub fn list<S: Storage>(storage: &S) -> Result<Vec<u64>, StorageError> {
     let names = storage.list()?;
     let mut indices: Vec<u64> = names
@@ -65,7 +65,7 @@ pub struct SnapshotInfo {
     /// The cluster whose log the snapshot belongs to.
     pub cluster_id: ClusterId,
     /// Timeline of the last applied batch.
-    pub lineage: Lineage,
+    pub timeline_id: TimelineId,
     /// The end of the log at the snapshot, where the log continues.
     pub tail: LogTail,
     /// Digest of all events of the state machine so far.
@@ -120,7 +120,7 @@ pub struct SnapshotHeader {
 #[repr(C)]
 struct RawHeader {
     prefix: Prefix,
-    lineage: Lineage,
+    timeline_id: TimelineId,
     index: U64,
     term: U64,
     next_sequence: U64,
@@ -163,7 +163,7 @@ impl SnapshotHeader {
         let mut raw = RawHeader {
             // There is no journal id, because a snapshot belongs to the log, not to one copy of it.
             prefix: Prefix::new(MAGIC, info.cluster_id, JournalId::ZERO),
-            lineage: info.lineage,
+            timeline_id: info.timeline_id,
             index: tail.index.into(),
             term: tail.term.into(),
             next_sequence: tail.next_sequence.into(),
@@ -202,7 +202,7 @@ impl SnapshotHeader {
         let header = Self {
             info: SnapshotInfo {
                 cluster_id: raw.prefix.cluster_id,
-                lineage: raw.lineage,
+                timeline_id: raw.timeline_id,
                 tail: LogTail {
                     position: LogPosition(raw.position.get()),
                     index: raw.index.get(),

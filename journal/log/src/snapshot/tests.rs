@@ -2,14 +2,14 @@ use super::*;
 use crate::pace::CHUNK_LENGTH;
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage, WriteMode};
 use crate::storage::{StorageError, StorageFile};
-use crate::testing::disk_folder;
+use crate::testing::disk_directory;
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 
 fn info(index: u64) -> SnapshotInfo {
     SnapshotInfo {
         cluster_id: CLUSTER,
-        lineage: Lineage([3; 16]),
+        timeline_id: TimelineId([3; 16]),
         tail: LogTail {
             position: LogPosition(640 * index),
             index,
@@ -61,8 +61,8 @@ fn a_snapshot_reads_back_from_memory_and_from_a_disk() {
     assert_eq!(header.file_length, 4096 * (1 + 1 + 2));
     assert_whole(&memory, 42);
     assert_eq!(list(&memory).unwrap(), [42]);
-    let folder = disk_folder();
-    let disk = DirectStorage::open(folder.path()).unwrap();
+    let directory = disk_directory();
+    let disk = DirectStorage::open(directory.path()).unwrap();
     write(&disk, 42).unwrap();
     assert_whole(&disk, 42);
     let (one, other) = (

@@ -124,7 +124,7 @@ impl<S: Storage> SnapshotWriter<S> {
         drop(file);
         self.storage
             .rename(&preparing, &snapshot_name(self.index))?;
-        self.storage.sync_folder()?;
+        self.storage.sync_directory()?;
         Ok(header)
     }
 }

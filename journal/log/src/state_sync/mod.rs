@@ -16,7 +16,7 @@ mod sender;
 pub use receiver::{StateSyncError, StateSyncReceiver, TransferProgress, is_unfinished};
 pub use sender::{Chunk, StateSyncSender};
 
-use crate::folder::{RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME, StoredMembership};
+use crate::directory::{RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME, StoredMembership};
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
@@ -137,8 +137,8 @@ impl FileEntry {
         }
     }
 
-    /// The folder of a trading day; `None`: the file is in the journal.
-    fn folder(&self) -> Option<&str> {
+    /// The directory of a trading day; `None`: the file is in the journal.
+    fn directory(&self) -> Option<&str> {
         let end = self.day.iter().position(|byte| *byte == 0);
         let day = self.day.get(..end?).filter(|day| !day.is_empty())?;
         std::str::from_utf8(day).ok()
@@ -175,7 +175,7 @@ impl FileEntry {
             day: raw.day,
         };
         let is_of_day = !matches!(kind, Kind::Snapshot | Kind::Segment | Kind::Skipped);
-        let is_possible = match listed.folder() {
+        let is_possible = match listed.directory() {
             Some(day) => is_of_day && is_day(day),
             None => !is_of_day && listed.day == [0; 16],
         };

@@ -10,7 +10,7 @@ use super::{
     CHUNK_LENGTH, Chunk, ChunkPosition, ENTRY_LENGTH, FileEntry, HEAD_LENGTH, Kind, ListHead,
 };
 use crate::LogBufferId;
-use crate::folder::{
+use crate::directory::{
     HardState, HardStateError, HardStateFile, HardStateLoad, JournalMeta, SKIPPED_NAME,
 };
 use crate::position::BLOCK_LENGTH;
@@ -95,7 +95,7 @@ impl<S: Storage> StateSyncReceiver<S> {
         let names = journal.list()?;
         let is_resumed = is_unfinished(journal)?;
         let state = HardStateLoad::read(journal, meta)?.state;
-        let has_history = state.vote != 0 || state.group.is_cluster();
+        let has_history = state.vote != 0 || state.membership.is_cluster();
         let has_snapshot = names.iter().any(|name| snapshot_index(name).is_some());
         // A node that started while no peer was reachable has segments but no batch.
         if !is_resumed && (has_history || has_snapshot || oldest_index(journal, meta)?.is_some()) {
@@ -130,9 +130,9 @@ impl<S: Storage> StateSyncReceiver<S> {
         for name in self.journal.list()?.iter().filter(|name| is_log_file(name)) {
             self.journal.delete(name)?;
         }
-        self.journal.sync_folder()?;
+        self.journal.sync_directory()?;
         remove_file(&self.journal, MARKER_NAME)?;
-        self.journal.sync_folder()
+        self.journal.sync_directory()
     }
 
     /// The next expected chunk; `None` when the transfer is complete.
@@ -218,7 +218,7 @@ impl<S: Storage> StateSyncReceiver<S> {
         if !self.is_resumed {
             let mark = self.journal.create(MARKER_NAME, WriteMode::Buffered)?;
             mark.sync()?;
-            self.journal.sync_folder()?;
+            self.journal.sync_directory()?;
         }
         self.remove_unneeded()?;
         let held = self.files.iter().map(|file| self.held(file));
@@ -234,7 +234,7 @@ impl<S: Storage> StateSyncReceiver<S> {
     fn remove_unneeded(&self) -> Result<(), StorageError> {
         let names = self.journal.list()?;
         let highest = names.iter().filter_map(|name| segment_number(name)).max();
-        let listed = self.files.iter().filter(|file| file.folder().is_none());
+        let listed = self.files.iter().filter(|file| file.directory().is_none());
         let listed: BTreeSet<_> = listed.map(FileEntry::name).collect();
         let is_kept = |name: &String| {
             let whole = name.strip_suffix(KEPT_SUFFIX).unwrap_or(name);
@@ -245,7 +245,7 @@ impl<S: Storage> StateSyncReceiver<S> {
                 self.journal.delete(name)?;
             }
         }
-        self.journal.sync_folder()
+        self.journal.sync_directory()
     }
 
     fn is_segment(&self, file: &FileEntry) -> bool {
@@ -265,15 +265,15 @@ impl<S: Storage> StateSyncReceiver<S> {
         if !self.is_resumed || file.kind == Kind::Skipped || self.is_last_segment(file) {
             return Ok(begin);
         }
-        let folder = match file.folder() {
-            Some(day) => self.streams.open_folder(day),
+        let directory = match file.directory() {
+            Some(day) => self.streams.open_directory(day),
             None => Ok(self.journal.clone()),
         };
-        let folder = match folder {
+        let directory = match directory {
             Err(StorageError::NotFound { .. }) => return Ok(begin),
             opened => opened?,
         };
-        let length = |name: &str| match folder.stat(name) {
+        let length = |name: &str| match directory.stat(name) {
             Ok(info) => Ok(info.length),
             Err(StorageError::NotFound { .. }) => Ok(0),
             Err(error) => Err(error),
@@ -325,17 +325,17 @@ impl<S: Storage> StateSyncReceiver<S> {
             return self.journal.open(&name, WriteMode::Buffered);
         }
         let (part, kept) = (format!("{name}{PART_SUFFIX}"), name + KEPT_SUFFIX);
-        let folder = match listed.folder() {
-            Some(day) => self.streams.create_folder(day)?,
+        let directory = match listed.directory() {
+            Some(day) => self.streams.create_directory(day)?,
             None => self.journal.clone(),
         };
-        remove_file(&folder, &part)?;
+        remove_file(&directory, &part)?;
         if from > listed.begin() {
-            folder.rename(&kept, &part)?;
-            return folder.open(&part, WriteMode::Buffered);
+            directory.rename(&kept, &part)?;
+            return directory.open(&part, WriteMode::Buffered);
         }
-        remove_file(&folder, &kept)?;
-        let file = folder.create(&part, WriteMode::Buffered)?;
+        remove_file(&directory, &kept)?;
+        let file = directory.create(&part, WriteMode::Buffered)?;
         if listed.kind == Kind::Segment {
             let header = self.meta.segment_header(listed.number);
             file.write_at(0, &header.encode())?;
@@ -361,7 +361,7 @@ impl<S: Storage> StateSyncReceiver<S> {
         let (part, kept) = (format!("{name}{PART_SUFFIX}"), name + KEPT_SUFFIX);
         remove_file(&self.journal, &kept)?;
         self.journal.rename(&part, &kept)?;
-        self.journal.sync_folder()
+        self.journal.sync_directory()
     }
 
     /// Renames a complete, synced file to its final name.
@@ -369,14 +369,14 @@ impl<S: Storage> StateSyncReceiver<S> {
         if self.is_last_segment(listed) {
             return Ok(());
         }
-        let folder = match listed.folder() {
-            Some(day) => self.streams.open_folder(day)?,
+        let directory = match listed.directory() {
+            Some(day) => self.streams.open_directory(day)?,
             None => self.journal.clone(),
         };
         let name = listed.name();
-        remove_file(&folder, &name)?;
-        folder.rename(&format!("{name}{PART_SUFFIX}"), &name)?;
-        folder.sync_folder()
+        remove_file(&directory, &name)?;
+        directory.rename(&format!("{name}{PART_SUFFIX}"), &name)?;
+        directory.sync_directory()
     }
 
     /// Verifies the snapshots and stores the membership; the next start verifies the log. Returns
@@ -403,19 +403,19 @@ impl<S: Storage> StateSyncReceiver<S> {
         let Ok((head, _)) = ListHead::ref_from_prefix(&self.list) else {
             unreachable!("a list that names files has a head");
         };
-        let group = head.membership();
+        let membership = head.membership();
         let mut hard_state = HardStateFile::open(&self.journal, &self.meta)?;
         let state = *hard_state.state();
         // The log buffer of an earlier run has nothing that this log is missing.
         hard_state.store(&HardState {
-            group,
+            membership,
             log_buffer_id: LogBufferId::ZERO,
             stopped_index: 0,
             ..state
         })?;
-        self.journal.sync_folder()?;
+        self.journal.sync_directory()?;
         remove_file(&self.journal, MARKER_NAME)?;
-        self.journal.sync_folder()?;
+        self.journal.sync_directory()?;
         Ok(true)
     }
 }

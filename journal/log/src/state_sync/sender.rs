@@ -2,7 +2,7 @@
 
 use super::{CHUNK_LENGTH, ChunkPosition, FileEntry, Kind, ListHead, is_day};
 use crate::archive::retention::{Retention, plan};
-use crate::folder::{HardStateError, HardStateLoad, JournalMeta, SKIPPED_NAME};
+use crate::directory::{HardStateError, HardStateLoad, JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::segment::{segment_file_length, segment_number};
 use crate::snapshot::{self, SnapshotFile};
@@ -156,13 +156,15 @@ impl<S: Storage> StateSyncSender<S> {
     fn make_list(&mut self, receiver: usize) -> Result<List<S::File>, HardStateError> {
         // The membership is stored before any later batch is published as committed. So the
         // transferred log may end before the membership change, which is then replicated again.
-        let group = HardStateLoad::read(&self.journal, &self.meta)?.state.group;
+        let membership = HardStateLoad::read(&self.journal, &self.meta)?
+            .state
+            .membership;
         let end = self.buffer.commit_position();
         let end = end.min(self.buffer.durable_position());
         let files = self.needed(end)?;
         let mut bytes = Vec::new();
         if !files.is_empty() {
-            bytes.extend_from_slice(ListHead::new(&group).as_bytes());
+            bytes.extend_from_slice(ListHead::new(&membership).as_bytes());
             bytes.extend(files.iter().flat_map(FileEntry::encode));
         }
         let mut snapshots = Vec::new();
@@ -241,13 +243,13 @@ impl<S: Storage> StateSyncSender<S> {
             let mut day = [0; 16];
             day[..name.len()].copy_from_slice(name.as_bytes());
             // Retention may be removing an old day concurrently.
-            let folder = streams.open_folder(&name);
-            let names = folder.as_ref().map(Storage::list);
-            let (Ok(folder), Ok(Ok(names))) = (&folder, names) else {
+            let directory = streams.open_directory(&name);
+            let names = directory.as_ref().map(Storage::list);
+            let (Ok(directory), Ok(Ok(names))) = (&directory, names) else {
                 continue;
             };
             for name in names {
-                let length = folder.stat(&name).map_or(0, |info| info.length);
+                let length = directory.stat(&name).map_or(0, |info| info.length);
                 let listed = FileEntry::of_day(day, &name, length);
                 files.extend(listed.filter(|file| file.length > 0));
             }
@@ -262,12 +264,12 @@ fn open<S: Storage>(
     streams: Option<&S>,
     listed: &FileEntry,
 ) -> Result<Option<S::File>, StorageError> {
-    let folder = match (listed.folder(), streams) {
+    let directory = match (listed.directory(), streams) {
         (None, _) => Ok(journal.clone()),
-        (Some(day), Some(streams)) => streams.open_folder(day),
+        (Some(day), Some(streams)) => streams.open_directory(day),
         (Some(_), None) => return Ok(None),
     };
-    match folder.and_then(|folder| folder.open_to_read(&listed.name())) {
+    match directory.and_then(|directory| directory.open_to_read(&listed.name())) {
         Err(StorageError::NotFound { .. }) => Ok(None),
         opened => opened.map(Some),
     }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::folder::{
+use crate::directory::{
     AcknowledgementPolicy, HardState, HardStateFile, HardStateLoad, JournalMeta, StoredMembership,
     format, read_meta,
 };
@@ -14,7 +14,7 @@ use std::cell::Cell;
 /// The sender's number for the receiver.
 const NODE: usize = 3;
 
-const GROUP: StoredMembership = StoredMembership {
+const CLUSTER: StoredMembership = StoredMembership {
     index: 7,
     voters: [1, 2, 3, 0, 0, 0, 0],
     leaving_voters: [0; 7],
@@ -22,7 +22,7 @@ const GROUP: StoredMembership = StoredMembership {
     is_replicated: true,
     standbys: 1,
     leaving_stay: true,
-    lineage: 0x0102_0304_0506_0708,
+    timeline_id: 0x0102_0304_0506_0708,
     highest_node: 9,
 };
 
@@ -42,7 +42,7 @@ fn snapshot(harness: &Harness<MemoryStorage>, tail: LogTail, stream_index: u64) 
     writer.bytes(&content).unwrap();
     let info = SnapshotInfo {
         cluster_id: harness.meta.cluster_id,
-        lineage: harness.meta.lineage,
+        timeline_id: harness.meta.timeline_id,
         tail,
         digest: 1,
         feature_set_version: 0,
@@ -75,17 +75,17 @@ fn sender() -> Sender {
     snapshot(&harness, newest, before_day.index + 1);
     let streams = MemoryStorage::new();
     for day in ["20260101", "20260102B", "20260103", "notes"] {
-        let folder = streams.create_folder(day).unwrap();
-        folder.put("7.stream", &[5; 2 * CHUNK_LENGTH]);
-        folder.put("7.index", &[6; 100]);
-        folder.put("ended", &[7; 100]);
-        folder.put("other", &[8; 100]);
+        let directory = streams.create_directory(day).unwrap();
+        directory.put("7.stream", &[5; 2 * CHUNK_LENGTH]);
+        directory.put("7.index", &[6; 100]);
+        directory.put("ended", &[7; 100]);
+        directory.put("other", &[8; 100]);
     }
     harness.storage.put(SKIPPED_NAME, b"record 7");
     let mut file = HardStateFile::open(&harness.storage, &harness.meta).unwrap();
     let state = *file.state();
     file.store(&HardState {
-        group: GROUP,
+        membership: CLUSTER,
         ..state
     })
     .unwrap();
@@ -118,7 +118,7 @@ struct Receiver {
 impl Receiver {
     fn new() -> Self {
         let journal = MemoryStorage::new();
-        let options = crate::folder::FormatOptions {
+        let options = crate::directory::FormatOptions {
             journal_id: JournalId([9; 16]),
             ..format_options(DATA_LENGTH)
         };
@@ -177,11 +177,11 @@ impl Receiver {
         let state = HardStateLoad::read(&self.journal, &self.meta)
             .unwrap()
             .state;
-        assert_eq!(state.group, GROUP);
+        assert_eq!(state.membership, CLUSTER);
         let skipped = self.journal.get(SKIPPED_NAME);
         assert_eq!(skipped.unwrap(), b"record 7", "its replay needs it");
         assert_eq!(self.streams.list().unwrap(), ["20260101", "20260102B"]);
-        let day = self.streams.open_folder("20260102B").unwrap();
+        let day = self.streams.open_directory("20260102B").unwrap();
         assert_eq!(day.list().unwrap(), ["7.index", "7.stream", "ended"]);
         assert_eq!(day.get("7.stream").unwrap(), [5; 2 * CHUNK_LENGTH]);
         let options = RecoveryOptions {

@@ -22,53 +22,53 @@ const CREATE: &str = "create";
 /// A directory on a real file system.
 #[derive(Clone, Debug)]
 pub struct DirectStorage {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Opened at first use and kept open, so that later calls need no descriptor.
     gauge: Arc<OnceLock<SpaceGauge>>,
 }
 
 impl DirectStorage {
     /// Refers to a directory without checking it. Errors surface on first use.
-    pub fn at(folder: &Path) -> Self {
+    pub fn at(directory: &Path) -> Self {
         Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             gauge: Arc::default(),
         }
     }
 
-    /// Opens an existing folder.
-    pub fn open(folder: &Path) -> Result<Self, StorageError> {
-        let failed = |error| StorageError::from_io("open folder", folder, &error);
-        if !fs::metadata(folder).map_err(failed)?.is_dir() {
+    /// Opens an existing directory.
+    pub fn open(directory: &Path) -> Result<Self, StorageError> {
+        let failed = |error| StorageError::from_io("open directory", directory, &error);
+        if !fs::metadata(directory).map_err(failed)?.is_dir() {
             return Err(StorageError::from_code(
-                "open folder",
-                folder,
+                "open directory",
+                directory,
                 libc::ENOTDIR,
             ));
         }
-        Ok(Self::at(folder))
+        Ok(Self::at(directory))
     }
 
-    /// Opens a folder, and creates it with its parents if it does not exist.
-    pub fn create(folder: &Path) -> Result<Self, StorageError> {
-        let failed = |error| StorageError::from_io("create folder", folder, &error);
-        fs::create_dir_all(folder).map_err(failed)?;
-        // The name of the folder itself must survive a power failure too.
-        if let Some(parent) = folder.canonicalize().map_err(failed)?.parent() {
+    /// Opens a directory, and creates it with its parents if it does not exist.
+    pub fn create(directory: &Path) -> Result<Self, StorageError> {
+        let failed = |error| StorageError::from_io("create directory", directory, &error);
+        fs::create_dir_all(directory).map_err(failed)?;
+        // The name of the directory itself must survive a power failure too.
+        if let Some(parent) = directory.canonicalize().map_err(failed)?.parent() {
             File::open(parent)
                 .and_then(|parent| parent.sync_all())
                 .map_err(failed)?;
         }
-        Self::open(folder)
+        Self::open(directory)
     }
 
     /// Path of the directory.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.directory.join(name)
     }
 
     fn open_with(
@@ -133,49 +133,49 @@ impl Storage for DirectStorage {
     type Lock = DirectLock;
 
     fn describe(&self) -> String {
-        self.folder.display().to_string()
+        self.directory.display().to_string()
     }
 
     fn location(&self) -> Result<PathBuf, StorageError> {
-        let path = self.folder.canonicalize();
-        path.map_err(|error| StorageError::from_io("find", &self.folder, &error))
+        let path = self.directory.canonicalize();
+        path.map_err(|error| StorageError::from_io("find", &self.directory, &error))
     }
 
     fn volatility(&self) -> Result<Volatility, StorageError> {
-        Volatility::of(&self.folder)
-            .map_err(|error| StorageError::from_io("examine", &self.folder, &error))
+        Volatility::of(&self.directory)
+            .map_err(|error| StorageError::from_io("examine", &self.directory, &error))
     }
 
     fn space(&self) -> Result<DiskSpace, StorageError> {
-        let failed = |error| StorageError::from_io("examine", &self.folder, &error);
+        let failed = |error| StorageError::from_io("examine", &self.directory, &error);
         let gauge = match self.gauge.get() {
             Some(gauge) => gauge,
             None => {
-                let gauge = SpaceGauge::open(&self.folder).map_err(failed)?;
+                let gauge = SpaceGauge::open(&self.directory).map_err(failed)?;
                 self.gauge.get_or_init(|| gauge)
             }
         };
         gauge.read().map_err(failed)
     }
 
-    fn open_folder(&self, name: &str) -> Result<Self, StorageError> {
+    fn open_directory(&self, name: &str) -> Result<Self, StorageError> {
         Self::open(&self.path(name))
     }
 
-    fn create_folder(&self, name: &str) -> Result<Self, StorageError> {
+    fn create_directory(&self, name: &str) -> Result<Self, StorageError> {
         Self::create(&self.path(name))
     }
 
-    fn remove_folder(&self, name: &str) -> Result<(), StorageError> {
+    fn remove_directory(&self, name: &str) -> Result<(), StorageError> {
         let path = self.path(name);
         fs::remove_dir_all(&path)
-            .map_err(|error| StorageError::from_io("remove folder", &path, &error))
+            .map_err(|error| StorageError::from_io("remove directory", &path, &error))
     }
 
     fn list(&self) -> Result<Vec<String>, StorageError> {
-        let failed = |error| StorageError::from_io("list", &self.folder, &error);
+        let failed = |error| StorageError::from_io("list", &self.directory, &error);
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.folder).map_err(failed)? {
+        for entry in fs::read_dir(&self.directory).map_err(failed)? {
             names.push(
                 entry
                     .map_err(failed)?
@@ -240,10 +240,10 @@ impl Storage for DirectStorage {
         FileId::of_path(&path).map_err(|error| StorageError::from_io("examine", &path, &error))
     }
 
-    fn sync_folder(&self) -> Result<(), StorageError> {
-        File::open(&self.folder)
-            .and_then(|folder| folder.sync_all())
-            .map_err(|error| StorageError::from_io("sync folder", &self.folder, &error))
+    fn sync_directory(&self) -> Result<(), StorageError> {
+        File::open(&self.directory)
+            .and_then(|directory| directory.sync_all())
+            .map_err(|error| StorageError::from_io("sync directory", &self.directory, &error))
     }
 
     fn lock(&self, name: &str) -> Result<DirectLock, StorageError> {

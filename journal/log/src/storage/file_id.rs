@@ -84,8 +84,8 @@ mod tests {
 
     #[test]
     fn id_changes_on_copy_but_not_on_rename() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
         std::fs::write(path("original"), "text").unwrap();
         let original = FileId::of_path(&path("original")).unwrap();
         std::fs::copy(path("original"), path("copy")).unwrap();

@@ -1,4 +1,4 @@
-//! The folders and files of a node, behind one trait.
+//! The directories and files of a node, behind one trait.
 //!
 //! | storage | for | what a test can do with it |
 //! |---|---|---|
@@ -74,20 +74,20 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     /// Holds a lock until dropped.
     type Lock: Send + std::fmt::Debug;
 
-    /// The folder's path, for messages.
+    /// The directory's path, for messages.
     fn describe(&self) -> String;
-    /// The absolute path of the folder, without links.
+    /// The absolute path of the directory, without links.
     fn location(&self) -> Result<PathBuf, StorageError>;
     /// Whether synced files survive a power failure here.
     fn volatility(&self) -> Result<Volatility, StorageError>;
-    /// The free space and the size of the folder's disk.
+    /// The free space and the size of the directory's disk.
     fn space(&self) -> Result<DiskSpace, StorageError>;
     /// Opens a subdirectory.
-    fn open_folder(&self, name: &str) -> Result<Self, StorageError>;
-    /// Like [`Self::open_folder`], but creates the folder if it does not exist. Its name is durable when this returns.
-    fn create_folder(&self, name: &str) -> Result<Self, StorageError>;
-    /// Removes a subdirectory recursively. Durable after [`Self::sync_folder`].
-    fn remove_folder(&self, name: &str) -> Result<(), StorageError>;
+    fn open_directory(&self, name: &str) -> Result<Self, StorageError>;
+    /// Like [`Self::open_directory`], but creates the directory if it does not exist. Its name is durable when this returns.
+    fn create_directory(&self, name: &str) -> Result<Self, StorageError>;
+    /// Removes a subdirectory recursively. Durable after [`Self::sync_directory`].
+    fn remove_directory(&self, name: &str) -> Result<(), StorageError>;
     /// Names of all files and subdirectories, sorted.
     fn list(&self) -> Result<Vec<String>, StorageError>;
     /// Returns a file's length and modification time. [`StorageError::NotFound`] if it does not
@@ -102,15 +102,15 @@ pub trait Storage: Clone + Send + Sync + std::fmt::Debug + 'static {
     fn open_to_read(&self, name: &str) -> Result<Self::File, StorageError>;
     /// Maps the whole file, read-only, without a lock.
     fn map(&self, name: &str) -> Result<StorageBytes, StorageError>;
-    /// Renames a file, replacing `to` if it exists. Durable after [`Self::sync_folder`].
+    /// Renames a file, replacing `to` if it exists. Durable after [`Self::sync_directory`].
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError>;
-    /// Deletes a file. Durable after [`Self::sync_folder`]. [`StorageError::NotFound`] if it does
+    /// Deletes a file. Durable after [`Self::sync_directory`]. [`StorageError::NotFound`] if it does
     /// not exist.
     fn delete(&self, name: &str) -> Result<(), StorageError>;
     /// Returns an id that distinguishes this file from its copies.
     fn file_id(&self, name: &str) -> Result<FileId, StorageError>;
     /// Makes creations, renames and deletions durable.
-    fn sync_folder(&self) -> Result<(), StorageError>;
+    fn sync_directory(&self) -> Result<(), StorageError>;
     /// Locks out other processes. [`StorageError::Locked`] names the process that holds the lock.
     fn lock(&self, name: &str) -> Result<Self::Lock, StorageError>;
     /// Waits until a dead process's writes to `name` have completed.

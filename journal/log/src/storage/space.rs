@@ -1,4 +1,4 @@
-//! The free space of the disk that holds a folder.
+//! The free space of the disk that holds a directory.
 
 use std::fs::File;
 use std::io;
@@ -13,14 +13,14 @@ pub struct DiskSpace {
     pub size: u64,
 }
 
-/// Reads the free space repeatedly. It keeps the folder open.
+/// Reads the free space repeatedly. It keeps the directory open.
 #[derive(Debug)]
 pub struct SpaceGauge(File);
 
 impl SpaceGauge {
     /// Opens the directory whose file system is measured.
-    pub fn open(folder: &Path) -> io::Result<Self> {
-        File::open(folder).map(Self)
+    pub fn open(directory: &Path) -> io::Result<Self> {
+        File::open(directory).map(Self)
     }
 
     /// Reads the current values with `fstatvfs`.
@@ -36,12 +36,12 @@ mod tests {
 
     #[test]
     fn reads_space_in_bytes() {
-        let folder = tempfile::tempdir().unwrap();
-        let space = SpaceGauge::open(folder.path()).unwrap().read().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let space = SpaceGauge::open(directory.path()).unwrap().read().unwrap();
         assert!(
             space.free <= space.size && space.size > 1 << 20,
             "{space:?}"
         );
-        assert!(SpaceGauge::open(&folder.path().join("not there")).is_err());
+        assert!(SpaceGauge::open(&directory.path().join("not there")).is_err());
     }
 }

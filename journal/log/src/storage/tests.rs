@@ -1,9 +1,9 @@
 use super::*;
-use crate::testing::disk_folder;
+use crate::testing::disk_directory;
 use crate::{LogPosition, LogTail};
 
 /// Checks what every kind of storage must do.
-fn check_folder<S: Storage>(storage: &S) {
+fn check_directory<S: Storage>(storage: &S) {
     let file = storage.create("a", WriteMode::Buffered).unwrap();
     assert!(matches!(
         storage.create("a", WriteMode::Buffered),
@@ -25,7 +25,7 @@ fn check_folder<S: Storage>(storage: &S) {
     assert_eq!(&target[..4], b"\0xyz");
     file.set_length(5).unwrap();
     storage.rename("a", "c").unwrap();
-    storage.sync_folder().unwrap();
+    storage.sync_directory().unwrap();
     assert_eq!(&storage.map("c").unwrap()[..], b"\0\0\0xy");
     assert_eq!(storage.list().unwrap(), ["c"]);
     storage.delete("c").unwrap();
@@ -38,46 +38,46 @@ fn check_folder<S: Storage>(storage: &S) {
     drop(storage.lock("lock").unwrap());
 }
 
-/// Checks what every kind of storage must do with folders in folders.
-fn check_folders<S: Storage>(storage: &S) {
+/// Checks what every kind of storage must do with directories in directories.
+fn check_directories<S: Storage>(storage: &S) {
     assert!(matches!(
-        storage.open_folder("days"),
+        storage.open_directory("days"),
         Err(StorageError::NotFound { .. })
     ));
-    let days = storage.create_folder("days").unwrap();
+    let days = storage.create_directory("days").unwrap();
     assert!(days.describe().ends_with("/days"), "{}", days.describe());
-    let first = days.create_folder("1").unwrap();
+    let first = days.create_directory("1").unwrap();
     let file = first.create("a", WriteMode::Buffered).unwrap();
     file.write_at(0, b"first").unwrap();
-    // A second creation returns the same folder.
-    let again = storage.create_folder("days").unwrap();
-    let again = again.create_folder("1").unwrap();
+    // A second creation returns the same directory.
+    let again = storage.create_directory("days").unwrap();
+    let again = again.create_directory("1").unwrap();
     assert_eq!(&again.map("a").unwrap()[..], b"first");
     assert_eq!(again.stat("a").unwrap().length, 5);
     assert!(again.stat("b").is_err());
-    days.create_folder("2").unwrap();
+    days.create_directory("2").unwrap();
     assert_eq!(days.list().unwrap(), ["1", "2"]);
     assert!(storage.list().unwrap().contains(&"days".to_owned()));
-    days.remove_folder("1").unwrap();
+    days.remove_directory("1").unwrap();
     assert_eq!(days.list().unwrap(), ["2"]);
     assert!(matches!(
-        days.remove_folder("1"),
+        days.remove_directory("1"),
         Err(StorageError::NotFound { .. })
     ));
     let space = days.space().unwrap();
     assert!(space.free <= space.size && space.size > 0, "{space:?}");
 }
 
-fn log_buffer(folder: &tempfile::TempDir) -> Arc<LogBuffer> {
-    let options = crate::testing::log_buffer_options(folder, 1 << 20);
+fn log_buffer(directory: &tempfile::TempDir) -> Arc<LogBuffer> {
+    let options = crate::testing::log_buffer_options(directory, 1 << 20);
     LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap()
 }
 
 /// Writes bytes of a log buffer to a file through the storage's lane.
 fn check_lane<S: Storage>(storage: &S, mode: WriteMode) -> &'static str {
-    let folder = tempfile::tempdir().unwrap();
-    let buffer = log_buffer(&folder);
-    let mut appender = buffer.appender(crate::Lineage::ZERO).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let buffer = log_buffer(&directory);
+    let mut appender = buffer.appender(crate::TimelineId::ZERO).unwrap();
     appender.begin(10_000).unwrap();
     for n in 0..1250u64 {
         appender.push(&n.to_le_bytes()).unwrap();
@@ -122,19 +122,19 @@ fn check_lane<S: Storage>(storage: &S, mode: WriteMode) -> &'static str {
 }
 
 #[test]
-fn memory_and_direct_folders_behave_alike() {
-    let folder = tempfile::tempdir().unwrap();
-    let direct = DirectStorage::create(&folder.path().join("new/folder")).unwrap();
-    check_folder(&direct);
-    check_folders(&direct);
+fn memory_and_direct_directories_behave_alike() {
+    let directory = tempfile::tempdir().unwrap();
+    let direct = DirectStorage::create(&directory.path().join("new/directory")).unwrap();
+    check_directory(&direct);
+    check_directories(&direct);
     for memory in [MemoryStorage::new(), MemoryStorage::new().deferring(3)] {
-        check_folder(&memory);
-        check_folders(&memory);
-        let faulty = FaultyStorage::new(memory.create_folder("faulty").unwrap(), Fault::Fail, 0);
-        check_folder(&faulty);
-        check_folders(&faulty);
+        check_directory(&memory);
+        check_directories(&memory);
+        let faulty = FaultyStorage::new(memory.create_directory("faulty").unwrap(), Fault::Fail, 0);
+        check_directory(&faulty);
+        check_directories(&faulty);
     }
-    assert!(DirectStorage::open(&folder.path().join("none")).is_err());
+    assert!(DirectStorage::open(&directory.path().join("none")).is_err());
 }
 
 #[test]
@@ -145,14 +145,14 @@ fn every_lane_and_mode_writes_the_same_bytes() {
         WriteMode::DirectSync,
     ] {
         assert_eq!(check_lane(&MemoryStorage::new(), mode), "memory");
-        let folder = disk_folder();
-        let driver = check_lane(&DirectStorage::open(folder.path()).unwrap(), mode);
+        let directory = disk_directory();
+        let driver = check_lane(&DirectStorage::open(directory.path()).unwrap(), mode);
         println!("{mode:?}: {driver}");
     }
     if std::path::Path::new("/dev/shm").is_dir() {
-        let folder = tempfile::tempdir_in("/dev/shm").unwrap();
+        let directory = tempfile::tempdir_in("/dev/shm").unwrap();
         check_lane(
-            &DirectStorage::open(folder.path()).unwrap(),
+            &DirectStorage::open(directory.path()).unwrap(),
             WriteMode::DirectSync,
         );
     }
@@ -160,10 +160,10 @@ fn every_lane_and_mode_writes_the_same_bytes() {
 
 #[test]
 fn the_blocking_lane_writes_ring_memory_without_a_copy_too() {
-    let folder = disk_folder();
-    let storage = DirectStorage::open(folder.path()).unwrap();
-    let buffer = log_buffer(&folder);
-    let mut appender = buffer.appender(crate::Lineage::ZERO).unwrap();
+    let directory = disk_directory();
+    let storage = DirectStorage::open(directory.path()).unwrap();
+    let buffer = log_buffer(&directory);
+    let mut appender = buffer.appender(crate::TimelineId::ZERO).unwrap();
     appender.begin(8).unwrap();
     appender.push(&[5; 8]).unwrap();
     let file = storage.create("data", WriteMode::DirectSync).unwrap();
@@ -208,9 +208,9 @@ fn reports_read_only_directory() {
 
 #[test]
 fn an_abandoned_write_is_waited_for() {
-    let folder = disk_folder();
-    let storage = DirectStorage::open(folder.path()).unwrap();
-    let buffer = log_buffer(&folder);
+    let directory = disk_directory();
+    let storage = DirectStorage::open(directory.path()).unwrap();
+    let buffer = log_buffer(&directory);
     let mut lane = storage.lane(Arc::clone(&buffer)).unwrap();
     let file = storage.create("data", WriteMode::DirectSync).unwrap();
     lane.submit_write(&file, 0, LogBytes::new(&buffer, LogPosition(0), 1 << 20), 1)
@@ -222,8 +222,8 @@ fn an_abandoned_write_is_waited_for() {
 
 #[test]
 fn a_file_open_for_direct_writes_is_locked() {
-    let folder = disk_folder();
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let directory = disk_directory();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     drop(storage.create("data", WriteMode::Buffered).unwrap());
     let file = storage.open("data", WriteMode::Direct).unwrap();
     let second = storage.open("data", WriteMode::Direct);
@@ -239,7 +239,7 @@ fn power_cut_keeps_synced_sectors() {
     let file = storage.create("kept", WriteMode::Buffered).unwrap();
     file.write_at(0, &[1; 2048]).unwrap();
     file.sync().unwrap();
-    storage.sync_folder().unwrap();
+    storage.sync_directory().unwrap();
     file.write_at(512, &[2; 1024]).unwrap();
     let none = storage.power_cut(|| false);
     assert_eq!(none.get("kept").unwrap(), [1; 2048]);
@@ -280,8 +280,8 @@ fn a_power_cut_keeps_any_of_the_names_that_were_not_synced() {
     let storage = MemoryStorage::new();
     storage.put("old", b"old");
     storage.put("gone", b"gone");
-    let folder = storage.create_folder("folder").unwrap();
-    folder.create("inner", WriteMode::Buffered).unwrap();
+    let directory = storage.create_directory("directory").unwrap();
+    directory.create("inner", WriteMode::Buffered).unwrap();
     storage.create("new", WriteMode::Buffered).unwrap();
     storage.rename("new", "newer").unwrap();
     storage.rename("old", "renamed").unwrap();
@@ -289,20 +289,20 @@ fn a_power_cut_keeps_any_of_the_names_that_were_not_synced() {
     let names = |decisions: [bool; 5]| {
         let mut decisions = decisions.into_iter();
         let after = storage.power_cut(|| decisions.next().unwrap());
-        let inner = after.open_folder("folder").unwrap().list().unwrap();
+        let inner = after.open_directory("directory").unwrap().list().unwrap();
         (after.list().unwrap().join(" "), inner.len())
     };
     let of = |names: &str, inner| (names.to_owned(), inner);
-    assert_eq!(names([false; 5]), of("folder gone old", 0));
-    assert_eq!(names([true; 5]), of("folder newer renamed", 1));
+    assert_eq!(names([false; 5]), of("directory gone old", 0));
+    assert_eq!(names([true; 5]), of("directory newer renamed", 1));
     let without_creation = names([false, true, true, false, false]);
-    assert_eq!(without_creation, of("folder gone renamed", 0));
+    assert_eq!(without_creation, of("directory gone renamed", 0));
     let without_rename = names([true, false, false, true, true]);
-    assert_eq!(without_rename, of("folder new old", 1));
-    storage.sync_folder().unwrap();
-    folder.sync_folder().unwrap();
+    assert_eq!(without_rename, of("directory new old", 1));
+    storage.sync_directory().unwrap();
+    directory.sync_directory().unwrap();
     let after = storage.power_cut(|| false);
-    assert_eq!(after.list().unwrap(), ["folder", "newer", "renamed"]);
+    assert_eq!(after.list().unwrap(), ["directory", "newer", "renamed"]);
 }
 
 #[test]
@@ -311,16 +311,16 @@ fn memory_disk_tracks_free_space() {
     storage.set_size(10_000);
     let file = storage.create("a", WriteMode::Buffered).unwrap();
     file.write_at(0, &[1; 6_000]).unwrap();
-    let folder = storage.create_folder("folder").unwrap();
-    let second = folder.create("b", WriteMode::Buffered).unwrap();
+    let directory = storage.create_directory("directory").unwrap();
+    let second = directory.create("b", WriteMode::Buffered).unwrap();
     let full = second.write_at(0, &[1; 6_000]).unwrap_err();
     assert!(matches!(full, StorageError::NoSpace { .. }), "{full}");
     assert_eq!(second.length().unwrap(), 0);
     assert!(second.reserve(6_000).is_err());
-    assert_eq!(folder.space().unwrap().free, 4_000);
+    assert_eq!(directory.space().unwrap().free, 4_000);
     storage.delete("a").unwrap();
     second.write_at(0, &[1; 6_000]).unwrap();
-    storage.remove_folder("folder").unwrap();
+    storage.remove_directory("directory").unwrap();
     drop((file, second));
     assert_eq!(storage.space().unwrap().free, 10_000);
 }
@@ -380,10 +380,10 @@ fn faults_hit_the_operation_they_are_planned_for() {
 fn seeded_faults_are_reproducible() {
     let run = |plan: FaultPlan| {
         let storage = FaultyStorage::with_plan(MemoryStorage::new(), plan);
-        let days = storage.create_folder("days");
+        let days = storage.create_directory("days");
         for number in 0..300 {
-            for folder in [Ok(storage.clone()), days.clone()].into_iter().flatten() {
-                if let Ok(file) = folder.create(&format!("f{number}"), WriteMode::Buffered) {
+            for directory in [Ok(storage.clone()), days.clone()].into_iter().flatten() {
+                if let Ok(file) = directory.create(&format!("f{number}"), WriteMode::Buffered) {
                     let _ = file.write_at(0, &[7; 8192]).and_then(|()| file.sync());
                 }
             }
@@ -431,7 +431,7 @@ fn plan_continues_across_power_cuts() {
         let file = storage.create(name, WriteMode::Buffered)?;
         file.write_at(0, name.as_bytes())?;
         file.sync()?;
-        storage.sync_folder()
+        storage.sync_directory()
     };
     script(&storage, "a").unwrap();
     for name in ["b", "c"] {
@@ -448,9 +448,9 @@ fn plan_continues_across_power_cuts() {
 /// A write that a lane waits for is not complete: it is not reported, and a power cut may lose it.
 #[test]
 fn stalled_and_hung_writes_complete_late() {
-    let folder = tempfile::tempdir().unwrap();
-    let buffer = log_buffer(&folder);
-    let mut appender = buffer.appender(crate::Lineage::ZERO).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let buffer = log_buffer(&directory);
+    let mut appender = buffer.appender(crate::TimelineId::ZERO).unwrap();
     appender.begin(8).unwrap();
     appender.push(&[5; 8]).unwrap();
     for (fault, deferred) in [Fault::Stall(100), Fault::Hang]
@@ -495,8 +495,8 @@ fn stalled_and_hung_writes_complete_late() {
 /// `exec`.
 #[test]
 fn drop_unlocks_despite_shared_descriptor() {
-    let folder = disk_folder();
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let directory = disk_directory();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     let lock = storage.lock("lock").unwrap();
     let _copy = lock.file.try_clone().unwrap();
     drop(lock);

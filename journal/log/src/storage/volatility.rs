@@ -9,7 +9,7 @@ const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58f6;
 const OVERLAY: u64 = 0x794c_7630;
 
-/// Whether a folder survives a power failure.
+/// Whether a directory survives a power failure.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Volatility {
     /// The file system is not known to be in memory.
@@ -19,12 +19,12 @@ pub enum Volatility {
 }
 
 impl Volatility {
-    /// Checks the file system of `folder`. For an overlay, it checks the upper layer, if that is visible.
-    pub fn of(folder: &Path) -> io::Result<Self> {
-        match crate::os::file_system_magic(&File::open(folder)?)? {
+    /// Checks the file system of `directory`. For an overlay, it checks the upper layer, if that is visible.
+    pub fn of(directory: &Path) -> io::Result<Self> {
+        match crate::os::file_system_magic(&File::open(directory)?)? {
             TMPFS => Ok(Self::Volatile("tmpfs")),
             RAMFS => Ok(Self::Volatile("ramfs")),
-            OVERLAY => Ok(upper_layer(folder).map_or(Self::Durable, |upper| of_layer(&upper))),
+            OVERLAY => Ok(upper_layer(directory).map_or(Self::Durable, |upper| of_layer(&upper))),
             _ => Ok(Self::Durable),
         }
     }
@@ -39,14 +39,14 @@ fn of_layer(upper: &Path) -> Volatility {
     }
 }
 
-/// Returns the upper folder of the overlay mount that holds `folder`. The longest matching mount point counts.
-fn upper_layer(folder: &Path) -> Option<PathBuf> {
-    let folder = folder.canonicalize().ok()?;
+/// Returns the upper directory of the overlay mount that holds `directory`. The longest matching mount point counts.
+fn upper_layer(directory: &Path) -> Option<PathBuf> {
+    let directory = directory.canonicalize().ok()?;
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
-    upper_layer_in(&mounts, &folder)
+    upper_layer_in(&mounts, &directory)
 }
 
-fn upper_layer_in(mounts: &str, folder: &Path) -> Option<PathBuf> {
+fn upper_layer_in(mounts: &str, directory: &Path) -> Option<PathBuf> {
     mounts
         .lines()
         .filter_map(|line| {
@@ -56,7 +56,7 @@ fn upper_layer_in(mounts: &str, folder: &Path) -> Option<PathBuf> {
             let upper = options
                 .split(',')
                 .find_map(|option| option.strip_prefix("upperdir="))?;
-            folder
+            directory
                 .starts_with(point)
                 .then(|| (point.len(), PathBuf::from(upper)))
         })
@@ -90,7 +90,7 @@ mod tests {
         let mounts = "1 0 0:1 / / rw - overlay overlay rw,lowerdir=/l,upperdir=/disk/u,workdir=/w\n\
                       2 1 0:2 / /mem rw shared:1 - overlay overlay rw,lowerdir=/l,upperdir=/dev/shm/u,workdir=/w\n\
                       3 1 0:3 / /proc rw - proc proc rw\n";
-        let upper = |folder| upper_layer_in(mounts, Path::new(folder));
+        let upper = |directory| upper_layer_in(mounts, Path::new(directory));
         assert_eq!(upper("/srv"), Some(PathBuf::from("/disk/u")));
         assert_eq!(upper("/mem/journal"), Some(PathBuf::from("/dev/shm/u")));
     }

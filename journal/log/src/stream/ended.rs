@@ -62,13 +62,13 @@ impl DayEnd {
 
     /// Returns whether the files of a finished day are complete. Those that were unsynced at a
     /// reboot are verified, and their indexes rebuilt. Call it before there is any reader.
-    pub fn recover<S: Storage>(folder: &S, boot_id: BootId) -> Result<bool, StreamError> {
-        let Some(end) = Self::read(folder)? else {
+    pub fn recover<S: Storage>(directory: &S, boot_id: BootId) -> Result<bool, StreamError> {
+        let Some(end) = Self::read(directory)? else {
             return Ok(false);
         };
         if !end.is_valid_in(boot_id) {
             for (session, mark) in end.marks.iter() {
-                if !truncate_to_mark(folder, session, mark)? {
+                if !truncate_to_mark(directory, session, mark)? {
                     return Ok(false);
                 }
             }
@@ -93,8 +93,8 @@ impl DayEnd {
     }
 
     /// `None` if the file does not exist or is damaged.
-    pub fn read<S: Storage>(folder: &S) -> Result<Option<Self>, StorageError> {
-        let file = match folder.open(NAME, WriteMode::Buffered) {
+    pub fn read<S: Storage>(directory: &S) -> Result<Option<Self>, StorageError> {
+        let file = match directory.open(NAME, WriteMode::Buffered) {
             Err(StorageError::NotFound { .. }) => return Ok(None),
             other => other?,
         };
@@ -122,8 +122,8 @@ impl DayEnd {
         })
     }
 
-    /// Writes the file into the day's folder. It appears there only when it is complete.
-    pub fn write<S: Storage>(&self, folder: &S) -> Result<(), StorageError> {
+    /// Writes the file into the day's directory. It appears there only when it is complete.
+    pub fn write<S: Storage>(&self, directory: &S) -> Result<(), StorageError> {
         let (boot_id, marks) = (self.boot_id.unwrap_or_default(), self.marks.encode());
         let head = RawHead {
             magic: *MAGIC,
@@ -132,25 +132,25 @@ impl DayEnd {
             boot_id,
         };
         let bytes = [head.as_bytes(), &marks].concat();
-        remove_file(folder, PREPARING)?;
-        let file = folder.create(PREPARING, WriteMode::Buffered)?;
+        remove_file(directory, PREPARING)?;
+        let file = directory.create(PREPARING, WriteMode::Buffered)?;
         file.write_at(0, &bytes)?;
         if self.is_sealed() {
             file.sync()?;
         }
-        folder.rename(PREPARING, NAME)?;
+        directory.rename(PREPARING, NAME)?;
         if self.is_sealed() {
-            folder.sync_folder()?;
+            directory.sync_directory()?;
         }
         Ok(())
     }
 
     /// Removes the file. Call it before a day's files are written again.
-    pub fn remove<S: Storage>(folder: &S) -> Result<(), StorageError> {
-        match folder.delete(NAME) {
+    pub fn remove<S: Storage>(directory: &S) -> Result<(), StorageError> {
+        match directory.delete(NAME) {
             Err(StorageError::NotFound { .. }) => Ok(()),
             // Otherwise a power loss could bring the seal back, beside files that are half rewritten.
-            deleted => deleted.and_then(|()| folder.sync_folder()),
+            deleted => deleted.and_then(|()| directory.sync_directory()),
         }
     }
 
@@ -158,20 +158,20 @@ impl DayEnd {
     /// that session. When none is left, it writes the sealed file and returns `None`.
     pub fn seal<S: Storage>(
         &mut self,
-        folder: &S,
+        directory: &S,
         after: u32,
         buffer: &mut [u8],
     ) -> Result<Option<u32>, StreamError> {
         let next = self.marks.iter().find(|(id, _)| *id > after);
         let Some((session, mark)) = next.map(|(id, mark)| (id, *mark)) else {
             self.boot_id = None;
-            self.write(folder)?;
+            self.write(directory)?;
             return Ok(None);
         };
         let mut scan = StreamScan::new(session, mark, 1, false);
-        while !scan.advance(folder, buffer)? {}
+        while !scan.advance(directory, buffer)? {}
         for name in [stream_name(session), index_name(session)] {
-            folder.open(&name, WriteMode::Buffered)?.sync()?;
+            directory.open(&name, WriteMode::Buffered)?.sync()?;
         }
         if let Some(own) = self.marks.of(session) {
             own.crc = scan.done.crc;
@@ -214,7 +214,7 @@ impl StreamScan {
     /// Reads as much as `buffer` holds, at least one packet. Returns true at the end. Damage is an error.
     pub fn advance<S: Storage>(
         &mut self,
-        folder: &S,
+        directory: &S,
         buffer: &mut [u8],
     ) -> Result<bool, StreamError> {
         let (session, offset) = (self.session, self.done.stored_length());
@@ -223,7 +223,7 @@ impl StreamScan {
             self.expected.stored_length(),
         );
         if offset < end {
-            let file = folder.open(&stream_name(session), WriteMode::Buffered)?;
+            let file = directory.open(&stream_name(session), WriteMode::Buffered)?;
             let limit = (buffer.len() as u64).min(end - offset) as usize;
             let read = file.read_at(offset, &mut buffer[..limit])?;
             let bytes = &buffer[..read];
@@ -256,7 +256,7 @@ impl StreamScan {
 /// first `end` bytes of the file are valid. Returns at least one packet, unless `offset` is the
 /// end. `target` must have at least [`STREAM_PACKET_LENGTH_MAX`] bytes.
 pub fn read_packets<S: Storage>(
-    folder: &S,
+    directory: &S,
     (session, first): (u32, u64),
     (offset, end): (u64, u64),
     target: &mut [u8],
@@ -272,7 +272,7 @@ pub fn read_packets<S: Storage>(
             length: 0,
         });
     }
-    let file = folder.open(&stream_name(session), WriteMode::Buffered)?;
+    let file = directory.open(&stream_name(session), WriteMode::Buffered)?;
     let read = file.read_at(offset, &mut target[..limit])?;
     let (count, length) = whole_packets((session, first), offset, &target[..read], u64::MAX)?;
     if count == 0 {
@@ -309,7 +309,7 @@ mod tests {
 
     /// Session 7 was sent 200 packets, session 9 one.
     fn day() -> (MemoryStorage, DayEnd, Vec<u8>) {
-        let folder = MemoryStorage::new();
+        let directory = MemoryStorage::new();
         let mut marks = StreamMarks::default();
         marks.begin_day(b"  20261121");
         let mut all = Vec::new();
@@ -320,55 +320,55 @@ mod tests {
         marks.of(9).unwrap().append(&packet(1));
         for session in [7, 9] {
             marks.of(session).unwrap().crc = 0;
-            folder.put(&index_name(session), b"");
+            directory.put(&index_name(session), b"");
         }
-        folder.put("7.stream", &all);
-        folder.put("9.stream", &stored(9, 1));
-        (folder, DayEnd::unsealed(BOOT, marks), all)
+        directory.put("7.stream", &all);
+        directory.put("9.stream", &stored(9, 1));
+        (directory, DayEnd::unsealed(BOOT, marks), all)
     }
 
     fn sealed() -> (MemoryStorage, DayEnd, Vec<u8>) {
-        let (folder, mut end, all) = day();
+        let (directory, mut end, all) = day();
         let mut after = 0;
-        while let Some(done) = end.seal(&folder, after, &mut [0; 8192]).unwrap() {
+        while let Some(done) = end.seal(&directory, after, &mut [0; 8192]).unwrap() {
             after = done;
         }
-        (folder, end, all)
+        (directory, end, all)
     }
 
-    fn scan(folder: &MemoryStorage, end: &DayEnd, number: u64) -> Result<u64, StreamError> {
+    fn scan(directory: &MemoryStorage, end: &DayEnd, number: u64) -> Result<u64, StreamError> {
         let mut scan = StreamScan::new(7, end.of(7), number, end.is_sealed());
-        while !scan.advance(folder, &mut [0; STREAM_PACKET_LENGTH_MAX])? {}
+        while !scan.advance(directory, &mut [0; STREAM_PACKET_LENGTH_MAX])? {}
         Ok(scan.offset())
     }
 
     #[test]
     fn day_end_round_trips_and_detects_damage() {
-        let (folder, end, _) = day();
-        assert_eq!(DayEnd::read(&folder).unwrap(), None);
-        end.write(&folder).unwrap();
-        assert_eq!(DayEnd::read(&folder).unwrap().as_ref(), Some(&end));
+        let (directory, end, _) = day();
+        assert_eq!(DayEnd::read(&directory).unwrap(), None);
+        end.write(&directory).unwrap();
+        assert_eq!(DayEnd::read(&directory).unwrap().as_ref(), Some(&end));
         assert!(end.is_valid_in(BOOT) && !end.is_valid_in(BootId([6; 16])));
-        let (folder, sealed, _) = sealed();
-        assert_eq!(DayEnd::read(&folder).unwrap().as_ref(), Some(&sealed));
+        let (directory, sealed, _) = sealed();
+        assert_eq!(DayEnd::read(&directory).unwrap().as_ref(), Some(&sealed));
         assert!(sealed.is_valid_in(BootId([6; 16])) && sealed.has_same_counts(&end));
-        let bytes = folder.map(NAME).unwrap().to_vec();
+        let bytes = directory.map(NAME).unwrap().to_vec();
         for at in 0..bytes.len() {
             let mut wrong = bytes.clone();
             wrong[at] ^= 1;
             assert_eq!(DayEnd::decode(&wrong), None, "byte {at}");
             assert_eq!(DayEnd::decode(&bytes[..at]), None, "{at} bytes");
         }
-        DayEnd::remove(&folder).unwrap();
-        assert_eq!(DayEnd::read(&folder).unwrap(), None);
+        DayEnd::remove(&directory).unwrap();
+        assert_eq!(DayEnd::read(&directory).unwrap(), None);
     }
 
     #[test]
     fn every_number_is_found_and_read_to_the_end() {
-        let (folder, end, _) = sealed();
+        let (directory, end, _) = sealed();
         let mut begin = 0;
         for number in 1..=201 {
-            let offset = scan(&folder, &end, number).unwrap();
+            let offset = scan(&directory, &end, number).unwrap();
             assert_eq!(offset, begin as u64, "packet {number}");
             begin += stored(7, number).len();
         }
@@ -377,7 +377,7 @@ mod tests {
         let length = end.of(7).stored_length();
         while offset < length {
             let range = (offset, length);
-            let read = read_packets(&folder, (7, next), range, &mut target).unwrap();
+            let read = read_packets(&directory, (7, next), range, &mut target).unwrap();
             sent.extend_from_slice(&target[..read.length]);
             next += read.count;
             offset += read.stored_length();
@@ -389,22 +389,22 @@ mod tests {
     /// A flipped bit, a truncated file, and zeros after a power cut must never be sent as messages.
     #[test]
     fn scan_detects_corruption() {
-        let (folder, end, all) = sealed();
+        let (directory, end, all) = sealed();
         for at in (0..all.len()).step_by(7) {
             let mut wrong = all.clone();
             wrong[at] ^= 0x10;
-            folder.put("7.stream", &wrong);
-            assert!(scan(&folder, &end, 3).is_err(), "byte {at}");
+            directory.put("7.stream", &wrong);
+            assert!(scan(&directory, &end, 3).is_err(), "byte {at}");
         }
         for length in [0, 1, all.len() / 2, all.len() - 1] {
-            folder.put("7.stream", &all[..length]);
-            assert!(scan(&folder, &end, 3).is_err(), "{length} bytes");
+            directory.put("7.stream", &all[..length]);
+            assert!(scan(&directory, &end, 3).is_err(), "{length} bytes");
             let mut zeros = all[..length].to_vec();
             zeros.resize(all.len(), 0);
-            folder.put("7.stream", &zeros);
-            assert!(scan(&folder, &end, 3).is_err(), "zeros from {length}");
+            directory.put("7.stream", &zeros);
+            assert!(scan(&directory, &end, 3).is_err(), "zeros from {length}");
         }
-        folder.put("7.stream", &all);
-        assert!(scan(&folder, &end, 3).is_ok());
+        directory.put("7.stream", &all);
+        assert!(scan(&directory, &end, 3).is_ok());
     }
 }

@@ -157,12 +157,12 @@ impl StreamMarks {
 /// Whether the file of `session` begins with exactly what the mark describes. Without `content` only its length is
 /// checked, which is enough if the machine has not been restarted since the file was written.
 pub fn matches_mark<S: Storage>(
-    folder: &S,
+    directory: &S,
     session: u32,
     mark: &StreamMark,
     content: bool,
 ) -> Result<bool, StreamError> {
-    let file = match folder.open(&stream_name(session), WriteMode::Buffered) {
+    let file = match directory.open(&stream_name(session), WriteMode::Buffered) {
         Err(StorageError::NotFound { .. }) => return Ok(false),
         other => other?,
     };
@@ -175,7 +175,7 @@ pub fn matches_mark<S: Storage>(
     let mut buffer = vec![0; READ_LENGTH.min(mark.stored_length() as usize)];
     let mut scan = StreamScan::new(session, *mark, 1, true);
     loop {
-        match scan.advance(folder, &mut buffer) {
+        match scan.advance(directory, &mut buffer) {
             Ok(false) => {}
             Ok(true) => return Ok(true),
             Err(StreamError::Damaged { .. }) => return Ok(false),
@@ -187,11 +187,11 @@ pub fn matches_mark<S: Storage>(
 /// Truncates the stream of a session to what the mark describes, and rebuilds its index from it. After a power loss, later bytes and
 /// any index entry may have any value. Returns whether all packets of the mark are there and intact. Call it before there is any reader.
 pub fn truncate_to_mark<S: Storage>(
-    folder: &S,
+    directory: &S,
     session: u32,
     mark: &StreamMark,
 ) -> Result<bool, StreamError> {
-    let files = create_files(folder, session)?;
+    let files = create_files(directory, session)?;
     if files.stream.length()? > mark.stored_length() {
         files.stream.set_length(mark.stored_length())?;
     }
@@ -230,19 +230,19 @@ mod tests {
         let swapped = [head, &entries[ENTRY_LENGTH..], &entries[..ENTRY_LENGTH]].concat();
         assert_eq!(StreamMarks::decode(&swapped), None);
 
-        let folder = MemoryStorage::new();
+        let directory = MemoryStorage::new();
         let mark = *marks.of(7).unwrap();
         let has = |packets: &[&[u8]], content| {
             let stored = (1..).zip(packets);
             let stored = stored.map(|(n, packet)| [*packet, &checksum(7, n, packet)].concat());
-            folder.put("7.stream", &stored.collect::<Vec<_>>().concat());
-            matches_mark(&folder, 7, &mark, content).unwrap()
+            directory.put("7.stream", &stored.collect::<Vec<_>>().concat());
+            matches_mark(&directory, 7, &mark, content).unwrap()
         };
         assert!(has(&packets, true));
         assert!(has(&[packets[0], packets[1], b" and more"], true));
         assert!(!has(&[packets[0], b"\x00\x02Sd"], true));
         assert!(has(&[packets[0], b"\x00\x02Sd"], false));
         assert!(!has(&packets[..1], false));
-        assert!(!matches_mark(&folder, 8, &mark, false).unwrap());
+        assert!(!matches_mark(&directory, 8, &mark, false).unwrap());
     }
 }

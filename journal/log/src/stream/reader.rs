@@ -51,7 +51,7 @@ pub struct StreamReader<S: Storage> {
 impl<S: Storage> StreamReader<S> {
     /// Reads what the writer has written so far.
     pub fn live(
-        folder: &S,
+        directory: &S,
         session: u32,
         slot: StreamSlot,
         progress: Arc<StreamProgress>,
@@ -64,15 +64,15 @@ impl<S: Storage> StreamReader<S> {
         };
         Ok(Self {
             session,
-            files: StreamFiles::open(folder, session)?,
+            files: StreamFiles::open(directory, session)?,
             extent,
             next: (1, 0),
         })
     }
 
     /// Reads files without a writer.
-    pub fn of_files(folder: &S, session: u32) -> Result<Self, StreamError> {
-        let files = StreamFiles::open(folder, session)?;
+    pub fn of_files(directory: &S, session: u32) -> Result<Self, StreamError> {
+        let files = StreamFiles::open(directory, session)?;
         Ok(Self {
             session,
             files,

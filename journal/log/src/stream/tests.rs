@@ -20,9 +20,9 @@ fn small() -> StreamOptions {
     }
 }
 
-fn writer<S: Storage>(folder: &S, begin: Begin) -> StreamWriter<S> {
+fn writer<S: Storage>(directory: &S, begin: Begin) -> StreamWriter<S> {
     let mut writer = StreamWriter::new(small());
-    writer.begin_day(folder.clone(), begin).unwrap();
+    writer.begin_day(directory.clone(), begin).unwrap();
     writer
 }
 
@@ -37,9 +37,9 @@ fn append<S: Storage>(writer: &mut StreamWriter<S>, session: u32, count: u64) {
     }
 }
 
-fn live<S: Storage>(writer: &StreamWriter<S>, folder: &S, session: u32) -> StreamReader<S> {
+fn live<S: Storage>(writer: &StreamWriter<S>, directory: &S, session: u32) -> StreamReader<S> {
     let progress = Arc::clone(writer.progress());
-    StreamReader::live(folder, session, writer.slot(session).unwrap(), progress).unwrap()
+    StreamReader::live(directory, session, writer.slot(session).unwrap(), progress).unwrap()
 }
 
 /// Reads from `number` to the end and checks every packet. Returns the last number.
@@ -63,8 +63,8 @@ fn read_all<S: Storage>(reader: &mut StreamReader<S>, session: u32, mut number: 
 
 #[test]
 fn any_number_of_the_day_reads_back() {
-    let folder = MemoryStorage::new();
-    let mut writer = writer(&folder, Begin::Fresh);
+    let directory = MemoryStorage::new();
+    let mut writer = writer(&directory, Begin::Fresh);
     for _ in 0..40 {
         for session in [7, 8, 9, 10] {
             append(&mut writer, session, u64::from(session));
@@ -73,7 +73,7 @@ fn any_number_of_the_day_reads_back() {
     writer.flush_all().unwrap();
     for session in [7, 8, 9, 10] {
         let count = 40 * u64::from(session);
-        let mut reader = live(&writer, &folder, session);
+        let mut reader = live(&writer, &directory, session);
         for number in 1..=count {
             let mut target = vec![0; STREAM_PACKET_LENGTH_MAX];
             let read = reader.read(number, &mut target).unwrap();
@@ -87,7 +87,7 @@ fn any_number_of_the_day_reads_back() {
             count + 4,
             "not there yet"
         );
-        let mut files = StreamReader::of_files(&folder, session).unwrap();
+        let mut files = StreamReader::of_files(&directory, session).unwrap();
         assert_eq!(read_all(&mut files, session, 1), count);
         assert_eq!(read_all(&mut files, session, 100), count.max(99));
     }
@@ -95,11 +95,11 @@ fn any_number_of_the_day_reads_back() {
 
 #[test]
 fn a_reader_sees_whole_packets_only_while_the_writer_writes() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = DirectStorage::open(folder.path()).unwrap();
-    let mut writer = writer(&folder, Begin::Fresh);
+    let directory = tempfile::tempdir().unwrap();
+    let directory = DirectStorage::open(directory.path()).unwrap();
+    let mut writer = writer(&directory, Begin::Fresh);
     writer.add_session(3).unwrap();
-    let mut reader = live(&writer, &folder, 3);
+    let mut reader = live(&writer, &directory, 3);
     const COUNT: u64 = 20_000;
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -120,23 +120,23 @@ fn a_reader_sees_whole_packets_only_while_the_writer_writes() {
 #[test]
 fn flush_retries_after_full_disk() {
     let with_packets = |operation| {
-        let folder = FaultyStorage::new(MemoryStorage::new(), Fault::NoSpace, operation);
-        let mut writer = writer(&folder, Begin::Fresh);
+        let directory = FaultyStorage::new(MemoryStorage::new(), Fault::NoSpace, operation);
+        let mut writer = writer(&directory, Begin::Fresh);
         append(&mut writer, 3, 5);
         append(&mut writer, 4, 5);
-        (folder, writer)
+        (directory, writer)
     };
     let before_the_flush = with_packets(0).0.operation_count();
     let mut failures = 0;
     for operation in before_the_flush + 1.. {
-        let (folder, mut writer) = with_packets(operation);
+        let (directory, mut writer) = with_packets(operation);
         if writer.flush_all().is_ok() {
             break;
         }
         failures += 1;
         writer.flush_all().unwrap();
         for session in [3, 4] {
-            let mut reader = live(&writer, &folder, session);
+            let mut reader = live(&writer, &directory, session);
             assert_eq!(read_all(&mut reader, session, 1), 5, "{operation}");
         }
     }
@@ -145,10 +145,10 @@ fn flush_retries_after_full_disk() {
 
 #[test]
 fn unflushed_packets_are_invisible_and_bounded() {
-    let folder = MemoryStorage::new();
-    let mut writer = writer(&folder, Begin::Fresh);
+    let directory = MemoryStorage::new();
+    let mut writer = writer(&directory, Begin::Fresh);
     append(&mut writer, 5, 10);
-    let mut reader = live(&writer, &folder, 5);
+    let mut reader = live(&writer, &directory, 5);
     assert_eq!(read_all(&mut reader, 5, 1), 0);
     assert_eq!(writer.do_work().unwrap(), 1);
     assert_eq!(read_all(&mut reader, 5, 1), 10);
@@ -161,8 +161,8 @@ fn unflushed_packets_are_invisible_and_bounded() {
 
 #[test]
 fn wrong_numbers_and_packets_are_refused() {
-    let folder = MemoryStorage::new();
-    let mut writer = writer(&folder, Begin::Fresh);
+    let directory = MemoryStorage::new();
+    let mut writer = writer(&directory, Begin::Fresh);
     append(&mut writer, 1, 3);
     let slot = writer.slot(1).unwrap();
     let good = packet(1, 9);
@@ -219,13 +219,13 @@ fn a_new_day_begins_at_number_one_and_ends_old_readers() {
 /// packet, and the replay adds the rest.
 #[test]
 fn every_length_of_the_files_resumes() {
-    let folder = MemoryStorage::new();
-    let mut first = writer(&folder, Begin::Fresh);
+    let directory = MemoryStorage::new();
+    let mut first = writer(&directory, Begin::Fresh);
     append(&mut first, 2, 300);
     first.flush_all().unwrap();
     let (stream, index) = (
-        folder.get("2.stream").unwrap(),
-        folder.get("2.index").unwrap(),
+        directory.get("2.stream").unwrap(),
+        directory.get("2.index").unwrap(),
     );
     assert_eq!(
         index.len() as u64,
@@ -240,10 +240,10 @@ fn every_length_of_the_files_resumes() {
             1 => (bytes, index.len()),
             _ => (stream.len(), entries),
         };
-        let folder = MemoryStorage::new();
-        folder.put("2.stream", &stream[..bytes]);
-        folder.put("2.index", &index[..entries]);
-        let mut writer = writer(&folder, Begin::Resume);
+        let directory = MemoryStorage::new();
+        directory.put("2.stream", &stream[..bytes]);
+        directory.put("2.index", &index[..entries]);
+        let mut writer = writer(&directory, Begin::Resume);
         let slot = writer.add_session(2).unwrap();
         if bytes == stream.len() {
             assert_eq!(
@@ -256,51 +256,59 @@ fn every_length_of_the_files_resumes() {
             writer.append(slot, number, &packet(2, number)).unwrap();
         }
         writer.flush_all().unwrap();
-        assert_eq!(folder.get("2.stream").unwrap(), stream, "{bytes} {entries}");
-        assert_eq!(folder.get("2.index").unwrap(), index, "{bytes} {entries}");
+        assert_eq!(
+            directory.get("2.stream").unwrap(),
+            stream,
+            "{bytes} {entries}"
+        );
+        assert_eq!(
+            directory.get("2.index").unwrap(),
+            index,
+            "{bytes} {entries}"
+        );
     }
 }
 
 #[test]
 fn appends_after_truncation_at_any_number() {
-    let folder = MemoryStorage::new();
-    let mut writer = writer(&folder, Begin::Fresh);
+    let directory = MemoryStorage::new();
+    let mut writer = writer(&directory, Begin::Fresh);
     append(&mut writer, 6, 200);
     writer.flush_all().unwrap();
-    let stream = folder.get("6.stream").unwrap();
+    let stream = directory.get("6.stream").unwrap();
     let slot = writer.slot(6).unwrap();
     for count in (0..=200).rev() {
         writer.cut(slot, count).unwrap();
         assert_eq!(writer.next_number(slot), count + 1);
-        assert_eq!(read_all(&mut live(&writer, &folder, 6), 6, 1), count);
+        assert_eq!(read_all(&mut live(&writer, &directory, 6), 6, 1), count);
     }
     for kept in [130, 64, 65, 1] {
         append(&mut writer, 6, 200);
         writer.cut(slot, kept).unwrap();
         append(&mut writer, 6, 200 - kept);
         writer.flush_all().unwrap();
-        assert_eq!(folder.get("6.stream").unwrap(), stream);
+        assert_eq!(directory.get("6.stream").unwrap(), stream);
         writer.cut(slot, 0).unwrap();
     }
     append(&mut writer, 6, 200);
     writer.flush_all().unwrap();
-    assert_eq!(folder.get("6.stream").unwrap(), stream);
+    assert_eq!(directory.get("6.stream").unwrap(), stream);
 }
 
 /// Regression: one bit of a message was flipped on disk while its day was open. Only message
 /// lengths were checked, so the retransmission showed the client an order at another price.
 #[test]
 fn a_damaged_message_is_never_sent() {
-    let folder = MemoryStorage::new();
-    let mut writer = writer(&folder, Begin::Fresh);
+    let directory = MemoryStorage::new();
+    let mut writer = writer(&directory, Begin::Fresh);
     append(&mut writer, 2, 100);
     append(&mut writer, 3, 100);
     writer.flush_all().unwrap();
-    let good = folder.get("2.stream").unwrap();
+    let good = directory.get("2.stream").unwrap();
     let mut sent = Vec::new();
     let mut read = |bytes: &[u8]| {
-        folder.put("2.stream", bytes);
-        let mut reader = live(&writer, &folder, 2);
+        directory.put("2.stream", bytes);
+        let mut reader = live(&writer, &directory, 2);
         sent.clear();
         let (mut next, mut target) = (1, vec![0; STREAM_PACKET_LENGTH_MAX]);
         while next <= 100 {
@@ -322,23 +330,23 @@ fn a_damaged_message_is_never_sent() {
         assert!(is_damaged(read(&good[..length])), "{length} bytes");
     }
     // Messages of another session have valid checksums, but not here. Neither has an older message.
-    assert!(is_damaged(read(&folder.get("3.stream").unwrap())));
+    assert!(is_damaged(read(&directory.get("3.stream").unwrap())));
     let first = packet(2, 1).len() + CHECKSUM_LENGTH;
     assert!(is_damaged(read(&[&good[first..], &good[..first]].concat())));
 }
 
 #[test]
 fn damaged_framing_is_reported_not_served() {
-    let folder = MemoryStorage::new();
-    let mut writer = writer(&folder, Begin::Fresh);
+    let directory = MemoryStorage::new();
+    let mut writer = writer(&directory, Begin::Fresh);
     append(&mut writer, 2, 100);
     writer.flush_all().unwrap();
-    let good = folder.get("2.stream").unwrap();
+    let good = directory.get("2.stream").unwrap();
     let at = packet(2, 1).len() + CHECKSUM_LENGTH;
     let mut bad = good.clone();
     bad[at + 2] = b'X';
-    folder.put("2.stream", &bad);
-    let mut reader = live(&writer, &folder, 2);
+    directory.put("2.stream", &bad);
+    let mut reader = live(&writer, &directory, 2);
     let mut target = vec![0; STREAM_PACKET_LENGTH_MAX];
     let damaged = StreamError::Damaged {
         session: 2,
@@ -350,18 +358,18 @@ fn damaged_framing_is_reported_not_served() {
     let mut bad = good.clone();
     let last = bad.len() - packet(2, 100).len() - CHECKSUM_LENGTH;
     bad[last + 2] = b'X';
-    folder.put("2.stream", &bad);
-    let mut again = writer_resumed(&folder);
+    directory.put("2.stream", &bad);
+    let mut again = writer_resumed(&directory);
     let slot = again.add_session(2).unwrap();
     for number in 1..=100 {
         again.append(slot, number, &packet(2, number)).unwrap();
     }
     again.flush_all().unwrap();
-    assert_eq!(read_all(&mut live(&again, &folder, 2), 2, 1), 100);
+    assert_eq!(read_all(&mut live(&again, &directory, 2), 2, 1), 100);
 }
 
-fn writer_resumed(folder: &MemoryStorage) -> StreamWriter<MemoryStorage> {
-    writer(folder, Begin::Resume)
+fn writer_resumed(directory: &MemoryStorage) -> StreamWriter<MemoryStorage> {
+    writer(directory, Begin::Resume)
 }
 
 #[test]
@@ -401,8 +409,8 @@ fn failures_are_reported_and_nothing_unwritten_is_published() {
 
 #[test]
 fn a_thousand_sessions_with_few_open_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     let options = StreamOptions {
         sessions_max: 1000,
         chunk_length: 4096,

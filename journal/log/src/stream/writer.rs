@@ -31,7 +31,7 @@ impl Default for StreamOptions {
     }
 }
 
-/// What to do with existing files in a trading session's folder.
+/// What to do with existing files in a trading session's directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Begin {
     /// Remove them. The replay writes everything again.
@@ -130,7 +130,7 @@ impl<S: Storage> StreamWriter<S> {
 
     /// Begins a trading day in its own directory. The streams of the previous day are flushed and
     /// closed.
-    pub fn begin_day(&mut self, folder: S, begin: Begin) -> Result<(), StreamError> {
+    pub fn begin_day(&mut self, directory: S, begin: Begin) -> Result<(), StreamError> {
         if self.day.is_some() {
             self.flush_all()?;
         }
@@ -141,13 +141,13 @@ impl<S: Storage> StreamWriter<S> {
         self.open_count = 0;
         self.day = None;
         if begin == Begin::Fresh {
-            for name in folder.list()? {
+            for name in directory.list()? {
                 if name.ends_with(".stream") || name.ends_with(".index") {
-                    folder.delete(&name)?;
+                    directory.delete(&name)?;
                 }
             }
         }
-        self.day = Some(folder);
+        self.day = Some(directory);
         Ok(())
     }
 
@@ -161,8 +161,8 @@ impl<S: Storage> StreamWriter<S> {
         if self.streams.len() >= max {
             return Err(StreamError::TooManySessions { max });
         }
-        let folder = self.day.as_ref().ok_or(StreamError::NoDay)?;
-        let written = repair(&create_files(folder, session)?, session)?;
+        let directory = self.day.as_ref().ok_or(StreamError::NoDay)?;
+        let written = repair(&create_files(directory, session)?, session)?;
         let slot = StreamSlot(self.streams.len());
         let entries = self.options.chunk_length / (3 * STREAM_INDEX_INTERVAL as usize) + 1;
         self.streams.push(Stream {
@@ -361,8 +361,8 @@ impl<S: Storage> StreamWriter<S> {
         }
         let session = self.streams[slot].session;
         let files = loop {
-            let folder = self.day.as_ref().ok_or(StreamError::NoDay)?;
-            match StreamFiles::open(folder, session) {
+            let directory = self.day.as_ref().ok_or(StreamError::NoDay)?;
+            match StreamFiles::open(directory, session) {
                 // Another process has taken the last descriptors. Closing one stream frees enough for this one.
                 Err(error) if error.is_out_of_descriptors() && self.open_count > 0 => {
                     self.close_one();
@@ -390,16 +390,16 @@ impl<S: Storage> StreamWriter<S> {
 
 /// Opens the files of a session, and creates those that are missing.
 pub(super) fn create_files<S: Storage>(
-    folder: &S,
+    directory: &S,
     session: u32,
 ) -> Result<StreamFiles<S::File>, StorageError> {
     for name in [stream_name(session), index_name(session)] {
-        match folder.create(&name, WriteMode::Buffered) {
+        match directory.create(&name, WriteMode::Buffered) {
             Ok(_) | Err(StorageError::Exists { .. }) => {}
             Err(error) => return Err(error),
         }
     }
-    StreamFiles::open(folder, session)
+    StreamFiles::open(directory, session)
 }
 
 /// Repairs the files after a crash, and returns what they hold. It verifies the packets after the

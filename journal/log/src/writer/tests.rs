@@ -1,7 +1,7 @@
 use super::*;
 use crate::reader::{JournalReader, ReadOptions};
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage};
-use crate::testing::{DATA_LENGTH, Harness, Random, disk_folder};
+use crate::testing::{DATA_LENGTH, Harness, Random, disk_directory};
 
 const POLICIES: [AcknowledgementPolicy; 3] = [
     AcknowledgementPolicy::Durable,
@@ -60,8 +60,8 @@ fn everything_published_reads_back_under_every_policy() {
 #[test]
 fn everything_published_reads_back_from_a_disk() {
     for policy in POLICIES {
-        let folder = disk_folder();
-        let storage = DirectStorage::open(folder.path()).unwrap();
+        let directory = disk_directory();
+        let storage = DirectStorage::open(directory.path()).unwrap();
         let mut harness = Harness::new(storage, policy);
         run(&mut harness, 2, 100).unwrap();
         harness.drain().unwrap();
@@ -212,7 +212,7 @@ fn delays_only_short_writes_for_responses() {
     }
 }
 
-/// Story: under load, 5,000 small writes a second took a quarter of the core's time.
+/// Regression: under load, 5,000 small writes a second took a quarter of the core's time.
 #[test]
 fn batches_writes_under_load() {
     let mut harness = Harness::with_length(
@@ -381,8 +381,8 @@ fn with_depth_a_failure_is_final_and_nothing_after_it_counts() {
 #[test]
 fn deep_writes_read_back_from_a_disk() {
     for depth in [2, 4] {
-        let folder = disk_folder();
-        let storage = DirectStorage::open(folder.path()).unwrap();
+        let directory = disk_directory();
+        let storage = DirectStorage::open(directory.path()).unwrap();
         let mut harness = deep(storage, AcknowledgementPolicy::Durable, depth);
         run_deep(&mut harness, 6, 60, |_| ()).unwrap();
         harness.writer.sync().unwrap();

@@ -3,7 +3,7 @@
 
 mod replica;
 
-use lockstep_journal::folder::AcknowledgementPolicy;
+use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader, FollowError, LogTail, TruncateError};
 use replica::{Random, Replica};
@@ -122,7 +122,7 @@ fn never_truncates_committed_batches() {
 
 /// Restarts a follower right after it has replaced an uncommitted tail, while its disk may still have the old one.
 ///
-/// Story: the new leader's log had a gap at the end of a segment. After a crash the follower's disk kept the truncated
+/// Regression: the new leader's log had a gap at the end of a segment. After a crash the follower's disk kept the truncated
 /// batches there, so the seals of two nodes would have differed.
 #[test]
 fn a_restart_after_a_truncation_leaves_the_leaders_bytes_on_disk() {
@@ -176,7 +176,7 @@ fn a_peer_far_behind_is_served_from_segments() {
     let (mut leader, mut replica, _) = pair(400);
     leader.drain();
     leader.commit(390);
-    let meta = *leader.process().journal.folder.meta();
+    let meta = *leader.process().journal.directory.meta();
     let reader = || JournalReader::concurrent(leader.storage.clone(), &meta, ReadOptions::ALL);
     let follower = &mut replica.process().follower;
     for begin in [1, 17, 300] {
@@ -199,7 +199,7 @@ fn read_ahead_never_returns_truncated_batches() {
     let (old, mut replica, mut random) = pair(8);
     replica.receive(&old.log);
     replica.drain();
-    let meta = *replica.process().journal.folder.meta();
+    let meta = *replica.process().journal.directory.meta();
     let storage = replica.storage.clone();
     let mut shadow = JournalReader::concurrent(storage, &meta, ReadOptions::ALL);
     while shadow.next_committed(5).unwrap().is_some() {}

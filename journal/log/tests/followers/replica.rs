@@ -1,14 +1,14 @@
 //! One replica: a journal on an in-memory disk, with the same parts as in a running node.
 
-use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
+use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Host, Journal, StartOptions};
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::segment::{SegmentHeader, SegmentPreparer, segment_name};
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
-    Appender, BootId, ClusterId, Follower, JournalId, Lineage, LogBufferId, LogBufferReader,
-    LogTail, RING_LENGTH_MIN, SealFields,
+    Appender, BootId, ClusterId, Follower, JournalId, LogBufferId, LogBufferReader, LogTail,
+    RING_LENGTH_MIN, SealFields, TimelineId,
 };
 pub use lockstep_random::Random;
 use tempfile::TempDir;
@@ -43,7 +43,7 @@ pub struct Replica {
     /// Until its log reaches this index, the replica neither votes nor counts towards commits.
     pub owed_index: u64,
     starts: u8,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Replica {
@@ -52,7 +52,7 @@ impl Replica {
         let options = FormatOptions {
             cluster_id: ClusterId([1; 16]),
             journal_id: JournalId([id; 16]),
-            lineage: Lineage([3; 16]),
+            timeline_id: TimelineId([3; 16]),
             segment_data_length: DATA_LENGTH,
             created: id.into(),
         };
@@ -65,7 +65,7 @@ impl Replica {
             policy,
             owed_index: 0,
             starts: 0,
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
         };
         replica.start();
         replica
@@ -81,7 +81,7 @@ impl Replica {
             host: Some(Host {
                 boot_id: BootId::current().unwrap(),
                 log_buffer_id: LogBufferId([self.starts; 16]),
-                log_buffer_folder: self.folder.path().to_owned(),
+                log_buffer_directory: self.directory.path().to_owned(),
             }),
             log_buffer_path: None,
             ring_length: RING_LENGTH_MIN,
@@ -97,7 +97,9 @@ impl Replica {
         let consensus = buffer.reader().unwrap();
         let engine = buffer.committed_reader().unwrap();
         let mut follower = buffer.follower().unwrap();
-        let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
+        let mut appender = buffer
+            .appender(journal.directory.meta().timeline_id)
+            .unwrap();
         appender.deactivate();
         follower.resume().unwrap();
         self.process = Some(Process {
@@ -157,7 +159,7 @@ impl Replica {
         self.process = None;
         self.storage = self.storage.power_cut(|| random.below(2) == 0);
         let buffer = self
-            .folder
+            .directory
             .path()
             .join(format!("lockstep-{}.log", LogBufferId([self.starts; 16])));
         std::fs::remove_file(buffer).unwrap();

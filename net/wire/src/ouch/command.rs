@@ -174,7 +174,7 @@ impl Inbound<'_> {
     }
 }
 
-/// Parses a payload and writes its record; the gateway does nothing else with a message. Returns
+/// Parses a payload and writes its record; order entry does nothing else with a message. Returns
 /// the record's length. Panics if `out` is too short; [`COMMAND_RECORD_LENGTH_MAX`] bytes always
 /// suffice.
 #[inline]

@@ -168,7 +168,7 @@ impl<'a> LoginRequest<'a> {
         parse_number(&self.field(NUMBER_AT))
     }
 
-    /// The body of the command for a verified login. `connection` is the gateway's handle.
+    /// The body of the command for a verified login. `connection` is order entry's handle.
     ///
     /// An unparsable number becomes `u64::MAX`, which is above any next number. The login is then
     /// rejected with `J` `S`, but only after the password check, so an unauthenticated client

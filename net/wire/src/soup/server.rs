@@ -53,7 +53,7 @@ pub enum State {
     Ended,
 }
 
-/// A packet from the client that the gateway must handle.
+/// A packet from the client that order entry must handle.
 #[derive(Clone, Copy, Debug)]
 pub enum Input<'a> {
     /// Verify the login and write it to the log. Then call `login_accepted` or `login_rejected`.
@@ -168,7 +168,7 @@ impl ServerSession {
     /// Consumes at most one packet from the front of `bytes`. Call it until it consumes nothing.
     ///
     /// While the login is pending it consumes nothing: pass the remaining bytes again after
-    /// `login_accepted`. Meanwhile the gateway stops reading, or buffers at most
+    /// `login_accepted`. Meanwhile order entry stops reading, or buffers at most
     /// [`CLIENT_FRAME_LENGTH_MAX`](super::CLIENT_FRAME_LENGTH_MAX) bytes.
     ///
     /// After a violation the session has ended: send [`Violation::encode_response`] and close.
@@ -255,12 +255,12 @@ impl ServerSession {
         self.sent_ns = now_ns;
     }
 
-    /// Call this when the gateway stops reading. It suspends the idle timeout.
+    /// Call this when order entry stops reading. It suspends the idle timeout.
     pub fn handle_reading_paused(&mut self) {
         self.reading = false;
     }
 
-    /// Call this when the gateway reads again.
+    /// Call this when order entry reads again.
     pub fn handle_reading_resumed(&mut self, now_ns: u64) {
         self.reading = true;
         self.received_ns = now_ns;

@@ -165,7 +165,7 @@ fn bytes_stay_whole_while_the_data_path_changes(kind: Kind) {
     let rounds = std::env::var("LOCKSTEP_BYPASS_ROUNDS").ok();
     let rounds = rounds.map_or(1, |text| text.parse().expect("a number of rounds"));
     let events_max = if rounds == 1 { 60 } else { 600 };
-    // A busy machine needs minutes for a round, so each part of it has its own patience.
+    // A busy machine needs minutes for a round, so each part of it has its own timeout.
     for part in 0..10 * rounds {
         change_data_path_after(&mut world, &ids, 30, events_max, part);
         // The clients check every byte, so these are not needed.

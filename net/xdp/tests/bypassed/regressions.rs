@@ -233,7 +233,7 @@ fn requests_that_come_through_another_nic_are_noticed(kind: Kind) {
     });
     let mut world = echoing_at(topology);
     let (mut peer, id) = world.peer();
-    until(&mut world, "the other card is noticed", |world, _| {
+    until(&mut world, "the other NIC is noticed", |world, _| {
         exchange(world, &mut peer);
         driver(world).path_status(id).unwrap().reason == Some(FallbackReason::OtherNic)
     });

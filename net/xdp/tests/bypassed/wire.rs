@@ -221,6 +221,6 @@ pub fn received_packets(nic: &str) -> u64 {
     let found = text
         .lines()
         .find_map(|line| line.trim().strip_prefix(nic)?.strip_prefix(':'));
-    let packets = found.expect("the card").split_whitespace().nth(1);
+    let packets = found.expect("the NIC").split_whitespace().nth(1);
     packets.unwrap().parse().unwrap()
 }

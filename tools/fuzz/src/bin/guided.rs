@@ -16,8 +16,8 @@ fn prepare() {
         eprintln!("LOCKSTEP_FUZZ_TARGET={name}: no such target; `list` names them");
         std::process::exit(2);
     };
-    if let Some(folder) = std::env::var_os("LOCKSTEP_FUZZ_SEEDS") {
-        lockstep_fuzz::write_seeds(target, folder.as_ref());
+    if let Some(directory) = std::env::var_os("LOCKSTEP_FUZZ_SEEDS") {
+        lockstep_fuzz::write_seeds(target, directory.as_ref());
     }
     RUN.get_or_init(|| target.run);
 }

@@ -1,7 +1,7 @@
 //! The fuzz driver for hosts without a C++ compiler. It mutates the seed inputs at random, without
 //! coverage feedback. It also lists the targets, writes their seed inputs, and reproduces an input.
 //!
-//! `steady list` · `steady seeds TARGET FOLDER` · `steady run TARGET SECONDS [SEED]` · `steady repeat TARGET FILE…`
+//! `steady list` · `steady seeds TARGET DIRECTORY` · `steady run TARGET SECONDS [SEED]` · `steady repeat TARGET FILE…`
 
 use lockstep_fuzz::bytes::Random;
 use lockstep_fuzz::{Target, print_names, target, write_seeds};
@@ -18,7 +18,7 @@ fn main() {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments[..] {
         ["list"] => print_names(),
-        ["seeds", name, folder] => write_seeds(named(name), Path::new(folder)),
+        ["seeds", name, directory] => write_seeds(named(name), Path::new(directory)),
         ["run", name, seconds] => drive(named(name), number(seconds), 1),
         ["run", name, seconds, seed] => drive(named(name), number(seconds), number(seed)),
         ["repeat", name, ref files @ ..] => {
@@ -28,7 +28,7 @@ fn main() {
         }
         _ => {
             eprintln!(
-                "steady list | seeds TARGET FOLDER | run TARGET SECONDS [SEED] | repeat TARGET FILE…"
+                "steady list | seeds TARGET DIRECTORY | run TARGET SECONDS [SEED] | repeat TARGET FILE…"
             );
             std::process::exit(2);
         }

@@ -310,7 +310,7 @@ mod tests {
     fn status_shows_quorum_impact_and_hints() {
         let mut dead = member(3, true);
         (dead.connected, dead.last_contact_ms) = (false, None);
-        dead.error = Some("its group key is another one".to_owned());
+        dead.error = Some("its cluster key is another one".to_owned());
         let view = ClusterView {
             node: 1,
             role: NodeRole::Leader,
@@ -331,7 +331,7 @@ mod tests {
         assert_eq!(lines[0], "node 1 is the leader in term 7");
         assert!(lines[1].ends_with("on disk on 2 of 3 nodes"), "{text}");
         assert!(lines[4].ends_with("QUORUM LOST"), "{text}");
-        let third = "NOT CONNECTED: its group key is another one  quorum holds";
+        let third = "NOT CONNECTED: its cluster key is another one  quorum holds";
         assert!(lines[6].ends_with(third), "{text}");
         assert!(
             lines[7].starts_with("Node 3: fix the error above"),
@@ -460,7 +460,7 @@ mod tests {
         let text = status(&view);
         assert!(text.contains("between node 6 and node 2 fails"), "{text}");
 
-        // A node with a connection belongs to the group.
+        // A node with a connection belongs to the cluster.
         view.members[0].connected = true;
         let text = status(&view);
         assert!(text.contains("Node 2: fix the error above"), "{text}");

@@ -38,7 +38,7 @@ impl ItchFile {
 struct Files {
     /// The requested date or trading session; `None` = the last date.
     wanted: Option<String>,
-    folder: PathBuf,
+    directory: PathBuf,
     /// Date of the day that was written; 0 = none.
     date: u32,
     /// Names of the sessions that were written.
@@ -96,7 +96,7 @@ impl Output for Files {
             return false;
         }
         let name = format!("{}.itch", self.file_stem(date, session));
-        let file = match NewFile::begin(&self.folder, &name) {
+        let file = match NewFile::begin(&self.directory, &name) {
             Ok(file) => file,
             Err(failure) => {
                 self.failure.get_or_insert(failure);
@@ -136,13 +136,13 @@ pub struct DayFeed {
 }
 
 impl DayFeed {
-    pub fn new(wanted: Option<String>, folder: &Path) -> Result<Self, Failure> {
+    pub fn new(wanted: Option<String>, directory: &Path) -> Result<Self, Failure> {
         // This placeholder is never written. Creating it fails early if the directory is not
         // writable.
-        let file = NewFile::begin(folder, "day.itch")?;
+        let file = NewFile::begin(directory, "day.itch")?;
         let files = Files {
             wanted,
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             date: 0,
             sessions: Vec::new(),
             earlier: Vec::new(),

@@ -94,16 +94,16 @@ impl Write for NewFile {
 }
 
 impl NewFile {
-    fn create(folder: &Path, name: &str) -> Result<Self, Failure> {
-        let file = Self::begin(folder, name)?;
+    fn create(directory: &Path, name: &str) -> Result<Self, Failure> {
+        let file = Self::begin(directory, name)?;
         file.refuse_to_overwrite()?;
         Ok(file)
     }
 
     /// Creates a file that may never be finished, so the check for an existing target is deferred.
-    fn begin(folder: &Path, name: &str) -> Result<Self, Failure> {
-        let path = folder.join(name);
-        let partial = folder.join(format!("{name}.partial"));
+    fn begin(directory: &Path, name: &str) -> Result<Self, Failure> {
+        let path = directory.join(name);
+        let partial = directory.join(format!("{name}.partial"));
         // A leftover of an earlier run is incomplete and can be truncated.
         let options = OpenOptions::new()
             .write(true)

@@ -31,7 +31,7 @@ impl CommandContext {
         identity: &str,
     ) -> Result<CommandResult, Problem> {
         if let Command::ActivateFeature(_) = command
-            && self.group.is_some()
+            && self.cluster.is_some()
         {
             // A node may just have restarted with a different binary.
             self.report_members().await;

@@ -14,7 +14,7 @@ use lockstep_storage::snapshot::{TriedOrders, try_feature};
 use std::time::Duration;
 
 /// The agent reads new batches every 50 ms, and checks a million orders in less than that.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl CommandContext {
@@ -69,7 +69,7 @@ impl CommandContext {
         };
         let steps = self.queries.steps();
         request.trials.ask(feature);
-        let until_ns = steps.now_ns() + PATIENCE.as_nanos() as u64;
+        let until_ns = steps.now_ns() + TIMEOUT.as_nanos() as u64;
         let tried = steps.wait_until(until_ns, PAUSE, || request.trials.take());
         match tried.await.flatten() {
             Some(tried) => Ok(view(tried)),

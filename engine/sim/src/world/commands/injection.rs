@@ -11,7 +11,7 @@ use crate::invariant::Violation;
 use crate::machine::{Machine, Role};
 use crate::random::Random;
 use crate::world::World;
-use lockstep_journal::folder::AcknowledgementPolicy;
+use lockstep_journal::directory::AcknowledgementPolicy;
 use std::time::Duration;
 
 /// Long enough for a restart and an election on each side.

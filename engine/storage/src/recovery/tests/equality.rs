@@ -6,7 +6,7 @@
 
 use super::memory::{Machine, Random, formatted_with};
 use super::*;
-use lockstep_journal::folder::AcknowledgementPolicy;
+use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_journal::journal::{Host, Journal};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::seal::{SealKind, Sealer};
@@ -40,7 +40,7 @@ fn leaders() -> (MemoryStorage, Vec<Entry>) {
     node.open_day(1);
     node.trade(12);
     node.kill();
-    let journal = |disk: &MemoryStorage| disk.open_folder(JOURNAL_DIRECTORY).unwrap();
+    let journal = |disk: &MemoryStorage| disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let mut old = Machine::new(machine.disk.copy());
     let mut node = old.start();
     for _ in 0..15 {
@@ -161,7 +161,7 @@ impl Process {
         self.journal
             .buffer
             .publish_commit(tail.index, tail.position);
-        tidy(self.journal.folder.storage(), &tail)?;
+        tidy(self.journal.directory.storage(), &tail)?;
         self.writer.sync().map_err(|e| e.to_string())?;
         self.journal
             .stopped(tail.index)
@@ -197,11 +197,11 @@ fn run_follower(
     loses_power: bool,
     leaders: &[&[Entry]],
 ) -> (MemoryStorage, u64) {
-    let folder = tempfile::tempdir().unwrap();
-    let host = |node: u8, folder: &TempDir| Host {
+    let directory = tempfile::tempdir().unwrap();
+    let host = |node: u8, directory: &TempDir| Host {
         boot_id: BootId([1 + u8::from(loses_power) * node; 16]),
         log_buffer_id: LogBufferId([1 + node; 16]),
-        log_buffer_folder: folder.path().to_owned(),
+        log_buffer_directory: directory.path().to_owned(),
     };
     let mut followed = 0;
     let mut run = |storage: &FaultyStorage, host: Host| {
@@ -215,23 +215,23 @@ fn run_follower(
         process.finish()
     };
     let storage = FaultyStorage::new(disk, Fault::PowerCut, fault);
-    let ended = run(&storage, host(0, &folder));
+    let ended = run(&storage, host(0, &directory));
     let calls = storage.operation_count();
     assert_eq!(ended.is_ok(), fault == 0 || fault > calls, "{ended:?}");
     if ended.is_ok() {
         return (storage.inner().clone(), calls);
     }
     let mut random = Random(fault);
-    let (disk, folder) = match loses_power {
+    let (disk, directory) = match loses_power {
         true => {
             let left = storage.inner().power_cut(|| random.below(2) == 0);
             (left, tempfile::tempdir().unwrap())
         }
-        false => (storage.inner().clone(), folder),
+        false => (storage.inner().clone(), directory),
     };
     drop(storage);
     let storage = FaultyStorage::new(disk, Fault::Fail, 0);
-    run(&storage, host(1, &folder)).unwrap_or_else(|error| panic!("call {fault}: {error}"));
+    run(&storage, host(1, &directory)).unwrap_or_else(|error| panic!("call {fault}: {error}"));
     (storage.inner().clone(), calls)
 }
 

@@ -3,7 +3,7 @@
 use super::memory::{Machine, Random, formatted};
 use super::*;
 use lockstep_journal::archive::retention::Retention;
-use lockstep_journal::archive::{Archive, Keeper};
+use lockstep_journal::archive::{Archive, Archiver};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, FaultyStorage};
 
 /// With 60 seeds the test takes a minute. That run found that a past day could prevent a start (row
@@ -145,10 +145,10 @@ fn tidy(node: &NodeRun<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
         keep: 2,
         keep_ns: 0,
     };
-    let archive = disk.create_folder("archive").map(Archive::open);
+    let archive = disk.create_directory("archive").map(Archive::open);
     let Ok(Ok(archive)) = archive else { return };
-    let mut keeper = Keeper::new(storage, meta, Some(archive), retention);
-    while let Ok(Some(_)) = keeper.do_work(u64::MAX, u64::MAX, u64::MAX) {}
+    let mut archiver = Archiver::new(storage, meta, Some(archive), retention);
+    while let Ok(Some(_)) = archiver.do_work(u64::MAX, u64::MAX, u64::MAX) {}
 }
 
 /// A cleanly stopped venue with an open day, on a disk with planned faults, and its expected log.
@@ -205,7 +205,7 @@ fn node_survives_reported_disk_faults() {
         machine.disk.end_faults();
         boot(&mut machine, false);
         hits += machine.disk.hits().len();
-        let names = machine.disk.open_folder("archive").unwrap().list();
+        let names = machine.disk.open_directory("archive").unwrap().list();
         let is_segment = |name: &&String| name.contains(".segment");
         archived += names.unwrap().iter().filter(is_segment).count();
         let node = machine.try_start(true).unwrap();

@@ -29,7 +29,7 @@ pub(super) fn formatted_with(segment_data_length: u64) -> MemoryStorage {
         segment_data_length,
         ..FORMAT
     };
-    format(&disk.create_folder(JOURNAL_DIRECTORY).unwrap(), &options).unwrap();
+    format(&disk.create_directory(JOURNAL_DIRECTORY).unwrap(), &options).unwrap();
     disk
 }
 
@@ -55,7 +55,7 @@ impl<S: Storage> Machine<S> {
         let host = Host {
             boot_id: BootId(u128::from(self.boots).to_le_bytes()),
             log_buffer_id: LogBufferId(u128::from(self.starts).to_le_bytes()),
-            log_buffer_folder: self.shared_memory.path().to_owned(),
+            log_buffer_directory: self.shared_memory.path().to_owned(),
         };
         let mut context = RecoveryContext {
             host,
@@ -87,7 +87,7 @@ impl Machine<MemoryStorage> {
     fn cut_power(&mut self, random: &mut Random) {
         let synced = self.disk.synced_files();
         let disk = self.disk.power_cut(|| random.below(2) == 0);
-        let journal = disk.open_folder(JOURNAL_DIRECTORY).unwrap();
+        let journal = disk.open_directory(JOURNAL_DIRECTORY).unwrap();
         for (path, file) in &synced {
             if let Some(name) = path.strip_prefix("journal/") {
                 assert!(file.is_in(&journal.get(name).unwrap()), "{path}");
@@ -97,8 +97,8 @@ impl Machine<MemoryStorage> {
     }
 
     fn stream(&self) -> Option<Vec<u8>> {
-        let streams = self.disk.open_folder(STREAM_DIRECTORY).unwrap();
-        streams.open_folder("DAY0000001").ok()?.get("1.stream")
+        let streams = self.disk.open_directory(STREAM_DIRECTORY).unwrap();
+        streams.open_directory("DAY0000001").ok()?.get("1.stream")
     }
 }
 
@@ -165,8 +165,8 @@ fn next_start_rebuilds_damaged_stream_files() {
     let whole = machine.stream().unwrap();
     let mut damaged = whole.clone();
     damaged[2] = b'?'; // the first packet's type
-    let streams = machine.disk.open_folder(STREAM_DIRECTORY).unwrap();
-    let day = streams.open_folder("DAY0000001").unwrap();
+    let streams = machine.disk.open_directory(STREAM_DIRECTORY).unwrap();
+    let day = streams.open_directory("DAY0000001").unwrap();
     day.put("1.stream", &damaged);
 
     let read = |node: &mut NodeRun<MemoryStorage>| {

@@ -111,9 +111,9 @@ fn truncated_tail_stays_truncated_after_restart() {
 #[test]
 fn truncates_the_active_segment() {
     let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
-    let folder = tempfile::tempdir().unwrap();
-    let disk = DirectStorage::create(folder.path()).unwrap();
-    format(&disk.create_folder(JOURNAL_DIRECTORY).unwrap(), &FORMAT).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let disk = DirectStorage::create(directory.path()).unwrap();
+    format(&disk.create_directory(JOURNAL_DIRECTORY).unwrap(), &FORMAT).unwrap();
     let (mut machine, end) = killed_with_an_uncommitted_end(disk, true);
     let mut node = machine.start();
     let log = &mut node.recovered.log;
@@ -155,7 +155,7 @@ fn replica_recovers_terms_of_whole_journal() {
         expected.push((first, node.recovered.log.term));
         node.stop();
     }
-    let journal = machine.disk.open_folder(JOURNAL_DIRECTORY).unwrap();
+    let journal = machine.disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     let all = terms_before(&journal, &meta, (u64::MAX, u64::MAX)).unwrap();
     assert_eq!(all[all.len() - 6..], expected);

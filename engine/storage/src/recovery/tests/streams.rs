@@ -7,7 +7,7 @@ use crate::streams::StreamHistory;
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{Fault, FaultyStorage, MemoryStorage};
 use lockstep_journal::stream::DayEnd;
-use lockstep_runtime::helper::Helper;
+use lockstep_runtime::worker::Worker;
 
 const DAYS: [u32; 2] = [20_261_121, 20_261_122];
 const FIRST_BOOT: BootId = BootId(1u128.to_le_bytes());
@@ -76,8 +76,8 @@ fn crashed(fault: Fault, operation: u64) -> (Machine<FaultyStorage>, Run) {
 
 /// The files of both days, and the packet count in the first day's end marker.
 fn files(disk: &MemoryStorage) -> impl PartialEq + use<> {
-    let root = disk.open_folder(STREAM_DIRECTORY).unwrap();
-    let days = DAYS.map(|date| root.open_folder(&date.to_string()).ok());
+    let root = disk.open_directory(STREAM_DIRECTORY).unwrap();
+    let days = DAYS.map(|date| root.open_directory(&date.to_string()).ok());
     let end = days[0].as_ref().and_then(|day| DayEnd::read(day).unwrap());
     let get =
         |day: &Option<MemoryStorage>| ["1.stream", "1.index"].map(|name| day.as_ref()?.get(name));
@@ -92,8 +92,8 @@ fn assert_complete(machine: &mut Machine<FaultyStorage>, what: &str) -> Vec<Stri
     let lines = reported();
     node.kill();
     let replayed = machine.disk.inner().copy();
-    replayed.remove_folder(STREAM_DIRECTORY).unwrap();
-    let journal = replayed.open_folder(JOURNAL_DIRECTORY).unwrap();
+    replayed.remove_directory(STREAM_DIRECTORY).unwrap();
+    let journal = replayed.open_directory(JOURNAL_DIRECTORY).unwrap();
     for index in snapshot::list(&journal).unwrap() {
         journal.delete(&snapshot_name(index)).unwrap();
     }
@@ -147,8 +147,8 @@ fn unsynced_past_day_is_verified_or_rebuilt_after_reboot() {
     let whole = machine.disk.inner().copy();
     let mut reboot = |change: &dyn Fn(&MemoryStorage), fault, operation| {
         let disk = whole.copy();
-        let root = disk.open_folder(STREAM_DIRECTORY).unwrap();
-        change(&root.open_folder(&DAYS[0].to_string()).unwrap());
+        let root = disk.open_directory(STREAM_DIRECTORY).unwrap();
+        change(&root.open_directory(&DAYS[0].to_string()).unwrap());
         machine.boot(FaultyStorage::new(disk, fault, operation));
         if operation != 0 {
             // The power fails again, during the start.
@@ -207,10 +207,10 @@ fn archiver(
     .unwrap()
 }
 
-fn work(helper: &mut impl Helper, seconds: std::ops::Range<u64>) {
+fn work(worker: &mut impl Worker, seconds: std::ops::Range<u64>) {
     for tenths in 10 * seconds.start..10 * seconds.end {
         let monotonic_ns = tenths * 100_000_000;
-        helper.do_work(Now { monotonic_ns });
+        worker.do_work(Now { monotonic_ns });
     }
 }
 
@@ -240,7 +240,7 @@ fn sealing_and_trimming_resume_after_a_transient_error() {
     node.recovered
         .streams
         .root()
-        .remove_folder("20261121")
+        .remove_directory("20261121")
         .unwrap();
     let journal = |operation| {
         FaultyStorage::new(

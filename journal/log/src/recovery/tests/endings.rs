@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::BATCH_HEADER_LENGTH;
-use crate::folder::OWED_UNKNOWN;
+use crate::directory::OWED_UNKNOWN;
 use crate::storage::{Fault, FaultyStorage};
 
 #[test]
@@ -385,7 +385,7 @@ fn crashed_with_voters(voters: u64) -> Crashed {
     let crashed = Crashed::new(12, 0, 1, false);
     let mut hard_state = HardStateFile::open(&crashed.storage, &crashed.meta).unwrap();
     let mut state = *hard_state.state();
-    (1..=voters).for_each(|node| state.group.voters[node as usize - 1] = node);
+    (1..=voters).for_each(|node| state.membership.voters[node as usize - 1] = node);
     hard_state.store(&state).unwrap();
     crashed
 }

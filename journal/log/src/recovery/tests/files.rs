@@ -174,7 +174,7 @@ fn r16_one_damaged_hard_state_slot_is_reported() {
     ));
 }
 
-/// Story: if the newer slot was damaged, the older one named no log buffer or that of an earlier run. So the batches
+/// Regression: if the newer slot was damaged, the older one named no log buffer or that of an earlier run. So the batches
 /// that only the present log buffer held were dropped.
 #[test]
 fn r16_damaged_slot_keeps_log_buffer_batches() {

@@ -1,6 +1,6 @@
 //! Storage with fault injection, for tests and the simulator.
 //!
-//! Operations are counted over all folders and files of the disk, including reads and syncs. A [`FaultPlan`] names the
+//! Operations are counted over all directories and files of the disk, including reads and syncs. A [`FaultPlan`] names the
 //! ones that fail, or derives them from a seed. After [`Fault::PowerCut`] and [`Fault::Torn`] all operations fail, as
 //! on a machine without power, until [`FaultyStorage::after_power_cut`].
 
@@ -30,7 +30,7 @@ pub struct FaultyStorage {
     disk: Disk,
 }
 
-/// What all folders and files of one disk have in common.
+/// What all directories and files of one disk have in common.
 #[derive(Clone, Debug)]
 struct Disk {
     faults: Arc<Faults>,
@@ -167,19 +167,19 @@ impl Storage for FaultyStorage {
         self.inner.space()
     }
 
-    fn open_folder(&self, name: &str) -> Result<Self, StorageError> {
-        self.pass("open folder", name)?;
-        Ok(self.below(name, self.inner.open_folder(name)?))
+    fn open_directory(&self, name: &str) -> Result<Self, StorageError> {
+        self.pass("open directory", name)?;
+        Ok(self.below(name, self.inner.open_directory(name)?))
     }
 
-    fn create_folder(&self, name: &str) -> Result<Self, StorageError> {
-        self.pass("create folder", name)?;
-        Ok(self.below(name, self.inner.create_folder(name)?))
+    fn create_directory(&self, name: &str) -> Result<Self, StorageError> {
+        self.pass("create directory", name)?;
+        Ok(self.below(name, self.inner.create_directory(name)?))
     }
 
-    fn remove_folder(&self, name: &str) -> Result<(), StorageError> {
-        self.pass("remove folder", name)?;
-        self.inner.remove_folder(name)
+    fn remove_directory(&self, name: &str) -> Result<(), StorageError> {
+        self.pass("remove directory", name)?;
+        self.inner.remove_directory(name)
     }
 
     fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
@@ -191,7 +191,7 @@ impl Storage for FaultyStorage {
     }
 
     fn list(&self) -> Result<Vec<String>, StorageError> {
-        self.pass("list", "folder")?;
+        self.pass("list", "directory")?;
         self.inner.list()
     }
 
@@ -229,9 +229,9 @@ impl Storage for FaultyStorage {
         self.inner.file_id(name)
     }
 
-    fn sync_folder(&self) -> Result<(), StorageError> {
-        self.pass("sync", "folder")?;
-        self.inner.sync_folder()
+    fn sync_directory(&self) -> Result<(), StorageError> {
+        self.pass("sync", "directory")?;
+        self.inner.sync_directory()
     }
 
     fn lock(&self, name: &str) -> Result<Self::Lock, StorageError> {

@@ -47,7 +47,7 @@ pub struct FaultChance {
     pub fault: Fault,
     /// Its probability per eligible operation, in millionths.
     pub per_million: u32,
-    /// The fault occurs only if the path contains this: `""` = everywhere, `journal/` = in that folder.
+    /// The fault occurs only if the path contains this: `""` = everywhere, `journal/` = in that directory.
     pub path: String,
 }
 

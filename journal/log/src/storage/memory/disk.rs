@@ -1,4 +1,4 @@
-//! What all folders of one disk in memory share: its free space, its time, and the behaviour of its write lanes.
+//! What all directories of one disk in memory share: its free space, its time, and the behaviour of its write lanes.
 
 use super::super::DiskSpace;
 use std::sync::Arc;

@@ -5,8 +5,8 @@
 //! creation, rename and deletion. [`MemoryStorage::synced_files`] returns what must survive.
 
 mod content;
+mod directory;
 mod disk;
-mod folder;
 
 pub use content::SyncedFile;
 
@@ -18,25 +18,25 @@ use super::{
 };
 use crate::LogBuffer;
 use content::{Content, Full};
+use directory::{Directory, Entry, guard};
 use disk::Disk;
-use folder::{Entry, Folder, guard};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-/// A folder on a disk in memory.
+/// A directory on a disk in memory.
 #[derive(Clone, Debug)]
 pub struct MemoryStorage {
     /// Path for messages. The root directory is `memory`.
     path: Arc<str>,
-    folder: Arc<Mutex<Folder>>,
+    directory: Arc<Mutex<Directory>>,
     disk: Arc<Disk>,
 }
 
 impl Default for MemoryStorage {
     fn default() -> Self {
-        Self::on(Disk::default(), |_| Folder::default())
+        Self::on(Disk::default(), |_| Directory::default())
     }
 }
 
@@ -46,11 +46,11 @@ impl MemoryStorage {
         Self::default()
     }
 
-    fn on(disk: Disk, folder: impl FnOnce(&Arc<Disk>) -> Folder) -> Self {
+    fn on(disk: Disk, directory: impl FnOnce(&Arc<Disk>) -> Directory) -> Self {
         let disk = Arc::new(disk);
         Self {
             path: "memory".into(),
-            folder: Arc::new(Mutex::new(folder(&disk))),
+            directory: Arc::new(Mutex::new(directory(&disk))),
             disk,
         }
     }
@@ -102,7 +102,9 @@ impl MemoryStorage {
     /// The same files and directories on another disk, all synced. They keep their [`FileId`]s, so
     /// a journal treats them as the originals.
     pub fn copy(&self) -> Self {
-        Self::on(self.disk.another(), |disk| guard(&self.folder).copy(disk))
+        Self::on(self.disk.another(), |disk| {
+            guard(&self.directory).copy(disk)
+        })
     }
 
     /// Like [`Self::copy`], but with other [`FileId`]s, as after `cp -a` or a restore from a backup.
@@ -120,7 +122,7 @@ impl MemoryStorage {
     /// Adds a complete, synced file.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let content = Content::synced(&self.disk, bytes.to_vec(), self.disk.now_ns());
-        guard(&self.folder).put(name, Entry::file(content));
+        guard(&self.directory).put(name, Entry::file(content));
     }
 
     /// The bytes that a read of `name` returns.
@@ -130,33 +132,33 @@ impl MemoryStorage {
         Some(bytes)
     }
 
-    /// Returns the folder after a power cut. `keep` decides for each unsynced change whether it had reached the disk:
-    /// changes of a folder's entries, of a file's length, and of each sector.
+    /// Returns the directory after a power cut. `keep` decides for each unsynced change whether it had reached the disk:
+    /// changes of a directory's entries, of a file's length, and of each sector.
     pub fn power_cut(&self, mut keep: impl FnMut() -> bool) -> Self {
         Self::on(self.disk.another(), |disk| {
-            guard(&self.folder).after_power_cut(disk, &mut keep)
+            guard(&self.directory).after_power_cut(disk, &mut keep)
         })
     }
 
-    /// The files that survive a power cut at this moment, by their paths below this folder.
+    /// The files that survive a power cut at this moment, by their paths below this directory.
     pub fn synced_files(&self) -> BTreeMap<String, SyncedFile> {
         let mut files = BTreeMap::new();
-        guard(&self.folder).add_synced_files("", &mut files);
+        guard(&self.directory).add_synced_files("", &mut files);
         files
     }
 
     fn content(&self, name: &str) -> Result<Arc<Mutex<Content>>, StorageError> {
-        match guard(&self.folder).entries().get(name) {
+        match guard(&self.directory).entries().get(name) {
             Some(Entry::File(content)) => Ok(Arc::clone(content)),
-            Some(Entry::Folder(_)) => Err(refused("open", name, libc::EISDIR)),
+            Some(Entry::Directory(_)) => Err(refused("open", name, libc::EISDIR)),
             None => Err(refused("open", name, libc::ENOENT)),
         }
     }
 
-    fn below(&self, name: &str, folder: &Arc<Mutex<Folder>>) -> Self {
+    fn below(&self, name: &str, directory: &Arc<Mutex<Directory>>) -> Self {
         Self {
             path: format!("{}/{name}", self.path).into(),
-            folder: Arc::clone(folder),
+            directory: Arc::clone(directory),
             disk: Arc::clone(&self.disk),
         }
     }
@@ -169,13 +171,13 @@ fn refused(operation: &'static str, name: &str, code: i32) -> StorageError {
 /// A held lock. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct MemoryLock {
-    folder: Arc<Mutex<Folder>>,
+    directory: Arc<Mutex<Directory>>,
     name: String,
 }
 
 impl Drop for MemoryLock {
     fn drop(&mut self) {
-        guard(&self.folder).locks.remove(&self.name);
+        guard(&self.directory).locks.remove(&self.name);
     }
 }
 
@@ -200,33 +202,33 @@ impl Storage for MemoryStorage {
         Ok(self.disk.space())
     }
 
-    fn open_folder(&self, name: &str) -> Result<Self, StorageError> {
-        match guard(&self.folder).entries().get(name) {
-            Some(Entry::Folder(folder)) => Ok(self.below(name, folder)),
-            Some(Entry::File(_)) => Err(refused("open folder", name, libc::ENOTDIR)),
-            None => Err(refused("open folder", name, libc::ENOENT)),
+    fn open_directory(&self, name: &str) -> Result<Self, StorageError> {
+        match guard(&self.directory).entries().get(name) {
+            Some(Entry::Directory(directory)) => Ok(self.below(name, directory)),
+            Some(Entry::File(_)) => Err(refused("open directory", name, libc::ENOTDIR)),
+            None => Err(refused("open directory", name, libc::ENOENT)),
         }
     }
 
-    fn create_folder(&self, name: &str) -> Result<Self, StorageError> {
+    fn create_directory(&self, name: &str) -> Result<Self, StorageError> {
         {
-            let mut folder = guard(&self.folder);
-            if !folder.entries().contains_key(name) {
-                folder.create(name, Entry::folder(Folder::default()));
+            let mut directory = guard(&self.directory);
+            if !directory.entries().contains_key(name) {
+                directory.create(name, Entry::directory(Directory::default()));
             }
-            folder.sync();
+            directory.sync();
         }
-        self.open_folder(name)
+        self.open_directory(name)
     }
 
-    fn remove_folder(&self, name: &str) -> Result<(), StorageError> {
-        self.open_folder(name)?;
-        guard(&self.folder).delete(name);
+    fn remove_directory(&self, name: &str) -> Result<(), StorageError> {
+        self.open_directory(name)?;
+        guard(&self.directory).delete(name);
         Ok(())
     }
 
     fn list(&self) -> Result<Vec<String>, StorageError> {
-        Ok(guard(&self.folder).entries().keys().cloned().collect())
+        Ok(guard(&self.directory).entries().keys().cloned().collect())
     }
 
     fn stat(&self, name: &str) -> Result<FileInfo, StorageError> {
@@ -239,12 +241,12 @@ impl Storage for MemoryStorage {
     }
 
     fn create(&self, name: &str, mode: WriteMode) -> Result<MemoryFile, StorageError> {
-        let mut folder = guard(&self.folder);
-        if folder.entries().contains_key(name) {
+        let mut directory = guard(&self.directory);
+        if directory.entries().contains_key(name) {
             return Err(refused("create", name, libc::EEXIST));
         }
         let content = Arc::new(Mutex::new(Content::new(&self.disk)));
-        folder.create(name, Entry::File(Arc::clone(&content)));
+        directory.create(name, Entry::File(Arc::clone(&content)));
         Ok(MemoryFile {
             name: name.to_owned(),
             content,
@@ -269,7 +271,7 @@ impl Storage for MemoryStorage {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
-        match guard(&self.folder).rename(from, to) {
+        match guard(&self.directory).rename(from, to) {
             true => Ok(()),
             false => Err(refused("rename", from, libc::ENOENT)),
         }
@@ -277,11 +279,11 @@ impl Storage for MemoryStorage {
 
     fn delete(&self, name: &str) -> Result<(), StorageError> {
         self.content(name)?;
-        guard(&self.folder).delete(name);
+        guard(&self.directory).delete(name);
         Ok(())
     }
 
-    /// A copied `MemoryStorage` represents the same folder at another time, so its files are the same.
+    /// A copied `MemoryStorage` represents the same directory at another time, so its files are the same.
     fn file_id(&self, name: &str) -> Result<FileId, StorageError> {
         let id = FileId {
             device: self.disk.device(),
@@ -291,20 +293,20 @@ impl Storage for MemoryStorage {
         self.content(name).map(|_| id)
     }
 
-    fn sync_folder(&self) -> Result<(), StorageError> {
-        guard(&self.folder).sync();
+    fn sync_directory(&self) -> Result<(), StorageError> {
+        guard(&self.directory).sync();
         Ok(())
     }
 
     fn lock(&self, name: &str) -> Result<MemoryLock, StorageError> {
-        if !guard(&self.folder).locks.insert(name.to_owned()) {
+        if !guard(&self.directory).locks.insert(name.to_owned()) {
             return Err(StorageError::Locked {
                 path: name.to_owned(),
                 process: None,
             });
         }
         Ok(MemoryLock {
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             name: name.to_owned(),
         })
     }

@@ -31,13 +31,13 @@ pub struct StoredMembership {
     /// Whether the cluster's acknowledgement policy is `replicated` rather than `durable`.
     pub is_replicated: bool,
     /// Number of the cluster's timeline; 0 = the first one.
-    pub lineage: u64,
+    pub timeline_id: u64,
     /// The highest id of any present or former member.
     pub highest_node: u64,
 }
 
 impl StoredMembership {
-    /// Whether this node has ever been part of a group.
+    /// Whether this node has ever been part of a cluster.
     pub fn is_cluster(&self) -> bool {
         self.voters[0] != 0
     }
@@ -56,7 +56,7 @@ impl StoredMembership {
         };
         let history = RawHistory {
             highest_node: self.highest_node.into(),
-            lineage: self.lineage.into(),
+            timeline_id: self.timeline_id.into(),
         };
         (sets, flags, history)
     }
@@ -74,7 +74,7 @@ impl StoredMembership {
             standbys: flags.standbys,
             leaving_stay: flags.leaving_stay == 1,
             is_replicated: flags.is_replicated == 1,
-            lineage: history.lineage.get(),
+            timeline_id: history.timeline_id.get(),
             highest_node: history.highest_node.get(),
         }
     }
@@ -106,7 +106,7 @@ const _: () = assert!(size_of::<RawClusterFlags>() == 3);
 #[repr(C)]
 pub(crate) struct RawHistory {
     highest_node: U64,
-    lineage: U64,
+    timeline_id: U64,
 }
 const _: () = assert!(size_of::<RawHistory>() == 16);
 

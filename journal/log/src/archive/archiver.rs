@@ -3,7 +3,7 @@
 
 use super::retention::{Retention, TrimPlan, plan};
 use super::{Archive, ArchiveError, ArchiveKind};
-use crate::folder::JournalMeta;
+use crate::directory::JournalMeta;
 use crate::segment::segment_number;
 use crate::snapshot::{self, SnapshotFile, SnapshotInfo};
 use crate::storage::{Storage, StorageError};
@@ -23,7 +23,7 @@ pub struct Removed {
 /// Applies the retention policy to a journal. The caller provides the thread; calls block on both
 /// disks.
 #[derive(Debug)]
-pub struct Keeper<S: Storage, A: Storage> {
+pub struct Archiver<S: Storage, A: Storage> {
     storage: S,
     meta: JournalMeta,
     archive: Option<Archive<A>>,
@@ -32,7 +32,7 @@ pub struct Keeper<S: Storage, A: Storage> {
     known: BTreeMap<u64, Option<SnapshotInfo>>,
 }
 
-impl<S: Storage, A: Storage> Keeper<S, A> {
+impl<S: Storage, A: Storage> Archiver<S, A> {
     /// Creates an archiver. Without an archive, segments are never removed, because they are the
     /// only copy of the log. Old snapshots are still removed, because a replay can recreate them.
     pub fn new(
@@ -113,7 +113,7 @@ impl<S: Storage, A: Storage> Keeper<S, A> {
             None => 0,
         };
         self.storage.delete(&kind.name(number))?;
-        self.storage.sync_folder()?;
+        self.storage.sync_directory()?;
         Ok(Some(Removed {
             kind,
             number,

@@ -38,11 +38,11 @@ fn an_interrupted_format_can_be_repeated() {
         .unwrap();
     let meta = format(&storage, &options()).unwrap();
     assert_eq!(read_meta(&storage).unwrap(), meta);
-    // A folder with anything else may be a journal that has lost its `journal.meta`.
+    // A directory with anything else may be a journal that has lost its `journal.meta`.
     storage.delete(META_NAME).unwrap();
     storage.create("note", WriteMode::Buffered).unwrap();
     let refused = format(&storage, &options());
-    assert!(matches!(refused, Err(FolderError::NotEmpty { entry, .. }) if entry == "note"));
+    assert!(matches!(refused, Err(DirectoryError::NotEmpty { entry, .. }) if entry == "note"));
 }
 
 #[test]
@@ -51,17 +51,17 @@ fn format_makes_a_journal_once() {
     assert_eq!(read_meta(&storage).unwrap(), meta);
     assert!(matches!(
         format(&storage, &options()),
-        Err(FolderError::NotEmpty { .. })
+        Err(DirectoryError::NotEmpty { .. })
     ));
-    let folder = JournalFolder::open(storage.clone(), DURABLE).unwrap();
-    assert_eq!(folder.meta(), &meta);
-    let second = JournalFolder::open(storage.clone(), DURABLE);
+    let directory = JournalDirectory::open(storage.clone(), DURABLE).unwrap();
+    assert_eq!(directory.meta(), &meta);
+    let second = JournalDirectory::open(storage.clone(), DURABLE);
     assert!(matches!(
         second,
-        Err(FolderError::Storage(StorageError::Locked { .. }))
+        Err(DirectoryError::Storage(StorageError::Locked { .. }))
     ));
-    drop(folder);
-    JournalFolder::open(storage, DURABLE).unwrap();
+    drop(directory);
+    JournalDirectory::open(storage, DURABLE).unwrap();
     let bad = FormatOptions {
         segment_data_length: 5000,
         ..options()
@@ -69,14 +69,14 @@ fn format_makes_a_journal_once() {
     let refused = format(&MemoryStorage::new(), &bad);
     assert_eq!(
         refused,
-        Err(FolderError::SegmentDataLength { length: 5000 })
+        Err(DirectoryError::SegmentDataLength { length: 5000 })
     );
 }
 
 #[test]
 fn rejects_unformatted_directory() {
-    let none = JournalFolder::open(MemoryStorage::new(), LOCAL);
-    assert!(matches!(none, Err(FolderError::NotAJournal { .. })));
+    let none = JournalDirectory::open(MemoryStorage::new(), LOCAL);
+    assert!(matches!(none, Err(DirectoryError::NotAJournal { .. })));
     assert!(matches!(
         DirectStorage::open(Path::new("/nonexistent/journal")),
         Err(StorageError::NotFound { .. })
@@ -93,7 +93,7 @@ fn a_damaged_or_newer_meta_file_is_refused() {
         bad[at] ^= 1;
         storage.put(META_NAME, &bad);
         assert!(
-            matches!(read_meta(&storage), Err(FolderError::Meta { .. })),
+            matches!(read_meta(&storage), Err(DirectoryError::Meta { .. })),
             "byte {at}"
         );
     }
@@ -105,8 +105,8 @@ fn a_damaged_or_newer_meta_file_is_refused() {
     let error = read_meta(&storage).unwrap_err();
     assert_eq!(
         error,
-        FolderError::Meta {
-            folder: "memory".to_owned(),
+        DirectoryError::Meta {
+            directory: "memory".to_owned(),
             source
         }
     );
@@ -127,7 +127,7 @@ fn format_is_atomic() {
         format(&storage, &options()).unwrap_err();
         let after = storage.inner().power_cut(|| operation % 2 == 0);
         match read_meta(&after) {
-            Err(FolderError::NotAJournal { .. }) => {}
+            Err(DirectoryError::NotAJournal { .. }) => {}
             other => {
                 other.unwrap();
                 HardStateLoad::read(&after, &read_meta(&after).unwrap()).unwrap();
@@ -138,22 +138,22 @@ fn format_is_atomic() {
 
 #[test]
 fn durable_on_a_volatile_file_system_is_refused_unless_allowed() {
-    let Ok(folder) = tempfile::tempdir_in("/dev/shm") else {
+    let Ok(directory) = tempfile::tempdir_in("/dev/shm") else {
         println!("SKIP: no /dev/shm");
         return;
     };
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     format(&storage, &options()).unwrap();
-    let refused = JournalFolder::open(storage.clone(), DURABLE);
+    let refused = JournalDirectory::open(storage.clone(), DURABLE);
     assert!(matches!(
         refused,
-        Err(FolderError::Volatile {
+        Err(DirectoryError::Volatile {
             file_system: "tmpfs",
             ..
         })
     ));
-    JournalFolder::open(storage.clone(), LOCAL).unwrap();
-    JournalFolder::open(
+    JournalDirectory::open(storage.clone(), LOCAL).unwrap();
+    JournalDirectory::open(
         storage,
         OpenOptions {
             allow_volatile: true,
@@ -163,15 +163,15 @@ fn durable_on_a_volatile_file_system_is_refused_unless_allowed() {
     .unwrap();
 }
 
-const CHILD_FOLDER: &str = "LOCKSTEP_TEST_LOCK_FOLDER";
+const CHILD_DIRECTORY: &str = "LOCKSTEP_TEST_LOCK_DIRECTORY";
 
 /// The child process of the next test.
 #[test]
 #[ignore = "run as a child process by two_processes_contend_for_the_lock"]
 fn lock_holder_child() {
-    let folder = std::env::var_os(CHILD_FOLDER).expect("run by the parent test");
-    let storage = DirectStorage::open(Path::new(&folder)).unwrap();
-    let _held = JournalFolder::open(storage, LOCAL).unwrap();
+    let directory = std::env::var_os(CHILD_DIRECTORY).expect("run by the parent test");
+    let storage = DirectStorage::open(Path::new(&directory)).unwrap();
+    let _held = JournalDirectory::open(storage, LOCAL).unwrap();
     println!("held");
     let _ = std::io::stdin().read_line(&mut String::new());
 }
@@ -179,17 +179,17 @@ fn lock_holder_child() {
 #[test]
 fn two_processes_contend_for_the_lock() {
     use std::io::{BufRead, BufReader};
-    let folder = tempfile::tempdir().unwrap();
-    let storage = DirectStorage::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let storage = DirectStorage::open(directory.path()).unwrap();
     format(&storage, &options()).unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
             "--ignored",
             "--nocapture",
-            "folder::tests::lock_holder_child",
+            "directory::tests::lock_holder_child",
         ])
-        .env(CHILD_FOLDER, folder.path())
+        .env(CHILD_DIRECTORY, directory.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -201,8 +201,8 @@ fn two_processes_contend_for_the_lock() {
             .any(|line| line.contains("held")),
         "child holds the lock"
     );
-    match JournalFolder::open(storage.clone(), LOCAL) {
-        Err(FolderError::Storage(StorageError::Locked { process, .. })) => {
+    match JournalDirectory::open(storage.clone(), LOCAL) {
+        Err(DirectoryError::Storage(StorageError::Locked { process, .. })) => {
             assert_eq!(process, Some(child.id()));
         }
         other => panic!("{other:?}"),
@@ -210,7 +210,7 @@ fn two_processes_contend_for_the_lock() {
     // SIGKILL releases the lock, regardless of the file's content.
     child.kill().unwrap();
     child.wait().unwrap();
-    JournalFolder::open(storage, LOCAL).unwrap();
+    JournalDirectory::open(storage, LOCAL).unwrap();
 }
 
 /// Regression: the older slot held the previous state. If the disk damaged the newer slot, the node
@@ -238,7 +238,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
         has_truncated_tail: term % 2 == 0,
         loss_term: term * 40,
         policy: Some(AcknowledgementPolicy::Replicated),
-        group: StoredMembership {
+        membership: StoredMembership {
             index: term,
             voters: [1, 2, 3, 4, 5, 6, 7],
             leaving_voters: [8; 7],
@@ -246,7 +246,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
             is_replicated: term % 2 == 1,
             standbys: 1,
             leaving_stay: true,
-            lineage: 0x0102_0304_0506_0708,
+            timeline_id: 0x0102_0304_0506_0708,
             highest_node: 9,
         },
         members,

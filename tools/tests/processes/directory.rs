@@ -20,7 +20,7 @@ fn missing_journal_exits_with_11_and_is_not_created() {
         &["journal", "lockstep format"],
     );
     assert!(
-        !fixture.folder.journal().exists(),
+        !fixture.directory.journal().exists(),
         "serve must never create a journal"
     );
 }
@@ -28,16 +28,16 @@ fn missing_journal_exits_with_11_and_is_not_created() {
 #[test]
 fn directory_without_journal_exits_with_11() {
     let fixture = Fixture::new(plan());
-    std::fs::create_dir_all(fixture.folder.journal()).expect("folder");
-    std::fs::write(fixture.folder.journal().join("notes.txt"), "mine").expect("file");
+    std::fs::create_dir_all(fixture.directory.journal()).expect("directory");
+    std::fs::write(fixture.directory.journal().join("notes.txt"), "mine").expect("file");
     assert_exit(&fixture.serve_until_exit(), 11, &["journal"]);
     // `format` refuses to create a journal there, too.
-    assert!(format(binary(), &fixture.folder).is_err());
-    let notes = std::fs::read_to_string(fixture.folder.journal().join("notes.txt"));
+    assert!(format(binary(), &fixture.directory).is_err());
+    let notes = std::fs::read_to_string(fixture.directory.journal().join("notes.txt"));
     assert_eq!(notes.expect("still there"), "mine");
 }
 
-/// Story: an operator started a venue twice. The error advised stopping the other process, which
+/// Regression: an operator started a venue twice. The error advised stopping the other process, which
 /// was the one that was trading. The second process also wrote its error to the first one's log
 /// file, as if the venue had stopped.
 #[test]
@@ -46,23 +46,23 @@ fn second_process_exits_with_12_and_first_keeps_serving() {
         more: format!("{LAYOUT}\n[log]\nfile = \"events.log\""),
         ..plan()
     });
-    let mut witness = Witness::new(venue.address, &fixture.folder);
-    let before = std::fs::metadata(fixture.folder.log_buffer())
+    let mut witness = Witness::new(venue.address, &fixture.directory);
+    let before = std::fs::metadata(fixture.directory.log_buffer())
         .expect("log buffer")
         .len();
     let second = fixture.serve_until_exit();
     let running = format!("this venue is already running as process {} (", venue.id());
     assert_exit(&second, 12, &[&running, "nothing was changed"]);
-    let log = std::fs::read_to_string(fixture.folder.path.join("events.log")).expect("a log");
+    let log = std::fs::read_to_string(fixture.directory.path.join("events.log")).expect("a log");
     assert!(log.contains("listening on"), "{log}");
     assert!(!log.contains("exit code"), "{log}");
     witness.is_served();
-    let after = std::fs::metadata(fixture.folder.log_buffer())
+    let after = std::fs::metadata(fixture.directory.log_buffer())
         .expect("log buffer")
         .len();
     assert_eq!(before, after);
     let ended = stop_cleanly(venue);
-    let replayed = replay(&fixture.folder.journal()).expect("an intact journal");
+    let replayed = replay(&fixture.directory.journal()).expect("an intact journal");
     assert_eq!(ended.state(), Some((replayed.hash(), replayed.sequence())));
 }
 
@@ -76,7 +76,7 @@ fn an_old_lock_file_does_not_prevent_a_start() {
 
 /// Runs `script` in a new mount namespace, and then the binary in it.
 fn in_namespace(fixture: &Fixture, script: &str) -> std::path::PathBuf {
-    let wrapper = fixture.folder.path.join("in-namespace.sh");
+    let wrapper = fixture.directory.path.join("in-namespace.sh");
     let text = format!(
         "#!/bin/sh\nexec unshare --mount --propagation private -- /bin/sh -c '{script} && exec \"$0\" \"$@\"' \
          {binary:?} \"$@\"\n",
@@ -102,7 +102,7 @@ pub fn namespace(fixture: &Fixture, script: &str) -> Option<std::path::PathBuf> 
 fn a_journal_that_cannot_be_written_is_exit_code_13() {
     let fixture = Fixture::formatted(plan());
     stop_cleanly(fixture.start());
-    let journal = fixture.folder.journal();
+    let journal = fixture.directory.journal();
     let journal = journal.to_str().expect("UTF-8");
     let script = format!("mount --bind {journal} {journal} && mount -o remount,bind,ro {journal}");
     let Some(wrapped) = namespace(&fixture, &script) else {
@@ -120,27 +120,27 @@ fn a_journal_that_cannot_be_written_is_exit_code_13() {
 fn durable_on_a_file_system_in_memory_is_exit_code_16() {
     let memory = Path::new("/dev/shm");
     let Ok(temporary) = tempfile::tempdir_in(memory) else {
-        println!("SKIP: no /dev/shm to make a folder in");
+        println!("SKIP: no /dev/shm to make a directory in");
         return;
     };
     let plan = VenueOptions {
         allow_volatile: false,
         ..plan()
     };
-    let mut fixture = Fixture::in_folder(temporary, plan);
-    format(binary(), &fixture.folder).expect("format");
+    let mut fixture = Fixture::in_directory(temporary, plan);
+    format(binary(), &fixture.directory).expect("format");
     assert_exit(
         &fixture.serve_until_exit(),
         16,
         &["tmpfs", "allow_volatile"],
     );
     // With the policy `local`, or if the configuration allows it, the venue starts.
-    fixture.folder.plan.policy = "local";
-    fixture.folder.write_config().expect("write");
+    fixture.directory.plan.policy = "local";
+    fixture.directory.write_config().expect("write");
     stop_cleanly(fixture.start());
-    fixture.folder.plan.policy = "durable";
-    fixture.folder.plan.allow_volatile = true;
-    fixture.folder.write_config().expect("write");
+    fixture.directory.plan.policy = "durable";
+    fixture.directory.plan.allow_volatile = true;
+    fixture.directory.write_config().expect("write");
     stop_cleanly(fixture.start());
 }
 
@@ -158,7 +158,7 @@ fn make_newer(file: &Path, length: usize) {
 fn a_journal_of_a_newer_format_is_exit_code_17() {
     let fixture = Fixture::formatted(plan());
     stop_cleanly(fixture.start());
-    let meta = fixture.folder.journal().join("journal.meta");
+    let meta = fixture.directory.journal().join("journal.meta");
     let old = std::fs::read(&meta).expect("read");
     make_newer(&meta, 4096);
     assert_exit(&fixture.serve_until_exit(), 17, &["version 7"]);
@@ -174,16 +174,16 @@ fn configuration_cannot_lower_journaled_limits() {
     });
     stop_cleanly(venue);
     // Limits may only be raised, so a lower limit in the file has no effect.
-    fixture.folder.plan.open_orders_max = 10;
-    fixture.folder.write_config().expect("write");
+    fixture.directory.plan.open_orders_max = 10;
+    fixture.directory.write_config().expect("write");
     let venue = fixture.start();
-    let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
     for user_ref in 1..=20 {
         client.message(&bid(user_ref));
         client.receive_for(b'A', user_ref);
     }
     stop_cleanly(venue);
-    let replayed = replay(&fixture.folder.journal()).expect("an intact journal");
+    let replayed = replay(&fixture.directory.journal()).expect("an intact journal");
     assert_eq!(replayed.machine.bounds().open_orders_max, 1000);
-    assert!(!segments(&fixture.folder).is_empty());
+    assert!(!segments(&fixture.directory).is_empty());
 }

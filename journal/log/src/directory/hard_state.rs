@@ -5,7 +5,7 @@
 //! the new one. Afterwards both slots hold the same state, so damage to one of them cannot lose a
 //! vote.
 //!
-//! It also names the log buffer in use and the [`FileId`] of its own file. If a slot names another file, the folder is
+//! It also names the log buffer in use and the [`FileId`] of its own file. If a slot names another file, the directory is
 //! a copy, and the log buffer belongs to the original.
 
 use super::membership::{
@@ -63,7 +63,7 @@ pub struct HardState {
     /// may have another policy.
     pub policy: Option<AcknowledgementPolicy>,
     /// The last committed cluster membership.
-    pub group: StoredMembership,
+    pub membership: StoredMembership,
     /// The journal ids, starts and acknowledgements of the peers.
     pub members: PeerJournals,
 }
@@ -80,8 +80,12 @@ impl HardState {
     /// Whether the stored membership names no second node. A joining or restored node has peers
     /// even so.
     pub fn is_only_copy(&self) -> bool {
-        let group = &self.group;
-        let nodes = [group.voters, group.leaving_voters, group.learners];
+        let membership = &self.membership;
+        let nodes = [
+            membership.voters,
+            membership.leaving_voters,
+            membership.learners,
+        ];
         nodes.iter().flatten().filter(|node| **node != 0).count() <= 1
     }
 
@@ -144,14 +148,14 @@ pub struct NamedLogBuffer {
 /// The hard state as read from its file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HardStateLoad {
-    /// In a copied folder `log_buffer_id` is zero, because the log buffer belongs to the original. `stopped_index` is 0
+    /// In a copied directory `log_buffer_id` is zero, because the log buffer belongs to the original. `stopped_index` is 0
     /// if a slot was damaged.
     pub state: HardState,
-    /// The log buffer of this folder's last run; `None` after a clean stop.
+    /// The log buffer of this directory's last run; `None` after a clean stop.
     pub log_buffer: Option<NamedLogBuffer>,
     /// Whether the file was copied here after it was last written.
     pub is_copy: bool,
-    /// In a copied folder: the log buffer that the original used when it was copied.
+    /// In a copied directory: the log buffer that the original used when it was copied.
     pub original_log_buffer: Option<NamedLogBuffer>,
     /// The generation of the slot that was used: 1 after formatting, plus 1 for each store.
     pub generation: u64,
@@ -198,7 +202,7 @@ impl<S: Storage> HardStateFile<S> {
     pub fn open_or_create(storage: &S, meta: &JournalMeta) -> Result<Self, HardStateError> {
         if !storage.list()?.iter().any(|name| name == HARD_STATE_NAME) {
             create(storage, meta)?;
-            storage.sync_folder()?;
+            storage.sync_directory()?;
         }
         Self::open(storage, meta)
     }
@@ -213,7 +217,7 @@ impl<S: Storage> HardStateFile<S> {
         self.generation
     }
 
-    /// Distinguishes this folder from its copies.
+    /// Distinguishes this directory from its copies.
     pub fn file_id(&self) -> FileId {
         self.file_id
     }
@@ -376,7 +380,7 @@ fn encode(
     generation: u64,
     log_buffer_path: &Path,
 ) -> [u8; SLOT_LENGTH] {
-    let (node_sets, cluster_flags, history) = state.group.encode();
+    let (node_sets, cluster_flags, history) = state.membership.encode();
     let (peers, starts, acknowledged) = state.members.encode();
     let mut raw = RawSlot {
         prefix: Prefix::new(MAGIC, meta.cluster_id, meta.journal_id),
@@ -435,7 +439,7 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
             3 => Some(AcknowledgementPolicy::Local),
             _ => return Err(HeaderBlockError::Malformed),
         },
-        group: StoredMembership::decode(&raw.node_sets, &raw.cluster_flags, &raw.history),
+        membership: StoredMembership::decode(&raw.node_sets, &raw.cluster_flags, &raw.history),
         members: PeerJournals::decode(&raw.peers, &raw.starts, &raw.acknowledged),
     };
     let path = raw.path.get(..usize::from(raw.path_length.get()));

@@ -1,7 +1,7 @@
 //! Workers: background work off the order path, done in steps.
 //!
-//! A helper has no thread of its own. It never waits for another part of the node inside a step, but a step may take as
-//! long as the disk does. A node runs each helper on a thread off the pinned cores; the simulator calls it step by
+//! A worker has no thread of its own. It never waits for another part of the node inside a step, but a step may take as
+//! long as the disk does. A node runs each worker on a thread off the pinned cores; the simulator calls it step by
 //! step. An unnecessary call does no harm.
 
 use crate::agent::Now;
@@ -28,16 +28,16 @@ pub enum Wake {
 }
 
 /// Background work in steps.
-pub trait Helper: Send {
+pub trait Worker: Send {
     fn name(&self) -> &'static str;
 
-    /// Called once on the helper's thread, if it has one, to create what belongs to that thread.
+    /// Called once on the worker's thread, if it has one, to create what belongs to that thread.
     fn begin(&mut self) {}
 
     /// Runs one bounded step. A failure is reported, but does not end the node.
     fn do_work(&mut self, now: Now) -> Wake;
 
-    /// Blocks until there may be work, at most `timeout`. Called only between two steps, and only if the helper has a
+    /// Blocks until there may be work, at most `timeout`. Called only between two steps, and only if the worker has a
     /// thread. By default, unparking the thread ends it.
     fn sleep(&mut self, timeout: Duration) {
         std::thread::park_timeout(timeout);
@@ -49,7 +49,7 @@ pub trait Helper: Send {
     }
 }
 
-impl Helper for Box<dyn Helper> {
+impl Worker for Box<dyn Worker> {
     fn name(&self) -> &'static str {
         (**self).name()
     }
@@ -74,39 +74,39 @@ impl Helper for Box<dyn Helper> {
 /// A worker that waits to be woken runs again after this time in any case.
 const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 
-/// Runs a helper on a thread, until it has finished or `done` is set. To end it, set `done`, then unpark the thread.
-/// Start helpers before the agents' threads are pinned, so that they stay off those cores.
+/// Runs a worker on a thread, until it has finished or `done` is set. To end it, set `done`, then unpark the thread.
+/// Start workers before the agents' threads are pinned, so that they stay off those cores.
 #[expect(
     clippy::disallowed_methods,
     reason = "runs a worker on a thread; the simulator steps it instead"
 )]
-pub fn start_helper(
-    mut helper: impl Helper + 'static,
+pub fn start_worker(
+    mut worker: impl Worker + 'static,
     platform: &SharedPlatform,
     done: &Arc<AtomicBool>,
 ) -> std::io::Result<JoinHandle<()>> {
     let (platform, done) = (Arc::clone(platform), Arc::clone(done));
     std::thread::Builder::new()
-        .name(helper.name().into())
+        .name(worker.name().into())
         .spawn(move || {
             let now = || Now {
                 monotonic_ns: platform.monotonic_ns(),
             };
             capabilities::restrict(Retain::Nothing);
-            helper.begin();
+            worker.begin();
             while !done.load(Ordering::Acquire) {
                 let begun = now();
-                match helper.do_work(begun) {
+                match worker.do_work(begun) {
                     Wake::AtOnce => {}
                     Wake::Paced => {
                         let took = now().monotonic_ns - begun.monotonic_ns;
                         std::thread::sleep(pause(Duration::from_nanos(took)));
                     }
-                    Wake::After(wait) => helper.sleep(wait),
-                    Wake::WhenWoken => helper.sleep(SLEEP_MAX),
+                    Wake::After(wait) => worker.sleep(wait),
+                    Wake::WhenWoken => worker.sleep(SLEEP_MAX),
                     Wake::Over => return,
                 }
             }
-            helper.finish(now());
+            worker.finish(now());
         })
 }

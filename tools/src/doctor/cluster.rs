@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{ClusterView, Command, MemberView};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::protocol::members;
 use lockstep_journal::LogTail;
-use lockstep_journal::folder::{HardStateLoad, read_meta};
+use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::batch::BatchKind;
@@ -19,11 +19,11 @@ use lockstep_runtime::notation::utc::Utc;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const GROUP: &str = "group";
+const CLUSTER: &str = "cluster";
 const SWITCHOVER: &str = "site switchover";
 const DRILL: &str = "switchover drill";
 /// A healthy node responds immediately.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// docs/disaster.md recommends a monthly drill.
 const DRILL_AGE_DAYS_MAX: u64 = 40;
 /// A switchover writes two membership batches. This bounds the number of batches between them.
@@ -32,12 +32,12 @@ const DAY_NS: u64 = 86_400_000_000_000;
 
 /// The paths of a cluster node.
 #[derive(Debug)]
-pub struct GroupPlan {
+pub struct ClusterPlan {
     socket: PathBuf,
     journal: PathBuf,
 }
 
-impl GroupPlan {
+impl ClusterPlan {
     pub fn of_venue(config: &Config) -> Option<Self> {
         let data = &config.data.directory;
         config.cluster.is_enabled().then(|| Self {
@@ -47,17 +47,17 @@ impl GroupPlan {
     }
 }
 
-pub fn check(plan: Option<&GroupPlan>, findings: &mut Vec<Finding>) {
+pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
     let Some(plan) = plan else {
         return;
     };
-    let client = AdminClient::connect_within(&plan.socket, PATIENCE);
+    let client = AdminClient::connect_within(&plan.socket, TIMEOUT);
     let view = client.and_then(|mut node| node.ask::<ClusterView>(Command::ShowCluster, None));
     let view = match view {
         Ok(view) => view,
         Err(error) => {
             let message = format!("peer status requires a running node: {error}");
-            return findings.push(Finding::unknown(GROUP, message));
+            return findings.push(Finding::unknown(CLUSTER, message));
         }
     };
     findings.push(quorum(&view));
@@ -93,11 +93,11 @@ pub fn check(plan: Option<&GroupPlan>, findings: &mut Vec<Finding>) {
 fn quorum(view: &ClusterView) -> Finding {
     let Some(leader) = view.leader else {
         let remedy = "`lockstep cluster status` shows which nodes are unreachable";
-        return Finding::fail(GROUP, "no leader, so nothing is acknowledged", remedy);
+        return Finding::fail(CLUSTER, "no leader, so nothing is acknowledged", remedy);
     };
     if leader != view.node {
         let message = format!("only the leader has peer status: run `doctor` on node {leader}");
-        return Finding::unknown(GROUP, message);
+        return Finding::unknown(CLUSTER, message);
     }
     let critical = view
         .members
@@ -105,9 +105,9 @@ fn quorum(view: &ClusterView) -> Finding {
         .filter(|m| m.quorum_survives == Some(false));
     let critical: Vec<_> = critical.map(|member| member.node.to_string()).collect();
     match critical.is_empty() {
-        true => Finding::pass(GROUP, "quorum survives the loss of any one node"),
+        true => Finding::pass(CLUSTER, "quorum survives the loss of any one node"),
         false => Finding::warn(
-            GROUP,
+            CLUSTER,
             format!(
                 "quorum is lost if one of these nodes fails: {}",
                 critical.join(", ")
@@ -156,7 +156,7 @@ fn last_switchover(journal: &Path) -> Result<Option<u64>, String> {
     let storage = DirectStorage::open(journal).map_err(|e| text(&e))?;
     let meta = read_meta(&storage).map_err(|e| text(&e))?;
     let load = HardStateLoad::read(&storage, &meta).map_err(|e| text(&e))?;
-    let changed = load.state.group.index;
+    let changed = load.state.membership.index;
     let first = changed.saturating_sub(SWITCHOVER_BATCHES_MAX).max(1);
     let all = ReadOptions {
         from: LogTail::EMPTY,

@@ -4,7 +4,7 @@ use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::{BLOCK_LENGTH, SEGMENT_DATA_LENGTH_DEFAULT};
 use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
 use crate::segment::SegmentHeader;
-use crate::{Checksum, ClusterId, JournalId, Lineage};
+use crate::{Checksum, ClusterId, JournalId, TimelineId};
 use std::io;
 use std::mem::offset_of;
 use zerocopy::little_endian::U64;
@@ -20,7 +20,7 @@ pub struct FormatOptions {
     /// Id of this node's copy of the log.
     pub journal_id: JournalId,
     /// Timeline of the log's first batch.
-    pub lineage: Lineage,
+    pub timeline_id: TimelineId,
     /// Bytes of log per segment: a multiple of 4,096, from 8 KiB to 1 GiB.
     pub segment_data_length: u64,
     /// Time of formatting, in ns since the Unix epoch. Informational.
@@ -33,7 +33,7 @@ impl FormatOptions {
         Ok(Self {
             cluster_id: ClusterId(crate::ids::random_id()?),
             journal_id: JournalId(crate::ids::random_id()?),
-            lineage: Lineage(crate::ids::random_id()?),
+            timeline_id: TimelineId(crate::ids::random_id()?),
             segment_data_length: SEGMENT_DATA_LENGTH_DEFAULT,
             created,
         })
@@ -47,8 +47,8 @@ pub struct JournalMeta {
     pub cluster_id: ClusterId,
     /// Id of this node's copy of the log.
     pub journal_id: JournalId,
-    /// Lineage of the log's first batch.
-    pub lineage: Lineage,
+    /// Timeline of the log's first batch.
+    pub timeline_id: TimelineId,
     /// Bytes of log per segment.
     pub segment_data_length: u64,
     /// Time of formatting, in ns since the Unix epoch. Informational.
@@ -60,7 +60,7 @@ pub struct JournalMeta {
 #[repr(C)]
 struct RawMeta {
     prefix: Prefix,
-    lineage: Lineage,
+    timeline_id: TimelineId,
     segment_data_length: U64,
     created: U64,
     _reserved: [u8; 32],
@@ -74,7 +74,7 @@ impl JournalMeta {
         Self {
             cluster_id: options.cluster_id,
             journal_id: options.journal_id,
-            lineage: options.lineage,
+            timeline_id: options.timeline_id,
             segment_data_length: options.segment_data_length,
             created: options.created,
         }
@@ -85,7 +85,7 @@ impl JournalMeta {
         Self {
             cluster_id: ClusterId([1; 16]),
             journal_id: JournalId([2; 16]),
-            lineage: Lineage([3; 16]),
+            timeline_id: TimelineId([3; 16]),
             segment_data_length,
             created: 4,
         }
@@ -96,7 +96,7 @@ impl JournalMeta {
         SegmentHeader {
             cluster_id: self.cluster_id,
             journal_id: self.journal_id,
-            lineage: self.lineage,
+            timeline_id: self.timeline_id,
             number,
             data_length: self.segment_data_length,
         }
@@ -105,7 +105,7 @@ impl JournalMeta {
     pub(super) fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
         header_block::encode(&RawMeta {
             prefix: Prefix::new(MAGIC, self.cluster_id, self.journal_id),
-            lineage: self.lineage,
+            timeline_id: self.timeline_id,
             segment_data_length: self.segment_data_length.into(),
             created: self.created.into(),
             _reserved: [0; 32],
@@ -129,7 +129,7 @@ impl JournalMeta {
         Ok(Self {
             cluster_id: raw.prefix.cluster_id,
             journal_id: raw.prefix.journal_id,
-            lineage: raw.lineage,
+            timeline_id: raw.timeline_id,
             segment_data_length,
             created: raw.created.get(),
         })

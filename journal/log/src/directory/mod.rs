@@ -1,4 +1,4 @@
-//! The journal folder: created once by [`format()`], and used by one process at a time.
+//! The journal directory: created once by [`format()`], and used by one process at a time.
 //!
 //! Each reason to reject a directory has its own error variant, so that a command can name the
 //! remedy. Batches are validated by recovery, not here.
@@ -43,39 +43,39 @@ const SETTLED_SEGMENTS: usize = 3;
 
 /// The reason why a directory cannot be used as a journal.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub enum FolderError {
+pub enum DirectoryError {
     /// [`format()`] found a file that it did not create.
-    #[error("{folder} is not empty ({entry}); a journal is formatted into an empty folder")]
+    #[error("{directory} is not empty ({entry}); a journal is formatted into an empty directory")]
     NotEmpty {
         /// Path of the directory.
-        folder: String,
+        directory: String,
         /// Name of the first such file.
         entry: String,
     },
     /// The directory has no `journal.meta`.
     #[error(
-        "{folder} is not a journal: it has no {META_NAME}; make one with `lockstep format --config FILE`"
+        "{directory} is not a journal: it has no {META_NAME}; make one with `lockstep format --config FILE`"
     )]
     NotAJournal {
         /// Path of the directory.
-        folder: String,
+        directory: String,
     },
     /// `journal.meta` is damaged or has another format version.
-    #[error("{folder}/{META_NAME}: {source}{}", meta_remedy(.source))]
+    #[error("{directory}/{META_NAME}: {source}{}", meta_remedy(.source))]
     Meta {
         /// Path of the directory.
-        folder: String,
+        directory: String,
         /// The decoding error.
         source: HeaderBlockError,
     },
     /// The policy is `durable`, but the file system does not survive a power failure.
     #[error(
-        "{folder} is on {file_system}, which loses its data at a power failure, but acknowledgements must be \
-         durable; choose another folder, policy `local`, or allow it explicitly"
+        "{directory} is on {file_system}, which loses its data at a power failure, but acknowledgements must be \
+         durable; choose another directory, policy `local`, or allow it explicitly"
     )]
     Volatile {
         /// Path of the directory.
-        folder: String,
+        directory: String,
         /// Name of the file system.
         file_system: &'static str,
     },
@@ -87,11 +87,11 @@ pub enum FolderError {
     },
     /// A restore from the archive was interrupted.
     #[error(
-        "{folder} is only partly restored, so records are missing: run `lockstep journal restore` with `--rebuild` again"
+        "{directory} is only partly restored, so records are missing: run `lockstep journal restore` with `--rebuild` again"
     )]
     Unfinished {
         /// Path of the directory.
-        folder: String,
+        directory: String,
     },
     /// A file operation failed.
     #[error(transparent)]
@@ -110,15 +110,15 @@ pub fn begin_restore<S: Storage>(storage: &S) -> Result<(), StorageError> {
 /// Durably removes the marker of [`begin_restore`].
 pub fn end_restore<S: Storage>(storage: &S) -> Result<(), StorageError> {
     remove_file(storage, RESTORING_NAME)?;
-    storage.sync_folder()
+    storage.sync_directory()
 }
 
 /// Rejects a directory whose restore was interrupted, because the partial log may appear complete.
-pub fn refuse_unfinished<S: Storage>(storage: &S) -> Result<(), FolderError> {
+pub fn refuse_unfinished<S: Storage>(storage: &S) -> Result<(), DirectoryError> {
     match exists(storage, RESTORING_NAME)? {
         false => Ok(()),
-        true => Err(FolderError::Unfinished {
-            folder: storage.describe(),
+        true => Err(DirectoryError::Unfinished {
+            directory: storage.describe(),
         }),
     }
 }
@@ -163,7 +163,7 @@ impl AcknowledgementPolicy {
 
 /// A journal directory that this process has locked.
 #[derive(Debug)]
-pub struct JournalFolder<S: Storage> {
+pub struct JournalDirectory<S: Storage> {
     storage: S,
     meta: JournalMeta,
     _lock: S::Lock,
@@ -173,17 +173,17 @@ pub struct JournalFolder<S: Storage> {
 pub fn format<S: Storage>(
     storage: &S,
     options: &FormatOptions,
-) -> Result<JournalMeta, FolderError> {
+) -> Result<JournalMeta, DirectoryError> {
     let length = options.segment_data_length;
     let bounds = SEGMENT_DATA_LENGTH_MIN..=SEGMENT_DATA_LENGTH_MAX;
     if !length.is_multiple_of(BLOCK_LENGTH) || !bounds.contains(&length) {
-        return Err(FolderError::SegmentDataLength { length });
+        return Err(DirectoryError::SegmentDataLength { length });
     }
     let entries = storage.list()?;
     let is_own = |name: &String| [HARD_STATE_NAME, META_PREPARING_NAME].contains(&name.as_str());
     if let Some(entry) = entries.iter().find(|name| !is_own(name)) {
-        return Err(FolderError::NotEmpty {
-            folder: storage.describe(),
+        return Err(DirectoryError::NotEmpty {
+            directory: storage.describe(),
             entry: entry.clone(),
         });
     }
@@ -192,7 +192,7 @@ pub fn format<S: Storage>(
     }
     let meta = JournalMeta::new(options);
     hard_state::create(storage, &meta)?;
-    // The meta file comes last, so a folder that has it is complete.
+    // The meta file comes last, so a directory that has it is complete.
     write_meta(storage, &meta)?;
     Ok(meta)
 }
@@ -203,7 +203,7 @@ fn write_meta<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<(), Storage
     file.sync()?;
     drop(file);
     storage.rename(META_PREPARING_NAME, META_NAME)?;
-    storage.sync_folder()
+    storage.sync_directory()
 }
 
 /// Recreates `journal.meta` and `hard.state` if they are missing or damaged (rows R13 and R17), at
@@ -229,7 +229,7 @@ pub fn rebuild_metadata<S: Storage>(
                 move_aside(storage, HARD_STATE_NAME)?;
             }
             hard_state::create(storage, meta)?;
-            storage.sync_folder()?;
+            storage.sync_directory()?;
             made.push(HARD_STATE_NAME);
         }
         Err(error) => return Err(error),
@@ -246,9 +246,9 @@ pub fn rebuild_metadata<S: Storage>(
     }
     match read_meta(storage) {
         Ok(_) => {}
-        Err(FolderError::Storage(error)) => return Err(error.into()),
+        Err(DirectoryError::Storage(error)) => return Err(error.into()),
         Err(error) => {
-            if matches!(error, FolderError::Meta { .. }) {
+            if matches!(error, DirectoryError::Meta { .. }) {
                 move_aside(storage, META_NAME)?;
             }
             // Left by an interrupted attempt.
@@ -264,33 +264,33 @@ fn move_aside<S: Storage>(storage: &S, name: &str) -> Result<(), StorageError> {
     storage.rename(name, &format!("{name}.replaced"))
 }
 
-/// Reads the identity of a folder without taking its lock, for tools on a live or a damaged folder.
-pub fn read_meta<S: Storage>(storage: &S) -> Result<JournalMeta, FolderError> {
+/// Reads the identity of a directory without taking its lock, for tools on a live or a damaged directory.
+pub fn read_meta<S: Storage>(storage: &S) -> Result<JournalMeta, DirectoryError> {
     let bytes = match storage.map(META_NAME) {
         Err(StorageError::NotFound { .. }) => {
-            return Err(FolderError::NotAJournal {
-                folder: storage.describe(),
+            return Err(DirectoryError::NotAJournal {
+                directory: storage.describe(),
             });
         }
         other => other?,
     };
-    JournalMeta::decode(&bytes).map_err(|source| FolderError::Meta {
-        folder: storage.describe(),
+    JournalMeta::decode(&bytes).map_err(|source| DirectoryError::Meta {
+        directory: storage.describe(),
         source,
     })
 }
 
-impl<S: Storage> JournalFolder<S> {
+impl<S: Storage> JournalDirectory<S> {
     /// Locks the journal for writing by this process. Fails with [`StorageError::Locked`] if
     /// another process holds it.
-    pub fn open(storage: S, options: OpenOptions) -> Result<Self, FolderError> {
+    pub fn open(storage: S, options: OpenOptions) -> Result<Self, DirectoryError> {
         let meta = read_meta(&storage)?;
         let durable = options.policy == AcknowledgementPolicy::Durable;
         if let (true, false, Volatility::Volatile(file_system)) =
             (durable, options.allow_volatile, storage.volatility()?)
         {
-            return Err(FolderError::Volatile {
-                folder: storage.describe(),
+            return Err(DirectoryError::Volatile {
+                directory: storage.describe(),
                 file_system,
             });
         }
@@ -319,7 +319,7 @@ impl<S: Storage> JournalFolder<S> {
     }
 
     /// Removes segments whose preparation was interrupted by a crash.
-    pub fn remove_unfinished(&self) -> Result<(), FolderError> {
+    pub fn remove_unfinished(&self) -> Result<(), DirectoryError> {
         for name in self
             .storage
             .list()?

@@ -1,12 +1,12 @@
-//! Helper threads sleep until they are needed, because each wake-up can interrupt a client on their core.
+//! Worker threads sleep until they are needed, because each wake-up can interrupt a client on their core.
 
-use crate::common::{Fixture, PATIENCE, plan, segments, stop_cleanly, wait_until};
+use crate::common::{Fixture, TIMEOUT, plan, segments, stop_cleanly, wait_until};
 use crate::flow::Flow;
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// Limit for all helper threads together.
+/// Limit for all worker threads together.
 const WAKE_UPS_PER_S_MAX: f64 = 20.0;
 /// Long enough to catch once-per-second timers.
 const COUNTED: Duration = Duration::from_secs(4);
@@ -32,7 +32,7 @@ fn sleeps(process: u32) -> BTreeMap<(u32, String), u64> {
     tasks.filter_map(thread).collect()
 }
 
-/// Counts the wake-ups of the helper threads for at least `COUNTED` and compares them with the limit. `meanwhile` must
+/// Counts the wake-ups of the worker threads for at least `COUNTED` and compares them with the limit. `meanwhile` must
 /// last that long.
 #[track_caller]
 fn assert_calm(process: u32, what: &str, meanwhile: impl FnOnce()) {
@@ -55,26 +55,26 @@ fn assert_calm(process: u32, what: &str, meanwhile: impl FnOnce()) {
     println!("{what}: {sum:.1} wake-ups a second, {rates:.1?}");
     assert!(
         sum <= WAKE_UPS_PER_S_MAX,
-        "the helper threads of {what} wake {sum:.1} times a second, most of all `{}`: {rates:.1?}",
+        "the worker threads of {what} wake {sum:.1} times a second, most of all `{}`: {rates:.1?}",
         rates[0].1
     );
 }
 
-/// Story: the main thread polled for signals 50 times per second, `segments` polled for work as
+/// Regression: the main thread polled for signals 50 times per second, `segments` polled for work as
 /// often, and three other threads ten times per second each. They preempted whatever ran on their
 /// core, which on a two-core host was the client that measured latency.
 #[test]
-fn helper_threads_sleep_until_they_are_needed() {
+fn worker_threads_sleep_until_they_are_needed() {
     let (fixture, venue) = Fixture::serving(plan());
-    let mut flow = Flow::new(&fixture.folder, 16).expect("clients");
-    flow.connect(venue.address, PATIENCE).expect("sessions");
+    let mut flow = Flow::new(&fixture.directory, 16).expect("clients");
+    flow.connect(venue.address, TIMEOUT).expect("sessions");
     wait_until("the next segment is prepared", || {
-        segments(&fixture.folder).len() >= 2
+        segments(&fixture.directory).len() >= 2
     });
     assert_calm(venue.id(), "an idle venue", || std::thread::sleep(COUNTED));
     assert_calm(venue.id(), "a lightly loaded venue", || {
         flow.trade(COUNTED, 100, &mut |_| true).expect("flow");
     });
-    flow.settle(PATIENCE).expect("responses");
+    flow.settle(TIMEOUT).expect("responses");
     stop_cleanly(venue);
 }

@@ -1,4 +1,4 @@
-//! The entries of one folder in memory, and which of them would survive a power cut.
+//! The entries of one directory in memory, and which of them would survive a power cut.
 //!
 //! Creating, renaming and deleting a file is visible at once, but is certain to survive only after the next sync.
 //! Before that a power cut keeps or loses each change as a whole. A change that depends on a lost one is lost too.
@@ -16,7 +16,7 @@ pub(super) fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Clone, Debug)]
 pub(super) enum Entry {
     File(Arc<Mutex<Content>>),
-    Folder(Arc<Mutex<Folder>>),
+    Directory(Arc<Mutex<Directory>>),
 }
 
 impl Entry {
@@ -24,14 +24,14 @@ impl Entry {
         Self::File(Arc::new(Mutex::new(content)))
     }
 
-    pub fn folder(folder: Folder) -> Self {
-        Self::Folder(Arc::new(Mutex::new(folder)))
+    pub fn directory(directory: Directory) -> Self {
+        Self::Directory(Arc::new(Mutex::new(directory)))
     }
 
     fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File(a), Self::File(b)) => Arc::ptr_eq(a, b),
-            (Self::Folder(a), Self::Folder(b)) => Arc::ptr_eq(a, b),
+            (Self::Directory(a), Self::Directory(b)) => Arc::ptr_eq(a, b),
             _ => false,
         }
     }
@@ -40,7 +40,7 @@ impl Entry {
     fn unlink(&self) {
         match self {
             Self::File(content) => guard(content).unlink(),
-            Self::Folder(folder) => guard(folder).entries.values().for_each(Self::unlink),
+            Self::Directory(directory) => guard(directory).entries.values().for_each(Self::unlink),
         }
     }
 }
@@ -75,7 +75,7 @@ impl Change {
 }
 
 #[derive(Default, Debug)]
-pub(super) struct Folder {
+pub(super) struct Directory {
     entries: BTreeMap<String, Entry>,
     /// The entries at the last sync.
     synced: BTreeMap<String, Entry>,
@@ -85,7 +85,7 @@ pub(super) struct Folder {
     pub locks: BTreeSet<String>,
 }
 
-impl Folder {
+impl Directory {
     pub fn entries(&self) -> &BTreeMap<String, Entry> {
         &self.entries
     }
@@ -110,14 +110,14 @@ impl Folder {
         true
     }
 
-    /// Deletes a file, or a folder with all its content. Returns false if there is no entry with this name.
+    /// Deletes a file, or a directory with all its content. Returns false if there is no entry with this name.
     pub fn delete(&mut self, name: &str) -> bool {
         let Some(entry) = self.entries.remove(name) else {
             return false;
         };
         entry.unlink();
-        if let Entry::Folder(folder) = &entry {
-            guard(folder).clear();
+        if let Entry::Directory(directory) = &entry {
+            guard(directory).clear();
         }
         self.changes.push(Change::Delete(name.to_owned(), entry));
         true
@@ -158,7 +158,7 @@ impl Folder {
         certain
     }
 
-    /// Returns this folder on `disk` after a power cut. `keep` decides for each change whether it had reached the disk.
+    /// Returns this directory on `disk` after a power cut. `keep` decides for each change whether it had reached the disk.
     pub fn after_power_cut(&self, disk: &Arc<Disk>, keep: &mut dyn FnMut() -> bool) -> Self {
         let mut entries = self.synced.clone();
         for change in &self.changes {
@@ -174,14 +174,16 @@ impl Folder {
                     let bytes = content.after_power_cut(keep);
                     Entry::file(Content::synced(disk, bytes, content.modified_ns))
                 }
-                Entry::Folder(folder) => Entry::folder(guard(folder).after_power_cut(disk, keep)),
+                Entry::Directory(directory) => {
+                    Entry::directory(guard(directory).after_power_cut(disk, keep))
+                }
             };
             after.put(name, entry);
         }
         after
     }
 
-    /// The same folder on another disk, all synced.
+    /// The same directory on another disk, all synced.
     pub fn copy(&self, disk: &Arc<Disk>) -> Self {
         let mut copy = Self::default();
         for (name, entry) in &self.entries {
@@ -191,7 +193,7 @@ impl Folder {
                     let bytes = content.bytes().to_vec();
                     Entry::file(Content::synced(disk, bytes, content.modified_ns))
                 }
-                Entry::Folder(folder) => Entry::folder(guard(folder).copy(disk)),
+                Entry::Directory(directory) => Entry::directory(guard(directory).copy(disk)),
             };
             copy.put(name, entry);
         }
@@ -206,8 +208,8 @@ impl Folder {
                 Entry::File(content) => {
                     files.insert(path, guard(&content).synced_file());
                 }
-                Entry::Folder(folder) => {
-                    guard(&folder).add_synced_files(&format!("{path}/"), files);
+                Entry::Directory(directory) => {
+                    guard(&directory).add_synced_files(&format!("{path}/"), files);
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Fuzz targets for the connections between the nodes of a group.
+//! Fuzz targets for the connections between the nodes of a cluster.
 
 /// A faulty or malicious peer sends arbitrary bytes. Whatever decodes as a handshake, a Raft
 /// message or a control message survives a round trip, and frames are found however the input is

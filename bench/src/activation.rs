@@ -85,9 +85,10 @@ pub fn run(arguments: &ActivationArgs) -> Result<ActivationReport> {
 
 /// A value that differs from the default but does not affect the stream's orders.
 fn harmless(feature: &Feature) -> u64 {
-    match feature.default > feature.lowest {
-        true => feature.default - 1,
-        false => feature.default + 1,
+    if feature.default > feature.lowest {
+        feature.default - 1
+    } else {
+        feature.default + 1
     }
 }
 

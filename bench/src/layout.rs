@@ -106,7 +106,7 @@ fn run_agents(
             placement.wait();
         }
     }
-    Ok(agents.finish()?)
+    agents.finish()
 }
 
 fn measure(arguments: &LayoutArgs, stream: &Stream, directory: &Path) -> Result<LayoutReport> {

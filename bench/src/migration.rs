@@ -156,9 +156,12 @@ fn migrate(
     load.set_rate(rate);
     let begun_ns = load.now_ns();
     let mut requested_ns = u64::MAX;
-    let mut note = |due_ns: u64, took_ns: u64, requested_ns: u64| match due_ns < requested_ns {
-        true => before.record(took_ns),
-        false => during.record(took_ns),
+    let mut note = |due_ns: u64, took_ns: u64, requested_ns: u64| {
+        if due_ns < requested_ns {
+            before.record(took_ns)
+        } else {
+            during.record(took_ns)
+        }
     };
     while rate != 0 && load.now_ns() < begun_ns + BEFORE_NS {
         load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, requested_ns))?;

@@ -238,9 +238,10 @@ impl<'a> Demo<'a> {
         self.verify(&flow, &ended)?;
         self.latency();
         self.files();
-        match self.stay {
-            true => self.trade_until_interrupted(&mut flow),
-            false => Ok(()),
+        if self.stay {
+            self.trade_until_interrupted(&mut flow)
+        } else {
+            Ok(())
         }
     }
 

@@ -85,9 +85,10 @@ impl Plan {
                 log_buffer_bytes: 64 << 20,
                 connections_max: 1024,
                 open_files: Requirement::new(1024, 0),
-                bypass: match arguments.bypass {
-                    true => BypassPlan::of_interfaces(&interfaces),
-                    false => BypassPlan::default(),
+                bypass: if arguments.bypass {
+                    BypassPlan::of_interfaces(&interfaces)
+                } else {
+                    BypassPlan::default()
                 },
                 interfaces,
                 cluster: None,
@@ -109,9 +110,10 @@ impl Plan {
             connections_max: u64::from(config.network.connections_max),
             open_files: Requirement::of(&config),
             interfaces,
-            bypass: match wants_bypass {
-                true => BypassPlan::of_venue(&config),
-                false => BypassPlan::default(),
+            bypass: if wants_bypass {
+                BypassPlan::of_venue(&config)
+            } else {
+                BypassPlan::default()
             },
         })
     }

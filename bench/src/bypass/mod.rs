@@ -219,9 +219,10 @@ fn measure(
             }
             while changed.elapsed() < SWITCH_TIME + ROUND {
                 let (ns, data_path) = client.round()?;
-                match data_path == chosen {
-                    true => times[usize::from(chosen)].record(ns),
-                    false => uncounted += 1,
+                if data_path == chosen {
+                    times[usize::from(chosen)].record(ns)
+                } else {
+                    uncounted += 1
                 }
             }
         }

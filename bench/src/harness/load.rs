@@ -93,9 +93,10 @@ impl<'a> Load<'a> {
     pub fn cycle(&mut self, on_applied: &mut impl FnMut(u64, u64)) -> Result<Option<u64>, Fatal> {
         self.send();
         let agents = &mut self.harness.agents;
-        let took = match self.is_timed {
-            true => agents.timed_cycle()?,
-            false => agents.cycle()?.then_some(0),
+        let took = if self.is_timed {
+            agents.timed_cycle()?
+        } else {
+            agents.cycle()?.then_some(0)
         };
         let applied = self.harness.ends.applied();
         if applied != self.applied {

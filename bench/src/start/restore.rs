@@ -127,9 +127,12 @@ fn copy_all(binary: &Path, directory: &VenueDir) -> Result<u64> {
 
 fn size_of_directory(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let size = |entry: fs::DirEntry| match entry.path().is_dir() {
-        true => size_of_directory(&entry.path()),
-        false => entry.metadata().map_or(0, |file| file.len()),
+    let size = |entry: fs::DirEntry| {
+        if entry.path().is_dir() {
+            size_of_directory(&entry.path())
+        } else {
+            entry.metadata().map_or(0, |file| file.len())
+        }
     };
     entries.map(size).sum()
 }

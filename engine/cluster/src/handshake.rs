@@ -396,11 +396,12 @@ impl Identity {
         {
             // This precedes the checks of ids and members: since the split, both timelines may have
             // used the same ids.
-            match claimed.supersedes(&hello.timeline_rank()) {
-                true => Err(HandshakeError::OlderTimeline),
+            if claimed.supersedes(&hello.timeline_rank()) {
+                Err(HandshakeError::OlderTimeline)
+            } else {
                 // The other node refuses this one, and must authenticate that refusal. See
                 // [`Self::has_timeline_of`].
-                false => Ok(()),
+                Ok(())
             }
         } else if hello.from == self.node {
             Err(HandshakeError::SameNodeId(hello.from))
@@ -480,9 +481,10 @@ impl Identity {
         mac: &[u8],
     ) -> Result<(), HandshakeError> {
         let expected = self.mac(side, connecting, listening);
-        match are_equal(&expected, mac) {
-            true => Ok(()),
-            false => Err(HandshakeError::OtherKey),
+        if are_equal(&expected, mac) {
+            Ok(())
+        } else {
+            Err(HandshakeError::OtherKey)
         }
     }
 }

@@ -132,9 +132,10 @@ pub fn prepare<S: Storage>(
     }
     let (changed_at, membership) = membership(assumed, &recovered)?;
     let timeline_id = log.meta.timeline_id.numbered(membership.timeline_id);
-    let truncate_after = match stored.membership.is_cluster() || is_member_in_log {
-        true => truncate_after(changed_at, timeline_id, ends, log)?,
-        false => None,
+    let truncate_after = if stored.membership.is_cluster() || is_member_in_log {
+        truncate_after(changed_at, timeline_id, ends, log)?
+    } else {
+        None
     };
     let previous_id = previous_node_id(config);
     let may_bootstrap = may_bootstrap(config, previous_id, stored.membership.is_cluster())?;

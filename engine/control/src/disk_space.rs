@@ -52,9 +52,10 @@ impl Levels {
     /// Returns whether new orders are refused. Hysteresis: from below the limit until free space is
     /// 1.5 times the limit.
     fn refuses_orders(&self, is_refusing: bool, free: u64) -> bool {
-        let threshold = match is_refusing {
-            true => self.cancel_only.saturating_add(self.cancel_only / 2),
-            false => self.cancel_only,
+        let threshold = if is_refusing {
+            self.cancel_only.saturating_add(self.cancel_only / 2)
+        } else {
+            self.cancel_only
         };
         free < threshold
     }
@@ -104,14 +105,15 @@ impl<S: Storage> Volume for JournalVolume<S> {
 
     fn day_growth(&self, input: &GrowthInput) -> u64 {
         let since_ns = input.wall_ns.saturating_sub(DAY_NS);
-        match self.is_archived {
-            true => 0,
-            false => log_growth(
+        if self.is_archived {
+            0
+        } else {
+            log_growth(
                 &self.directory,
                 input.position,
                 self.segment_bytes,
                 since_ns,
-            ),
+            )
         }
     }
 }

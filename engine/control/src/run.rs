@@ -152,9 +152,10 @@ impl Commands {
 /// How long the worker may sleep unless it is woken.
 fn pause(context: &CommandContext) -> Duration {
     let then_ns = context.venue_now_ns() + PERIOD.as_nanos() as u64;
-    match context.schedule.is_due_by(then_ns) {
-        true => PERIOD_MIN,
-        false => context.space.next_check().clamp(PERIOD_MIN, PERIOD),
+    if context.schedule.is_due_by(then_ns) {
+        PERIOD_MIN
+    } else {
+        context.space.next_check().clamp(PERIOD_MIN, PERIOD)
     }
 }
 

@@ -138,9 +138,10 @@ pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
         .split(' ')
         .nth(1)
         .is_some_and(|word| word == "journal");
-    let what = match is_tool {
-        true => format!("{} is in use by {process}", directory.display()),
-        false => format!("this venue is already running as {process}"),
+    let what = if is_tool {
+        format!("{} is in use by {process}", directory.display())
+    } else {
+        format!("this venue is already running as {process}")
     };
     let command = match command.as_str() {
         "" => command,

@@ -92,9 +92,10 @@ impl Stage {
 
     /// Runs one duty cycle, in normal operation or during shutdown. Returns the work count.
     pub fn do_work(&mut self, now: Now, stop: &Stop) -> Result<usize, Fatal> {
-        match stop.is_requested() {
-            false => self.agent.do_work(now),
-            true => self.stop_work(now, stop),
+        if !stop.is_requested() {
+            self.agent.do_work(now)
+        } else {
+            self.stop_work(now, stop)
         }
     }
 

@@ -113,9 +113,10 @@ fn a_power_loss_with_torn_tails_and_new_device_numbers_needs_no_operator() {
         let (mut cluster, clients, nodes) = trading(Cluster::new());
         cluster.run_for(LONG);
         for (count, at) in nodes.into_iter().enumerate() {
-            match count < torn {
-                true => lose_power_and_flip(&mut cluster.nodes[at], 1_000),
-                false => cluster.nodes[at].lose_power(),
+            if count < torn {
+                lose_power_and_flip(&mut cluster.nodes[at], 1_000)
+            } else {
+                cluster.nodes[at].lose_power()
             }
             cluster.nodes[at].disk.renumber_device();
         }

@@ -391,9 +391,10 @@ fn interrupted_promotion_does_not_win_election() {
             assert!(steps > 3, "{steps}");
             return;
         }
-        (0..STANDBY).for_each(|at| match at == crashed {
-            true => {}
-            false => venue.cluster.nodes[at].start(),
+        (0..STANDBY).for_each(|at| {
+            if at != crashed {
+                venue.cluster.nodes[at].start()
+            }
         });
         let next = venue.cluster.await_leader();
         // A client that is ahead of the leader would be rejected.

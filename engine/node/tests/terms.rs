@@ -138,9 +138,10 @@ fn day_that_ended_during_outage_closes_before_logins() {
         let down = [1, 2, 3].map(|after| (leader + after) % 3);
         let down = &down[usize::from(!is_stopped)..];
         for at in down {
-            match is_stopped {
-                true => drop(cluster.stop(*at)),
-                false => cluster.nodes[*at].running = None,
+            if is_stopped {
+                drop(cluster.stop(*at))
+            } else {
+                cluster.nodes[*at].running = None
             }
         }
         cluster.run_for(CHECK_PERIOD);

@@ -178,9 +178,10 @@ impl<C: Consensus> ConsensusAgent<C> {
             self.report_appended(usize::MAX);
             let leader_history = &self.status.leader_history;
             let is_outage = term.is_some() && leader_history.begin_term(now.monotonic_ns);
-            let begins_with = match is_outage {
-                true => self.begins_with,
-                false => BatchKind::TermStart,
+            let begins_with = if is_outage {
+                self.begins_with
+            } else {
+                BatchKind::TermStart
             };
             let end = self.consensus.log_end(self.end);
             let lead = |term| Lead {

@@ -72,9 +72,10 @@ impl<S: Storage> JournalAgent<S> {
             return WriteAction::Wait;
         }
         self.next_write_ns = now.monotonic_ns + LAZY_NS;
-        match is_time {
-            true => WriteAction::WriteAtOnce,
-            false => WriteAction::Write,
+        if is_time {
+            WriteAction::WriteAtOnce
+        } else {
+            WriteAction::Write
         }
     }
 

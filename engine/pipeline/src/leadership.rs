@@ -72,9 +72,10 @@ impl Leadership {
     /// Called by the sequencer. Takes the proposed record, if any.
     #[inline(always)]
     pub fn take_proposal(&self) -> Option<Vec<u8>> {
-        match self.has_proposal.load(Ordering::Acquire) {
-            false => None,
-            true => self.take(),
+        if !self.has_proposal.load(Ordering::Acquire) {
+            None
+        } else {
+            self.take()
         }
     }
 

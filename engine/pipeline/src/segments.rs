@@ -51,9 +51,10 @@ where
             self.preparer.try_again();
         }
         if self.preparer.do_work() == 0 {
-            match self.preparer.has_failed() {
-                true => Wake::After(RETRY),
-                false => Wake::WhenWoken,
+            if self.preparer.has_failed() {
+                Wake::After(RETRY)
+            } else {
+                Wake::WhenWoken
             }
         } else if self.preparer.is_urgent() {
             Wake::AtOnce

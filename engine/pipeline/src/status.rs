@@ -376,9 +376,10 @@ impl Status {
     /// [`Self::term_tag`] for order entry: also 0 while output to clients is suppressed.
     #[inline]
     pub fn client_tag(&self) -> u32 {
-        match self.is_silent() {
-            false => self.term_tag(),
-            true => 0,
+        if !self.is_silent() {
+            self.term_tag()
+        } else {
+            0
         }
     }
 

@@ -367,9 +367,10 @@ impl Membership {
         }
         self.standbys = NodeSet::EMPTY;
         self.leaving_stay = true;
-        match self.learners.len() + before.len() > VOTERS_MAX {
-            true => Err(ChangeRefused::Full),
-            false => Ok(()),
+        if self.learners.len() + before.len() > VOTERS_MAX {
+            Err(ChangeRefused::Full)
+        } else {
+            Ok(())
         }
     }
 

@@ -425,9 +425,10 @@ impl RaftNode {
     pub fn policy(&self) -> AcknowledgePolicy {
         let is_durable = |membership: &Membership| membership.policy == AcknowledgePolicy::Durable;
         let mut coming = self.raft.raft_log.store.memberships.iter();
-        match is_durable(&self.membership) || coming.any(|(_, next)| is_durable(next)) {
-            true => AcknowledgePolicy::Durable,
-            false => AcknowledgePolicy::Replicated,
+        if is_durable(&self.membership) || coming.any(|(_, next)| is_durable(next)) {
+            AcknowledgePolicy::Durable
+        } else {
+            AcknowledgePolicy::Replicated
         }
     }
 

@@ -151,9 +151,10 @@ fn serve(raft_node: &mut RaftNode, begun: &mut Option<Term>, random: &mut Random
 fn run_seed(seed: u64) -> usize {
     let mut random = Random(lockstep_random::Random(seed));
     let voters = [NodeId(1), NodeId(2), NodeId(3)];
-    let policy = match random.is(2) {
-        true => AcknowledgePolicy::Durable,
-        false => AcknowledgePolicy::Replicated,
+    let policy = if random.is(2) {
+        AcknowledgePolicy::Durable
+    } else {
+        AcknowledgePolicy::Replicated
     };
     let log = LogState {
         terms: Vec::new(),

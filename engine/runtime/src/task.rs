@@ -35,9 +35,12 @@ impl Steps {
             .pause_ns
             .store(pause.as_nanos() as u64, Ordering::Relaxed);
         let mut has_paused = false;
-        let once = |_: &mut Context<'_>| match std::mem::replace(&mut has_paused, true) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        let once = |_: &mut Context<'_>| {
+            if std::mem::replace(&mut has_paused, true) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
         };
         poll_fn(once).await;
     }

@@ -183,9 +183,10 @@ fn run_seed(
     out: &mut dyn Write,
 ) -> Result<Summary, Failure> {
     let run = arguments.run(seed);
-    let trace = match arguments.trace {
-        true => Trace::printing(),
-        false => Trace::default(),
+    let trace = if arguments.trace {
+        Trace::printing()
+    } else {
+        Trace::default()
     };
     explain_panics(&run, &trace);
     let simulated = simulate(&run, &trace);

@@ -331,9 +331,10 @@ impl SimClient {
         }
         if end.is_some() {
             let stays_away = std::mem::take(&mut self.stays_away) || self.random.happens(4);
-            let pause = match stays_away && !self.is_steady {
-                true => Duration::from_secs(10),
-                false => Duration::from_millis(200),
+            let pause = if stays_away && !self.is_steady {
+                Duration::from_secs(10)
+            } else {
+                Duration::from_millis(200)
             };
             self.reconnect_ns = now_ns + self.random.around(pause);
         }

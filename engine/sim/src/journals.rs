@@ -63,9 +63,10 @@ impl Cluster {
     fn new(run: &Run, trace: &Trace) -> Result<Self, Violation> {
         let faults = run.scenario.choose(run.seed, &run.without);
         // Under `local`, acknowledgements precede the disk write and do not survive a power cut.
-        let policy = match faults.contains(&FaultKind::PowerCut) {
-            true => AcknowledgementPolicy::Durable,
-            false => AcknowledgementPolicy::Local,
+        let policy = if faults.contains(&FaultKind::PowerCut) {
+            AcknowledgementPolicy::Durable
+        } else {
+            AcknowledgementPolicy::Local
         };
         let mut random = Random::new(run.seed, "journals");
         let mut committed = Committed::default();
@@ -224,9 +225,10 @@ impl Cluster {
             let what = format!("replica {at} had stored {stored} batches, and has {kept} of them");
             return Err(Violation::new(Invariant::Durability, what));
         }
-        match at == self.leader {
-            true => self.elect(),
-            false => Ok(()),
+        if at == self.leader {
+            self.elect()
+        } else {
+            Ok(())
         }
     }
 

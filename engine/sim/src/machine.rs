@@ -501,9 +501,10 @@ impl Machine {
         let disk = self.disk.inner();
         let is_slow = self.busy_until_ns.iter().any(|at| *at > disk.now_ns());
         // A thread that is blocked on a slow disk does not poll for its other completions.
-        let cycles_min = match disk.has_pending_operations() && !is_slow {
-            true => IDLE_CYCLES_WITH_IO,
-            false => IDLE_CYCLES,
+        let cycles_min = if disk.has_pending_operations() && !is_slow {
+            IDLE_CYCLES_WITH_IO
+        } else {
+            IDLE_CYCLES
         };
         self.node.is_none() || self.idle_cycles.iter().all(|cycles| *cycles >= cycles_min)
     }

@@ -99,9 +99,10 @@ impl World {
         let has_commands = scenario.faults.contains(&FaultKind::AimedCrash);
         let may_replicate =
             scenario.nodes > 1 && !chosen.contains(&FaultKind::PowerCut) && !has_commands;
-        let policy = match may_replicate && random.happens(50) {
-            true => AcknowledgementPolicy::Replicated,
-            false => scenario.policy,
+        let policy = if may_replicate && random.happens(50) {
+            AcknowledgementPolicy::Replicated
+        } else {
+            scenario.policy
         };
         let has_power = policy != AcknowledgementPolicy::Durable;
         let mut config = venue::config(scenario.policy);
@@ -138,9 +139,10 @@ impl World {
                 Random::new(seed, &format!("member {session}")),
             )
         };
-        let begin_ns = match random.happens(25) {
-            true => venue::LATE_NS,
-            false => venue::BEGIN_NS,
+        let begin_ns = if random.happens(25) {
+            venue::LATE_NS
+        } else {
+            venue::BEGIN_NS
         };
         let sites = sites::Sites::new(Random::new(seed, "two sites"), machines.len());
         let cluster_operator = has_commands.then(|| {
@@ -208,10 +210,7 @@ impl World {
             self.make_requests();
             faults::inject_due(self)?;
         }
-        match self.is_over {
-            true => Ok(()),
-            false => self.end(),
-        }
+        if self.is_over { Ok(()) } else { self.end() }
     }
 
     /// Advances the clock and runs every part once.
@@ -273,9 +272,10 @@ impl World {
         // An overdue event is waiting for something else.
         let next_ns = moments.filter(|at| *at > self.now_ns).min();
         let idle = self.machines.iter().filter_map(Machine::idle_ns).min();
-        let idle_ns_max = match self.is_cluster() {
-            true => CLUSTER_IDLE_NS_MAX,
-            false => IDLE_NS_MAX,
+        let idle_ns_max = if self.is_cluster() {
+            CLUSTER_IDLE_NS_MAX
+        } else {
+            IDLE_NS_MAX
         };
         let pause_ns = next_ns.map_or(idle_ns_max, |next| next.saturating_sub(self.now_ns));
         pause_ns
@@ -499,9 +499,10 @@ impl World {
         };
         let (mut work, mut failures) = (0, Vec::new());
         for (at, client) in self.clients.iter_mut().enumerate() {
-            let auditor = match client.history == self.sites.history {
-                true => &mut self.auditor,
-                false => self.sites.before(),
+            let auditor = if client.history == self.sites.history {
+                &mut self.auditor
+            } else {
+                self.sites.before()
             };
             let mut receive = |message| {
                 self.meanings.receive(message);

@@ -94,9 +94,10 @@ impl<S: Storage> ArchiverWorker<S> {
         platform: SharedPlatform,
         (streams, boot_id): (S, BootId),
     ) -> Result<Self, Fatal> {
-        let sealer = match config.seal.enabled {
-            true => Some(sealer(parts.key, storage, meta)?),
-            false => None,
+        let sealer = if config.seal.enabled {
+            Some(sealer(parts.key, storage, meta)?)
+        } else {
+            None
         };
         Ok(Self {
             sealer,

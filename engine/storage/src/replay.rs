@@ -127,12 +127,11 @@ impl Replayer {
         self.check_digest(&batch.header)?;
         let info = batch_info(&batch.header)?;
         let body;
-        let records = match batch.header.next_sequence() > self.next_excluded {
-            false => batch.body(),
-            true => {
-                body = self.body_with_skips(batch)?;
-                body.bytes()
-            }
+        let records = if batch.header.next_sequence() <= self.next_excluded {
+            batch.body()
+        } else {
+            body = self.body_with_skips(batch)?;
+            body.bytes()
         };
         apply(&mut self.machine, &info, records).map_err(|e| apply_fatal(&e))?;
         mark::end();

@@ -242,9 +242,10 @@ mod tests {
 
     impl Store {
         fn check_space(&self) -> Result<(), Fatal> {
-            match self.is_full.load(Ordering::Relaxed) {
-                true => Err(Fatal::new(ExitCode::DiskFull, "no space")),
-                false => Ok(()),
+            if self.is_full.load(Ordering::Relaxed) {
+                Err(Fatal::new(ExitCode::DiskFull, "no space"))
+            } else {
+                Ok(())
             }
         }
     }

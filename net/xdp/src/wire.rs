@@ -26,9 +26,10 @@ fn run(line: &str) -> io::Result<()> {
     let named = |error| io::Error::other(format!("{line}: {error}"));
     let output = Command::new(program).args(words).output();
     let output = output.map_err(|error| named(error.to_string()))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(named(String::from_utf8_lossy(&output.stderr).into_owned())),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(named(String::from_utf8_lossy(&output.stderr).into_owned()))
     }
 }
 

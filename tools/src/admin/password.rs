@@ -10,10 +10,11 @@ const PROMPT: &str = "password (up to 10 characters, case-insensitive): ";
 pub fn print_hash() -> Result<(), Fatal> {
     // With spare capacity, because a reallocation would leave a copy.
     let mut line = zeroize::Zeroizing::new(String::with_capacity(256));
-    let read = match std::io::stdin().is_terminal() {
+    let read = if std::io::stdin().is_terminal() {
         // Read without echo.
-        true => rpassword::prompt_password(PROMPT).map(|typed| line = typed.into()),
-        false => std::io::stdin().lock().read_line(&mut line).map(|_| ()),
+        rpassword::prompt_password(PROMPT).map(|typed| line = typed.into())
+    } else {
+        std::io::stdin().lock().read_line(&mut line).map(|_| ())
     };
     read.map_err(|e| Fatal::new(ExitCode::Io, format!("password: {e}")))?;
     let usage = |e: String| Fatal::new(ExitCode::Usage, format!("password: {e}"));

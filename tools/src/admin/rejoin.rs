@@ -114,13 +114,10 @@ fn refuse_if_needed(journal: &Path, is_confirmed: bool) -> Result<(), Fatal> {
         }
         _ => "this node has run since a forced promotion, so its journal may be the only valid one",
     };
-    let remedy = match is_confirmed {
-        false => {
-            "If another site was force-promoted, start this node: it is notified that it is fenced, and exits. If it cannot reach that site, add --yes"
-        }
-        true => {
-            "If another site was force-promoted later, start this node: it is notified that it is fenced, and exits. Then repeat the command"
-        }
+    let remedy = if !is_confirmed {
+        "If another site was force-promoted, start this node: it is notified that it is fenced, and exits. If it cannot reach that site, add --yes"
+    } else {
+        "If another site was force-promoted later, start this node: it is notified that it is fenced, and exits. Then repeat the command"
     };
     let what = format!(
         "cluster: {}: {why}. Nothing was done. {remedy}",

@@ -145,9 +145,10 @@ impl ClusterDemo {
         });
         progress.end();
         traded.map_err(DemoError::of_clients)?;
-        match signals::stop_requested() {
-            true => Err(DemoError::Interrupted),
-            false => Ok(()),
+        if signals::stop_requested() {
+            Err(DemoError::Interrupted)
+        } else {
+            Ok(())
         }
     }
 

@@ -80,9 +80,10 @@ fn translate(nic: &str, finding: PreflightFinding, plan: &BypassPlan) -> Finding
         }
         PreflightStatus::Impossible => {
             let message = format!("impossible: {}", finding.what);
-            match plan.is_required {
-                true => Finding::fail(name, message, finding.remedy),
-                false => Finding::warn(name, message, finding.remedy),
+            if plan.is_required {
+                Finding::fail(name, message, finding.remedy)
+            } else {
+                Finding::warn(name, message, finding.remedy)
             }
         }
     }

@@ -104,16 +104,17 @@ fn quorum(view: &ClusterView) -> Finding {
         .iter()
         .filter(|m| m.quorum_survives == Some(false));
     let critical: Vec<_> = critical.map(|member| member.node.to_string()).collect();
-    match critical.is_empty() {
-        true => Finding::pass(CLUSTER, "quorum survives the loss of any one node"),
-        false => Finding::warn(
+    if critical.is_empty() {
+        Finding::pass(CLUSTER, "quorum survives the loss of any one node")
+    } else {
+        Finding::warn(
             CLUSTER,
             format!(
                 "quorum is lost if one of these nodes fails: {}",
                 critical.join(", ")
             ),
             "start the nodes that are down, or add nodes (`lockstep cluster add`)",
-        ),
+        )
     }
 }
 
@@ -144,9 +145,10 @@ fn drill(at: Option<u64>, now_ns: u64) -> Finding {
         return Finding::warn(DRILL, message, remedy);
     };
     let message = format!("last switchover at {}", Utc(at));
-    match now_ns.saturating_sub(at) / DAY_NS > DRILL_AGE_DAYS_MAX {
-        false => Finding::pass(DRILL, message),
-        true => Finding::warn(DRILL, message, remedy),
+    if now_ns.saturating_sub(at) / DAY_NS <= DRILL_AGE_DAYS_MAX {
+        Finding::pass(DRILL, message)
+    } else {
+        Finding::warn(DRILL, message, remedy)
     }
 }
 

@@ -353,9 +353,10 @@ fn begin_drill(directory: &Path, may_create: bool) -> Result<(), Failure> {
 
 /// Where to create the journal in a directory that has none.
 fn new_directory(directory: &Path) -> PathBuf {
-    match directory.file_name().is_some_and(|name| name == "journal") {
-        true => directory.to_owned(),
-        false => directory.join("journal"),
+    if directory.file_name().is_some_and(|name| name == "journal") {
+        directory.to_owned()
+    } else {
+        directory.join("journal")
     }
 }
 
@@ -366,9 +367,10 @@ fn restore_files(
     archive: &Archive<DirectStorage>,
 ) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
     let rebuilds = arguments.rebuild || arguments.drill;
-    let (rebuilt, mut restored) = match rebuilds {
-        true => rebuild(directory, archive)?,
-        false => (Vec::new(), Vec::new()),
+    let (rebuilt, mut restored) = if rebuilds {
+        rebuild(directory, archive)?
+    } else {
+        (Vec::new(), Vec::new())
     };
     let opened = journal_dir::open(directory, None)?;
     let _held = lock(&opened)?;

@@ -159,9 +159,10 @@ impl LogSink for History {
         for feature in &lockstep_core::REGISTRY {
             let state = machine.feature_state(feature);
             if let Some(active) = state.active {
-                let event = match active.is_final {
-                    true => "active and final",
-                    false => "active",
+                let event = if active.is_final {
+                    "active and final"
+                } else {
+                    "active"
                 };
                 let value = machine.features().value(feature);
                 let mut change = Change::before_the_log(feature, value, event, active.since);
@@ -240,9 +241,10 @@ impl History {
         };
         let mut rows = Vec::new();
         if requires_two != self.requires_two {
-            let event = match requires_two {
-                true => "activation now requires two operators",
-                false => "activation now requires one operator",
+            let event = if requires_two {
+                "activation now requires two operators"
+            } else {
+                "activation now requires one operator"
             };
             rows.push(request(event.to_owned(), None, &self.rules.operator));
         }
@@ -313,9 +315,10 @@ pub fn run(
     let (replayed, history) = replay(&opened, &extent, History::default())?;
     replayed.warn_of_torn_tail();
     for row in &history.rows {
-        let line = match is_json {
-            true => row.to_json().to_string(),
-            false => row.to_text(),
+        let line = if is_json {
+            row.to_json().to_string()
+        } else {
+            row.to_text()
         };
         writeln!(out, "{line}")?;
     }

@@ -198,9 +198,10 @@ impl OpenedJournal {
     /// log.
     pub fn commit_mode(&self) -> CommitMode {
         let load = self.hard_state.as_ref();
-        match load.is_some_and(|load| load.state.membership.is_cluster()) {
-            true => CommitMode::Cluster,
-            false => CommitMode::SingleNode,
+        if load.is_some_and(|load| load.state.membership.is_cluster()) {
+            CommitMode::Cluster
+        } else {
+            CommitMode::SingleNode
         }
     }
 

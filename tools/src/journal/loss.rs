@@ -329,9 +329,10 @@ impl<W: Write> Lost<'_, W> {
 
     fn print(&mut self, line: &str) {
         self.counts.uncertain += u64::from(!self.is_committed);
-        let mark = match self.is_committed || self.json {
-            true => "",
-            false => " [uncertain]",
+        let mark = if self.is_committed || self.json {
+            ""
+        } else {
+            " [uncertain]"
         };
         if self.failure.is_none()
             && let Err(error) = writeln!(self.out, "{line}{mark}")
@@ -379,15 +380,14 @@ impl<W: Write> LogSink for Lost<'_, W> {
             self.users.insert(session.session.0, session.user);
         }
         // The replay may start after the point of divergence.
-        match machine.last_sequence().0 > self.after {
-            true => {
-                let message = format!(
-                    "the old journal does not reach back to record {}: use a complete copy that includes its archived segments",
-                    self.after
-                );
-                Err(Failure::new(ExitCode::Incomplete, message))
-            }
-            false => Ok(()),
+        if machine.last_sequence().0 > self.after {
+            let message = format!(
+                "the old journal does not reach back to record {}: use a complete copy that includes its archived segments",
+                self.after
+            );
+            Err(Failure::new(ExitCode::Incomplete, message))
+        } else {
+            Ok(())
         }
     }
 

@@ -248,9 +248,10 @@ pub fn replay<S: LogSink>(
         until: extent.until.unwrap_or(u64::MAX),
         until_time: extent.until_time.unwrap_or(Utc(u64::MAX)),
         until_index: extent.until_index.unwrap_or(u64::MAX),
-        last_index: match extent.with_uncommitted {
-            true => u64::MAX,
-            false => committed_index,
+        last_index: if extent.with_uncommitted {
+            u64::MAX
+        } else {
+            committed_index
         },
         is_at_uncommitted: false,
         partial_batch: None,

@@ -235,9 +235,10 @@ impl ReconnectingClients {
         let all = (self.sessions.all.len() as u64).max(SESSIONS_FEW);
         let one = &mut self.sessions.all[session];
         if let Some(sent_ns) = one.sent_ns {
-            let timeout_ns = match one.is_logged_in {
-                true => TIMEOUT_NS,
-                false => LOGIN_TIMEOUT_NS,
+            let timeout_ns = if one.is_logged_in {
+                TIMEOUT_NS
+            } else {
+                LOGIN_TIMEOUT_NS
             };
             if now_ns.saturating_sub(sent_ns) > timeout_ns * all / SESSIONS_FEW {
                 one.avoids_ns[one.at] = now_ns + AVOID_NS;

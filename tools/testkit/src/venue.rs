@@ -190,9 +190,10 @@ impl VenueDir {
     fn text(&self) -> String {
         let plan = &self.plan;
         let mut text = String::new();
-        let log_buffer = match plan.default_log_buffer {
-            true => String::new(),
-            false => format!("log_buffer = {:?}", self.log_buffer().display().to_string()),
+        let log_buffer = if plan.default_log_buffer {
+            String::new()
+        } else {
+            format!("log_buffer = {:?}", self.log_buffer().display().to_string())
         };
         // Writing to a string cannot fail.
         let _ = write!(

@@ -58,9 +58,10 @@ fn flip_in(memory: &File, range: std::ops::Range<u64>, bytes: &[u8], copies: &mu
             *copies += u32::from(written.is_ok());
         }
         // A copy may straddle two chunks, so the chunks overlap.
-        at += match at + length as u64 == range.end {
-            true => length as u64,
-            false => (length - bytes.len() + 1) as u64,
+        at += if at + length as u64 == range.end {
+            length as u64
+        } else {
+            (length - bytes.len() + 1) as u64
         };
     }
 }

@@ -126,9 +126,10 @@ impl FencedNodes {
         if let Some(known) = known.find(|known| known.node == received.node) {
             // A promotion may be repeated after a crash. The later one wins.
             let order = |known: &FencedNode| (known.timeline_id, known.state);
-            let mut next = match order(&received) > order(known) {
-                true => received,
-                false => *known,
+            let mut next = if order(&received) > order(known) {
+                received
+            } else {
+                *known
             };
             if known.address.port() != 0 {
                 next.address = known.address;

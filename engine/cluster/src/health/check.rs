@@ -123,9 +123,10 @@ impl HealthCheck {
             _ => Some(0),
         };
         let stall_ns = (DISK_STALL_TIMEOUTS * self.period_ns).max(DISK_STALL_NS_MIN);
-        let (stall_ns, hold_down_ns) = match sample.leads {
-            true => (stall_ns + stall_ns / 3, DISK_HOLD_DOWN_NS / 2),
-            false => (stall_ns, DISK_HOLD_DOWN_NS),
+        let (stall_ns, hold_down_ns) = if sample.leads {
+            (stall_ns + stall_ns / 3, DISK_HOLD_DOWN_NS / 2)
+        } else {
+            (stall_ns, DISK_HOLD_DOWN_NS)
         };
         if self.waited_ns.is_some_and(|waited_ns| waited_ns > stall_ns) {
             self.stalled_ns = Some(sample.now_ns);

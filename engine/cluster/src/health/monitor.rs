@@ -176,17 +176,14 @@ impl HealthMonitor {
             return true;
         }
         let voters = members.voters.as_slice();
-        self.is_start_stored = match voters == [self.node] && members.nodes().len() > 1 {
+        self.is_start_stored = if voters == [self.node] && members.nodes().len() > 1 {
             // There is no other voter, but a standby can detect a rollback. If none responds in
             // time, this node continues without them.
-            true => {
-                let waited_ns = now.monotonic_ns.saturating_sub(self.begun_ns);
-                self.peer_reports.is_start_stored_by_any(self.start)
-                    || waited_ns > STANDBY_WAIT_NS_MAX
-            }
-            false => self
-                .peer_reports
-                .is_start_stored_by_quorum(voters, self.start),
+            let waited_ns = now.monotonic_ns.saturating_sub(self.begun_ns);
+            self.peer_reports.is_start_stored_by_any(self.start) || waited_ns > STANDBY_WAIT_NS_MAX
+        } else {
+            self.peer_reports
+                .is_start_stored_by_quorum(voters, self.start)
         };
         self.is_start_stored
     }
@@ -505,9 +502,10 @@ fn log_health(before: Health, now: Health) {
 
 fn end_text(node: NodeId, position: &LogReport) -> String {
     let time = Timestamp::from_nanosecond(i128::from(position.timestamp)).unwrap_or_default();
-    let loss = match position.restriction.is_some() {
-        true => " (possible data loss)",
-        false => "",
+    let loss = if position.restriction.is_some() {
+        " (possible data loss)"
+    } else {
+        ""
     };
     format!(
         "node {node} ends with record {} of {time:.3}{loss}",

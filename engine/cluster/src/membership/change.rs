@@ -89,9 +89,10 @@ pub fn remove(
     if node == this && log.raft.is_leader() {
         return Err(ChangeRefused::Leads(node));
     }
-    let change = match members.learners.contains(node) {
-        true => MembershipChange::RemoveLearner(node),
-        false => MembershipChange::RemoveVoter(node),
+    let change = if members.learners.contains(node) {
+        MembershipChange::RemoveLearner(node)
+    } else {
+        MembershipChange::RemoveVoter(node)
     };
     match log.change_members(change) {
         Err(ChangeRefused::InProgress) => Ok(ChangeProgress::Changing),
@@ -127,9 +128,10 @@ pub fn check_lost(
             && peer.last_contact_ns.is_some_and(is_recent)
     };
     let peer = status.peers.iter().find(|peer| peer.node == old);
-    match is_connected && peer.is_some_and(is_healthy) {
-        true => Err(ChangeRefused::Alive(old)),
-        false => Ok(()),
+    if is_connected && peer.is_some_and(is_healthy) {
+        Err(ChangeRefused::Alive(old))
+    } else {
+        Ok(())
     }
 }
 
@@ -201,9 +203,10 @@ pub fn advance(
             let peer = status.peers.iter().find(|peer| peer.node == missing);
             let last_contact_ns = peer.and_then(|peer| peer.last_contact_ns);
             let is_up = last_contact_ns.is_some_and(|at| now_ns.saturating_sub(at) <= silence_ns);
-            return match is_up || missing == status.node {
-                true => Ok((new, ChangeProgress::Connecting)),
-                false => Err(ChangeRefused::NotReached { new, missing }),
+            return if is_up || missing == status.node {
+                Ok((new, ChangeProgress::Connecting))
+            } else {
+                Err(ChangeRefused::NotReached { new, missing })
             };
         }
     }
@@ -227,16 +230,18 @@ fn add_standby(
 ) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
     if members.standbys.contains(new) {
-        let progress = match log.raft.is_caught_up(new) {
-            true => ChangeProgress::Done,
-            false => sync_progress(log, new, peer_reports, since),
+        let progress = if log.raft.is_caught_up(new) {
+            ChangeProgress::Done
+        } else {
+            sync_progress(log, new, peer_reports, since)
         };
         return Ok((new, progress));
     }
     if new <= highest && !members.learners.contains(new) {
-        return Err(match members.is_voter(new) {
-            true => ChangeRefused::IsMember(new),
-            false => ChangeRefused::Used { node: new, highest },
+        return Err(if members.is_voter(new) {
+            ChangeRefused::IsMember(new)
+        } else {
+            ChangeRefused::Used { node: new, highest }
         });
     }
     begin(log, new, MembershipChange::AddStandby(new))

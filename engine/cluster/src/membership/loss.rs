@@ -138,9 +138,10 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
     let longest = reports.iter().max_by_key(|(_, position)| position.order());
     match longest {
         Some((node, position)) if position.order() > own.order() => {
-            Err(match voters.contains(*node) {
-                true => LossRefused::PeerHasLongerLog(*node),
-                false => LossRefused::StandbyHasLongerLog(*node),
+            Err(if voters.contains(*node) {
+                LossRefused::PeerHasLongerLog(*node)
+            } else {
+                LossRefused::StandbyHasLongerLog(*node)
             })
         }
         _ => Ok(()),

@@ -127,9 +127,10 @@ pub fn of_stored(stored: &StoredMembership) -> Option<Membership> {
 
 /// The cluster's acknowledgement policy.
 pub fn policy(stored: &StoredMembership) -> AcknowledgePolicy {
-    match stored.is_replicated {
-        true => AcknowledgePolicy::Replicated,
-        false => AcknowledgePolicy::Durable,
+    if stored.is_replicated {
+        AcknowledgePolicy::Replicated
+    } else {
+        AcknowledgePolicy::Durable
     }
 }
 

@@ -94,9 +94,10 @@ impl<D: Driver> Replica<D> {
         // One standby must be healthy: otherwise a skewed clock, for example, would become the
         // venue's.
         let peers = self.log.raft.status().peers;
-        match standbys.iter().any(|standby| is_healthy(&peers, standby)) {
-            true => Ok(()),
-            false => Err(ChangeRefused::NoneHealthy),
+        if standbys.iter().any(|standby| is_healthy(&peers, standby)) {
+            Ok(())
+        } else {
+            Err(ChangeRefused::NoneHealthy)
         }
     }
 

@@ -248,9 +248,10 @@ where
             let response = self.serve(&request, now);
             self.requests.respond(response);
         }
-        match self.offer.close_idle(now.monotonic_ns) {
-            true => Wake::After(IDLE_PAUSE),
-            false => Wake::WhenWoken,
+        if self.offer.close_idle(now.monotonic_ns) {
+            Wake::After(IDLE_PAUSE)
+        } else {
+            Wake::WhenWoken
         }
     }
 }

@@ -79,9 +79,10 @@ impl<S: Storage> HardStateWriter<S> {
             loss_term: state.loss_term,
             members: state.journals,
             membership: state.membership,
-            policy: Some(match state.has_unsynced_acks {
-                true => AcknowledgementPolicy::Replicated,
-                false => AcknowledgementPolicy::Durable,
+            policy: Some(if state.has_unsynced_acks {
+                AcknowledgementPolicy::Replicated
+            } else {
+                AcknowledgementPolicy::Durable
             }),
             ..before
         })?;

@@ -175,9 +175,10 @@ impl ReplicatedLog {
 
     /// The membership after a change, if it could begin now.
     pub fn propose_change(&self, change: MembershipChange) -> Result<Membership, ChangeRefused> {
-        match self.is_changing() {
-            true => Err(ChangeRefused::InProgress),
-            false => self.raft.propose_change(change),
+        if self.is_changing() {
+            Err(ChangeRefused::InProgress)
+        } else {
+            self.raft.propose_change(change)
         }
     }
 
@@ -404,9 +405,10 @@ impl ReplicatedLog {
             self.waiting = None;
             return BufferSpace::Enough;
         }
-        match self.follower.awaits_commit() {
-            true => BufferSpace::AfterCommit,
-            false => BufferSpace::Later,
+        if self.follower.awaits_commit() {
+            BufferSpace::AfterCommit
+        } else {
+            BufferSpace::Later
         }
     }
 

@@ -271,9 +271,10 @@ impl Outbox {
             return Sent::BufferFull;
         }
         let is_whole = last == append.last.0;
-        let sent_part = match is_whole {
-            true => append,
-            false => append.split_after(LogIndex(last)).0,
+        let sent_part = if is_whole {
+            append
+        } else {
+            append.split_after(LogIndex(last)).0
         };
         let message = Message {
             term,

@@ -160,9 +160,10 @@ pub fn run(
         } else if !std::mem::replace(&mut has_reported, true) {
             report("cluster: the state sync is incomplete, and no peer responds: waiting for one");
         }
-        let (attempts, pause) = match has_files {
-            true => (ATTEMPTS_WITH_FILES, PAUSE_WITH_FILES),
-            false => (ATTEMPTS, PAUSE),
+        let (attempts, pause) = if has_files {
+            (ATTEMPTS_WITH_FILES, PAUSE_WITH_FILES)
+        } else {
+            (ATTEMPTS, PAUSE)
         };
         if attempt >= attempts {
             break;

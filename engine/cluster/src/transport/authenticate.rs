@@ -39,9 +39,10 @@ impl Peers {
                 self.record_error(at, why);
                 self.log_refusal(connection.address, why);
                 let peer = &mut self.peers[at];
-                let pause_ns = match peer.is_fenced && why != HandshakeError::OlderTimeline {
-                    true => FENCE_BACKOFF_NS,
-                    false => REFUSED_RETRY_NS,
+                let pause_ns = if peer.is_fenced && why != HandshakeError::OlderTimeline {
+                    FENCE_BACKOFF_NS
+                } else {
+                    REFUSED_RETRY_NS
                 };
                 peer.retry_ns = peer.retry_ns.max(self.now_ns + pause_ns);
                 // `handle_server_hello` returns this only after it has verified the MAC.

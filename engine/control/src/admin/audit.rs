@@ -59,12 +59,13 @@ impl CommandContext {
         }
         let record = audit_record(&entry.1);
         if !self.submitter.sequence(&record, RESULT_TIMEOUT).await {
-            let (code, why) = match self.status.term_tag() == entry.0 {
-                true => (
+            let (code, why) = if self.status.term_tag() == entry.0 {
+                (
                     ProblemCode::Refused,
                     "the sequencer is not accepting records",
-                ),
-                false => (ProblemCode::NotLeader, "this node has just lost leadership"),
+                )
+            } else {
+                (ProblemCode::NotLeader, "this node has just lost leadership")
             };
             let what = format!(
                 "cannot record the command: {why}; nothing was done. See `lockstep cluster status`"

@@ -147,9 +147,10 @@ impl CommandContext {
             ClusterPolicy::Durable => AcknowledgePolicy::Durable,
             ClusterPolicy::Replicated => AcknowledgePolicy::Replicated,
         };
-        let request = match dry_run {
-            true => AdminRequest::CheckPolicy(wanted),
-            false => AdminRequest::SetPolicy(wanted),
+        let request = if dry_run {
+            AdminRequest::CheckPolicy(wanted)
+        } else {
+            AdminRequest::SetPolicy(wanted)
         };
         let (started, done) = match cluster.ask(request).await {
             Some(AdminResponse::SetPolicy(Ok(()))) if dry_run => {

@@ -239,10 +239,13 @@ impl CommandContext {
             data_directory: self.config.data.directory.display().to_string(),
             policy: match self.config.acknowledge.policy {
                 // The configuration only sets a new cluster's initial policy.
-                _ if self.cluster.is_some() => match self.status.may_defer_writes() {
-                    true => "replicated".to_owned(),
-                    false => "durable".to_owned(),
-                },
+                _ if self.cluster.is_some() => {
+                    if self.status.may_defer_writes() {
+                        "replicated".to_owned()
+                    } else {
+                        "durable".to_owned()
+                    }
+                }
                 AcknowledgementPolicy::Durable => "durable".to_owned(),
                 AcknowledgementPolicy::Local => "local".to_owned(),
                 AcknowledgementPolicy::Replicated => "replicated".to_owned(),

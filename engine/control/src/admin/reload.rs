@@ -220,9 +220,10 @@ impl CommandContext {
 /// Reports the changes of a reload in the event log.
 fn log(done: &CommandResult, proposals: &[Proposal]) {
     for (record, proposal) in done.records.iter().zip(proposals) {
-        let changes = match record.changes.is_empty() {
-            true => "new".to_owned(),
-            false => record.changes.join(", "),
+        let changes = if record.changes.is_empty() {
+            "new".to_owned()
+        } else {
+            record.changes.join(", ")
         };
         tracing::info!(kind = %record.kind, entry = %proposal.entry, %changes, sequence = record.sequence,
             outcome = ?record.outcome, reason = record.reason.as_deref(), "reload");

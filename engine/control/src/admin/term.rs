@@ -80,9 +80,10 @@ impl CommandContext {
         self.take_over_day(&start, steps.now_ns());
         self.space.begin_term(start.is_cancel_only);
         let now_ns = self.venue_now_ns();
-        let due = match self.status.leader_history.follows_outage() {
-            true => self.schedule.due_at_start(now_ns),
-            false => self.schedule.due(now_ns),
+        let due = if self.status.leader_history.follows_outage() {
+            self.schedule.due_at_start(now_ns)
+        } else {
+            self.schedule.due(now_ns)
         };
         let has_handed_over = !is_start && due.is_empty();
         if has_handed_over && !self.hand_over().await {

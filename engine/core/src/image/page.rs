@@ -149,12 +149,13 @@ impl StateMachine {
         }
         // If every order was skipped, the cursor is lost; the next pass covers the rest of the
         // session.
-        match self.details.get(slot as usize).is_none() || orders == 0 {
-            true => after(id.0 + 1),
-            false => PageCursor {
+        if self.details.get(slot as usize).is_none() || orders == 0 {
+            after(id.0 + 1)
+        } else {
+            PageCursor {
                 session: id.0,
                 ..last
-            },
+            }
         }
     }
 

@@ -40,9 +40,10 @@ impl StateMachine {
         body: &ArchivedActivateFeature,
         out: &mut Outbox<'_, S>,
     ) -> Verdict {
-        match self.confirmation.is_needed {
-            false => self.activate_feature(record, body, out),
-            true => Ok(self.defer(record, out)),
+        if !self.confirmation.is_needed {
+            self.activate_feature(record, body, out)
+        } else {
+            Ok(self.defer(record, out))
         }
     }
 
@@ -53,9 +54,10 @@ impl StateMachine {
         body: &ArchivedFinaliseFeature,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        match self.confirmation.is_needed {
-            false => self.finalise_feature(body, out),
-            true => self.defer(record, out),
+        if !self.confirmation.is_needed {
+            self.finalise_feature(body, out)
+        } else {
+            self.defer(record, out)
         }
     }
 

@@ -80,9 +80,10 @@ impl StateMachine {
             !m.has_fingerprint(body.feature.to_native(), fingerprint)
                 && !names(record, m.report.node)
         };
-        match members.any(blocks) {
-            true => Err(Refusal::FeatureMember),
-            false => Ok(()),
+        if members.any(blocks) {
+            Err(Refusal::FeatureMember)
+        } else {
+            Ok(())
         }
     }
 

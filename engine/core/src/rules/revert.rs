@@ -202,9 +202,10 @@ impl StateMachine {
         if let Some(feature) = planned {
             self.drop_plan(feature, None, out);
         }
-        match self.drop_pending(number, instrument) || planned.is_some() {
-            true => Ok(()),
-            false => Err(Refusal::FeatureInactive),
+        if self.drop_pending(number, instrument) || planned.is_some() {
+            Ok(())
+        } else {
+            Err(Refusal::FeatureInactive)
         }
     }
 }

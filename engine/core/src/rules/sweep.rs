@@ -205,9 +205,10 @@ impl StateMachine {
     }
 
     fn is_swept_by(&self, slot: u32, sweep: &Sweep) -> bool {
-        match sweep.is_withdrawal() {
-            true => self.is_feature_only(slot),
-            false => self.matches_filter(slot, &sweep.filter),
+        if sweep.is_withdrawal() {
+            self.is_feature_only(slot)
+        } else {
+            self.matches_filter(slot, &sweep.filter)
         }
     }
 

@@ -412,9 +412,10 @@ impl Step {
     fn change_rules(&self, oracle: &Oracle) -> Command {
         let few = u64::from(self.price);
         // It can be activated only now.
-        let repriced = match oracle.has_feature("post_only_reprice") {
-            true => ("reprice_ticks_max", 1 + few),
-            false => ("post_only_reprice", 1),
+        let repriced = if oracle.has_feature("post_only_reprice") {
+            ("reprice_ticks_max", 1 + few)
+        } else {
+            ("post_only_reprice", 1)
         };
         let (name, value) = [
             ("quantity_max", 10 + few * 10),
@@ -434,9 +435,10 @@ impl Step {
             ("attribution", 1),
             ("attribution", 1),
         ][usize::from(self.quantity % 15)];
-        let of_level = match oracle.has_feature("attribution") {
-            true => !self.pick.is_multiple_of(4),
-            false => self.pick % 8 == 5,
+        let of_level = if oracle.has_feature("attribution") {
+            !self.pick.is_multiple_of(4)
+        } else {
+            self.pick % 8 == 5
         };
         let is_work_limit = self.pick % 16 == 13 && !oracle.has_feature("attribution");
         let (name, value) = if is_work_limit {

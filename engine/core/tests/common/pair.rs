@@ -254,12 +254,13 @@ impl Pair {
             return Ok(());
         }
         self.coverage.without_trace += 1;
-        match content(&changed.machine) == content(&same.machine) {
-            true => Ok(()),
-            false => Err(format!(
+        if content(&changed.machine) == content(&same.machine) {
+            Ok(())
+        } else {
+            Err(format!(
                 "activating and reverting {} changed the state",
                 feature.name
-            )),
+            ))
         }
     }
 
@@ -286,9 +287,10 @@ impl Pair {
     pub fn term_start(&mut self) -> Result<(), String> {
         // This depends on the time, so that both kinds of start occur.
         let after_outage = self.driver.timestamp.is_multiple_of(2);
-        let output = match after_outage {
-            true => self.driver.term_start_after_outage(),
-            false => self.driver.term_start(),
+        let output = if after_outage {
+            self.driver.term_start_after_outage()
+        } else {
+            self.driver.term_start()
         };
         if let Some(events) = &mut self.events {
             events.extend(output.iter().cloned());

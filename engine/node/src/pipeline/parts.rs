@@ -56,9 +56,10 @@ impl<N: Network> Parts<N> {
             report: self.report,
             reserve_address: &mut reserve,
             uses_one_thread: self.uses_one_thread,
-            commit_mode: match config.cluster.is_enabled() {
-                true => CommitMode::Cluster,
-                false => CommitMode::SingleNode,
+            commit_mode: if config.cluster.is_enabled() {
+                CommitMode::Cluster
+            } else {
+                CommitMode::SingleNode
             },
         };
         let recovered = recover_in(data, config, &mut context)?;

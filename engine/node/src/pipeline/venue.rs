@@ -91,9 +91,10 @@ impl Venue {
             schedule.continue_close(machine.handover().closes_at.0);
         }
         // A replica runs the calendar only once it is the leader.
-        let mut opening = match config.cluster.is_enabled() {
-            false => opening_proposals(config, machine, &mut schedule, venue_now_ns),
-            true => at_once(proposals::explained_proposals(config, machine)),
+        let mut opening = if !config.cluster.is_enabled() {
+            opening_proposals(config, machine, &mut schedule, venue_now_ns)
+        } else {
+            at_once(proposals::explained_proposals(config, machine))
         };
         let is_single_node = !config.cluster.is_enabled();
         // In a cluster, cancel-only mode may have been caused by another node's disks.

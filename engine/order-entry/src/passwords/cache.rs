@@ -176,9 +176,10 @@ impl LoginCache {
             Some((cached, mac))
                 if equal(&cached.mac, &mac) && self.now_s().abs_diff(cached.used_s) < AGE_MAX_S =>
             {
-                match cached.network == network {
-                    true => Lookup::HitFromUsualNetwork,
-                    false => Lookup::Hit,
+                if cached.network == network {
+                    Lookup::HitFromUsualNetwork
+                } else {
+                    Lookup::Hit
                 }
             }
             _ => Lookup::Miss,

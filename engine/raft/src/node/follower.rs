@@ -93,9 +93,10 @@ impl RaftNode {
                 theirs: append.batch_term,
             });
         }
-        self.matched = match conflicts {
-            true => common_end,
-            false => self.matched.max(common_end),
+        self.matched = if conflicts {
+            common_end
+        } else {
+            self.matched.max(common_end)
         };
         self.leader_commit = self.leader_commit.max(append.commit.0);
         self.follow_commit();
@@ -198,16 +199,18 @@ impl RaftNode {
         }
         self.matched = entry.index.0;
         self.follow_commit();
-        match self.relies_on_memory() {
-            true => self.reply_due = true,
-            false => self.reply_stale = true,
+        if self.relies_on_memory() {
+            self.reply_due = true
+        } else {
+            self.reply_stale = true
         }
     }
 
     pub(super) fn handle_follower_stored(&mut self) {
-        match self.relies_on_memory() {
-            false => self.reply_due = true,
-            true => self.reply_stale = true,
+        if !self.relies_on_memory() {
+            self.reply_due = true
+        } else {
+            self.reply_stale = true
         }
         self.end_recovery();
     }

@@ -126,9 +126,10 @@ impl RaftNode {
     }
 
     fn own_counted(&self) -> u64 {
-        match self.relies_on_memory() {
-            false => self.log().stored(),
-            true => self.log().last(),
+        if !self.relies_on_memory() {
+            self.log().stored()
+        } else {
+            self.log().last()
         }
     }
 

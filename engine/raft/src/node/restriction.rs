@@ -69,15 +69,16 @@ impl RaftNode {
         reply: &VoteReply,
     ) {
         self.learn_commit(reply.commit.0, reply.commit_term.0);
-        let (kind, election) = match is_pre_vote {
-            true => (
+        let (kind, election) = if is_pre_vote {
+            (
                 MessageType::MsgRequestPreVoteResponse,
                 (StateRole::PreCandidate, self.raft.term + 1),
-            ),
-            false => (
+            )
+        } else {
+            (
                 MessageType::MsgRequestVoteResponse,
                 (StateRole::Candidate, self.raft.term),
-            ),
+            )
         };
         let is_current = (self.raft.state, term) == election && self.membership.is_voter(from);
         if !reply.granted || restriction.or(self.restriction()).is_none() {

@@ -100,9 +100,10 @@ impl Target {
         self.interests.push(self.file.as_raw_fd(), true);
         self.interests
             .wait(until.saturating_duration_since(Instant::now()));
-        match self.interests.is_ready(0) {
-            true => Ok(()),
-            false => Err(ErrorKind::TimedOut.into()),
+        if self.interests.is_ready(0) {
+            Ok(())
+        } else {
+            Err(ErrorKind::TimedOut.into())
         }
     }
 }

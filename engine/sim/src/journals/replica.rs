@@ -339,12 +339,13 @@ impl Replica {
             "no truncation is in progress"
         );
         let tail = process.appender.resume_at(end.index, end.position);
-        match tail.map_err(refused)? == end {
-            true => Ok(()),
-            false => Err(Violation::new(
+        if tail.map_err(refused)? == end {
+            Ok(())
+        } else {
+            Err(Violation::new(
                 Invariant::TotalOrder,
                 "a new leader's appender does not resume at the end of its log",
-            )),
+            ))
         }
     }
 

@@ -255,9 +255,10 @@ impl World {
             Remove | RemoveStandby => Command::RemoveNode(RemoveNode { node }),
             Replace => Command::ReplaceNode(ReplaceNode { node, by: new }),
             Policy => Command::SetPolicy(SetPolicy {
-                policy: match membership.is_replicated {
-                    true => ClusterPolicy::Durable,
-                    false => ClusterPolicy::Replicated,
+                policy: if membership.is_replicated {
+                    ClusterPolicy::Durable
+                } else {
+                    ClusterPolicy::Replicated
                 },
                 dry_run: false,
             }),

@@ -224,9 +224,10 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
             world.clients[client].cut();
         }
         FaultKind::Operator if is_up => {
-            let command = match random.happens(10) {
-                true => edit_configuration(world, random)?,
-                false => world.operator.some_command(),
+            let command = if random.happens(10) {
+                edit_configuration(world, random)?
+            } else {
+                world.operator.some_command()
             };
             command_node(world, at, command, Some(kind));
         }
@@ -286,11 +287,12 @@ fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command,
 
 fn change_day(world: &World) -> Command {
     let day = world.auditor.day();
-    match day.open {
-        true => Command::CloseDay,
-        false => Command::OpenDay(OpenDay {
+    if day.open {
+        Command::CloseDay
+    } else {
+        Command::OpenDay(OpenDay {
             date: Some(next_date(day.date)),
-        }),
+        })
     }
 }
 

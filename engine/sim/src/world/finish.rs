@@ -44,9 +44,10 @@ impl World {
         self.step_until(until_ns, "the node has stopped", |world| {
             world.machines[0].node.is_none()
         })?;
-        match self.is_over {
-            true => Ok(()),
-            false => self.compare_final_state(),
+        if self.is_over {
+            Ok(())
+        } else {
+            self.compare_final_state()
         }
     }
 

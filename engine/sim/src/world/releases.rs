@@ -31,9 +31,10 @@ pub fn restart(world: &mut World, at: usize, random: &mut Random) {
         world.trace.count_fault(FaultKind::Releases);
     }
     world.machines[at].install(release);
-    match random.happens(50) {
-        true => world.stop(at),
-        false => world.kill(at),
+    if random.happens(50) {
+        world.stop(at)
+    } else {
+        world.kill(at)
     }
 }
 

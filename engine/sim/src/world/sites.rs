@@ -200,9 +200,10 @@ impl World {
         self.trace
             .note(format_args!("the site of the hosts {voters:?} {how}"));
         for at in voters.iter().copied().filter(|_| !is_partitioned) {
-            match has_power {
-                true => self.machines[at].kill(),
-                false => self.cut_power(at)?,
+            if has_power {
+                self.machines[at].kill()
+            } else {
+                self.cut_power(at)?
             }
             self.machines[at].role = Role::Lost;
         }
@@ -260,9 +261,10 @@ impl World {
             if self.machines[at].node.is_some() {
                 self.trace
                     .note(format_args!("host {at} fails in the middle of a command"));
-                match self.sites.random.happens(50) {
-                    true => self.kill(at),
-                    false => self.cut_power(at)?,
+                if self.sites.random.happens(50) {
+                    self.kill(at)
+                } else {
+                    self.cut_power(at)?
                 }
             }
         }

@@ -245,11 +245,12 @@ impl Progress {
 
     /// Recovery may take minutes, and a supervisor kills a process that does not stop promptly.
     fn check_stop(&self) -> Result<(), Fatal> {
-        match self.begun.must_stop() {
-            true => Err(Fatal::stop(
+        if self.begun.must_stop() {
+            Err(Fatal::stop(
                 "stopped during startup, before the log was applied; nothing was changed",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -214,13 +214,10 @@ pub fn recover_in<S: Storage>(
     let begun = Stopwatch::start(&context.platform);
     let storage = data.open_directory(JOURNAL_DIRECTORY).map_err(|e| {
         let fatal = storage_fatal(&e);
-        let hint = match config.cluster.is_enabled() {
-            true => {
-                "restore the old journal, or run `lockstep cluster replace NODE` on the leader: a node that has lost its journal \
-                 cannot rejoin under its old id. A new node needs `lockstep format --config FILE` once"
-            }
-            false => "`lockstep format --config FILE` creates a new journal",
-        };
+        let hint = if config.cluster.is_enabled() {
+            "restore the old journal, or run `lockstep cluster replace NODE` on the leader: a node that has lost its journal \
+             cannot rejoin under its old id. A new node needs `lockstep format --config FILE` once"
+        } else { "`lockstep format --config FILE` creates a new journal" };
         Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
     })?;
     refuse_unfinished(&storage).map_err(|e| directory_fatal(&e))?;

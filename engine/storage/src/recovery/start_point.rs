@@ -129,9 +129,12 @@ fn choose_at_most<S: Storage>(
             other => other.map_err(Unusable::from),
         };
         let loaded = fitting.and_then(|file| load(&file, capacity));
-        let resumed = loaded.map(|loaded| match is_day_over {
-            true => resume_streams_of_earlier_day(streams, loaded, report).map(Ok),
-            false => resume_streams(streams, loaded),
+        let resumed = loaded.map(|loaded| {
+            if is_day_over {
+                resume_streams_of_earlier_day(streams, loaded, report).map(Ok)
+            } else {
+                resume_streams(streams, loaded)
+            }
         });
         match resumed {
             Ok(Ok(Ok(loaded))) => return Ok(after_snapshot(loaded, witness_index, report)),

@@ -162,9 +162,10 @@ impl<S: Storage> SnapshotAgent<S> {
             return self.begin().map(|()| 1);
         };
         if let Some(mut trial) = self.trial.take() {
-            match trial.step(shadow.machine()) {
-                true => trial.complete(&self.request.trials),
-                false => self.trial = Some(trial),
+            if trial.step(shadow.machine()) {
+                trial.complete(&self.request.trials)
+            } else {
+                self.trial = Some(trial)
             }
             return Ok(1);
         }

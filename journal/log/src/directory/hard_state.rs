@@ -305,9 +305,10 @@ impl HardStateLoad {
         let is_original =
             slot.file_id.is_same(here) || slot.file_id.is_same_across_boots(here) && has_rebooted();
         let is_copy = !is_original;
-        let (log_buffer, original_log_buffer) = match is_copy {
-            true => (None, named),
-            false => (named, None),
+        let (log_buffer, original_log_buffer) = if is_copy {
+            (None, named)
+        } else {
+            (named, None)
         };
         if is_copy {
             state.log_buffer_id = LogBufferId::ZERO;

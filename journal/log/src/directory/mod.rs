@@ -115,11 +115,12 @@ pub fn end_restore<S: Storage>(storage: &S) -> Result<(), StorageError> {
 
 /// Rejects a directory whose restore was interrupted, because the partial log may appear complete.
 pub fn refuse_unfinished<S: Storage>(storage: &S) -> Result<(), DirectoryError> {
-    match exists(storage, RESTORING_NAME)? {
-        false => Ok(()),
-        true => Err(DirectoryError::Unfinished {
+    if !exists(storage, RESTORING_NAME)? {
+        Ok(())
+    } else {
+        Err(DirectoryError::Unfinished {
             directory: storage.describe(),
-        }),
+        })
     }
 }
 

@@ -268,9 +268,10 @@ impl Follower {
             .head
             .writer
             .unpublished(body, u64::from(header.body_length));
-        let checked = match expected == found {
-            true => header.verify_body(stored).map_err(FollowError::from),
-            false => Err(FollowError::Length { expected, found }),
+        let checked = if expected == found {
+            header.verify_body(stored).map_err(FollowError::from)
+        } else {
+            Err(FollowError::Length { expected, found })
         };
         if let Err(error) = checked {
             self.abandon();

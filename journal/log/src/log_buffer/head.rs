@@ -121,9 +121,10 @@ impl Head {
     /// (`has_body`) must leave [`RESERVE_LENGTH`] free.
     #[inline]
     pub fn has_space(&mut self, end: LogPosition, has_body: bool) -> bool {
-        let reserve = match has_body && self.writer.keeps_uncommitted() {
-            true => RESERVE_LENGTH,
-            false => 0,
+        let reserve = if has_body && self.writer.keeps_uncommitted() {
+            RESERVE_LENGTH
+        } else {
+            0
         };
         let blocks_end = end.block_ceil().plus(reserve);
         if blocks_end > self.writer.ceiling() {

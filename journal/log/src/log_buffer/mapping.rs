@@ -483,9 +483,10 @@ impl RingReader {
         committed_only: bool,
     ) -> Self {
         let truncations = mapping.counter(TRUNCATION_COUNT).load(Ordering::Acquire);
-        let seen = match committed_only {
-            true => SEES_NO_TRUNCATION,
-            false => truncations,
+        let seen = if committed_only {
+            SEES_NO_TRUNCATION
+        } else {
+            truncations
         };
         mapping
             .counter(layout::consumer_truncations(slot))

@@ -57,9 +57,10 @@ pub fn cut_at<S: Storage>(
         let length = end.0 - begin.0;
         for_each_segment(storage, meta, begin, length, zero)?;
     }
-    let stopped_index = match state.stopped_index <= tail.index {
-        true => state.stopped_index,
-        false => 0,
+    let stopped_index = if state.stopped_index <= tail.index {
+        state.stopped_index
+    } else {
+        0
     };
     hard_state.store(&HardState {
         commit_index,

@@ -54,9 +54,10 @@ impl Crashed {
             appended: std::mem::take(&mut harness.appended),
             boot_id: harness.buffer.identity().boot_id,
         };
-        let (log_buffer_id, stopped_index) = match clean_stop {
-            true => (LogBufferId::ZERO, count),
-            false => (harness.buffer.identity().log_buffer_id, 0),
+        let (log_buffer_id, stopped_index) = if clean_stop {
+            (LogBufferId::ZERO, count)
+        } else {
+            (harness.buffer.identity().log_buffer_id, 0)
         };
         crashed.store_hard_state(&HardState {
             term: 1,

@@ -217,9 +217,10 @@ impl<S: Storage> StateSyncSender<S> {
         let last = end.segment(data_length);
         let segments = names.iter().filter_map(|name| segment_number(name));
         for number in segments.filter(|number| (plan.segments_before..=last).contains(number)) {
-            let length = match number == last {
-                true => BLOCK_LENGTH + end.offset_in_segment(data_length),
-                false => segment_file_length(data_length),
+            let length = if number == last {
+                BLOCK_LENGTH + end.offset_in_segment(data_length)
+            } else {
+                segment_file_length(data_length)
             };
             files.push(listed(Kind::Segment, number, length));
         }

@@ -457,9 +457,10 @@ fn stalled_and_hung_writes_complete_late() {
         .into_iter()
         .flat_map(|fault| [(fault, false), (fault, true)])
     {
-        let memory = match deferred {
-            true => MemoryStorage::new().deferring(4),
-            false => MemoryStorage::new(),
+        let memory = if deferred {
+            MemoryStorage::new().deferring(4)
+        } else {
+            MemoryStorage::new()
         };
         memory.put("data", &[0; 4096]);
         // Opening the file is the first operation.

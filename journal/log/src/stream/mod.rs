@@ -123,9 +123,10 @@ fn stored_length(session: u32, number: u64, bytes: &[u8]) -> Result<Option<usize
     let Some(stored) = bytes[length..].first_chunk::<CHECKSUM_LENGTH>() else {
         return Ok(None);
     };
-    match *stored == checksum(session, number, &bytes[..length]) {
-        true => Ok(Some(length + CHECKSUM_LENGTH)),
-        false => Err(()),
+    if *stored == checksum(session, number, &bytes[..length]) {
+        Ok(Some(length + CHECKSUM_LENGTH))
+    } else {
+        Err(())
     }
 }
 

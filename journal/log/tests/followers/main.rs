@@ -247,9 +247,10 @@ fn lost_log_buffer_restricts_replica() {
         if stops {
             replica.stop();
         }
-        match cuts_power {
-            true => replica.cut_power(&mut random),
-            false => replica.kill(),
+        if cuts_power {
+            replica.cut_power(&mut random)
+        } else {
+            replica.kill()
         }
         let run = format!("{policy:?}, stops: {stops}, cuts power: {cuts_power}");
         assert_eq!(replica.owed_index != 0, is_restricted, "{run}");

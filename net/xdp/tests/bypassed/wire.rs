@@ -43,9 +43,10 @@ pub fn try_run(line: &str) -> Result<(), String> {
         .args(words)
         .output()
         .unwrap_or_else(|error| panic!("{line}: {error}"));
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 

@@ -223,13 +223,10 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
     }
     let recovery =
         "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log";
-    hints.push(match voters().all(|member| member.connected) {
-        true => format!("All voters are connected. If they elect no leader, a quorum may have lost data: {recovery}."),
-        false => format!(
-            "A missing voter may have the only copy, so the cluster waits until all voters are present. If one never returns, {recovery}; \
-             orders that only the missing voter has are then lost."
-        ),
-    });
+    hints.push(if voters().all(|member| member.connected) { format!("All voters are connected. If they elect no leader, a quorum may have lost data: {recovery}.") } else { format!(
+        "A missing voter may have the only copy, so the cluster waits until all voters are present. If one never returns, {recovery}; \
+         orders that only the missing voter has are then lost."
+    ) });
     hints
 }
 

@@ -110,9 +110,10 @@ fn clock_line(ahead_ns: u64) -> String {
 }
 
 fn entry_line(s: &StatusView) -> String {
-    match s.is_cancel_only {
-        true => format!("{}, but CANCEL-ONLY: the disk is nearly full", s.entry),
-        false => s.entry.clone(),
+    if s.is_cancel_only {
+        format!("{}, but CANCEL-ONLY: the disk is nearly full", s.entry)
+    } else {
+        s.entry.clone()
     }
 }
 

@@ -154,13 +154,14 @@ fn remedy(problem: &str) -> &'static str {
 /// this node is merely partitioned.
 pub fn split_brain_warning(promotion: &PromotionView) -> String {
     let away: Vec<_> = promotion.unreachable.iter().map(u64::to_string).collect();
-    match away.is_empty() {
-        true => String::new(),
-        false => format!(
+    if away.is_empty() {
+        String::new()
+    } else {
+        format!(
             "NODES {} MAY BE TRADING WITHOUT THIS ONE: run `lockstep cluster status` there first. If they are trading, nothing is lost, and \
-             this node must not be promoted.\n",
+         this node must not be promoted.\n",
             away.join(", ")
-        ),
+        )
     }
 }
 

@@ -281,9 +281,10 @@ impl Explainer<'_> {
                 .iter()
                 .map(|own| format!("{} {}", own.symbol, own.value));
             let own = own.collect::<Vec<_>>().join(", ");
-            let until = match after.is_final(feature) {
-                true => "until they are retired",
-                false => "`--symbol` changes it",
+            let until = if after.is_final(feature) {
+                "until they are retired"
+            } else {
+                "`--symbol` changes it"
             };
             lines.push(format!(
                 "instruments with another value keep it: {own}; {until}"

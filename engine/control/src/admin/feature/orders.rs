@@ -81,9 +81,10 @@ impl CommandContext {
 /// The live orders that a feature affects, in a state that a tool has replayed from the log.
 pub fn orders_in(machine: &StateMachine, name: &str) -> Result<FeatureOrders, Problem> {
     let feature = feature_of(name)?;
-    Ok(match feature.concerns_live_orders() {
-        true => view(try_feature(machine, feature)),
-        false => FeatureOrders::default(),
+    Ok(if feature.concerns_live_orders() {
+        view(try_feature(machine, feature))
+    } else {
+        FeatureOrders::default()
     })
 }
 

@@ -265,9 +265,10 @@ impl Oracle {
         let tick = self.instruments[&id].tick_size;
         let (mut other, mut price) = (order.terms.clone(), contra?);
         loop {
-            price = match is_buy(order.terms.side) {
-                true => price.checked_sub(tick).filter(|price| *price != 0)?,
-                false => Some(price + tick).filter(|price| *price <= 1_999_999_900)?,
+            price = if is_buy(order.terms.side) {
+                price.checked_sub(tick).filter(|price| *price != 0)?
+            } else {
+                Some(price + tick).filter(|price| *price <= 1_999_999_900)?
             };
             if self.on_tick(&self.instruments[&id], price) {
                 let ticks = price.abs_diff(order.terms.price) / tick;

@@ -492,9 +492,10 @@ impl Oracle {
             return self.emit(session, Message::Executed(executed));
         }
         let shows = other.terms.options.contains(&(205, b"Y".to_vec()));
-        let counterparty = match shows || self.fault == Fault::FirmAlwaysShown {
-            true => self.firms[&other.firm],
-            false => *b"    ",
+        let counterparty = if shows || self.fault == Fault::FirmAlwaysShown {
+            self.firms[&other.firm]
+        } else {
+            *b"    "
         };
         let with = ExecutedWith {
             executed,

@@ -397,9 +397,10 @@ impl Instrument {
     fn plan(&mut self, times: &SetDayTimes, now: u64) -> u8 {
         let plan = |(time, state): &(u32, u8)| {
             let is_evening = *time >= times.evening_ms;
-            let from = match is_evening {
-                true => times.evening_times_from,
-                false => times.times_from,
+            let from = if is_evening {
+                times.evening_times_from
+            } else {
+                times.times_from
             };
             let early_ms = match state {
                 b'L' | b'C' => times.early_ms,

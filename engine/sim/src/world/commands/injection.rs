@@ -55,9 +55,10 @@ impl World {
         let (random, faults) = (&mut operator.random, &operator.faults);
         let (command, steps) = (operation.kind, operation.kind.steps());
         // Half of the faults hit the end of the command, where the quorums change.
-        let first = match random.happens(50) {
-            true => steps.len().saturating_sub(3),
-            false => 0,
+        let first = if random.happens(50) {
+            steps.len().saturating_sub(3)
+        } else {
+            0
         };
         let at = first + random.below((steps.len() - first) as u64) as usize;
         let (step, fault) = (steps[at], *random.pick(&AIMED_FAULTS));
@@ -127,9 +128,10 @@ impl World {
                 .filter(|_| random.happens(50))
                 .collect(),
         };
-        match side.is_empty() {
-            true => vec![*random.pick(&nodes)],
-            false => side,
+        if side.is_empty() {
+            vec![*random.pick(&nodes)]
+        } else {
+            side
         }
     }
 

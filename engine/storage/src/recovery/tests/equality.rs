@@ -222,12 +222,11 @@ fn run_follower(
         return (storage.inner().clone(), calls);
     }
     let mut random = Random(fault);
-    let (disk, directory) = match loses_power {
-        true => {
-            let left = storage.inner().power_cut(|| random.below(2) == 0);
-            (left, tempfile::tempdir().unwrap())
-        }
-        false => (storage.inner().clone(), directory),
+    let (disk, directory) = if loses_power {
+        let left = storage.inner().power_cut(|| random.below(2) == 0);
+        (left, tempfile::tempdir().unwrap())
+    } else {
+        (storage.inner().clone(), directory)
     };
     drop(storage);
     let storage = FaultyStorage::new(disk, Fault::Fail, 0);

@@ -34,18 +34,20 @@ impl Stalls {
     pub fn note(&self, ns: u64) -> bool {
         let until_ns = self.disk.now_ns().saturating_add(ns);
         let is_lane = self.is_lane.load(Ordering::Relaxed);
-        let until = match is_lane {
-            true => &self.lane_until_ns,
-            false => &self.busy_until_ns,
+        let until = if is_lane {
+            &self.lane_until_ns
+        } else {
+            &self.busy_until_ns
         };
         until.fetch_max(until_ns, Ordering::Relaxed);
         is_lane
     }
 
     pub fn busy_until_ns(&self) -> u64 {
-        match self.over.load(Ordering::Relaxed) {
-            true => 0,
-            false => self.busy_until_ns.load(Ordering::Relaxed),
+        if self.over.load(Ordering::Relaxed) {
+            0
+        } else {
+            self.busy_until_ns.load(Ordering::Relaxed)
         }
     }
 

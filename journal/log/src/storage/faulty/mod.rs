@@ -290,9 +290,10 @@ impl FaultyFile {
     /// In a lane, the write is unsynced until it completes. For a blocking caller it completes at
     /// once.
     fn write_slowly(&self, ns: u64, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        match self.disk.stalls.note(ns) {
-            true => self.inner.write_unsynced(offset, bytes),
-            false => self.inner.write_at(offset, bytes),
+        if self.disk.stalls.note(ns) {
+            self.inner.write_unsynced(offset, bytes)
+        } else {
+            self.inner.write_at(offset, bytes)
         }
     }
 
@@ -360,9 +361,10 @@ impl StorageFile for FaultyFile {
     }
 
     fn sync(&self) -> Result<(), StorageError> {
-        match self.disk.pass("sync", &self.path)? {
-            true => Ok(()),
-            false => self.inner.sync(),
+        if self.disk.pass("sync", &self.path)? {
+            Ok(())
+        } else {
+            self.inner.sync()
         }
     }
 }

@@ -163,9 +163,10 @@ impl Content {
     /// Returns the content after a power cut. `keep` decides for a new length, and for each changed sector, whether it
     /// had reached the disk.
     pub fn after_power_cut(&self, keep: &mut dyn FnMut() -> bool) -> Vec<u8> {
-        let length = match self.bytes.len() == self.synced_length || keep() {
-            true => self.bytes.len(),
-            false => self.synced_length,
+        let length = if self.bytes.len() == self.synced_length || keep() {
+            self.bytes.len()
+        } else {
+            self.synced_length
         };
         let mut bytes = self.bytes.clone();
         bytes.resize(length.next_multiple_of(SECTOR), 0);
@@ -193,8 +194,9 @@ impl Drop for Content {
 
 /// Numbers of the sectors that a range touches.
 fn sectors(range: &Range<usize>) -> Range<usize> {
-    match range.is_empty() {
-        true => 0..0,
-        false => range.start / SECTOR..range.end.div_ceil(SECTOR),
+    if range.is_empty() {
+        0..0
+    } else {
+        range.start / SECTOR..range.end.div_ceil(SECTOR)
     }
 }

@@ -271,9 +271,10 @@ impl Storage for MemoryStorage {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
-        match guard(&self.directory).rename(from, to) {
-            true => Ok(()),
-            false => Err(refused("rename", from, libc::ENOENT)),
+        if guard(&self.directory).rename(from, to) {
+            Ok(())
+        } else {
+            Err(refused("rename", from, libc::ENOENT))
         }
     }
 

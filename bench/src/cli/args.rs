@@ -2,7 +2,7 @@
 
 use crate::echo::EchoOptions;
 use crate::load::neighbours::{NeighbourOptions, STALL_REQUESTS};
-use crate::load::run::{LoadOptions, Pace};
+use crate::load::run::{IN_FLIGHT_MAX, LoadOptions, Pace, RATE_PER_S_MAX};
 use crate::load::schedule::Profile;
 use crate::load::stream::{Market, Mix};
 use crate::load::sweep::Range;
@@ -10,6 +10,7 @@ use crate::market::replay::{MISMATCHES_MAX, WINDOW_MAX};
 use crate::measure::thread::Idle;
 use crate::runner::options::{DAY, duration_in};
 use clap::Args;
+use clap::builder::RangedU64ValueParser;
 use lockstep_client::request::symbol;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::notation::parse_price;
@@ -26,6 +27,7 @@ pub struct LoadArgs {
         long,
         value_name = "N",
         default_value_t = 20_000,
+        value_parser = clap::value_parser!(u64).range(1..=RATE_PER_S_MAX),
         conflicts_with = "in_flight"
     )]
     pub rate: u64,
@@ -37,7 +39,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "FROM:TO", conflicts_with_all = ["in_flight", "rate"])]
     pub sweep: Option<Range>,
     /// Use a closed loop instead, with this many requests in flight per session.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = in_flight_parser())]
     pub in_flight: Option<usize>,
     /// Weights of enter:cancel:replace:cross.
     #[arg(long, default_value = "430:390:50:130", value_parser = parse_mix)]
@@ -52,7 +54,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_in(Duration::from_millis(1)..=DAY))]
     pub duration: Duration,
     /// Maximum number of requests in flight per session.
-    #[arg(long, value_name = "N", default_value_t = 16_384)]
+    #[arg(long, value_name = "N", default_value_t = 16_384, value_parser = in_flight_parser())]
     pub in_flight_max: usize,
     /// Maximum number of resting orders per session.
     #[arg(long, value_name = "N", default_value_t = 1_000)]
@@ -73,7 +75,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "PRICE", default_value = "100", value_parser = parse_price)]
     pub price: u64,
     /// Tick size of the symbols
-    #[arg(long, value_name = "PRICE", default_value = "0.01", value_parser = parse_price)]
+    #[arg(long, value_name = "PRICE", default_value = "0.01", value_parser = parse_tick_size)]
     pub tick_size: u64,
     /// Quantity of every order.
     #[arg(long, value_name = "N", default_value_t = 100)]
@@ -365,6 +367,17 @@ pub(super) fn parse_symbol(text: &str) -> Result<Symbol, String> {
 pub fn parse_login(text: &str) -> Result<Login, String> {
     let (user, password) = text.split_once(':').ok_or("a login is USER:PASSWORD")?;
     Login::new(user, password, 0).map_err(|error| error.to_string())
+}
+
+fn in_flight_parser() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::<usize>::new().range(1..=IN_FLIGHT_MAX as u64)
+}
+
+fn parse_tick_size(text: &str) -> Result<u64, String> {
+    match parse_price(text).map_err(|error| error.to_string())? {
+        0 => Err("must be at least 0.0001".to_owned()),
+        tick_size => Ok(tick_size),
+    }
 }
 
 fn parse_mix(text: &str) -> Result<Mix, String> {

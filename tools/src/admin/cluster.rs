@@ -161,13 +161,22 @@ fn join(
     next: impl Fn(Option<u64>) -> Command,
 ) -> Result<(), Fatal> {
     let (mut printed, mut printed_at) = (None, Instant::now());
+    // A node is briefly silent after state sync. It must not be formatted again.
+    let mut needs_instructions = true;
     loop {
         let view: MembershipChange = connection.view(next(node))?;
         let is_due = view.copied.is_some() && printed_at.elapsed() >= PROGRESS_INTERVAL;
         if Some(view.state) != printed || is_due {
             printed_at = Instant::now();
             let is_standby = matches!(next(node), Command::AddNode(AddNode { standby: true, .. }));
-            print(options, &view, || progress(&view, is_standby))?;
+            print(options, &view, || match view.state {
+                ChangeState::AwaitingNode if !needs_instructions => {
+                    format!("waiting for node {} to respond\n", view.node)
+                }
+                _ => progress(&view, is_standby),
+            })?;
+            needs_instructions &=
+                !matches!(view.state, ChangeState::AwaitingNode | ChangeState::Copying);
         }
         match view.state {
             ChangeState::Done => return Ok(()),

@@ -129,11 +129,21 @@ pub fn run(arguments: &AdminArguments) -> Result<(), Fatal> {
 }
 
 pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
-    arguments.options.qualify_error(cluster::cluster(arguments))
+    let result = cluster::cluster(arguments).map_err(|why| with_prefix("cluster", why));
+    arguments.options.qualify_error(result)
 }
 
 pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
-    arguments.options.qualify_error(feature::feature(arguments))
+    let result = feature::feature(arguments).map_err(|why| with_prefix("feature", why));
+    arguments.options.qualify_error(result)
+}
+
+/// Names `command` in an error from the code that it shares with `lockstep admin`.
+fn with_prefix(command: &str, mut fatal: Fatal) -> Fatal {
+    if let Some(rest) = fatal.message.strip_prefix("admin: ") {
+        fatal.message = format!("{command}: {rest}");
+    }
+    fatal
 }
 
 fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {

@@ -33,14 +33,15 @@ use std::path::PathBuf;
 #[command(mut_arg("directory", |arg| {
     arg.help("Data directory of a node of the old site [default: from the configuration]")
 }))]
+#[command(group(clap::ArgGroup::new("divergence").args(["new", "after"]).required(true)))]
 pub struct LossArguments {
     #[command(flatten)]
     journal: JournalArguments,
     /// Data directory (or a copy) of the promoted node, or of a node that has joined it
-    #[arg(long, value_name = "DIR", required_unless_present = "after")]
+    #[arg(long, value_name = "DIR")]
     new: Option<PathBuf>,
     /// Instead of --new: the last sequence number that both logs share; `cluster promote` printed the next one
-    #[arg(long, value_name = "SEQ", conflicts_with = "new")]
+    #[arg(long, value_name = "SEQ")]
     after: Option<u64>,
 }
 

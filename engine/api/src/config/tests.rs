@@ -248,4 +248,6 @@ fn parses_sizes_with_a_unit_or_in_bytes() {
     );
     let error = Config::parse(&format!("{SMALL}\nsend_buffer_bytes = \"4GiB\"")).unwrap_err();
     assert!(error.contains("4GiB is too large"), "{error}");
+    let error = parse("\"99999999999TiB\"").unwrap_err();
+    assert!(error.contains("99999999999TiB is too large"), "{error}");
 }

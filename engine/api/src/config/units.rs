@@ -201,6 +201,10 @@ impl Unit for Bytes {
     fn parse(text: &str) -> Result<u64, String> {
         let size = text.parse::<ByteSize>();
         let size = size.map_err(|_| format!("{text:?} is not a size; write it as 64MiB"))?;
+        // `ByteSize` saturates.
+        if size.as_u64() == u64::MAX && text != Self::format(u64::MAX) {
+            return Err(format!("{text} is too large; write a size below 16EiB"));
+        }
         Ok(size.as_u64())
     }
 

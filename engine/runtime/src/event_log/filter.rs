@@ -1,23 +1,35 @@
 //! Log levels from the environment variable `RUST_LOG` (docs/operations.md, "Log levels").
 
 use crate::fatal::{ExitCode, Fatal};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// The target of session and market events, which do not pass through `tracing`.
 pub(super) const EVENTS_TARGET: &str = "lockstep_events";
 
 /// Parses the value of `RUST_LOG`.
 ///
-/// Targets that it does not name stay at `info`, so that debugging one module, or a typo, does not hide the warnings of all
-/// others.
+/// Targets that it does not name stay at `info`, so that debugging one module does not hide the warnings of all others.
 pub(super) fn parse(text: &str) -> Result<Targets, Fatal> {
     // `Targets` takes an empty directive for the level `error`.
     let directives = text.split(',').map(str::trim).filter(|it| !it.is_empty());
     let directives: Vec<_> = ["info"].into_iter().chain(directives).collect();
-    directives.join(",").parse().map_err(|error| {
-        let what = format!("RUST_LOG={text:?}: {error}; write LEVEL or TARGET=LEVEL, for example RUST_LOG=warn,lockstep_storage=debug");
+    let invalid = |why: String| {
+        let what = format!(
+            "RUST_LOG={text:?}: {why}; write LEVEL or TARGET=LEVEL, for example RUST_LOG=warn,lockstep_storage=debug"
+        );
         Fatal::new(ExitCode::Configuration, what)
-    })
+    };
+    // `Targets` takes a misspelled level for a target.
+    let misspelled = directives.iter().find(|it| {
+        !it.contains('=') && !it.starts_with("lockstep") && it.parse::<LevelFilter>().is_err()
+    });
+    if let Some(word) = misspelled {
+        return Err(invalid(format!(
+            "{word:?} is not a level (off, error, warn, info, debug or trace)"
+        )));
+    }
+    let targets = directives.join(",").parse::<Targets>();
+    targets.map_err(|error| invalid(error.to_string()))
 }
 
 #[cfg(test)]
@@ -33,7 +45,7 @@ mod tests {
             ("debug", STORAGE, Some(Level::DEBUG)),
             ("warn", EVENTS_TARGET, Some(Level::WARN)),
             ("off", STORAGE, None),
-            ("debgu", STORAGE, Some(Level::INFO)),
+            ("lockstep_storage", STORAGE, Some(Level::TRACE)),
             ("lockstep_storage=debug,", STORAGE, Some(Level::DEBUG)),
             ("lockstep_storage=debug,", EVENTS_TARGET, Some(Level::INFO)),
             (
@@ -60,12 +72,14 @@ mod tests {
 
     #[test]
     fn an_unknown_level_is_a_configuration_error() {
-        let fatal = parse("lockstep_storage=loud").unwrap_err();
-        assert_eq!(fatal.code, ExitCode::Configuration);
-        assert!(
-            fatal.message.contains("lockstep_storage=loud"),
-            "{}",
-            fatal.message
-        );
+        for text in [
+            "lockstep_storage=loud",
+            "debgu",
+            "lockstep_storage=debug,wran",
+        ] {
+            let fatal = parse(text).unwrap_err();
+            assert_eq!(fatal.code, ExitCode::Configuration);
+            assert!(fatal.message.contains(text), "{}", fatal.message);
+        }
     }
 }

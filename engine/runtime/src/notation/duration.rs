@@ -14,14 +14,25 @@ pub fn duration(ns: u64) -> String {
 
 /// Parses a duration in jiff's friendly format, such as `1m30s` or `1.5s`, into nanoseconds. A day is 24 hours.
 pub fn parse_duration(text: &str) -> Result<u64, NotationError> {
+    let too_large = || NotationError::TooLarge(text.to_owned());
+    if let Some(duration) = parse_friendly(text) {
+        return u64::try_from(duration.as_nanos()).map_err(|_| too_large());
+    }
+    // jiff limits each unit. If the text parses with 1 as its first number, that number exceeds the limit.
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    if rest.len() < text.len() && parse_friendly(&format!("1{rest}")).is_some() {
+        return Err(too_large());
+    }
+    Err(NotationError::NotDuration(text.to_owned()))
+}
+
+fn parse_friendly(text: &str) -> Option<SignedDuration> {
     let span = SpanParser::new().parse_span(text.trim());
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
     // jiff also accepts `HH:MM:SS`, which an operator would mean as a time of day.
-    let duration = duration
+    duration
         .ok()
-        .filter(|duration| !duration.is_negative() && !text.contains(':'));
-    let duration = duration.ok_or_else(|| NotationError::NotDuration(text.to_owned()))?;
-    u64::try_from(duration.as_nanos()).map_err(|_| NotationError::TooLarge(text.to_owned()))
+        .filter(|duration| !duration.is_negative() && !text.contains(':'))
 }
 
 const DAY_MS: u32 = 86_400_000;
@@ -75,20 +86,15 @@ mod tests {
         assert_eq!(parse_duration("1.5s"), Ok(1_500_000_000));
         assert_eq!(parse_duration("1d"), Ok(86_400_000_000_000));
         let bad = [
-            "",
-            "30",
-            "s",
-            "-1s",
-            "1s ago",
-            "00:30:00",
-            "5 months",
-            "1s5",
-            "999999d",
-            "99999999999999d",
-            "5é",
+            "", "30", "s", "-1s", "1s ago", "00:30:00", "5 months", "1s5", "5é",
         ];
         for text in bad {
-            assert!(parse_duration(text).is_err(), "{text}");
+            let error = NotationError::NotDuration(text.to_owned());
+            assert_eq!(parse_duration(text), Err(error));
+        }
+        for text in ["999999d", "99999999999d", "99999999999999999999999s"] {
+            let error = NotationError::TooLarge(text.to_owned());
+            assert_eq!(parse_duration(text), Err(error));
         }
     }
 

@@ -2,7 +2,9 @@
 
 use super::site;
 use crate::table::Table;
-use lockstep_api::admin::protocol::{ClusterPolicy, ClusterView, MemberView, SyncProgress};
+use lockstep_api::admin::protocol::{
+    ClusterPolicy, ClusterView, MemberView, NodeRole, SyncProgress,
+};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::utc::Utc;
 
@@ -32,6 +34,14 @@ fn headline(view: &ClusterView) -> String {
     let ClusterView {
         node, role, term, ..
     } = view;
+    let is_standby = view
+        .members
+        .iter()
+        .any(|member| member.node == *node && member.standby);
+    let role = match role {
+        NodeRole::Learner if is_standby => "standby".to_owned(),
+        _ => role.to_string(),
+    };
     let leads = match view.leader {
         Some(leader) if leader == *node => format!("node {node} is the leader in term {term}"),
         Some(leader) if !reaches(view, leader) => {
@@ -277,7 +287,7 @@ fn hint(view: &ClusterView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::admin::protocol::{FencedView, NodeRole};
+    use lockstep_api::admin::protocol::FencedView;
 
     fn member(node: u64, quorum_survives: bool) -> MemberView {
         MemberView {
@@ -342,6 +352,9 @@ mod tests {
         let standby = &mut with_standby.members[1];
         (standby.voter, standby.standby) = (false, true);
         (standby.lag_records, standby.lag_ms) = (Some(7), Some(4));
+        let mut on_standby = with_standby.clone();
+        (on_standby.node, on_standby.role) = (2, NodeRole::Learner);
+        assert!(headline(&on_standby).contains("this is node 2, standby\n"));
         let text = status(&with_standby);
         assert!(
             text.contains("7 records of the last 4 ms would be lost"),

@@ -57,8 +57,20 @@ pub struct Request {
 impl Request {
     /// Parses a frame's payload. The error carries the request id, if it could be parsed.
     pub fn parse(content: &[u8]) -> Result<Self, (u64, Problem)> {
-        let malformed = |e| Problem::new(ProblemCode::Malformed, format!("request: {e}"));
-        let request: Self = serde_json::from_slice(content).map_err(|e| (0, malformed(e)))?;
+        let malformed = |why: String| {
+            let value = serde_json::from_slice::<serde_json::Value>(content).ok();
+            let id = value.and_then(|value| value.get("id")?.as_u64());
+            let problem = Problem::new(ProblemCode::Malformed, format!("request: {why}"));
+            (id.unwrap_or(0), problem)
+        };
+        // serde also accepts a struct as an array of its fields.
+        if !content.trim_ascii_start().starts_with(b"{") {
+            return Err(malformed(
+                "expected a JSON object with `version` and `command`".to_owned(),
+            ));
+        }
+        let request: Self =
+            serde_json::from_slice(content).map_err(|e| malformed(e.to_string()))?;
         if request.version != VERSION {
             let what = format!(
                 "unsupported protocol version {}; this node supports {VERSION}",

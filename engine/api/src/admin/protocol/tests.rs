@@ -29,6 +29,7 @@ fn rejects_malformed_requests() {
     for text in [
         "",
         "[]",
+        r#"[0,1,null,"show_day"]"#,
         "{}",
         r#"{"version":0,"command":"show_nothing"}"#,
         r#"{"version":0,"command":"show_status","more":1}"#,
@@ -44,6 +45,17 @@ fn rejects_malformed_requests() {
         &format!("{}{}", "[".repeat(5000), "]".repeat(5000)),
     ] {
         assert!(parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn an_error_echoes_a_numeric_id() {
+    for (text, id) in [
+        (r#"{"version":0,"command":"show_nothing","id":7}"#, 7),
+        (r#" {"version":0,"id":7,"command":"show_day","more":1}"#, 7),
+        (r#"{"version":0,"id":"7","command":"show_day"}"#, 0),
+    ] {
+        assert_eq!(parse(text).unwrap_err().0, id, "{text}");
     }
 }
 

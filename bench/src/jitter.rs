@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_of_spinning_accounts_for_its_time() {
+    fn spin_accounts_for_elapsed_time() {
         let arguments = JitterArgs {
             core: None,
             duration: Duration::from_secs(1),

@@ -47,7 +47,7 @@ pub struct LayoutArgs {
     /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Core of the order entry side (and of all agents when fused), and core of the remaining
+    /// Core of the order entry agent (and of all agents when fused), and core of the remaining
     /// agents when split. Without them the threads are not pinned and yield, which measures the
     /// scheduler.
     #[arg(long, num_args = 2, value_names = ["CORE", "CORE"])]

@@ -181,7 +181,7 @@ fn neighbours_use_the_login_pattern() {
 
 /// Checks only the content of the files, not whether the run was valid.
 #[test]
-fn a_run_writes_its_page_and_its_interval_log() {
+fn run_writes_html_report_and_interval_log() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let path = |name: &str| directory.path().join(name);
     let line = format!(

@@ -45,7 +45,7 @@ pub struct Throughput {
 pub struct TailShare {
     pub slower_than_ns: u64,
     pub venue_ppm: u64,
-    /// The same for the echo server.
+    /// Proportion of the echo server's responses that were slower, in parts per million.
     pub baseline_ppm: u64,
     /// Proportion of the venue's slow responses in excess of the echo server's, in thousandths. The
     /// host causes the rest.

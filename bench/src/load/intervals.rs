@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_latency_counts_where_it_was_due() {
+    fn records_latency_in_due_interval() {
         let mut intervals = Intervals::new(1_000_000_000);
         intervals.begin(&Span {
             from_ns: 500,

@@ -69,7 +69,7 @@ pub struct LoadReport {
     pub neighbours: Option<NeighbourCounts>,
     /// Context switches and page faults of the venue's threads, if its process id was given.
     pub venue_threads: Option<VenueThreads>,
-    /// The same for the load generator's threads, if they are pinned.
+    /// Context switches and page faults of the load generator's threads, if they are pinned.
     pub own_threads: Option<VenueThreads>,
     /// Number of responses that took longer than each value of `SLOW_NS`.
     pub slower: [u64; SLOW_NS.len()],

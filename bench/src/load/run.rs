@@ -31,7 +31,7 @@ use thiserror::Error;
 
 /// Send budget between two polls for responses, in a closed loop.
 const SENDS_PER_CYCLE_MAX: usize = 32;
-/// The same for an open loop that has fallen behind. Per sending session, a cycle costs as much as
+/// Send budget of an open loop that is behind. Per sending session, a cycle costs as much as
 /// about ten requests, so a small budget would make the generator the bottleneck instead of the
 /// venue.
 const OPEN_SENDS_PER_CYCLE_MAX: usize = 256;

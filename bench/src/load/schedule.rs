@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn every_profile_keeps_the_rate_and_never_goes_back() {
+    fn profiles_keep_rate_and_are_monotonic() {
         for profile in [
             Profile::Even,
             Profile::Bursts { requests: 50 },

@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn cleaning_up_cancels_everything_that_rests() {
+    fn cleanup_cancels_all_resting_orders() {
         let mut stream = stream(2);
         let mut open = BTreeSet::new();
         let mut out = [0; 64];

@@ -168,7 +168,7 @@ impl VenueThreads {
         self.threads.iter().filter(|thread| thread.is_pinned)
     }
 
-    /// The venue's workers that ran, most frequent first.
+    /// The venue's worker threads that ran, most frequent first.
     pub fn workers(&self) -> Vec<&ThreadCost> {
         let is_worker = |thread: &&ThreadCost| !thread.name.starts_with(AGENTS) && thread.runs > 0;
         let mut workers: Vec<_> = self.threads.iter().filter(is_worker).collect();

@@ -125,7 +125,7 @@ fn reason(number: u8) -> &'static str {
             "our journal was not formatted for its cluster. If this node is new, correct its key, delete its data directory, which is \
             still empty, and format it again (docs/cluster.md)"
         }
-        4 => "it has another segment length",
+        4 => "its segment length differs from this node's",
         5 => {
             "this node is not a member of the cluster. If it is new, run `lockstep cluster add` on the leader; if it was replaced, that \
             is permanent"
@@ -135,7 +135,7 @@ fn reason(number: u8) -> &'static str {
         8 => "it has another cluster key",
         9 => "another node with this id is already connected; stop this one",
         11 => "its configuration has another `acknowledge.policy`",
-        12 => "its cluster has other members than our configuration names",
+        12 => "its cluster's members differ from those in this node's configuration",
         13 | 14 => {
             "it is on another timeline, because an operator has force-promoted a node (docs/disaster.md)"
         }

@@ -1,4 +1,4 @@
-//! The operator worker: submits definitions, day changes and commands to the log, and monitors the
+//! The control worker: submits definitions, day changes and commands to the log, and monitors the
 //! clock and the disks.
 //!
 //! Like order entry, it writes records into its own ring and never changes the state directly.
@@ -37,7 +37,7 @@ const TERM_PAUSE: Duration = Duration::from_millis(5);
 /// Poll interval for leadership at startup.
 const LEAD_PAUSE: Duration = Duration::from_millis(1);
 
-/// The operator's worker.
+/// The control worker: follows the day's schedule and serves the admin socket.
 #[derive(Debug)]
 pub struct OperatorWorker {
     task: Task,
@@ -61,7 +61,7 @@ pub struct OperatorParts {
     pub stop: Arc<Stop>,
     /// The steps with which `context` waits.
     pub steps: Steps,
-    /// Signals and the stop wake the worker through it.
+    /// Wakes the worker on a signal or at shutdown.
     pub sleeper: Sleeper,
 }
 

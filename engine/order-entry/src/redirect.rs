@@ -18,7 +18,7 @@ const LEADER_WAIT_NS_MAX: u64 = 100_000_000;
 #[derive(Clone, Debug)]
 pub struct Redirector {
     node: u64,
-    /// Holds the address table.
+    /// Holds the nodes' client addresses.
     status: Arc<Status>,
     leader: u64,
     /// The leader may have failed.
@@ -66,7 +66,7 @@ impl Redirector {
         match other.and_then(|other| self.status.addresses.clients(other)) {
             Some(address) => format!("node {leader} leads: {address}"),
             None if leader != 0 => format!("node {leader} leads"),
-            None => "no node leads at the moment: try again, here or at another node".to_owned(),
+            None => "no leader elected: retry on this node or another".to_owned(),
         }
     }
 }

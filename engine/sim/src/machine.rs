@@ -44,7 +44,7 @@ pub struct Recovery {
 /// An agent that has had no work for this many duty cycles is waiting for another agent or a timer.
 /// Must be more than two, because the journal delays a write by up to two duty cycles.
 const IDLE_CYCLES: u32 = 3;
-/// The same while disk operations are in flight. The journal agent polls for completions in each
+/// The limit while disk operations are in flight. The journal agent polls for completions in each
 /// duty cycle and gets one after a few, so after this many it is waiting for a timer.
 const IDLE_CYCLES_WITH_IO: u32 = 40;
 /// Small, so that a run needs several segments.

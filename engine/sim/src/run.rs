@@ -93,7 +93,7 @@ pub struct Summary {
     pub events: u64,
     /// How often each fault took effect. Those that never did have no entry.
     pub fired: BTreeMap<FaultKind, u64>,
-    /// The same for each step of each cluster command.
+    /// How often a fault took effect at each step of each cluster command.
     pub aimed: BTreeMap<Aim, u64>,
 }
 

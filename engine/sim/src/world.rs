@@ -35,7 +35,7 @@ use std::time::Duration;
 const SECOND_NS: u64 = 1_000_000_000;
 /// The longest time of one step, because nodes have timers that are not visible from outside.
 const IDLE_NS_MAX: u64 = 50_000_000;
-/// The same in a cluster, whose elections depend on such timers.
+/// The longest step in a cluster, whose elections depend on such timers.
 const CLUSTER_IDLE_NS_MAX: u64 = 2_000_000;
 const AUDIT_NS: u64 = SECOND_NS;
 /// Average time between two requests of all clients together: more than 20 requests a second.

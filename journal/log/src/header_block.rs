@@ -71,7 +71,7 @@ pub enum HeaderBlockError {
     #[error("all its bytes are zero")]
     Empty,
     /// The magic is not that of the expected file type.
-    #[error("its first 8 bytes, which name the file type, are wrong")]
+    #[error("its magic number (the first 8 bytes) is wrong")]
     Magic,
     /// The block does not match its checksum.
     #[error("its checksum is wrong")]

@@ -118,11 +118,11 @@ macro_rules! bodies {
 }
 
 bodies! {
-    /// A login whose password the gateway has verified. The state machine checks the requested
+    /// A login whose password the order entry agent has verified. The state machine checks the requested
     /// session and sequence number, assigns the connection its epoch, and ends any older
     /// connection.
     Login / ArchivedLogin = LOGIN(1, "login") v 1 Halt, 64 bytes {
-        /// The gateway's connection handle, echoed in the response.
+        /// The order entry agent's connection handle, echoed in the response.
         0 connection: u64,
         /// The requested sequence number; 0 = new messages only.
         8 requested_number: u64,

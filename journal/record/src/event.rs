@@ -469,13 +469,13 @@ impl<'a> Event<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum LoginRejectReason {
-    /// `A`: a wrong password (detected by the gateway) or an unknown session id (by the state
+    /// `A`: a wrong password (detected by the order entry agent) or an unknown session id (by the state
     /// machine).
     NotAuthorized = b'A',
     /// `S`: the client requested another trading session or a sequence number above the next one,
     /// or no day is open.
     SessionNotAvailable = b'S',
-    /// The client requested an earlier trading session. A gateway that has the stream replays it;
+    /// The client requested an earlier trading session. An order entry agent that has the stream replays it;
     /// any other gateway responds with `S`.
     EarlierSession = b'E',
     /// Like `EarlierSession`, for a session from before a recovery with possible data loss. The client may have received more
@@ -759,9 +759,9 @@ impl FeatureChange {
 /// number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Control {
-    /// The gateway sends Login Accepted and starts the session's stream.
+    /// The order entry agent sends Login Accepted and starts the session's stream.
     LoginAccepted {
-        /// The gateway that owns the connection.
+        /// The order entry agent that owns the connection.
         gateway: Gateway,
         /// The handle from the `Login` record.
         connection: u64,
@@ -779,16 +779,16 @@ pub enum Control {
     },
     /// The login failed. An older connection of the session is unaffected.
     LoginRejected {
-        /// The gateway that owns the connection.
+        /// The order entry agent that owns the connection.
         gateway: Gateway,
         /// The handle from the `Login` record.
         connection: u64,
-        /// Determines whether the gateway sends Login Rejected or replays an earlier session.
+        /// Determines whether the order entry agent sends Login Rejected or replays an earlier session.
         reason: LoginRejectReason,
     },
     /// The node closes the connection, after sending `Z` if a newer login superseded it.
     ConnectionEnded {
-        /// The gateway that owns the connection.
+        /// The order entry agent that owns the connection.
         gateway: Gateway,
         /// The handle from the `Login` record.
         connection: u64,

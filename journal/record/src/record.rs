@@ -236,11 +236,11 @@ pub struct Source {
     /// The login that sent it. Requests from an earlier login are ignored once the session has a
     /// new one.
     pub epoch: ConnectionEpoch,
-    /// The gateway that owns the connection and delivers the responses.
+    /// The order entry agent that owns the connection and delivers the responses.
     pub gateway: Gateway,
 }
 
-/// Number of a gateway within its node; 0 = no gateway wrote the record.
+/// Number of an order entry agent within its node; 0 = none wrote the record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Gateway(pub u16);
 
@@ -256,7 +256,7 @@ pub struct RecordHeader {
     /// How a reader handles an unknown kind or version. The writer sets it, because an older reader
     /// cannot decide.
     pub policy: Policy,
-    /// Set by the gateway, so a client cannot impersonate another session.
+    /// Set by the order entry agent, so a client cannot impersonate another session.
     pub source: Source,
     /// Always 0. Reserved for sharding instruments across clusters.
     pub partition: Partition,
@@ -566,7 +566,7 @@ pub fn write_part(out: &mut [u8], tag: PartTag, policy: Policy, value: &[u8]) ->
 
 /// Writes one record into a buffer, from front to back, without allocating.
 ///
-/// Panics if the record does not fit into `out`. `RECORD_LENGTH_MAX` bytes are always enough, because the gateway
+/// Panics if the record does not fit into `out`. `RECORD_LENGTH_MAX` bytes are always enough, because the order entry agent
 /// limits the options that a client can send.
 #[derive(Debug)]
 pub struct RecordWriter<'a> {

@@ -97,7 +97,7 @@ impl AnyDriver {
             Self::IoUring(driver) => driver.busy_poll(time),
             Self::Epoll(_) => Err(io::Error::new(
                 io::ErrorKind::Unsupported,
-                "busy polling needs the driver io_uring",
+                "busy polling requires the io_uring driver, but epoll is in use",
             )),
         }
     }

@@ -1,4 +1,4 @@
-//! Tests a driver without file descriptors: it neither spins nor stops, and serves again when there are some. It is the
+//! Tests file descriptor exhaustion: the driver neither spins nor stops, and accepts again once some are free. It is the
 //! only test in its process, because the limit is that of the process.
 
 mod common;

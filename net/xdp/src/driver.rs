@@ -106,7 +106,7 @@ impl<D: Lender> Driver for BypassDriver<D> {
         if !self.driver.prepare_wait() {
             return;
         }
-        // Bytes wait for free frames, or for a handover.
+        // Output is waiting for free frames, or for a handover.
         if self.driver.connections().needs_lent_flush() && !self.data_path.is_stuck() {
             return;
         }

@@ -23,7 +23,8 @@ const DOUBLINGS_MAX: u32 = 4;
 /// Number of retransmissions, in about two seconds, before the fallback. The kernel would
 /// retransmit only after one to three seconds, because a restored socket has no RTT sample.
 const TRIES_MAX: u32 = 27;
-/// The same for a peer that has never acknowledged anything from user space. Perhaps our frames do not reach it.
+/// The retransmission limit for a peer that has never acknowledged anything from user space. Our
+/// frames may not be reaching it.
 const FIRST_TRIES_MAX: u32 = 4;
 /// How long an ACK may be delayed to piggyback on a response.
 const DELAYED_ACK_US: u64 = 1_000;

@@ -1,7 +1,7 @@
 //! Passes a frame that came to user space to the kernel, as if the NIC had just received it.
 //!
 //! A raw socket sends the IP packet, with the peer as its source, to our own address. It returns over the loopback
-//! device, and the kernel's TCP accepts it. Checkpointing tools end connections in the same way. So the kernel handles
+//! device, and the kernel's TCP accepts it. Checkpoint/restore tools end connections in the same way. So the kernel handles
 //! everything that user space does not support, without waiting for the peer to retransmit it.
 
 use std::io;
@@ -32,7 +32,7 @@ impl Injector {
         Ok(Self { socket })
     }
 
-    /// Passes a frame on. When this returns, the kernel has handled it. Its checksums must be right.
+    /// Injects a frame, whose checksums must be valid. When this returns, the kernel has handled it.
     pub(crate) fn inject(&self, frame: &[u8]) -> io::Result<()> {
         let Some(packet) = frame
             .get(ETHERNET_BYTES..)

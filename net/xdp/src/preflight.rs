@@ -85,7 +85,9 @@ pub fn run_preflight(name: &str, listen: Option<SocketAddr>) -> Vec<PreflightFin
         Err(error) => {
             let what = format!("{name}: {error}");
             let finding = PreflightFinding::new("nic", PreflightStatus::Impossible, what);
-            return vec![finding.with_remedy("name a NIC of `ip link` in network.interface")];
+            return vec![
+                finding.with_remedy("set network.interface to a NIC that `ip link` lists"),
+            ];
         }
     };
     let link = netlink::link(nic.index).ok();
@@ -267,15 +269,15 @@ fn kind(facts: &Facts) -> PreflightFinding {
         ),
         "vlan" => impossible(
             "a VLAN: packets reach the NIC with a tag",
-            "let the switch remove the tag, and give the address to the NIC itself",
+            "let the switch remove the tag, and assign the address to the NIC itself",
         ),
         "bond" | "team" | "bridge" => impossible(
             "a bond, team or bridge: packets arrive at its ports",
-            "give the clients' address to one NIC alone",
+            "assign the clients' address to only one NIC",
         ),
         _ if link.has_master => impossible(
             "it is a part of a bond or a bridge",
-            "give the clients' address to one NIC alone",
+            "assign the clients' address to only one NIC",
         ),
         _ => {
             let driver = &facts.nic.driver;
@@ -334,7 +336,7 @@ fn other_program(facts: &Facts) -> PreflightFinding {
             PreflightStatus::Impossible,
             "a running venue uses this NIC; only one process can",
         )
-        .with_remedy("stop the other venue, or give this one another NIC");
+        .with_remedy("stop the other venue, or use another NIC");
     }
     let name = name.unwrap_or("its name needs CAP_SYS_ADMIN");
     let what = format!("program {number} ({name}) is attached");
@@ -368,7 +370,7 @@ fn mode(facts: &Facts) -> PreflightFinding {
             "the NIC's driver runs the program",
         ),
         Some(_) => {
-            let what = "the NIC's driver has none: the kernel copies each packet first";
+            let what = "not supported by the NIC's driver: the kernel copies each packet first";
             PreflightFinding::new(NAME, PreflightStatus::Slow, what)
                 .with_remedy("use a NIC with native XDP (Intel ice, i40e, igc; NVIDIA mlx5)")
         }
@@ -389,7 +391,7 @@ fn zero_copy(facts: &Facts) -> PreflightFinding {
             "the NIC writes into the venue's memory",
         ),
         Some(_) => {
-            let what = "the NIC's driver has none: each packet is copied, each response needs a system call";
+            let what = "not supported by the NIC's driver: each packet is copied, each response needs a system call";
             PreflightFinding::new(NAME, PreflightStatus::Slow, what)
                 .with_remedy("use a NIC with AF_XDP zero copy (Intel ice, i40e, igc; NVIDIA mlx5)")
         }

@@ -34,6 +34,7 @@ impl Define {
                 (define != only_id).then_some(Command::DefineInstrument(define))
             }
         };
-        command.ok_or_else(|| Fatal::new(ExitCode::Usage, "define: give at least one field to set"))
+        command
+            .ok_or_else(|| Fatal::new(ExitCode::Usage, "define: specify at least one field to set"))
     }
 }

@@ -47,7 +47,10 @@ impl Directory {
 }
 
 fn suggest_directory(mut fatal: Fatal) -> Fatal {
-    fatal.message = format!("{}; or give the data directory", fatal.message.trim_end());
+    fatal.message = format!(
+        "{}; or specify the data directory",
+        fatal.message.trim_end()
+    );
     fatal
 }
 

@@ -230,7 +230,7 @@ impl<'a> Filter<'a> {
             return Ok(());
         };
         let message = format!(
-            "no record that was read defines the user `{}`: check the name, or give the session id",
+            "no record that was read defines the user `{}`: check the name, or specify the session id",
             trimmed(&user)
         );
         Err(Failure::new(ExitCode::CheckFailed, message))

@@ -206,7 +206,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
             }
             // Two copies of one node could both have been promoted, but these were not.
             false if old.meta.journal_id == new.meta.journal_id => {
-                "both directories contain the same journal: give one from the old site and one from the promoted node"
+                "both directories contain the same journal: specify one from the old site and one from the promoted node"
             }
             false => {
                 "neither journal shows a forced promotion after they diverge: --new must be the promoted node, or a node that joined \

@@ -433,7 +433,7 @@ fn malformed(batch: &BatchView<'_>) -> Option<String> {
     let header = &batch.header;
     if BatchKind::from_u8(header.kind).is_none() {
         return Some(format!(
-            "batch kind {} is not known to this build",
+            "unknown batch kind {}: use a newer binary",
             header.kind
         ));
     }

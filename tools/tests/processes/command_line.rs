@@ -103,7 +103,7 @@ fn invalid_configuration_exits_with_10_and_names_the_error() {
     assert_exit(
         &fixture.serve_until_exit(),
         10,
-        &["venue.toml", "give a readable file"],
+        &["venue.toml", "specify a readable file"],
     );
     Config::parse(&good).expect("the unmodified file is valid");
 }

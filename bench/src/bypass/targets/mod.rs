@@ -42,7 +42,7 @@ enum Scenario {
     Server,
     /// One connection, switched between the kernel and bypass
     Connection,
-    /// The same with bypass on the client too
+    /// Like `connection`, with bypass on the client too
     BothEnds,
     /// Bypass at both ends against raw frames without TCP
     RawFrames,

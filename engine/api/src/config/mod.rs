@@ -108,7 +108,7 @@ impl Config {
     pub fn load(path: &Path) -> Result<Self, Fatal> {
         let text = std::fs::read_to_string(path).map_err(|e| {
             let what = format!(
-                "configuration {}: {e}; give a readable file",
+                "configuration {}: {e}; specify a readable file",
                 path.display()
             );
             Fatal::new(ExitCode::Configuration, what)

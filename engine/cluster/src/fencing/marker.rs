@@ -1,6 +1,6 @@
 //! The marker file that records that this node is fenced.
 //!
-//! A node is notified once, and exits. If no node of the new timeline were up at its next start,
+//! A fenced node is notified only once, and exits. If no node of the new timeline were up at its next start,
 //! the nodes of a lost site would trade again, and the orders of one site would be lost. So a file
 //! in the journal directory records the fencing. `cluster rejoin` sets that directory aside.
 //!

@@ -5,7 +5,7 @@ use lockstep_raft::Health;
 /// In election timeouts, for a follower and for a leader: an engine that has work and makes no
 /// progress for this long has stalled.
 const ENGINE_STALL_TIMEOUTS: [u64; 2] = [2, 3];
-/// The same for an engine that makes progress, but stays behind that of a peer. Nodes never finish
+/// The limits for an engine that makes progress but lags behind a peer's. Nodes never finish
 /// a long batch at the same time, and a leadership transfer disconnects all clients, so the
 /// leader's limit is much higher.
 const ENGINE_TRAILING_TIMEOUTS: [u64; 2] = [1, 30];

@@ -421,7 +421,7 @@ impl HealthMonitor {
             tracing::warn!(
                 leader,
                 %reported_by,
-                "cluster: another node leads, and this one does not reach it: check the network between them"
+                "cluster: this node cannot reach the leader: check the network between them"
             );
         } else if log.raft.health().lacks_cluster_time && own.restriction.is_none() {
             tracing::error!(
@@ -437,7 +437,7 @@ impl HealthMonitor {
         } else if is_bootstrapping && !missing.is_empty() {
             tracing::warn!(
                 missing,
-                "cluster: no node leads yet: to bootstrap a cluster, each node must connect to every other one once; start the missing nodes"
+                "cluster: no leader yet: to bootstrap a cluster, each node must connect to every other one once; start the missing nodes"
             );
         } else if positions
             .iter()
@@ -457,7 +457,7 @@ impl HealthMonitor {
                 reached,
                 voters = voters.len(),
                 missing,
-                "cluster: no node leads"
+                "cluster: no leader elected"
             );
         }
     }

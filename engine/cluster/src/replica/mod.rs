@@ -204,7 +204,7 @@ impl<D: Driver> Replica<D> {
                 %node,
                 needed = found.first,
                 oldest,
-                "cluster: a node needs older batches than this journal has, and cannot catch up while this node leads"
+                "cluster: a node needs older batches than this journal has, and cannot catch up while this node is the leader"
             );
             self.log.raft.handle_trimmed(LogIndex(oldest));
             self.log.raft.handle_messages_lost(node);

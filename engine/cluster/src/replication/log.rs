@@ -194,7 +194,8 @@ impl ReplicatedLog {
         self.is_following && !self.is_truncating
     }
 
-    /// See [`RaftNode::force_promote`]. `id`: of the new timeline, for the headers of the batches.
+    /// See [`RaftNode::force_promote`]. `timeline_id` goes into the membership, and `id`, which is
+    /// derived from it, into the batch headers.
     pub fn force_promote(&mut self, timeline_id: u64, id: TimelineId, term_min: Term) {
         assert!(
             self.may_force_promote(),

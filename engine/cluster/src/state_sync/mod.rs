@@ -33,12 +33,12 @@ use std::time::{Duration, Instant};
 /// After this many failed attempts without progress, the node replicates the log from its
 /// beginning.
 const ATTEMPTS: u32 = 5;
-/// The same for a node that has a partial copy, which may have taken hours.
+/// The attempt limit for a node that has a partial copy, which may have taken hours.
 const ATTEMPTS_WITH_FILES: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(200);
 /// Like [`PAUSE`], for a node that has a partial copy.
 const PAUSE_WITH_FILES: Duration = Duration::from_secs(1);
-/// The same for a node that is not a member yet. Each attempt adds a line to a peer's log.
+/// The retry delay for a node that is not a member yet. Each attempt adds a line to a peer's log.
 const PAUSE_NOT_A_MEMBER: Duration = Duration::from_secs(2);
 /// The interval between progress lines.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);

@@ -34,14 +34,14 @@ pub mod probe;
 const MS: u64 = 1_000_000;
 /// The interval between connection attempts.
 const RETRY_NS: u64 = 20 * MS;
-/// The same after a refused handshake, which an operator must correct.
+/// The retry interval after a refused handshake, which an operator must correct.
 const REFUSED_RETRY_NS: u64 = 200 * MS;
 /// After this time without a connection from a peer with a higher id, this node connects to it to
 /// check for a refusal.
 const PROBE_NS: u64 = 2_000 * MS;
 /// The interval between attempts to notify a fenced node. Its address may be permanently dead.
 const FENCE_RETRY_NS: u64 = 500 * MS;
-/// The same while something other than a node of this cluster responds there: the address may have
+/// The interval while something other than a node of this cluster responds there: the address may have
 /// been reassigned. It is also the handshake timeout for a fenced node, so that a frozen machine
 /// finds the hello when it resumes.
 const FENCE_BACKOFF_NS: u64 = 10_000 * MS;
@@ -242,7 +242,7 @@ pub struct Peers {
     counters: LinkCounters,
     /// Rate-limits the log lines that peers can cause.
     warnings: Warnings,
-    /// The same for unauthenticated connections, so that a flood of them suppresses no warning about a peer.
+    /// A separate limit for unauthenticated connections, so that a flood of them suppresses no warning about a peer.
     unauthenticated_warnings: Warnings,
     /// The addresses of all members, including this node.
     member_addresses: Vec<(NodeId, SocketAddr)>,

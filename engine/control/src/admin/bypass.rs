@@ -23,7 +23,7 @@ impl CommandContext {
         let session = match (&set.session, set.all) {
             (Some(session), false) => Some(views::session_id(&self.queries, session).await?),
             (None, true) => None,
-            _ => return Err(malformed("give exactly one of `session` and `all`")),
+            _ => return Err(malformed("specify exactly one of `session` and `all`")),
         };
         let permitted = set.permitted;
         let command = if permitted {

@@ -133,7 +133,7 @@ pub(super) async fn set_state(
     let ids = match (&set.symbol, set.all) {
         (Some(symbol), false) => vec![instrument_id(symbol, known).await?],
         (None, true) => known.instrument_ids().await,
-        _ => return Err(malformed("give exactly one of `symbol` and `all`")),
+        _ => return Err(malformed("specify exactly one of `symbol` and `all`")),
     };
     let record = |&instrument: &u32| {
         unsigned(&body::SetInstrumentState {
@@ -169,7 +169,7 @@ async fn start_auction(start: &StartAuction, known: &impl VenueState) -> Result<
 async fn set_schedule(set: &SetSchedule, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     // An empty schedule is valid, but must be requested explicitly.
     if set.schedule.is_empty() != set.none {
-        return Err(malformed("set_schedule: give either a time or `none`"));
+        return Err(malformed("set_schedule: specify either a time or `none`"));
     }
     let instrument = instrument_id(&set.symbol, known).await?;
     Ok(unsigned(&proposals::set_schedule(
@@ -185,7 +185,7 @@ async fn set_entry(scope: &Scope, state: u8, known: &impl VenueState) -> Result<
         (None, None, true) => (0, b'V'),
         _ => {
             return Err(malformed(
-                "give exactly one of `session`, `firm` and `venue`",
+                "specify exactly one of `session`, `firm` and `venue`",
             ));
         }
     };
@@ -212,7 +212,7 @@ async fn mass_cancel(cancel: &MassCancel, known: &impl VenueState) -> Result<Vec
         || cancel.group_id.is_some();
     // A record without a filter cancels every order of the venue, which must be requested explicitly.
     if has_filter == cancel.all {
-        return Err(malformed("mass_cancel: give either a filter or `all`"));
+        return Err(malformed("mass_cancel: specify either a filter or `all`"));
     }
     if [&cancel.session, &cancel.firm].contains(&&Some(IdOrName::Id(0))) {
         return Err(malformed("mass_cancel: session and firm ids begin at 1"));
@@ -246,7 +246,7 @@ async fn set_limits(set: &SetLimits, known: &impl VenueState) -> Result<Vec<u8>,
         }
         _ => {
             return Err(malformed(
-                "set_limits: give exactly one of `session` and `firm`",
+                "set_limits: specify exactly one of `session` and `firm`",
             ));
         }
     };

@@ -18,7 +18,7 @@ use lockstep_record::command::{
 };
 use lockstep_record::{FirmId, InstrumentId, Kind, RECORD_HEADER_LENGTH, SessionId, Side};
 
-/// A record takes its first step this many records before it is applied. For [`Far`].
+/// A record takes its first step this many records before it is applied, with [`Far`].
 const FAR_DISTANCE: usize = book::prefetcher::Prefetcher::DISTANCE;
 /// With [`Near`], a record takes its first step this many records before it is applied.
 const NEAR_DISTANCE: usize = 2;

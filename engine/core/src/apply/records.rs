@@ -330,7 +330,7 @@ impl StateMachine {
         true
     }
 
-    /// Handles a connection event that the gateway sequenced.
+    /// Handles a connection event that the order entry agent sequenced.
     fn system<B: Body, S: EventSink>(
         &mut self,
         record: &Record<'_>,

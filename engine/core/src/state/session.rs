@@ -27,7 +27,7 @@ const CHANNELS: usize = 256;
 pub(crate) struct Session {
     /// Number of the next message on the outbound stream.
     pub next_outbound: u64,
-    /// The gateway's handle of the current connection.
+    /// The order entry agent's handle of the current connection.
     pub connection: u64,
     /// Number of logins so far.
     pub epoch: ConnectionEpoch,

@@ -150,7 +150,7 @@ impl Command {
         records.with(f)
     }
 
-    /// Adds an option as the gateway would.
+    /// Adds an option as the order entry agent would.
     pub fn option(mut self, tag: PartTag, value: impl AsRef<[u8]>) -> Self {
         let assigned = matches!(tag.0, 1..=7 | 9..=18 | 22..=28);
         let policy = if tag.0 < 200 && !assigned {

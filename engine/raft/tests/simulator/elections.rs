@@ -35,7 +35,7 @@ pub fn run(seed: u64, mutant: Mutant) -> u64 {
     world.trace
 }
 
-/// Each seed is one cluster.
+/// Each seed simulates one cluster.
 #[test]
 fn short_lived_leaders_lose_nothing() {
     crate::faults::try_seeds(100, run);

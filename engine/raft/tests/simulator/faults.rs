@@ -125,7 +125,7 @@ pub fn recover(world: &mut World) {
     assert_eq!(world.refusals, []);
 }
 
-/// Each seed is one cluster with its own size, policy, network and faults.
+/// Each seed simulates one cluster with its own size, policy, network and faults.
 #[test]
 fn invariants_hold_under_random_faults() {
     try_seeds(300, run);

@@ -61,7 +61,7 @@ fn change_policies(world: &mut World, choice: &mut Random) {
     }
 }
 
-/// Each seed is one cluster.
+/// Each seed simulates one cluster.
 #[test]
 fn repeated_policy_changes_lose_nothing() {
     try_seeds(200, run);

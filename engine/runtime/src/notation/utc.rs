@@ -19,7 +19,7 @@ impl fmt::Display for Utc {
 pub fn parse(text: &str) -> Result<Utc, String> {
     let wrong = || {
         format!(
-            "`{text}` is not a timestamp: give ns since the Unix epoch or UTC as 2026-01-02T09:30:00.5Z"
+            "`{text}` is not a timestamp: specify ns since the Unix epoch or UTC as 2026-01-02T09:30:00.5Z"
         )
     };
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {

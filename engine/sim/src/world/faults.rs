@@ -277,7 +277,7 @@ fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command,
         edited.map_err(|e| {
             Violation::new(
                 Invariant::ExpectedExit,
-                format!("the simulator's own files: {e}"),
+                format!("cannot access the simulator's own files: {e}"),
             )
         })?;
     }
@@ -373,7 +373,7 @@ fn change_network(world: &mut World, random: &mut Random) {
             "its connections go silent"
         }
         3 => {
-            // Single bytes are tried only sometimes, because each one needs a step.
+            // Tiny segments are used only sometimes, because each one needs a step.
             let segment_bytes_max = match random.below(8) {
                 0 => 1 + random.below(12),
                 _ => 30 + random.below(400),
@@ -391,7 +391,7 @@ fn change_network(world: &mut World, random: &mut Random) {
         }
         _ => {
             world.network.heal_all();
-            "every cut is healed"
+            "every partition is healed"
         }
     };
     world

@@ -19,7 +19,7 @@ pub struct FormatOptions {
     pub cluster_id: ClusterId,
     /// Id of this node's copy of the log.
     pub journal_id: JournalId,
-    /// Timeline of the log's first batch.
+    /// Timeline id of the log's first batch.
     pub timeline_id: TimelineId,
     /// Bytes of log per segment: a multiple of 4,096, from 8 KiB to 1 GiB.
     pub segment_data_length: u64,
@@ -47,7 +47,7 @@ pub struct JournalMeta {
     pub cluster_id: ClusterId,
     /// Id of this node's copy of the log.
     pub journal_id: JournalId,
-    /// Timeline of the log's first batch.
+    /// Timeline id of the log's first batch.
     pub timeline_id: TimelineId,
     /// Bytes of log per segment.
     pub segment_data_length: u64,

@@ -54,7 +54,7 @@ pub enum DirectoryError {
     },
     /// The directory has no `journal.meta`.
     #[error(
-        "{directory} is not a journal: it has no {META_NAME}; make one with `lockstep format --config FILE`"
+        "{directory} is not a journal: it has no {META_NAME}; create a journal with `lockstep format --config FILE`"
     )]
     NotAJournal {
         /// Path of the directory.

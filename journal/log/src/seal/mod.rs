@@ -91,7 +91,7 @@ pub enum SealError {
         file: &'static str,
     },
     /// The key has fewer than 16 bytes.
-    #[error("a key of {length} bytes is too short: give 16 or more")]
+    #[error("a key of {length} bytes is too short: at least 16 are required")]
     ShortKey {
         /// Bytes of the key.
         length: usize,

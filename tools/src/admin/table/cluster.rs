@@ -317,7 +317,7 @@ mod tests {
     fn status_shows_quorum_impact_and_hints() {
         let mut dead = member(3, true);
         (dead.connected, dead.last_contact_ms) = (false, None);
-        dead.error = Some("its cluster key is another one".to_owned());
+        dead.error = Some("it has another cluster key".to_owned());
         let view = ClusterView {
             node: 1,
             role: NodeRole::Leader,
@@ -338,7 +338,7 @@ mod tests {
         assert_eq!(lines[0], "node 1 is the leader in term 7");
         assert!(lines[1].ends_with("on disk on 2 of 3 nodes"), "{text}");
         assert!(lines[4].ends_with("QUORUM LOST"), "{text}");
-        let third = "NOT CONNECTED: its cluster key is another one  quorum holds";
+        let third = "NOT CONNECTED: it has another cluster key  quorum holds";
         assert!(lines[6].ends_with(third), "{text}");
         assert!(
             lines[7].starts_with("Node 3: fix the error above"),

@@ -65,7 +65,7 @@ impl InstrumentDefinition {
                 |band: &TickBand| band.from_price.get() == 0 && band.tick_size.get() == 0;
             if bands.len() > TICK_BANDS_MAX || bands.iter().any(is_empty) {
                 return Err(format!(
-                    "tick_bands: give at most {TICK_BANDS_MAX} bands, each with a price and a tick size above 0"
+                    "tick_bands: specify at most {TICK_BANDS_MAX} bands, each with a price and a tick size above 0"
                 ));
             }
             self.tick_bands = std::array::from_fn(|at| bands.get(at).copied());

@@ -70,7 +70,7 @@ pub fn parse_list<T: FromStr<Err: Display>>(text: &str) -> Result<List<T>, Strin
     let parse = |item: &str| item.parse().map_err(|error: T::Err| error.to_string());
     match text {
         "none" => Ok(Vec::new()),
-        "" => Err("give a comma-separated list, or `none` for an empty one".to_owned()),
+        "" => Err("specify a comma-separated list, or `none` for an empty one".to_owned()),
         _ => text.split(',').map(parse).collect(),
     }
 }

@@ -189,7 +189,7 @@ impl Explainer<'_> {
             }
             (Refusal::FeatureFinal, _) => format!("{name} is final: its value cannot change"),
             (Refusal::FeatureNeeds, Command::FinaliseFeature(_)) => {
-                format!("{name} needs {needed}: finalise that first")
+                format!("{name} needs {needed}: finalise that feature first")
             }
             (Refusal::FeatureNeeds, _) => {
                 format!(

@@ -66,7 +66,7 @@ fn mark_poison(why: &str) -> Option<String> {
     let (journal, machine) = (JOURNAL.get()?, ThisMachine::shared());
     let poison = Poison {
         sequence,
-        program: machine.program(),
+        binary_hash: machine.binary_hash(),
         boot: machine.boot_id().unwrap_or_default(),
         why: why.to_owned(),
     };

@@ -167,7 +167,7 @@ pub fn against_baseline(
     Ok(BaselineReport::new(venue, baseline))
 }
 
-fn signal_error(error: impl std::fmt::Display) -> anyhow::Error {
+fn signal_error(error: impl fmt::Display) -> anyhow::Error {
     anyhow!("cannot suspend or resume the venue: {error}")
 }
 

@@ -9,7 +9,7 @@ use lockstep_record::StreamNumber;
 use lockstep_wire::ouch::Outbound;
 use serde::Serialize;
 
-/// Counts of a run, including its warm-up.
+/// Counters of a run, including its warm-up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Counts {
     pub sent: u64,

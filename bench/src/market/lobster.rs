@@ -74,7 +74,7 @@ pub struct Message {
     pub order_id: u64,
     /// Quantity.
     pub size: u32,
-    /// 1/10,000; 0 for rows of kinds without a price.
+    /// Price in units of 1/10,000; 0 for rows of kinds without a price.
     pub price: u64,
     /// Side of the resting order.
     pub side: Side,

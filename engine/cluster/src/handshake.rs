@@ -79,7 +79,7 @@ pub enum HandshakeError {
     OtherTimeline,
     /// The sender is running, although an operator has declared it fenced.
     #[error(
-        "IT IS ALIVE, although an operator has declared it fenced: if it serves clients, both sites acknowledge orders. It exits when \
+        "the peer is still running, although an operator has declared it fenced: if it serves clients, both sites acknowledge orders. It exits when \
         this node's refusal reaches it; make sure that it does (docs/disaster.md)"
     )]
     OlderTimeline,

@@ -11,7 +11,7 @@ use lockstep_record::*;
 fn report(node: u64, features: [u8; 256]) -> Command {
     operator(ReportMember {
         node,
-        program: [node as u8; 16],
+        binary_hash: [node as u8; 16],
         features,
         release: [0, 1, 0],
         image_version: 8,

@@ -211,7 +211,7 @@ fn rare() -> Log {
         give("uid 1", activate("quantity_max", 50));
         let report = ReportMember {
             node,
-            program: [node as u8; 16],
+            binary_hash: [node as u8; 16],
             features: supported_features(&Capacity::default()),
             release: [0, 1, 0],
             image_version: lockstep_core::image::IMAGE_VERSION as u16,

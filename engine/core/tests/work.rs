@@ -25,7 +25,7 @@ const STEPS_MAX: u64 = 2_600;
 const SEARCH_MAX: u64 = 800;
 
 /// Steps are counted for the whole process, so only one test may run at a time.
-fn run_alone() -> MutexGuard<'static, ()> {
+fn run_exclusively() -> MutexGuard<'static, ()> {
     static RUNNING: Mutex<()> = Mutex::new(());
     RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -133,7 +133,7 @@ fn fill_or_kill(order: Command, quantity: u32) -> Command {
 
 #[test]
 fn a_request_costs_no_more_with_ten_times_as_many_orders() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     for count in [10_000, 100_000] {
         beside_pegged_orders(count);
         with_a_minimum(count);
@@ -298,7 +298,7 @@ impl Venue {
 /// participants were disconnected.
 #[test]
 fn an_order_against_icebergs_is_cancelled_at_the_work_limit() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     for allocation in *b"FP" {
         let mut venue = Venue::new(allocation);
         venue.rest(990, |venue, _| iceberg(venue.order(1, b'S', 100, 10_000)));
@@ -330,7 +330,7 @@ fn an_order_against_icebergs_is_cancelled_at_the_work_limit() {
 /// first, and the work limit would stop the order half filled.
 #[test]
 fn fill_or_kill_trades_all_or_nothing_under_the_work_limit() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     for allocation in *b"FP" {
         let mut venue = Venue::new(allocation);
         venue.rest(200, |venue, _| iceberg(venue.order(1, b'S', 100, 10_000)));
@@ -352,7 +352,7 @@ fn fill_or_kill_trades_all_or_nothing_under_the_work_limit() {
 /// The rounding remainder is known only after visiting every order that gets an allocation.
 #[test]
 fn a_pro_rata_round_beyond_the_work_limit_does_not_visit_all_orders() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     let mut venue = Venue::new(b'P');
     venue.driver.send(&[activate("work_max", 10)]);
     venue.rest(20_000, |venue, _| venue.order(1, b'S', 4, 10_000));
@@ -366,7 +366,7 @@ fn a_pro_rata_round_beyond_the_work_limit_does_not_visit_all_orders() {
 /// stop is cancelled.
 #[test]
 fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     let mut venue = Venue::new(b'F');
     venue.rest(12_000, |venue, _| {
         let order = venue.order(1, b'B', 1, 10_000);
@@ -398,7 +398,7 @@ fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
 /// Finding the stops that a trade reaches also counts as work.
 #[test]
 fn a_trade_triggers_no_more_stops_than_the_work_limit() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     let script = |moves_back: bool| {
         let mut venue = Venue::new(b'F');
         venue.rest(5, |venue, _| {
@@ -424,7 +424,7 @@ fn a_trade_triggers_no_more_stops_than_the_work_limit() {
 /// One better quote can make any number of pegged orders cross.
 #[test]
 fn pegged_orders_beyond_the_work_limit_trade_later() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     let mut venue = Venue::new(b'F');
     let quote = [
         venue.order(3, b'B', 1, 10_000),
@@ -447,7 +447,7 @@ fn pegged_orders_beyond_the_work_limit_trade_later() {
 /// so it must not halt the instrument.
 #[test]
 fn an_order_at_the_work_limit_calls_no_volatility_auction() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     let mut venue = Venue::new(b'F');
     let collared = define_instrument(1, b"AAAA    ", 100, 1)
         .option(PartTag::DYNAMIC_COLLAR, 1_000u32.to_le_bytes())
@@ -465,7 +465,7 @@ fn an_order_at_the_work_limit_calls_no_volatility_auction() {
 /// Only a resting order is continued from the backlog.
 #[test]
 fn a_new_pegged_order_is_cancelled_at_the_work_limit() {
-    let _alone = run_alone();
+    let _exclusive = run_exclusively();
     let mut venue = Venue::new(b'F');
     let commands = [
         activate("work_max", 3),

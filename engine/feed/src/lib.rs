@@ -40,7 +40,9 @@ pub trait Output {
 /// A value that ITCH cannot represent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FeedError {
-    #[error("instrument {instrument} has no ITCH locate code: at most 65535")]
+    #[error(
+        "instrument {instrument} has no ITCH locate code: the feed supports only ids up to 65535"
+    )]
     Locate { instrument: u32 },
     #[error("price {price} does not fit an ITCH message")]
     Price { price: u64 },

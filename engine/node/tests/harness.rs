@@ -62,7 +62,7 @@ fn note_poison(disk: &MemoryStorage, machine: &SimulatedMachine, panic: Box<dyn 
     mark::end();
     let poison = Poison {
         sequence: sequence.0,
-        program: machine.program(),
+        binary_hash: machine.binary_hash(),
         boot: machine.boot_id().unwrap(),
         why: "an injected panic".to_owned(),
     };

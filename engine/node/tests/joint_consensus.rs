@@ -92,7 +92,7 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
     if has_poison {
         let poison = Poison {
             sequence: applied.0 + 1,
-            program: node.machine.program(),
+            binary_hash: node.machine.binary_hash(),
             boot: node.machine.boot_id().unwrap(),
             why: "a test".to_owned(),
         };

@@ -148,7 +148,7 @@ fn retries_record_that_peers_have_applied() {
     node.running = None;
     let poison = Poison {
         sequence: last - 1,
-        program: node.machine.program(),
+        binary_hash: node.machine.binary_hash(),
         boot: node.machine.boot_id().unwrap(),
         why: "an impossible value".to_owned(),
     };

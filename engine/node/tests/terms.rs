@@ -139,9 +139,9 @@ fn day_that_ended_during_outage_closes_before_logins() {
         let down = &down[usize::from(!is_stopped)..];
         for at in down {
             if is_stopped {
-                drop(cluster.stop(*at))
+                cluster.stop(*at);
             } else {
-                cluster.nodes[*at].running = None
+                cluster.nodes[*at].running = None;
             }
         }
         cluster.run_for(CHECK_PERIOD);

@@ -237,7 +237,7 @@ impl<S: StreamSource> OrderEntry<S> {
         if self.stalled.is_empty() {
             return;
         }
-        let mut capacity = self.ingress.room_bytes();
+        let mut capacity = self.ingress.free_bytes();
         while capacity >= RESUME_BUDGET_BYTES
             && let Some(id) = self.stalled.pop_front()
         {

@@ -1,7 +1,7 @@
 //! The engine agent: applies committed batches from the log buffer to the state machine.
 //!
 //! It never applies an uncommitted batch. While events of the last batch wait for space in the
-//! egress ring, it applies no further batch. It holds before a record that aborted the previous run
+//! egress ring, it applies no further batch. It pauses before a record that aborted the previous run
 //! ([`crate::poison`]).
 
 use crate::digests::DigestHistory;

@@ -39,7 +39,7 @@ pub trait Platform: Send + Sync + Debug {
     fn boot_id(&self) -> io::Result<BootId>;
 
     /// The first 16 bytes of the SHA-256 of the running binary; zeros if it cannot be read.
-    fn program(&self) -> [u8; 16];
+    fn binary_hash(&self) -> [u8; 16];
 
     /// A directory in memory. Its files survive the process, but not a restart of the machine.
     fn memory_directory(&self) -> &Path;
@@ -105,7 +105,7 @@ impl Platform for ThisMachine {
         BootId::current()
     }
 
-    fn program(&self) -> [u8; 16] {
+    fn binary_hash(&self) -> [u8; 16] {
         // The link leads to the running binary, even if its file was replaced or removed.
         static HASH: OnceLock<[u8; 16]> = OnceLock::new();
         *HASH.get_or_init(|| hash_of(Path::new("/proc/self/exe")).unwrap_or_default())
@@ -221,7 +221,7 @@ impl Platform for SimulatedMachine {
         Ok(self.boot_id)
     }
 
-    fn program(&self) -> [u8; 16] {
+    fn binary_hash(&self) -> [u8; 16] {
         [1; 16]
     }
 

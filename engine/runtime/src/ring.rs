@@ -191,7 +191,7 @@ impl Producer {
     }
 
     /// Number of bytes that can be claimed until the slowest consumer releases more. Padding may use some of them.
-    pub fn room_bytes(&self) -> u64 {
+    pub fn free_bytes(&self) -> u64 {
         self.memory.capacity - self.depth_bytes()
     }
 }

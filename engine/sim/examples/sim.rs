@@ -10,9 +10,9 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    let program: Vec<_> = std::env::args().take(1).collect();
+    let command_line: Vec<_> = std::env::args().take(1).collect();
     let arguments = Arguments::parse();
-    match lockstep_sim::cli::run(&arguments.sim, &program, &mut std::io::stdout()) {
+    match lockstep_sim::cli::run(&arguments.sim, &command_line, &mut std::io::stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("sim: {failure}");

@@ -127,11 +127,11 @@ impl SimArguments {
     }
 }
 
-/// Runs the requested seeds, and further ones until every required fault has fired. `program` is
+/// Runs the requested seeds, and further ones until every required fault has fired. `command_line` is
 /// the command line that starts this command again.
 pub fn run(
     arguments: &SimArguments,
-    program: &[String],
+    command_line: &[String],
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let begun = (Instant::now(), processor_time());
@@ -163,7 +163,7 @@ pub fn run(
             }
             _ => {}
         }
-        let summary = run_seed(arguments, first.seed.wrapping_add(runs), program, out)?;
+        let summary = run_seed(arguments, first.seed.wrapping_add(runs), command_line, out)?;
         missing.retain(|fault| !summary.fired.contains_key(fault));
         missing_aims.retain(|aim| !summary.aimed.contains_key(aim));
         total.add(&summary);
@@ -179,7 +179,7 @@ pub fn run(
 fn run_seed(
     arguments: &SimArguments,
     seed: u64,
-    program: &[String],
+    command_line: &[String],
     out: &mut dyn Write,
 ) -> Result<Summary, Failure> {
     let run = arguments.run(seed);
@@ -207,7 +207,7 @@ fn run_seed(
         Err(violation) => {
             out.write_all(explanation(&run, &trace, &violation).as_bytes())?;
             if arguments.shrink {
-                shrink::shrink(run, violation.invariant, program, out)?;
+                shrink::shrink(run, violation.invariant, command_line, out)?;
             }
             Err(Failure::Violated)
         }

@@ -74,7 +74,7 @@ pub struct Machine {
     pub since_ns: u64,
     pub config: Config,
     pub disk: FaultyStorage,
-    pub program: Installed,
+    pub binary: Installed,
     /// `None` while the node is down.
     pub node: Option<SteppedNode<FaultyStorage>>,
     /// The log of that node, in a cluster.
@@ -167,7 +167,7 @@ impl Machine {
             since_ns: 0,
             config,
             disk: FaultyStorage::with_plan(storage, plan.clone()),
-            program: Installed::default(),
+            binary: Installed::default(),
             node: None,
             log: None,
             fired: Vec::new(),
@@ -258,7 +258,7 @@ impl Machine {
         };
         let poison = Poison {
             sequence: sequence.0,
-            program: self.platform.program(),
+            binary_hash: self.platform.binary_hash(),
             boot: self.platform.boot_id().unwrap_or_default(),
             why: "an injected panic".to_owned(),
         };
@@ -273,7 +273,7 @@ impl Machine {
 
     /// Installs another release, which the next start runs.
     pub fn install(&mut self, release: u32) {
-        self.program.change(release);
+        self.binary.change(release);
         self.platform.install(release);
     }
 
@@ -351,7 +351,7 @@ impl Machine {
         self.memory = memory_directory()?;
         let wall_ns = self.platform.wall_ns();
         let platform = SimulatedMachine::new(self.seed.next(), wall_ns, self.memory.path());
-        platform.install(self.program.release);
+        platform.install(self.binary.release);
         self.platform = Arc::new(platform);
         Ok(())
     }

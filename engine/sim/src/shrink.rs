@@ -11,9 +11,9 @@ use std::process::Command;
 /// A run with less simulated time than this is not shortened further.
 const TICKS_FEW: u64 = 500;
 
-fn breaks(run: &Run, invariant: Invariant, program: &[String]) -> io::Result<bool> {
-    let output = Command::new(&program[0])
-        .args(&program[1..])
+fn breaks(run: &Run, invariant: Invariant, command_line: &[String]) -> io::Result<bool> {
+    let output = Command::new(&command_line[0])
+        .args(&command_line[1..])
         .args(run.arguments())
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
@@ -25,14 +25,14 @@ fn breaks(run: &Run, invariant: Invariant, program: &[String]) -> io::Result<boo
 pub fn shrink(
     run: Run,
     invariant: Invariant,
-    program: &[String],
+    command_line: &[String],
     out: &mut dyn Write,
 ) -> io::Result<()> {
     writeln!(out, "Searching for a shorter run …")?;
     let mut tries = 0;
     let run = search(run, &mut |shorter| {
         tries += 1;
-        breaks(shorter, invariant, program)
+        breaks(shorter, invariant, command_line)
     })?;
     let left = run.scenario.choose(run.seed, &run.without);
     let left: Vec<_> = left.into_iter().map(FaultKind::name).collect();

@@ -191,8 +191,8 @@ impl World {
             }
             machine.set_wall_ns(begin_ns);
             if chosen.contains(&FaultKind::Releases) {
-                machine.program.release = some_release(&mut releases);
-                machine.install(machine.program.release);
+                machine.binary.release = some_release(&mut releases);
+                machine.install(machine.binary.release);
             }
         }
         Ok(world)
@@ -241,7 +241,7 @@ impl World {
             self.audit_ns = self.now_ns + AUDIT_NS;
             self.audit()?;
             self.power_cycle_hung_hosts()?;
-            self.decide_about_poison();
+            self.skip_poison_record();
         }
         Ok(())
     }

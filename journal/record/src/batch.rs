@@ -2,7 +2,7 @@
 
 use crate::{LogIndex, Sequence, Term, Timestamp};
 
-/// Kind of a batch (journal-format.md, "Batch header", offset 10).
+/// Kind of a batch (journal-format.md, "Batch", header offset 10).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum BatchKind {

@@ -598,7 +598,7 @@ bodies! {
     ReportMember / ArchivedReportMember = REPORT_MEMBER(94, "report_member") v 1 Halt, 288 bytes {
         0 node: u64,
         /// The first 16 bytes of the binary's SHA-256.
-        8 program: [u8; 16] => hex,
+        8 binary_hash: [u8; 16] => hex,
         /// Indexed by feature number, from 1: 0 if the binary lacks the feature, else a checksum of
         /// its name, type and range.
         24 features: [u8; 256] => hex,

@@ -659,10 +659,10 @@ impl Refusal {
             Self::UnknownPart => "the record has a part that this release does not support",
             Self::NotOperator => "the record did not come from an operator",
             Self::OutOfBounds => "the id is 0; ids begin at 1",
-            Self::Taken => "another entry has that name",
-            Self::Undefined => "it refers to something that is not defined",
-            Self::Value => "a value is not allowed",
-            Self::LiveOrders => "live orders depend on what it would change",
+            Self::Taken => "the name is already in use",
+            Self::Undefined => "the firm, session or instrument is not defined",
+            Self::Value => "a field has an invalid value",
+            Self::LiveOrders => "live orders depend on this setting; cancel them first",
             Self::DayOpen => "a day is open",
             Self::NoDay => "no day is open",
             Self::Date => "the date is not after the last day's",
@@ -670,7 +670,7 @@ impl Refusal {
             Self::NotLive => "no such order is live",
             Self::UnknownTrade => "no trade has this match number",
             Self::Full => {
-                "instruments already have 1024 feature values of their own, which is the fixed maximum: revert one with --symbol"
+                "the limit of 1024 per-instrument feature overrides is reached: revert one with --symbol"
             }
             Self::FirmCapacity => "the id is above capacity.firms_max",
             Self::SessionCapacity => "the id is above capacity.sessions_max",
@@ -684,9 +684,9 @@ impl Refusal {
             Self::TradeOfEarlierDay => {
                 "the trade is from before the last close (also after reopen-day): settle it outside the venue"
             }
-            Self::State => "that trading state may not follow the present one",
-            Self::FeatureUnchanged => "the feature has this value already",
-            Self::FeatureDefault => "this is the value without the feature: revert it instead",
+            Self::State => "invalid transition from the current trading state",
+            Self::FeatureUnchanged => "the feature already has this value",
+            Self::FeatureDefault => "this is the default value: revert the feature instead",
             Self::FeatureInactive => "the feature is not active",
             Self::FeatureLot => {
                 "an instrument's lot size exceeds this limit, so it could not trade"
@@ -694,7 +694,7 @@ impl Refusal {
             Self::FeatureTime => "the scheduled time has passed",
             Self::FeatureGuard => "a guard is not valid, or there are more than four",
             Self::FeatureFinal => "the feature is final: it keeps its value",
-            Self::FeatureNeeds => "a feature that this one needs is not active, or not final",
+            Self::FeatureNeeds => "a prerequisite feature is not active, or not final",
             Self::FeatureNeeded => "an active feature needs this one: revert that one first",
             Self::FeatureScope => {
                 "the feature applies to the whole venue, or the instrument is not defined"
@@ -704,7 +704,7 @@ impl Refusal {
             }
             Self::FeatureMember => "a node has not reported support for the feature",
             Self::FeaturePending => "another operator's change is awaiting confirmation",
-            Self::FeatureNotPending => "no such change waits for a confirmation",
+            Self::FeatureNotPending => "no such change is awaiting confirmation",
             Self::FeatureSameOperator => "another user must confirm it, not the requester",
             Self::FeatureRestored => "the last change is already reverted",
             Self::FeatureTick => {

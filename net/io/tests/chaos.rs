@@ -13,7 +13,7 @@ use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, Link, ListenerId,
 };
 
-on_every_driver!(random_life);
+on_every_driver!(random_run);
 
 const SEEDS: u64 = 12;
 const STEPS: usize = 4_000;
@@ -353,7 +353,7 @@ impl Run {
     }
 }
 
-fn random_life(kind: Kind) {
+fn random_run(kind: Kind) {
     let mut graceful_closes = 0;
     for seed in 1..=SEEDS {
         let mut run = Run::new(kind, seed);

@@ -47,7 +47,7 @@ fn kind_of<T: std::fmt::Debug>(result: io::Result<T>) -> ErrorKind {
 }
 
 #[test]
-fn bytes_take_the_time_of_the_link() {
+fn delivery_takes_link_latency() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, _listener) = pair(&network);
     let slow = Link {
@@ -71,7 +71,7 @@ fn bytes_take_the_time_of_the_link() {
 }
 
 #[test]
-fn a_trickling_link_brings_single_bytes() {
+fn link_can_deliver_single_bytes() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, _listener) = pair(&network);
     network.set_default_link(Link {
@@ -87,7 +87,7 @@ fn a_trickling_link_brings_single_bytes() {
 }
 
 #[test]
-fn a_peer_that_does_not_read_stops_the_writer() {
+fn slow_reader_causes_backpressure() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, _listener) = pair(&network);
     network.set_default_link(Link {
@@ -104,7 +104,7 @@ fn a_peer_that_does_not_read_stops_the_writer() {
 }
 
 #[test]
-fn a_cut_is_silence_in_one_direction_until_it_heals() {
+fn one_way_partition_blocks_until_healed() {
     let network = MemoryNetwork::new(1);
     let (mut client, mut server, _listener) = pair(&network);
     network.cut(host(1), host(2));
@@ -257,7 +257,7 @@ fn ends_and_resets_are_distinguished() {
 
 /// A node's driver reports silence, resets and lost hosts like a driver of the kernel.
 #[test]
-fn a_driver_sees_faults_as_reasons() {
+fn driver_reports_faults_as_close_reasons() {
     let network = MemoryNetwork::new(1);
     let mut driver = network.driver(host(2), &small_limits()).unwrap();
     let (_, address) = driver.listen("0.0.0.0:0".parse().unwrap(), 8).unwrap();
@@ -349,7 +349,7 @@ fn random_link(random: &mut Random) -> Link {
 
 /// Uses random sizes, links, cuts and power failures. Returns what arrived at each time, for comparison, and how many
 /// connections lived to the end.
-fn random_life(seed: u64) -> (Vec<(Duration, usize)>, usize) {
+fn random_run(seed: u64) -> (Vec<(Duration, usize)>, usize) {
     let network = MemoryNetwork::new(seed);
     let mut random = Random::new(seed * 77 + 5);
     let listener = network.listen(SocketAddr::new(host(9), 80), 100).unwrap();
@@ -414,7 +414,7 @@ fn bytes_arrive_in_order_whatever_happens_and_a_seed_repeats_it() {
     let mut complete = 0;
     let mut traces = Vec::new();
     for seed in 1..=6 {
-        let (trace, alive) = random_life(seed);
+        let (trace, alive) = random_run(seed);
         complete += alive;
         traces.push(trace);
     }
@@ -422,7 +422,7 @@ fn bytes_arrive_in_order_whatever_happens_and_a_seed_repeats_it() {
         complete > 20,
         "only {complete} connections lived to the end"
     );
-    assert!(random_life(3).0 == traces[2], "the same seed, another run");
+    assert!(random_run(3).0 == traces[2], "the same seed, another run");
     assert!(traces[0] != traces[1]);
 }
 

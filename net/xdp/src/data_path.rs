@@ -44,7 +44,7 @@ pub(crate) enum State {
     #[default]
     Kernel,
     Registered,
-    /// User space will take it. Its frames wait in `held`.
+    /// A takeover is in progress. The connection's frames wait in `held`.
     TakingOver,
     Bypassed,
 }
@@ -54,13 +54,13 @@ pub(crate) enum State {
 pub(crate) struct Entry {
     pub(crate) state: State,
     pub(crate) generation: u32,
-    /// True if it is in `logged_in`.
+    /// True if the connection is listed in `logged_in`.
     pub(crate) is_logged_in: bool,
     /// Our address and the peer's.
     pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
     pub(crate) tuple: Tuple,
     pub(crate) backoff: Backoff,
-    /// The last reason why the kernel has it.
+    /// The reason for the last fallback or failed takeover.
     pub(crate) reason: Option<FallbackReason>,
     pub(crate) flow: Option<Flow>,
     /// The queue through which its frames arrive. Our frames leave through the same queue.
@@ -76,11 +76,11 @@ pub(crate) struct Entry {
     pub(crate) fallback_at: u64,
     /// The deadline for the driver to release it.
     pub(crate) release_by: u64,
-    /// True if it is in `timed`.
+    /// True if the connection is listed in `timed`.
     is_timed: bool,
     /// Number of frames without payload since it was registered.
     pub(crate) passed: u32,
-    /// The venue's label for it.
+    /// The label that the venue gave the connection.
     pub(crate) label: u32,
     /// Number of segments that the kernel had received out of order at the last check.
     pub(crate) out_of_order: u32,
@@ -123,7 +123,7 @@ impl Entry {
         }
     }
 
-    /// When something must be done for the connection although no frame arrives.
+    /// The connection's next timer deadline.
     fn deadline(&self) -> u64 {
         let Some(flow) = &self.flow else {
             return u64::MAX;

@@ -85,7 +85,7 @@ impl FallbackReason {
             Self::RetransmissionTimeout => "retransmissions timed out",
             Self::Idle => "the connection was idle",
             Self::Heavy => "its throughput is too high for the bypass",
-            Self::Paused => "the venue paused reading from it",
+            Self::Paused => "reading from the connection was paused (backpressure)",
             Self::Closing => "the venue is closing the connection",
             Self::Requested => "an operator requested it",
             Self::Ring => "its packets no longer reach user space",

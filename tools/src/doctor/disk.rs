@@ -4,7 +4,7 @@ use super::Plan;
 use super::finding::Finding;
 use super::host::Host;
 use lockstep_control::disk_space::Levels;
-use lockstep_journal::storage::{SpaceGauge, Volatility};
+use lockstep_journal::storage::{DiskSpaceProbe, Volatility};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     let directory = existing(&plan.data);
     findings.push(volatility(&directory));
     findings.push(
-        match SpaceGauge::open(&directory).and_then(|gauge| gauge.read()) {
+        match DiskSpaceProbe::open(&directory).and_then(|gauge| gauge.read()) {
             Ok(usage) => space(usage.free, &plan.levels),
             Err(error) => Finding::unknown(SPACE, error.to_string()),
         },

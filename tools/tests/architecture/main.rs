@@ -284,7 +284,7 @@ fn shipped(text: &str) -> String {
     code.join("\n")
 }
 
-/// The checks once stopped at a file's first test module, so they saw 20 of the 646 lines of `gateway/mod.rs`. They
+/// The checks once stopped at a file's first test module, so they saw 20 of the 646 lines of one module. They
 /// also cut lines at a `//` inside a string.
 #[test]
 fn code_after_a_test_module_is_checked() {

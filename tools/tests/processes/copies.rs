@@ -85,7 +85,7 @@ fn the_first_start_of_a_copy_warns_of_the_original() {
     let warns = |venue: VenueProcess| {
         let ended = stop_cleanly(venue);
         let mut lines = ended.lines.iter();
-        lines.any(|line| line.contains("NO NODE RUNS WITH THE ORIGINAL"))
+        lines.any(|line| line.contains("no node runs with the original"))
     };
     assert!(!warns(original));
     let copy = copy(&fixture, "copy");

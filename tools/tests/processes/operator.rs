@@ -49,11 +49,15 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     assert_eq!(shown["outcome"]["quantity"], 100);
     assert!(good(directory, &["show", "instrument", "AAPL"]).contains("100 at 1.0000"));
     let opening = ["start-auction", "AAPL", "opening", "--duration", "5ms"];
-    refused(directory, &opening, "may not follow the present one");
+    refused(
+        directory,
+        &opening,
+        "invalid transition from the current trading state",
+    );
     refused(
         directory,
         &["set-reference-price", "AAPL", "1.005"],
-        "a value is not allowed",
+        "a field has an invalid value",
     );
     let late = [
         "set-schedule",
@@ -465,7 +469,7 @@ fn start_up_logs_rejected_definitions() {
         ended.log
     );
     assert!(
-        ended.log.contains("another entry has that name"),
+        ended.log.contains("the name is already in use"),
         "{}",
         ended.log
     );

@@ -112,7 +112,7 @@ fn rejected_user_change_locks_no_user_out() {
     let printed = String::from_utf8_lossy(&applied.stdout).into_owned();
     assert_eq!(applied.status.code(), Some(1), "{printed}");
     assert_eq!(
-        printed.matches("another entry has that name").count(),
+        printed.matches("the name is already in use").count(),
         2,
         "{printed}"
     );

@@ -7,7 +7,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
-/// The text up to the end of the line with this marker is written by hand.
+/// The text up to the end of the line with this marker is maintained manually.
 const MARKER: &str = "<!-- Generated";
 
 fn schema() -> Value {

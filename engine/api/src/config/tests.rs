@@ -149,7 +149,7 @@ fn rejects_too_many_permitted_firms() {
     assert!(error.contains("at most 16"), "{error}");
 }
 
-/// Regression: "invalid type: map, expected a sequence" did not tell an operator what was wrong.
+/// Regression: "invalid type: map, expected a sequence" did not explain the mistake.
 #[test]
 fn explains_missing_double_brackets() {
     for section in ["firm", "session", "instrument", "thread"] {

@@ -176,7 +176,7 @@ impl ClusterTime {
         if is_ignored {
             tracing::error!(
                 skew_ms = skew_ns / 1_000_000,
-                "cluster: the host's clock is skewed from cluster time. This node uses cluster time instead, and leads only if no \
+                "cluster: the host's clock is skewed from cluster time. This node uses cluster time instead, and is elected only if no \
                  healthy node can; correct time synchronisation (`timedatectl`, `chronyc tracking`)"
             );
         } else {

@@ -484,7 +484,7 @@ fn log_health(before: Health, now: Health) {
         (
             before.disk_fails,
             now.disk_fails,
-            "the disk hangs, or is nearly full",
+            "the disk is stalled or nearly full",
         ),
         (
             before.clock_is_wrong,

@@ -62,7 +62,7 @@ impl fmt::Display for UnreachableVoters {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PromotionRefused {
     #[error(
-        "node {0} is the leader, and this node reaches it: nothing need be lost. `lockstep cluster switch-site STANDBY` on node {0} moves \
+        "node {0} is the leader, and this node reaches it: a forced promotion is not needed. `lockstep cluster switch-site STANDBY` on node {0} moves \
         the cluster to its standbys"
     )]
     HasLeader(NodeId),
@@ -104,7 +104,7 @@ pub enum PromotionRefused {
     )]
     TimeStep { step_ns: i64, limit_ns: i64 },
     #[error(
-        "node {node} is alive and reports that node {leader} is the leader: nothing need be lost. If node {leader} has just failed, \
+        "node {node} is alive and reports that node {leader} is the leader: a forced promotion is not needed. If node {leader} has just failed, \
          repeat the command"
     )]
     LeaderReported { node: NodeId, leader: NodeId },

@@ -19,7 +19,7 @@ const _: () = assert!(REGISTRY.len() <= FEATURES_SENT);
 pub fn of_this_binary(node: u64, platform: &dyn Platform) -> ReportMember {
     ReportMember {
         node,
-        program: platform.program(),
+        binary_hash: platform.binary_hash(),
         features: supported_features(&platform.capacity()),
         release: BuildVersion::of_this_binary().0,
         image_version: IMAGE_VERSION as u16,
@@ -62,7 +62,7 @@ pub(super) struct CapabilitiesBody {
 impl CapabilitiesBody {
     pub fn new(report: &ReportMember) -> Self {
         Self {
-            binary_hash: report.program,
+            binary_hash: report.binary_hash,
             features: std::array::from_fn(|at| report.features[at]),
             release: report.release.map(U16::new),
             image_version: report.image_version.into(),
@@ -73,7 +73,7 @@ impl CapabilitiesBody {
     pub fn to_report(&self) -> ReportMember {
         ReportMember {
             node: 0,
-            program: self.binary_hash,
+            binary_hash: self.binary_hash,
             features: std::array::from_fn(|at| self.features.get(at).copied().unwrap_or(0)),
             release: self.release.map(U16::get),
             image_version: self.image_version.get(),

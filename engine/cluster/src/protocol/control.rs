@@ -557,7 +557,7 @@ mod tests {
             }),
             ControlMessage::Report(ReportMember {
                 node: 0,
-                program: std::array::from_fn(|i| i as u8),
+                binary_hash: std::array::from_fn(|i| i as u8),
                 features: std::array::from_fn(|i| if i < 32 { 8 } else { 0 }),
                 release: [1, 2, 3],
                 image_version: 4,

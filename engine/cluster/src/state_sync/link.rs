@@ -124,7 +124,7 @@ fn read_some(
     platform: &SharedPlatform,
 ) -> Result<usize, Refusal> {
     if platform.must_stop() {
-        let why = "this node was asked to stop";
+        let why = "shutdown was requested";
         return Err(Refusal::Other(why.to_owned()));
     }
     match stream.read(bytes) {

@@ -88,7 +88,7 @@ impl CommandContext {
             Command::ShowInstrument(show) => views::instrument(queries, &show.symbol).await?.into(),
             Command::ShowTrade(show) => views::trade(queries, show.match_number).await?.into(),
             Command::ShowFeatures => feature::all(queries).await?.into(),
-            Command::ShowFeatureNodes => self.feature_members().await?.into(),
+            Command::ShowFeatureNodes => self.feature_nodes().await?.into(),
             Command::ShowFeatureOrders(show) => self.feature_orders(&show.name).await?.into(),
             Command::ShowFeatureOperators => feature::operators(queries).await?.into(),
             Command::CheckFeature(wanted) => self.check_feature(wanted, identity).await?.into(),

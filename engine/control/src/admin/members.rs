@@ -45,7 +45,7 @@ impl CommandContext {
         self.submitter.push(&records).await
     }
 
-    pub(super) async fn feature_members(&mut self) -> Result<Vec<NodeCapabilities>, Problem> {
+    pub(super) async fn feature_nodes(&mut self) -> Result<Vec<NodeCapabilities>, Problem> {
         let members = known(&self.queries).await?;
         if members.is_empty() {
             // A single node need not log its capabilities.
@@ -91,7 +91,7 @@ fn member_view(member: &Member) -> NodeCapabilities {
     let is_known = since.sequence.0 != 0;
     let since = is_known.then_some(since.sequence.0);
     let report = &member.report;
-    let has_reported = report.release != [0; 3] || report.program != [0; 16];
+    let has_reported = report.release != [0; 3] || report.binary_hash != [0; 16];
     let names = |wanted: &dyn Fn(&Feature) -> bool| {
         let features = REGISTRY.iter().filter(|feature| wanted(feature));
         features.map(|feature| feature.name.to_owned()).collect()
@@ -99,7 +99,7 @@ fn member_view(member: &Member) -> NodeCapabilities {
     NodeCapabilities {
         node: report.node,
         release: has_reported.then(|| BuildVersion(report.release).to_string()),
-        binary_hash: has_reported.then(|| hex::encode(report.program)),
+        binary_hash: has_reported.then(|| hex::encode(report.binary_hash)),
         image_version: report.image_version,
         since,
         unsupported: names(&|feature| !member.has(feature)),

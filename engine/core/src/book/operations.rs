@@ -110,8 +110,8 @@ impl OrderPool {
     ) -> Result<u32, BookError> {
         let order = *self.order(slot);
         let side = order.side();
-        let alone = order.prev == NONE && order.next == NONE;
-        if !alone && self.lacks_level(book, lane(side, false), tick) {
+        let is_only_order = order.prev == NONE && order.next == NONE;
+        if !is_only_order && self.lacks_level(book, lane(side, false), tick) {
             return Err(BookError::LevelsFull);
         }
         self.remove_at(book, slot, bucket);

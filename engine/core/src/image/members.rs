@@ -90,7 +90,7 @@ fn walk_member(walk: &mut impl Walk, member: &mut Member) {
         report:
             ReportMember {
                 node,
-                program,
+                binary_hash,
                 features,
                 release,
                 image_version,
@@ -99,7 +99,7 @@ fn walk_member(walk: &mut impl Walk, member: &mut Member) {
         without,
     } = member;
     walk.u64(node);
-    walk.bytes(program);
+    walk.bytes(binary_hash);
     walk.bytes(features);
     release.iter_mut().for_each(|part| walk.u16(part));
     walk.u16(image_version);

@@ -178,9 +178,9 @@ impl StateMachine {
         let Some(tick) = admitted.rests_at else {
             return false;
         };
-        let alone = order.prev == NONE && order.next == NONE && !order.is_held();
+        let is_only_order = order.prev == NONE && order.next == NONE && !order.is_held();
         let book = self.instruments.book(order.instrument(), admitted.book);
-        (!alone && self.pool.lacks_level(book, admitted.lane(), tick))
+        (!is_only_order && self.pool.lacks_level(book, admitted.lane(), tick))
             || (admitted.is_extended() && !extended && self.extensions.is_full())
     }
 

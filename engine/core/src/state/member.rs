@@ -32,7 +32,7 @@ impl Member {
     pub(crate) const fn new(node: u64) -> Self {
         Self::reporting(ReportMember {
             node,
-            program: [0; 16],
+            binary_hash: [0; 16],
             features: [0; FEATURES_MAX],
             release: [0; 3],
             image_version: 0,

@@ -108,7 +108,7 @@ impl LoginCache {
         let memory = platform.memory_directory().to_owned();
         remove_orphans(&memory);
         let directory = directory.canonicalize()?;
-        let name = format!("lockstep-{journal}{}", ending(&directory.metadata()?));
+        let name = format!("lockstep-{journal}{}", file_suffix(&directory.metadata()?));
         Self::in_file(&memory.join(name), &directory, sessions_max, platform)
     }
 
@@ -305,7 +305,7 @@ fn open_private(path: &Path) -> io::Result<File> {
     let refused = |why: &str| io::Error::other(format!("{}: {why}", path.display()));
     let directory = path.parent().unwrap_or(path);
     if Volatility::of(directory)? == Volatility::Durable {
-        return Err(refused("is not in memory"));
+        return Err(refused("is not on a memory-backed file system (tmpfs)"));
     }
     let file = OpenOptions::new()
         .read(true)
@@ -379,12 +379,12 @@ impl LoginCacheFile {
     pub fn is_wanted(&self) -> bool {
         let name = self.path.to_string_lossy();
         let status = self.directory.metadata();
-        status.is_ok_and(|status| name.ends_with(&ending(&status)))
+        status.is_ok_and(|status| name.ends_with(&file_suffix(&status)))
     }
 }
 
 /// The file name suffix for a data directory.
-fn ending(status: &Metadata) -> String {
+fn file_suffix(status: &Metadata) -> String {
     format!("-{:x}-{:x}{SUFFIX}", status.dev(), status.ino())
 }
 

@@ -15,8 +15,8 @@ pub const POISON_NAME: &str = "poison.record";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Poison {
     pub sequence: u64,
-    /// Identifies the binary (`Platform::program`). A different binary may not have the bug.
-    pub program: [u8; 16],
+    /// Identifies the binary (`Platform::binary_hash`). A different binary may not have the bug.
+    pub binary_hash: [u8; 16],
     /// After a reboot, the log may have lost the record.
     pub boot: BootId,
     /// The panic message.
@@ -35,20 +35,20 @@ pub struct Skip {
 
 impl Poison {
     fn encode(&self) -> String {
-        let (program, boot) = (hex::encode(self.program), hex::encode(self.boot.0));
+        let (binary_hash, boot) = (hex::encode(self.binary_hash), hex::encode(self.boot.0));
         let (sequence, why) = (self.sequence, self.why.trim_end());
-        format!("record {sequence} program {program} boot {boot}\n{why}\n")
+        format!("record {sequence} program {binary_hash} boot {boot}\n{why}\n")
     }
 
     fn parse(text: &str) -> Option<Self> {
         let (head, why) = text.split_once('\n')?;
         let words: Vec<_> = head.split(' ').collect();
-        let ["record", sequence, "program", program, "boot", boot] = words[..] else {
+        let ["record", sequence, "program", binary_hash, "boot", boot] = words[..] else {
             return None;
         };
         Some(Self {
             sequence: sequence.parse().ok().filter(|sequence| *sequence != 0)?,
-            program: FromHex::from_hex(program).ok()?,
+            binary_hash: FromHex::from_hex(binary_hash).ok()?,
             boot: BootId(FromHex::from_hex(boot).ok()?),
             why: why.trim_end().to_owned(),
         })
@@ -168,7 +168,7 @@ mod tests {
         assert!(read_skips(&journal).unwrap().is_empty());
         let poison = Poison {
             sequence: 1234,
-            program: [0xA5; 16],
+            binary_hash: [0xA5; 16],
             boot: BootId([7; 16]),
             why: "thread engine panicked at book.rs:7:\nindex out of bounds".to_owned(),
         };

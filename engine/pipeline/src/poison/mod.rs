@@ -1,6 +1,6 @@
 //! Poison records: records whose application aborts the process, on every node and at every start.
 //!
-//! The node persists the record's sequence. After a restart it holds before the record until an
+//! The node persists the record's sequence. After a restart it pauses before the record until an
 //! operator has skipped it (`lockstep cluster skip`). A standalone node cannot hold, because no
 //! other node would serve its clients, so it refuses to start until then.
 //!

@@ -159,8 +159,8 @@ impl Platform for SteadyClock {
         self.platform.boot_id()
     }
 
-    fn program(&self) -> [u8; 16] {
-        self.platform.program()
+    fn binary_hash(&self) -> [u8; 16] {
+        self.platform.binary_hash()
     }
 
     fn memory_directory(&self) -> &Path {

@@ -248,7 +248,7 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
             let line = match why {
                 FeatureChange::Guarded if instrument.0 == 0 && feature.per_instrument => line.with(
                     "note",
-                    "instruments with a value of their own keep it: see `lockstep feature show`",
+                    "per-instrument overrides stay in force: see `lockstep feature show`",
                 ),
                 _ => line,
             };

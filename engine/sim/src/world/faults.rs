@@ -308,9 +308,9 @@ fn next_date(date: u32) -> u32 {
 fn fill_disk(world: &mut World, at: usize, random: &mut Random) {
     use lockstep_journal::storage::Storage;
     let disk = world.machines[at].disk.inner();
-    let Ok(room) = disk.space() else { return };
-    let is_full = room.size < 1 << 40;
-    let used = room.size - room.free;
+    let Ok(space) = disk.space() else { return };
+    let is_full = space.size < 1 << 40;
+    let used = space.size - space.free;
     let size = if is_full {
         1 << 40
     } else {

@@ -10,7 +10,7 @@ use lockstep_storage::recovery::skip_while_stopped;
 
 impl World {
     /// In a cluster, the operator sends the skip to the leader.
-    pub(super) fn decide_about_poison(&mut self) {
+    pub(super) fn skip_poison_record(&mut self) {
         if self.operator.is_waiting() {
             return;
         }

@@ -27,7 +27,7 @@ pub fn restart(world: &mut World, at: usize, random: &mut Random) {
     world.trace.note(format_args!(
         "host {at} gets a release with {release} features"
     ));
-    if release != world.machines[at].program.release {
+    if release != world.machines[at].binary.release {
         world.trace.count_fault(FaultKind::Releases);
     }
     world.machines[at].install(release);
@@ -82,7 +82,7 @@ pub fn change_rules(world: &mut World, random: &mut Random) -> Command {
             let mut without = Vec::new();
             if world.is_cluster() && random.happens(20) {
                 let at = random.below(world.machines.len() as u64);
-                world.machines[at as usize].program.may_be_outdated = true;
+                world.machines[at as usize].binary.may_be_outdated = true;
                 without.push(at + 1);
             }
             Command::ActivateFeature(FeatureValue {
@@ -115,14 +115,14 @@ pub fn handle_unsupported_feature(
     at: usize,
     fatal: &Fatal,
 ) -> Result<bool, Violation> {
-    let program = world.machines[at].program;
-    if fatal.code != ExitCode::NewerFormat || program.release == CURRENT {
+    let binary = world.machines[at].binary;
+    if fatal.code != ExitCode::NewerFormat || binary.release == CURRENT {
         return Ok(false);
     }
-    if !program.may_be_outdated {
+    if !binary.may_be_outdated {
         let what = format!(
             "node {at}, whose release has {} features, was not exempted but a feature stops it: {fatal}",
-            program.release
+            binary.release
         );
         return Err(Violation::new(Invariant::ExpectedExit, what));
     }

@@ -194,7 +194,7 @@ pub fn host_of(platform: &SharedPlatform) -> Result<Host, Fatal> {
 
 /// Reported once, because the directory then records its new location. With several voters, the
 /// peers detect a copy. A sole voter or a standalone node has no peer that could.
-const COPIED: &str = "this data directory was copied or restored here after its last run. MAKE SURE THAT NO NODE RUNS WITH THE ORIGINAL, now or later: both would take \
+const COPIED: &str = "this data directory was copied or restored here after its last run. Make sure that no node runs with the original, now or later: both would take \
                       orders, and those of one of them would be lost";
 
 const ROLLED_BACK: &str = "recovery: the stream files had messages that the log does not have: the journal has lost its tail, or was replaced by an \
@@ -257,7 +257,7 @@ pub fn recover_in<S: Storage>(
     let start = poison::Start {
         commit_mode: context.commit_mode,
         boot: host.boot_id,
-        program: &|| context.platform.program(),
+        binary_hash: &|| context.platform.binary_hash(),
         report,
     };
     let exclusions = poison::exclusions(&storage, directory.meta(), &begin.from, &start)?;

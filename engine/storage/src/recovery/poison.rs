@@ -22,7 +22,7 @@ const BY_LENGTH_MAX: usize = 500;
 pub(super) struct Start<'a> {
     pub commit_mode: CommitMode,
     pub boot: BootId,
-    pub program: &'a dyn Fn() -> [u8; 16],
+    pub binary_hash: &'a dyn Fn() -> [u8; 16],
     pub report: fn(&str),
 }
 
@@ -136,7 +136,7 @@ pub(super) fn exclusions<S: Storage>(
         remove()?;
         return Ok(exclusions);
     }
-    if poison.program != (start.program)() {
+    if poison.binary_hash != (start.binary_hash)() {
         (start.report)(&format!(
             "recovery: record {sequence} aborted the last run of a different binary; applying it again"
         ));
@@ -163,7 +163,7 @@ fn described<S: Storage>(
     let (does, place) = match commit_mode {
         CommitMode::SingleNode => ("The venue cannot start with it", "here"),
         CommitMode::Cluster => (
-            "This node holds before it, and clients are not served",
+            "This node pauses before applying it, and serves no clients",
             "on the leader",
         ),
     };

@@ -407,7 +407,7 @@ impl<S: Storage> HistoryWorker<S> {
                 }
                 Ok(None) => self.mark_unsealable(
                     day,
-                    "they are incomplete, and the log to rebuild them is gone",
+                    "they are incomplete, and the log needed to rebuild them is no longer available",
                 ),
                 Err(error) => {
                     tracing::warn!(day, %error, "cannot read the stream files of an earlier day; retrying")

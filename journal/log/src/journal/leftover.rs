@@ -159,9 +159,7 @@ pub enum TakeError {
     #[error("this journal names no log buffer that exists; name the file with --log-buffer")]
     None,
     /// The log buffer belongs to another journal or an earlier boot.
-    #[error(
-        "log buffer {path} belongs to another journal, or was made before the machine was restarted"
-    )]
+    #[error("log buffer {path} belongs to another journal, or was created before the last reboot")]
     OtherJournal {
         /// Path of the log buffer.
         path: PathBuf,

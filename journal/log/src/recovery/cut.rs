@@ -94,7 +94,7 @@ pub enum CutError {
         witness_index: u64,
     },
     /// The truncated bytes could not be saved.
-    #[error("there is no space to keep what would be cut; free some first")]
+    #[error("no disk space to save the bytes that would be truncated; free some first")]
     NotKept,
     /// The hard state could not be read or stored.
     #[error(transparent)]

@@ -29,7 +29,7 @@ impl<'a> Ring<'a> {
             } else if named.is_some_and(|named| named != identity.log_buffer_id) {
                 "the hard state does not name it"
             } else if identity.boot_id != options.boot_id {
-                "it was made before the machine was restarted"
+                "it was created before the last reboot"
             } else if !is_consistent(&image, meta) {
                 "its header contradicts itself or the journal"
             } else {

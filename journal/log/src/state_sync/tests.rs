@@ -11,7 +11,7 @@ use crate::testing::{DATA_LENGTH, Harness, format_options};
 use crate::{BootId, JournalId, LogPosition, LogTail};
 use std::cell::Cell;
 
-/// The sender's number for the receiver.
+/// The id by which the sender identifies the receiver.
 const NODE: usize = 3;
 
 const CLUSTER: StoredMembership = StoredMembership {
@@ -463,7 +463,7 @@ fn open_snapshot_survives_unlink() {
     assert!(server.read(NODE, file, HOUR_NS).unwrap().is_none());
 }
 
-/// A young venue needs its whole log, which normal replication delivers.
+/// An untrimmed log needs no state sync: normal replication delivers it.
 #[test]
 fn a_short_log_is_not_offered() {
     let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);

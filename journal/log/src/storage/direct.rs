@@ -3,7 +3,7 @@
 use super::lane::{BlockingLane, Completion, LogBytes, WriteLane};
 use super::uring::UringLane;
 use super::{
-    DiskSpace, FileId, FileInfo, SpaceGauge, Storage, StorageBytes, StorageError, StorageFile,
+    DiskSpace, DiskSpaceProbe, FileId, FileInfo, Storage, StorageBytes, StorageError, StorageFile,
     Volatility, WriteMode,
 };
 use crate::LogBuffer;
@@ -24,7 +24,7 @@ const CREATE: &str = "create";
 pub struct DirectStorage {
     directory: PathBuf,
     /// Opened at first use and kept open, so that later calls need no descriptor.
-    gauge: Arc<OnceLock<SpaceGauge>>,
+    gauge: Arc<OnceLock<DiskSpaceProbe>>,
 }
 
 impl DirectStorage {
@@ -151,7 +151,7 @@ impl Storage for DirectStorage {
         let gauge = match self.gauge.get() {
             Some(gauge) => gauge,
             None => {
-                let gauge = SpaceGauge::open(&self.directory).map_err(failed)?;
+                let gauge = DiskSpaceProbe::open(&self.directory).map_err(failed)?;
                 self.gauge.get_or_init(|| gauge)
             }
         };

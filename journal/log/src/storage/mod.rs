@@ -35,7 +35,7 @@ pub(crate) use file_id::RawFileId;
 pub use file_ops::{exists, remove_file, replace_file};
 pub use lane::{BlockingLane, Completion, LogBytes, WriteLane};
 pub use memory::{MemoryFile, MemoryStorage, SyncedFile};
-pub use space::{DiskSpace, SpaceGauge};
+pub use space::{DiskSpace, DiskSpaceProbe};
 pub use volatility::Volatility;
 
 use crate::LogBuffer;

@@ -15,9 +15,9 @@ pub struct DiskSpace {
 
 /// Reads the free space repeatedly. It keeps the directory open.
 #[derive(Debug)]
-pub struct SpaceGauge(File);
+pub struct DiskSpaceProbe(File);
 
-impl SpaceGauge {
+impl DiskSpaceProbe {
     /// Opens the directory whose file system is measured.
     pub fn open(directory: &Path) -> io::Result<Self> {
         File::open(directory).map(Self)
@@ -37,11 +37,14 @@ mod tests {
     #[test]
     fn reads_space_in_bytes() {
         let directory = tempfile::tempdir().unwrap();
-        let space = SpaceGauge::open(directory.path()).unwrap().read().unwrap();
+        let space = DiskSpaceProbe::open(directory.path())
+            .unwrap()
+            .read()
+            .unwrap();
         assert!(
             space.free <= space.size && space.size > 1 << 20,
             "{space:?}"
         );
-        assert!(SpaceGauge::open(&directory.path().join("not there")).is_err());
+        assert!(DiskSpaceProbe::open(&directory.path().join("not there")).is_err());
     }
 }

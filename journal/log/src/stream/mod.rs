@@ -76,7 +76,7 @@ pub enum StreamError {
         offset: u64,
     },
     /// Another trading day has begun since the reader was created.
-    #[error("the trading session that this reader was made for is over")]
+    #[error("this reader's trading session has ended")]
     DayOver,
     /// The read buffer is shorter than [`STREAM_PACKET_LENGTH_MAX`].
     #[error("the target of a stream read holds fewer than {STREAM_PACKET_LENGTH_MAX} bytes")]

@@ -15,7 +15,7 @@ pub struct Link {
     pub jitter: Duration,
     /// Highest rate of one connection; 0 = no limit.
     pub bytes_per_second: u64,
-    /// Bytes travel in segments of random length from 1 to this number. With 1, each byte travels alone. With
+    /// Bytes travel in segments of random length from 1 to this number. With 1, each byte is its own segment. With
     /// `u32::MAX`, a write is never split.
     pub segment_bytes_max: u32,
     /// Highest number of bytes of one connection that were written and not yet read, in the buffers

@@ -32,7 +32,7 @@ const fn part_length(width: usize) -> usize {
 }
 
 /// The maximum total length of the parts of a valid appendage, by dynamic programming: for each
-/// appendage length, try every last element after the best filling of the preceding bytes.
+/// appendage length, try every last element after the best packing of the preceding bytes.
 const fn parts_length_max() -> usize {
     let mut best = [0usize; APPENDAGE_LENGTH_MAX + 1];
     let mut filled = 1;

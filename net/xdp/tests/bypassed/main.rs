@@ -22,7 +22,7 @@ use lockstep_net::{ConnectionId, Connections, Driver, Limits};
 use lockstep_xdp::{FallbackReason, HostDriver, PacketLoss};
 
 on_bypass!(
-    bytes_stay_whole_while_the_data_path_changes,
+    bytes_stay_intact_while_the_data_path_changes,
     wireshark_finds_no_wrong_packet,
     clients_with_other_options_are_bypassed,
     spawning_a_process_resets_no_connection,
@@ -152,7 +152,7 @@ fn change_data_path_after(
 }
 
 /// The peer is Linux, so any mistake appears as a wrong byte or a reset.
-fn bytes_stay_whole_while_the_data_path_changes(kind: Kind) {
+fn bytes_stay_intact_while_the_data_path_changes(kind: Kind) {
     let mut world = echoing(kind);
     let peers: Vec<_> = (0..3).map(|_| world.peer()).collect();
     let ids: Vec<_> = peers.iter().map(|(_, id)| *id).collect();

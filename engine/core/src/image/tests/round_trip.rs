@@ -151,7 +151,7 @@ fn optional_fields_are_validated() {
     apply(&mut machine, 0, &members, &[]);
     let report = ReportMember {
         node: 2,
-        program: [7; 16],
+        binary_hash: [7; 16],
         features: crate::supported_features(&Capacity::default()),
         release: [1, 2, 3],
         image_version: 8,

@@ -1,4 +1,4 @@
-//! Storage that fails, or tears, changes, loses or misdirects a write, at every operation of a fixed run.
+//! Injects a failed, torn, corrupted, lost or misdirected write at every storage operation of a fixed run.
 
 use super::*;
 use crate::storage::{Fault, FaultyStorage};
@@ -95,7 +95,7 @@ fn crash(harness: &mut Harness<FaultyStorage>, storage: MemoryStorage) -> Crashe
         appended: std::mem::take(&mut harness.appended),
         boot_id: identity.boot_id,
     };
-    // A start does this before the first batch.
+    // Start-up does this before the first batch.
     crashed.store_hard_state(&HardState {
         log_buffer_id: identity.log_buffer_id,
         boot_id: identity.boot_id,

@@ -122,7 +122,7 @@ fn reply_names_operator_of_previous_change() {
     );
     // A retry is idempotent.
     let text = venue.output(ben, &limit(400));
-    assert_contains(&text, &["already since record", "by uid 2 pid 6"]);
+    assert_contains(&text, &["has this value since record", "by uid 2 pid 6"]);
 
     let two = r#"{"set_feature_operators":{"operators":2}}"#;
     assert_contains(&venue.output(ann, two), &["two operators"]);

@@ -130,7 +130,7 @@ fn r14_ignores_foreign_log_buffer() {
     other_boot.boot_id = BootId([9; 16]);
     let recovery = recover(&crashed.storage, &crashed.meta, &other_boot).unwrap();
     assert_eq!((recovery.tail.index, recovery.pending_batches), (8, 0));
-    assert!(reason(&recovery).contains("restarted"));
+    assert!(reason(&recovery).contains("reboot"));
     let identity = |change: fn(&mut Vec<u8>)| {
         let mut ring = crashed.ring.clone();
         change(&mut ring);

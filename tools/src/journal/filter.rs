@@ -1,14 +1,13 @@
 //! Record filters of `journal inspect`.
 
-use super::fields::trimmed;
+use super::fields::{self, trimmed};
 use super::output::Failure;
 use clap::Args;
 use lockstep_feed::ledger::OrderKey;
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{
     CancelOrder, DefineInstrument, DefineSession, EnterOrder, MassCancel, ModifyOrder,
-    OperatorCancel, OperatorMassCancel, ReplaceOrder, RetireInstrument, SetInstrumentState,
-    SetPosition, SetReferencePrice, SetSchedule, StartAuction,
+    OperatorCancel, ReplaceOrder,
 };
 use lockstep_record::{Kind, PartTag, Record};
 use lockstep_runtime::fatal::ExitCode;
@@ -330,15 +329,11 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// The instrument in an operator's record; 0 = all.
+/// The field `instrument` of a record, whatever its kind; 0 = all.
 fn instrument_of(record: &Record<'_>) -> Option<u32> {
-    macro_rules! of {
-        ($($body:ident)*) => {
-            None$( .or_else(|| Some(record.body::<$body>()?.instrument.to_native())) )*
-        };
-    }
-    of!(SetInstrumentState StartAuction SetSchedule SetReferencePrice RetireInstrument SetPosition
-        OperatorMassCancel)
+    let fields = fields::body(record)?;
+    let (_, id) = fields.iter().find(|(name, _)| *name == "instrument")?;
+    id.as_u64()?.try_into().ok()
 }
 
 /// The order that a client's record names with `number`.
@@ -348,5 +343,23 @@ pub fn key(record: &Record<'_>, number: u32) -> OrderKey {
         session: record.header().source.session.0,
         index: channel.and_then(|part| part.u8()).unwrap_or(0),
         number,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_api::config::definition::record;
+    use lockstep_record::command::RevertFeature;
+
+    /// Regression: the kinds were listed by hand, so `--symbol` omitted the feature changes of an instrument.
+    #[test]
+    fn any_record_with_an_instrument_field_names_its_instrument() {
+        let revert = RevertFeature {
+            feature: 1,
+            instrument: 7,
+        };
+        let bytes = record(&revert, &[], "operator");
+        assert_eq!(instrument_of(&Record::parse(&bytes).unwrap().0), Some(7));
     }
 }

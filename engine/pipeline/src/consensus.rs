@@ -5,26 +5,13 @@
 
 use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_journal::BatchView;
+use lockstep_record::Term;
 use lockstep_record::command::StartTimeline;
-use lockstep_record::{LogIndex, Term};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::Fatal;
 use std::time::Duration;
 
-/// A batch of the log as consensus sees it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogEntry {
-    pub term: Term,
-    pub end: LogEnd,
-}
-
-/// The end of a batch in the log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct LogEnd {
-    pub index: LogIndex,
-    /// Log position after the batch.
-    pub position: u64,
-}
+pub use lockstep_raft::{LogEnd, LogEntry};
 
 /// A standalone node needs only the required methods. A duty cycle calls the methods in declaration
 /// order.
@@ -140,7 +127,8 @@ impl Consensus for Solo {
 
     fn handle_sequencer_stopped(&mut self) {}
 
-    fn handle_appended(&mut self, LogEntry { term, end }: LogEntry) {
+    fn handle_appended(&mut self, entry: LogEntry) {
+        let (term, end) = (entry.term, entry.end());
         assert_eq!(term, self.term, "a batch of another term");
         assert!(end.index.0 > self.committed.index.0 && end.position > self.committed.position);
         match self.policy {
@@ -176,11 +164,13 @@ impl Consensus for Solo {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use lockstep_record::LogIndex;
 
     fn entry(term: u64, index: u64, position: u64) -> LogEntry {
         LogEntry {
             term: Term(term),
-            end: end(index, position),
+            index: LogIndex(index),
+            position,
         }
     }
 

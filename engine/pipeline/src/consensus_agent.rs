@@ -143,7 +143,11 @@ impl<C: Consensus> ConsensusAgent<C> {
             let term = Term(batch.header.term);
             let end = self.end;
             self.consensus.handle_batch(&batch);
-            self.consensus.handle_appended(LogEntry { term, end });
+            self.consensus.handle_appended(LogEntry {
+                index: end.index,
+                term,
+                position: end.position,
+            });
             work += 1;
         }
         work

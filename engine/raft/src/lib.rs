@@ -64,3 +64,14 @@ pub struct LogEntry {
     /// Log position after the batch.
     pub position: u64,
 }
+
+impl LogEntry {
+    /// The end of this batch.
+    #[inline]
+    pub fn end(self) -> LogEnd {
+        LogEnd {
+            index: self.index,
+            position: self.position,
+        }
+    }
+}

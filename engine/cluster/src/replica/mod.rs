@@ -315,11 +315,7 @@ impl<D: Driver> Consensus for Replica<D> {
 
     fn handle_appended(&mut self, entry: LogEntry) {
         self.has_appended = true;
-        self.log.handle_appended(lockstep_raft::LogEntry {
-            index: entry.end.index,
-            term: entry.term,
-            position: entry.end.position,
-        });
+        self.log.handle_appended(entry);
     }
 
     /// `ReplicatedLog::work` reads the position from the log buffer itself, because a position from

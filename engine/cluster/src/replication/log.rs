@@ -525,9 +525,6 @@ impl ReplicatedLog {
         while self.tails.len() > 1 && self.tails[1].index <= committed.index.0 {
             self.tails.pop_front();
         }
-        LogEnd {
-            index: committed.index,
-            position: committed.position,
-        }
+        committed
     }
 }

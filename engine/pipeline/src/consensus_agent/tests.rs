@@ -45,7 +45,7 @@ impl Consensus for Scripted {
         script.stopped_after.push(reported);
     }
     fn handle_appended(&mut self, entry: LogEntry) {
-        let batch = (entry.term.0, entry.end.index.0);
+        let batch = (entry.term.0, entry.index.0);
         self.0.lock().unwrap().appended.push(batch);
     }
     fn handle_persisted(&mut self, _: u64) {}

@@ -51,7 +51,7 @@ class Trial:
             self.cluster.start(number)
         self.cluster.leader()
         self.history = History(self.directory / "history.jsonl")
-        self.traders = [Trader(user, PASSWORD, self.group.addresses, self.history, seed)
+        self.traders = [Trader(user, PASSWORD, self.cluster.addresses, self.history, seed)
                         for seed, user in enumerate(USERS)]
         for trader in self.traders:
             trader.start()

@@ -1,4 +1,4 @@
-//! The trading days of the configured calendar, as the dates and timestamps that go into the log.
+//! The trading days of the calendar, as the dates and timestamps that go into the log.
 //!
 //! Days are compared by date, because the date of a timestamp depends on the time zone.
 
@@ -12,7 +12,7 @@ use lockstep_runtime::platform::SharedPlatform;
 
 const HALF_DAY_NS: u64 = 43_200 * 1_000_000_000;
 
-/// The date and the times of a trading day, calculated from the calendar in the configuration.
+/// The date and the times of a trading day, calculated from the calendar.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VenueDay {
     /// YYYYMMDD.
@@ -23,7 +23,7 @@ pub struct VenueDay {
     pub opens_ns: u64,
     /// When the day ends: at its close or, without one, at the end of its date.
     pub ends_ns: u64,
-    /// Its close, if the configuration has one.
+    /// Its close, if the calendar has one.
     pub close_ns: Option<u64>,
     /// Maps the times of day in instrument schedules to timestamps.
     pub times: SetDayTimes,
@@ -125,7 +125,8 @@ pub fn date_of(number: u32) -> Option<Date> {
     Date::new(year.try_into().ok()?, month as i8, day as i8).ok()
 }
 
-fn number_of(date: Date) -> u32 {
+/// Converts a date to YYYYMMDD.
+pub fn number_of(date: Date) -> u32 {
     let (year, month, day) = (date.year(), date.month(), date.day());
     u32::from(year.unsigned_abs()) * 10_000
         + u32::from(month.unsigned_abs()) * 100

@@ -1,15 +1,14 @@
-//! The control worker: submits definitions, day changes and commands to the log, and monitors the
+//! The control worker: submits the seed, day changes and commands to the log, and monitors the
 //! clock and the disks.
 //!
 //! Like order entry, it writes records into its own ring and never changes the state directly.
 
 use crate::admin::submit::Submitter;
-use crate::admin::{AdminServer, CommandContext, Prepared};
+use crate::admin::{AdminServer, CommandContext};
 use lockstep_api::admin::protocol::{Command, Outcome};
-use lockstep_api::proposals::{OPERATOR, Proposal};
+use lockstep_api::proposals::OPERATOR;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Skip, skip_record};
-use lockstep_pipeline::queries::RecordResult;
 use lockstep_record::{LogIndex, Term};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::clock::ClockWatch;
@@ -51,8 +50,6 @@ pub struct OperatorParts {
     pub context: CommandContext,
     /// `None`: the admin socket is not served.
     pub server: Option<AdminServer>,
-    /// The first records that the node sends to the log.
-    pub opening: Vec<Proposal>,
     /// Poison record skips that are not in the log yet.
     pub skips: Skips,
     /// The last batch that recovery has applied.
@@ -76,10 +73,7 @@ impl OperatorWorker {
             steps: parts.steps,
         };
         Self {
-            task: Task::new(
-                steps,
-                operator.run(context, parts.skips, parts.opening, parts.begun),
-            ),
+            task: Task::new(steps, operator.run(context, parts.skips, parts.begun)),
             sleeper: parts.sleeper,
             interests: interests.unwrap_or_default(),
         }
@@ -210,41 +204,29 @@ struct Operator {
 impl Operator {
     /// Submits the startup records. Then opens and closes days as scheduled and executes commands,
     /// until the node stops.
-    async fn run(
-        mut self,
-        mut context: CommandContext,
-        skips: Skips,
-        opening: Vec<Proposal>,
-        begun: LogIndex,
-    ) {
+    async fn run(mut self, mut context: CommandContext, skips: Skips, begun: LogIndex) {
         let mut has_begun = false;
         let is_cluster = context.config.cluster.is_enabled();
-        let mut prepared = None;
-        if is_cluster {
-            // Clients can now be redirected to the leader.
-            context.status.set_logins_settled();
-            prepared = Some(Prepared {
-                index: begun,
-                proposals: opening,
-            });
-        } else if !self.open(&mut context, skips, opening).await {
+        if !is_cluster && !self.open(&mut context, skips).await {
             return;
         }
+        // A node of a cluster listens before it leads, to redirect clients.
+        context.status.set_started();
         let mut term = None;
         let mut clock = ClockWatch::default();
         let mut has_logged_hangup = false;
         let mut next_check_ns = 0;
         while !self.stop.is_requested() {
+            context.poll_state().await;
             if is_cluster {
                 // While the engine holds at a poison record, the leader cannot serve clients. It
                 // only accepts the command to skip it.
                 if term != context.status.leading() && context.status.held().is_none() {
-                    term = self
-                        .follow_leadership(&mut context, term, prepared.take())
-                        .await;
+                    term = self.follow_leadership(&mut context, term).await;
                     next_check_ns = 0;
                 }
                 context.check_health(self.now()).await;
+                context.compare_file().await;
             }
             let now = self.now();
             if !is_cluster || now.monotonic_ns >= next_check_ns {
@@ -291,14 +273,13 @@ impl Operator {
         &self,
         context: &mut CommandContext,
         before: Option<Term>,
-        prepared: Option<Prepared>,
     ) -> Option<Term> {
         if let Some(term) = before {
             tracing::warn!(%term, "cluster: this node is no longer leader");
         }
         let term = context.status.leading()?;
         let begun_ns = self.steps.now_ns();
-        if !context.begin_term(term, &self.steps, prepared).await {
+        if !context.begin_term(term, &self.steps).await {
             return None;
         }
         let after_ms = (self.steps.now_ns() - begun_ns) / 1_000_000;
@@ -324,14 +305,9 @@ impl Operator {
         }
     }
 
-    /// Submits the startup records, and activates the logins whose definitions were accepted.
-    /// Returns false if the node stops first.
-    async fn open(
-        &self,
-        context: &mut CommandContext,
-        skips: Skips,
-        opening: Vec<Proposal>,
-    ) -> bool {
+    /// Starts a standalone node: seeds a new venue, and submits what fell due while the node was down. Returns false if
+    /// the node stops first.
+    async fn open(&self, context: &mut CommandContext, skips: Skips) -> bool {
         // Only a leader accepts records.
         while context.status.leading().is_none() {
             if self.stop.is_requested() {
@@ -340,29 +316,23 @@ impl Operator {
             self.steps.pause(LEAD_PAUSE).await;
         }
         skips.log(&mut context.submitter).await;
-        let records: Vec<_> = opening.iter().map(|p| p.record.clone()).collect();
-        let results = context.submitter.submit_at_start(&records, OPERATOR).await;
-        if self.stop.is_requested() {
-            return false;
+        while !context.seed().await {
+            if self.stop.is_requested() {
+                return false;
+            }
         }
-        let refused =
-            |result: &Option<RecordResult>| result.is_none_or(|result| result.refusal.is_some());
-        let refused = opening
-            .iter()
-            .zip(&results)
-            .filter(|(_, result)| refused(result));
-        context.settle_logins(&refused.filter_map(|(p, _)| p.session).collect());
-        context.status.set_logins_settled();
-        true
+        let mut due = context.schedule.due_at_start(context.venue_now_ns());
+        // The first disk space check runs before any client is served.
+        due.extend(context.space.check(self.now(), context.platform.wall_ns()));
+        context.submitter.submit_at_start(&due, OPERATOR).await;
+        !self.stop.is_requested()
     }
 }
 
 /// Reloads because of SIGHUP, like `lockstep admin reload --apply`. The result is in the event log.
 async fn reload_on_signal(context: &mut CommandContext) {
     if context.config.cluster.is_enabled() && !context.status.is_serving() {
-        tracing::info!(
-            "reload deferred: this node rereads the configuration file when it becomes leader"
-        );
+        tracing::info!("SIGHUP is ignored: this node is not the leader");
         return;
     }
     match context.reload(true, "SIGHUP").await {

@@ -69,6 +69,11 @@ impl Schedule {
         }
     }
 
+    /// The calendar in force.
+    pub fn calendar(&self) -> &DayConfig {
+        &self.config
+    }
+
     /// Continues after a restart. The day was open at `log_ns`. If its close had passed long before, an operator wanted
     /// it to stay open.
     pub fn resume(&mut self, log_ns: u64) {

@@ -65,7 +65,8 @@ impl StateMachine {
             digest: self.digest,
             time_ns: batch.timestamp.0.saturating_sub(self.day.midnight),
             timestamp: batch.timestamp,
-            after_outage: batch.kind == BatchKind::TermStartAfterOutage,
+            after_outage: batch.kind == BatchKind::TermStartAfterOutage
+                && self.calendar.halts_after_outage(),
             changes_members: batch.kind == BatchKind::Membership,
         };
         let (mut rest, mut record_count) = (records, batch.record_count);

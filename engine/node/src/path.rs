@@ -3,7 +3,7 @@
 //!
 //! A node adds order entry to it. Benchmarks use the same path and write to the rings directly.
 
-use lockstep_api::config::{AcknowledgementPolicy, AfterOutage, Config};
+use lockstep_api::config::{AcknowledgementPolicy, Config};
 use lockstep_core::StateMachine;
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::segment::SegmentPreparer;
@@ -21,7 +21,6 @@ use lockstep_pipeline::queries::{self, QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::sequencer::{BatchLimits, Sequencer, SequencerAgent};
 use lockstep_pipeline::sink::{EgressSink, FRAME_MAX};
 use lockstep_pipeline::status::{AppliedDigest, Status};
-use lockstep_record::batch::BatchKind;
 use lockstep_record::{Term, Timestamp};
 use lockstep_runtime::clock::BatchClock;
 use lockstep_runtime::counters::{CounterId, Counters};
@@ -129,17 +128,12 @@ impl<S: Storage> OrderPath<S> {
         let writer = log.writer.with_options(WriterOptions {
             depth: config.journal.writes_in_flight as usize,
         });
-        let term_start = match config.day.after_outage {
-            AfterOutage::Halt => BatchKind::TermStartAfterOutage,
-            AfterOutage::Trade => BatchKind::TermStart,
-        };
         let consensus = ConsensusParts {
             log: log.consensus_reader,
             buffer: Arc::clone(&buffer),
             status: Arc::clone(&status),
             committed,
             leadership: Arc::clone(&leadership),
-            begins_with: term_start,
             commit_index: counters.counter(CounterId::CommitIndex),
             waker: None,
         };

@@ -118,7 +118,6 @@ impl Node {
             key: KEY,
         };
         node.edit_file(|_| text.clone());
-        node.config.file_text = Some(text.into());
         node.start();
         node
     }

@@ -71,7 +71,7 @@ impl<S: StreamSource, N: Network> OrderEntryAgent<S, N> {
     #[cold]
     fn listen_when_ready(&mut self) -> Result<(), Fatal> {
         let status = &self.setup.status;
-        if status.applied_sequence() < self.setup.ready || !status.are_logins_settled() {
+        if status.applied_sequence() < self.setup.ready || !status.is_started() {
             return Ok(());
         }
         // After a start, all participants may connect at once.

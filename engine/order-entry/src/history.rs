@@ -179,10 +179,6 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     fn begin_earlier_day(&mut self, id: ConnectionId, cursor: StreamCursor, out: &mut impl Out) {
-        if self.reject_if_revoked(id, out) {
-            self.earlier.remove(id);
-            return;
-        }
         let now_ns = self.now_ns;
         let Some(connection) = self.connection(id) else {
             return;

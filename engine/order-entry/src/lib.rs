@@ -9,7 +9,6 @@
 
 mod agent;
 mod client_log;
-pub mod credentials;
 mod delivery;
 mod eviction;
 mod history;
@@ -136,8 +135,8 @@ struct PendingLogin {
     password: Zeroizing<Password>,
     /// True if there were too many failures before this login.
     is_limited: bool,
-    /// Generation of the credentials before the password was verified.
-    generation: u64,
+    /// [`Credential::sequence`](passwords::Credential::sequence) of the credential against which the password was verified.
+    credential_sequence: u64,
 }
 
 /// Per-session delivery state.

@@ -10,7 +10,8 @@ use lockstep_net::ConnectionId;
 use lockstep_record::command::Login;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{
-    ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source, StreamNumber,
+    ConnectionEpoch, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source,
+    StreamNumber,
 };
 use lockstep_runtime::event_log::LoginRefusal;
 use lockstep_wire::soup::{self, LoginRequest};
@@ -39,7 +40,7 @@ impl<S: StreamSource> OrderEntry<S> {
             user,
             password: request.password().into(),
             is_limited: allowance == Allowance::CacheOnly,
-            generation: 0,
+            credential_sequence: 0,
         });
         // Keep watching for a disconnect: hashing for a client that is gone would delay other
         // logins.
@@ -65,14 +66,12 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Passes the password to the verifier. Returns false if its queue is full.
     pub(super) fn request_verdict(&mut self, id: ConnectionId) -> bool {
-        let generation = self.verifier.passwords().generation();
         let Some(connection) = self.connection(id) else {
             return true;
         };
-        let Some(login) = &mut connection.login else {
+        let Some(login) = &connection.login else {
             return true;
         };
-        login.generation = generation;
         let request = passwords::Request {
             connection: id.0,
             address: connection.peer.ip(),
@@ -93,6 +92,9 @@ impl<S: StreamSource> OrderEntry<S> {
                 Finding::Right(session) | Finding::Cached(session) => {
                     if let Some(connection) = self.connection(id) {
                         connection.verified = SessionId(session);
+                        if let Some(login) = &mut connection.login {
+                            login.credential_sequence = verdict.credential_sequence;
+                        }
                     }
                     self.wait(Waiting::Login(id, SessionId(session)));
                 }
@@ -123,7 +125,12 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(connection) = self.connection(id) else {
             return true;
         };
-        let Some(PendingLogin { body, .. }) = connection.login else {
+        let Some(PendingLogin {
+            body,
+            credential_sequence,
+            ..
+        }) = connection.login
+        else {
             return true;
         };
         let source = Source {
@@ -134,7 +141,11 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(space) = self.ingress.claim(RECORD_LENGTH_MAX) else {
             return false;
         };
-        let length = RecordWriter::new::<Login>(space, source, &body).finish();
+        // The state machine rejects the login if the credential changes before this record.
+        let verified = credential_sequence.to_le_bytes();
+        let length = RecordWriter::new::<Login>(space, source, &body)
+            .part(PartTag::CREDENTIAL_SEQUENCE, Policy::Halt, &verified)
+            .finish();
         self.ingress.commit(self.term_tag, length);
         true
     }
@@ -156,22 +167,6 @@ impl<S: StreamSource> OrderEntry<S> {
         self.drop_connection(id, reason::PEER_CLOSED, true, out);
     }
 
-    /// Rejects a login whose credential was removed or changed after its verification, and returns whether it did. Such a login
-    /// can reach the log after the record that disconnects its session, or wait for a reader meanwhile.
-    pub(super) fn reject_if_revoked(&mut self, id: ConnectionId, out: &mut impl Out) -> bool {
-        let login = self
-            .connection(id)
-            .and_then(|c| c.login.as_ref().map(|l| (l.user, l.generation)));
-        let passwords = self.verifier.passwords();
-        let is_revoked =
-            login.is_some_and(|(user, generation)| passwords.is_revoked(&user, generation));
-        if is_revoked {
-            self.log_rejection(id, LoginRefusal::WrongPassword);
-            self.reject_login(id, LoginRejectReason::NotAuthorized, out);
-        }
-        is_revoked
-    }
-
     /// Accepts a committed login, schedules the replay of missed messages, and resumes reading.
     pub(super) fn accept_login(&mut self, accepted: &AcceptedLogin, out: &mut impl Out) {
         let AcceptedLogin {
@@ -184,10 +179,6 @@ impl<S: StreamSource> OrderEntry<S> {
         } = *accepted;
         if let Some(entry) = self.sessions.get_mut(session.0 as usize) {
             entry.next_number = next.0;
-        }
-        if self.reject_if_revoked(id, out) {
-            self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
-            return;
         }
         let now_ns = self.now_ns;
         let Some(connection) = self.connection(id) else {

@@ -23,7 +23,7 @@ pub struct Redirector {
     leader: u64,
     /// The leader may have failed.
     is_leader_silent: bool,
-    /// This node leads and has determined the credentials in effect.
+    /// This node leads and has taken over from the previous leader.
     is_serving: bool,
 }
 

@@ -78,8 +78,6 @@ pub struct ConsensusAgent<C> {
     leading: Option<Term>,
     /// Whether leadership was revoked and the sequencer has not yet acknowledged it.
     is_stopping: bool,
-    /// Kind of a term's first batch after an outage.
-    begins_with: BatchKind,
     /// The end of the last batch that was reported to consensus.
     end: LogEnd,
     /// Whether the node is shutting down.
@@ -99,8 +97,6 @@ pub struct ConsensusParts {
     pub status: Arc<Status>,
     pub committed: LogEnd,
     pub leadership: Arc<Leadership>,
-    /// Kind of a term's first batch after an outage. On a standalone node, every term follows one.
-    pub begins_with: BatchKind,
     pub commit_index: Counter,
     /// Wakes the thread of the sequencer and engine, if it is a different thread and may park.
     pub waker: Option<Waker>,
@@ -119,7 +115,6 @@ impl ConsensusParts {
             has_published: false,
             leading: None,
             is_stopping: false,
-            begins_with: self.begins_with,
             end: self.committed,
             is_shutting_down: false,
             commit_index: self.commit_index,
@@ -183,7 +178,7 @@ impl<C: Consensus> ConsensusAgent<C> {
             let leader_history = &self.status.leader_history;
             let is_outage = term.is_some() && leader_history.begin_term(now.monotonic_ns);
             let begins_with = if is_outage {
-                self.begins_with
+                BatchKind::TermStartAfterOutage
             } else {
                 BatchKind::TermStart
             };

@@ -212,6 +212,8 @@ impl EngineAgent {
         let sequence = self.machine.last_sequence();
         self.status
             .set_applied(applied, sequence, self.machine.next_deadline());
+        self.status
+            .set_access_sequence(self.machine.access_sequence());
         self.counters.index.set(applied.index.0);
         self.counters.sequence.set(sequence.0);
         self.counters.events.set(self.sink.events());

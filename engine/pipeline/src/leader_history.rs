@@ -17,8 +17,6 @@ pub const OUTAGE_NS_MIN: u64 = 5_000_000_000;
 pub struct LeaderHistory {
     /// Term of the known leader; 0 = none.
     leader_term: AtomicU64,
-    /// The first such term since this node's start.
-    first_term: AtomicU64,
     /// When a leader last served clients, on the monotonic clock; 0 = not since this node's start.
     served_ns: AtomicU64,
     follows_outage: AtomicBool,
@@ -29,19 +27,11 @@ impl LeaderHistory {
     /// = none.
     pub fn set_leader_term(&self, term: u64) {
         self.leader_term.store(term, Ordering::Relaxed);
-        if self.first_term.load(Ordering::Relaxed) == 0 {
-            self.first_term.store(term, Ordering::Relaxed);
-        }
     }
 
     /// Term of the known leader; 0 = none.
     pub fn leader_term(&self) -> u64 {
         self.leader_term.load(Ordering::Relaxed)
-    }
-
-    /// The first term with a known leader since this node started; 0 = none yet.
-    pub fn first_term(&self) -> u64 {
-        self.first_term.load(Ordering::Relaxed)
     }
 
     /// Records that a leader is serving clients now. Only the control thread calls this.

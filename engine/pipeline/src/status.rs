@@ -46,8 +46,10 @@ pub struct Status {
     clock_agrees_at_ns: AtomicU64,
     /// The term in which this node leads; 0 = it does not lead.
     leading_term: AtomicU64,
-    /// True once the control thread has determined which logins are in effect.
-    logins_settled: AtomicBool,
+    /// [`StateMachine::access_sequence`](lockstep_core::StateMachine::access_sequence) of the applied state.
+    access_sequence: AtomicU64,
+    /// True once the records that the node writes at its start are applied, so that it may listen for clients.
+    is_started: AtomicBool,
     /// Cluster only: the known leader; 0 = none.
     leader: AtomicU64,
     /// Cluster only: the history of previous leaders.
@@ -58,7 +60,7 @@ pub struct Status {
     pub audit: PendingAudit,
     /// Cluster only: the disk is nearly full, so another node should lead.
     disk_is_full: AtomicBool,
-    /// Cluster only: the term in which this node has applied the definitions and calendar, and
+    /// Cluster only: the term in which this node has taken over as leader, and
     /// accepts logins.
     serving_term: AtomicU64,
     /// Cluster only: this node's state may have diverged, so output to clients is suppressed.
@@ -98,7 +100,8 @@ impl Status {
             engine_progress: AtomicU64::new(0),
             clock_agrees_at_ns: AtomicU64::new(0),
             leading_term: AtomicU64::new(0),
-            logins_settled: AtomicBool::new(false),
+            access_sequence: AtomicU64::new(0),
+            is_started: AtomicBool::new(false),
             leader: AtomicU64::new(0),
             leader_history: LeaderHistory::default(),
             addresses: Addresses::default(),
@@ -167,13 +170,23 @@ impl Status {
         self.engine_progress.load(Ordering::Relaxed)
     }
 
-    /// Only the control thread calls this, once the results of the startup definitions are known.
-    pub fn set_logins_settled(&self) {
-        self.logins_settled.store(true, Ordering::Release);
+    /// Only the engine calls this.
+    pub fn set_access_sequence(&self, sequence: Sequence) {
+        self.access_sequence.store(sequence.0, Ordering::Relaxed);
     }
 
-    pub fn are_logins_settled(&self) -> bool {
-        self.logins_settled.load(Ordering::Acquire)
+    /// The last applied record that changed a credential or the calendar.
+    pub fn access_sequence(&self) -> Sequence {
+        Sequence(self.access_sequence.load(Ordering::Relaxed))
+    }
+
+    /// Only the control thread calls this, once.
+    pub fn set_started(&self) {
+        self.is_started.store(true, Ordering::Release);
+    }
+
+    pub fn is_started(&self) -> bool {
+        self.is_started.load(Ordering::Acquire)
     }
 
     /// Only cluster consensus calls this. `term` is the leader's term; 0 if there is no leader.

@@ -13,7 +13,8 @@ pub enum BatchKind {
     TermStart = 2,
     /// A cluster membership change. A single node never writes one.
     Membership = 3,
-    /// Like `TermStart`, but auctions that were due before it do not trade: their instruments are halted instead.
+    /// Like `TermStart`, but auctions that were due before it do not trade: their instruments are halted instead,
+    /// unless the calendar says otherwise.
     TermStartAfterOutage = 5,
 }
 

@@ -241,7 +241,8 @@ bodies! {
         4 code: [u8; 4],
     }
 
-    /// Defines or changes a session (an OUCH port). Additional firms are in `PERMITTED_FIRM` parts.
+    /// Defines or changes a session (an OUCH port). Additional firms are in `PERMITTED_FIRM` parts, and the
+    /// password is in a `PASSWORD_HASH` part.
     DefineSession / ArchivedDefineSession = DEFINE_SESSION(66, "define_session") v 1 Halt, 24 bytes {
         /// 1..=sessions_max.
         0 session: u32,
@@ -334,6 +335,22 @@ bodies! {
         /// Closing auctions and closes move earlier by this many ms. Used for half days.
         24 early_ms: u32,
         28 _reserved: u32,
+    }
+
+    /// Sets the trading calendar, from which every leader opens and closes days. The parts `TIME_ZONE` (required),
+    /// `HOLIDAYS` and `HALF_DAYS` hold the rest of it.
+    SetCalendar / ArchivedSetCalendar = SET_CALENDAR(102, "set_calendar") v 1 Halt, 16 bytes {
+        /// Time of day at which a day opens, in ms.
+        0 open_at_ms: u32,
+        /// Time of day at which a day closes, in ms; all ones = at midnight.
+        4 close_at_ms: u32,
+        /// Who opens days: `A` the leader, automatically; `O` an operator.
+        8 opening: u8 => letter,
+        /// What auctions do that fell due during an outage: `H` halt, `T` trade.
+        9 after_outage: u8 => letter,
+        /// Weekdays without a trading day: bit 0 is Monday, bit 6 Sunday.
+        10 closed_weekdays: u8,
+        11 _reserved: [u8; 5],
     }
 
     /// Sets the times of day, in ms, of an instrument's state transitions; all ones = no scheduled
@@ -502,8 +519,7 @@ bodies! {
     }
 
     /// Passes operational state to the next leader. It affects no order. Each leader of a cluster
-    /// writes it before serving clients, so it also shows that the leader has applied its
-    /// definitions.
+    /// writes it before serving clients.
     Handover / ArchivedHandover = HANDOVER(92, "handover") v 1 Halt, 8 bytes {
         /// The close time announced by an operator, in ns since the Unix epoch; 0 = not announced.
         0 closes_at: u64,

@@ -224,6 +224,20 @@ impl PartTag {
     /// would trade is not uncrossed, and its instrument is halted.
     pub const AFTER_OUTAGE: Self = Self(264);
 
+    /// In a session's definition: its argon2id password hash as a PHC string. Absent = the session cannot log in.
+    /// **No tool may print this value.**
+    pub const PASSWORD_HASH: Self = Self(265);
+    /// u64 in a `Login`: sequence of the record that set the credential against which the password was verified.
+    pub const CREDENTIAL_SEQUENCE: Self = Self(266);
+
+    // Parts of the calendar
+    /// The name of a time zone in the IANA database.
+    pub const TIME_ZONE: Self = Self(267);
+    /// Ascending u32 dates (YYYYMMDD) without a trading day.
+    pub const HOLIDAYS: Self = Self(268);
+    /// Early closes by ascending date, each a u32 date (YYYYMMDD) and a u32 time of day in ms.
+    pub const HALF_DAYS: Self = Self(269);
+
     /// Highest tag that an OUCH client can send.
     pub const OUCH_MAX: u16 = 255;
 }

@@ -8,8 +8,14 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 pub enum Define {
     /// Define a firm
     Firm(DefineFirm),
-    /// Define a session, or change the given fields of one; its password is only in the configuration file
-    Session(DefineSession),
+    /// Define a session, or change the given fields of one
+    Session {
+        #[command(flatten)]
+        define: DefineSession,
+        /// Read a new password from standard input; only its hash is sent to the node
+        #[arg(long, conflicts_with = "password_argon2id")]
+        password_stdin: bool,
+    },
     /// Define an instrument, or change the given fields of one; docs/configuration.md has the defaults
     Instrument(DefineInstrument),
 }
@@ -19,7 +25,13 @@ impl Define {
     pub fn request(&self) -> Result<Command, Fatal> {
         let command = match self.clone() {
             Self::Firm(define) => Some(Command::DefineFirm(define)),
-            Self::Session(define) => {
+            Self::Session {
+                mut define,
+                password_stdin,
+            } => {
+                if password_stdin {
+                    define.password_argon2id = Some(super::password::read_and_hash()?.into());
+                }
                 let only_id = DefineSession {
                     id: define.id,
                     ..DefineSession::default()

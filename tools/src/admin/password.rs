@@ -8,6 +8,11 @@ use std::io::{BufRead, IsTerminal};
 const PROMPT: &str = "password (up to 10 characters, case-insensitive): ";
 
 pub fn print_hash() -> Result<(), Fatal> {
+    crate::output::print(&format!("{}\n", read_and_hash()?))
+}
+
+/// Reads a password from the terminal or from standard input, and returns its hash as a PHC string.
+pub fn read_and_hash() -> Result<String, Fatal> {
     // With spare capacity, because a reallocation would leave a copy.
     let mut line = zeroize::Zeroizing::new(String::with_capacity(256));
     let read = if std::io::stdin().is_terminal() {
@@ -20,6 +25,5 @@ pub fn print_hash() -> Result<(), Fatal> {
     let usage = |e: String| Fatal::new(ExitCode::Usage, format!("password: {e}"));
     let password =
         Password::new(line.trim_end_matches(['\r', '\n'])).map_err(|e| usage(e.to_string()))?;
-    let hash = hash_password(&password, HashCost::DEFAULT).map_err(usage)?;
-    crate::output::print(&format!("{hash}\n"))
+    hash_password(&password, HashCost::DEFAULT).map_err(usage)
 }

@@ -115,11 +115,15 @@ enum PartValue {
     Band,
     /// A feature guard: counted event, threshold and window in ns.
     Guard,
+    /// A list of u32 values.
+    List,
+    /// Never shown.
+    Secret,
 }
 
 /// Name and type of a part. `None` if this build does not support the tag.
 fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
-    use PartValue::{Band, Guard, Integer, Signed, Text};
+    use PartValue::{Band, Guard, Integer, List, Secret, Signed, Text};
     Some(match tag {
         PartTag::FIRM => ("firm", Text),
         PartTag::MIN_QUANTITY => ("min_quantity", Integer),
@@ -154,6 +158,11 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::ALLOCATION_MINIMUM => ("allocation_minimum", Integer),
         PartTag::RANDOM_SEED => ("random_seed", Integer),
         PartTag::AFTER_OUTAGE => ("after_outage", Integer),
+        PartTag::PASSWORD_HASH => ("password_hash", Secret),
+        PartTag::CREDENTIAL_SEQUENCE => ("credential_sequence", Integer),
+        PartTag::TIME_ZONE => ("time_zone", Text),
+        PartTag::HOLIDAYS => ("holidays", List),
+        PartTag::HALF_DAYS => ("half_days", List),
         PartTag::TOP_SHARE => ("top_share", Integer),
         PartTag::PERMITTED_FIRM => ("permitted_firm", Integer),
         PartTag::SELF_TRADE_GROUP => ("self_trade_group", Integer),
@@ -201,6 +210,14 @@ pub fn part_value(part: &Part<'_>) -> Value {
             }
             _ => hex(),
         },
+        Some((_, PartValue::List)) => match part.value.as_chunks::<4>() {
+            (words, []) => {
+                let word = |word: &[u8; 4]| u32::from_le_bytes(*word).to_string();
+                words.iter().map(word).collect::<Vec<_>>().join(",").into()
+            }
+            _ => hex(),
+        },
+        Some((_, PartValue::Secret)) => lockstep_runtime::notation::WITHHELD.into(),
         None => hex(),
     }
 }

@@ -53,7 +53,8 @@ fn documented_example_configuration_serves() {
     // Passwords are not case-sensitive.
     let password = Password::new("test-only").expect("a password");
     for session in &all.sessions {
-        let hash = PasswordHash::new(&session.password_argon2id).expect("a hash");
+        let hash = session.password_argon2id.as_ref().expect("a password");
+        let hash = PasswordHash::new(hash.expose()).expect("a hash");
         let verified = Argon2::default().verify_password(password.as_bytes(), &hash);
         verified.expect("the password that the example names");
     }

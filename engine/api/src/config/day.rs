@@ -4,6 +4,7 @@ use super::units::ClockTime;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use lockstep_core::inspect::Schedule;
+use lockstep_core::{HALF_DAYS_MAX, HOLIDAYS_MAX};
 use lockstep_runtime::notation::TimeOfDay;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -126,10 +127,10 @@ pub struct DayConfig {
     pub close_at: Option<TimeOfDay>,
     /// Weekdays on which no trading day opens automatically.
     pub closed_weekdays: BTreeSet<Weekday>,
-    /// Dates on which no trading day opens automatically: `["2026-12-25"]`.
+    /// Up to 400 dates on which no trading day opens automatically: `["2026-12-25"]`.
     #[schemars(with = "BTreeSet<String>")]
     pub holidays: BTreeSet<Date>,
-    /// Dates with an early close: `{ "2026-12-24" = "13:00" }`. The closing auction and the close in every instrument's
+    /// Up to 100 dates with an early close: `{ "2026-12-24" = "13:00" }`. The closing auction and the close in every instrument's
     /// schedule move by the same amount.
     #[schemars(with = "BTreeMap<String, ClockTime>")]
     pub half_days: BTreeMap<Date, TimeOfDay>,
@@ -139,6 +140,8 @@ pub struct DayConfig {
 
 impl DayConfig {
     pub(super) fn check(&self) -> Result<(), String> {
+        check_dates("holidays", self.holidays.iter(), HOLIDAYS_MAX)?;
+        check_dates("half_days", self.half_days.keys(), HALF_DAYS_MAX)?;
         let Some(close_at) = self.close_at else {
             if self.open_at != TimeOfDay::MIDNIGHT {
                 return Err("day.open_at requires day.close_at".into());
@@ -219,5 +222,23 @@ impl DayConfig {
             "schedule: the times must ascend from {begin} in this order: pre_open, opening_auction, trading, \
              closing_auction, closed"
         ))
+    }
+}
+
+/// Checks that the dates fit into the calendar's record.
+fn check_dates<'a>(
+    key: &str,
+    mut dates: impl ExactSizeIterator<Item = &'a Date>,
+    count_max: usize,
+) -> Result<(), String> {
+    let count = dates.len();
+    if count > count_max {
+        return Err(format!(
+            "day.{key} has {count} dates: must have at most {count_max}; remove past dates"
+        ));
+    }
+    match dates.find(|date| date.year() < 1970) {
+        Some(date) => Err(format!("day.{key}: {date} must not be before 1970")),
+        None => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! The configuration file: typed TOML, in which unknown keys are errors.
 //!
-//! It holds addresses, cores, paths, keys and definitions (firms, sessions, instruments, capacities). The node only
-//! *proposes* these definitions to the log. Trading depends on the log alone, never on this file.
+//! It holds addresses, cores, paths, keys and definitions (firms, sessions, instruments, capacities). The
+//! definitions seed a new venue once. Trading depends on the log alone, never on this file.
 //!
 //! docs/configuration.md is generated from the doc comments of these types, so write them for operators.
 
@@ -31,10 +31,11 @@ pub use lockstep_journal::directory::AcknowledgementPolicy;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 pub use lockstep_runtime::notation::TimeOfDay;
+use lockstep_runtime::notation::without_hashes;
 pub use logins::LoginsConfig;
 pub use network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS};
 pub use participant::{FirmConfig, SessionConfig};
-pub use password::{HashCost, hash_password, parse_hash};
+pub use password::{HashCost, Secret, hash_password, parse_hash};
 pub use paths::{
     JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file, journal_directory, stream_directory,
 };
@@ -42,7 +43,6 @@ pub use proxies::AddressRange;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 pub use storage::{
     AcknowledgeConfig, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig, JournalConfig,
     SealConfig, SnapshotConfig, StreamsConfig,
@@ -94,9 +94,6 @@ pub struct Config {
     /// The source file, which a reload reads again.
     #[serde(skip)]
     pub file: Option<PathBuf>,
-    /// The text of the source file, used to detect changes.
-    #[serde(skip)]
-    pub file_text: Option<Arc<str>>,
 }
 
 impl Config {
@@ -126,13 +123,13 @@ impl Config {
         config.log.file = config.log.file.map(|p| base.join(p));
         config.admin.socket = config.admin.socket.map(|p| base.join(p));
         config.file = Some(path.to_owned());
-        config.file_text = Some(text.into());
         Ok(config)
     }
 
     /// Parses and checks TOML text. The error names the key or entry and the allowed values.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut config: Self = toml::from_str(text).map_err(|e| explain(text, &e))?;
+        let mut config: Self =
+            toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
         let needs_snapshot =
             config.snapshot.every_records != 0 || config.snapshot.every_seconds != 0;
         threads::add_defaults(&mut config.threads, needs_snapshot);
@@ -142,11 +139,15 @@ impl Config {
 
     /// The effective configuration as TOML, with all defaults filled in and without password hashes.
     pub fn effective(&self) -> String {
-        let mut shown = self.clone();
-        for session in &mut shown.sessions {
-            session.password_argon2id = "(withheld)".to_owned();
-        }
-        toml::to_string(&shown).unwrap_or_else(|e| format!("# cannot be printed: {e}\n"))
+        let text = toml::to_string(self);
+        without_hashes(&text.unwrap_or_else(|e| format!("# cannot be printed: {e}\n")))
+    }
+
+    /// Whether the file defines anything: a firm, a session, an instrument or a calendar other than the default.
+    pub fn has_definition(&self) -> bool {
+        let has_entries =
+            !(self.firms.is_empty() && self.sessions.is_empty() && self.instruments.is_empty());
+        has_entries || self.day != DayConfig::default()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The `[[firm]]` and `[[session]]` entries.
 
 use super::definition::{SessionDefinition, SessionFields, padded, permitted_firms};
-use super::password::parse_hash;
+use super::password::{Secret, parse_hash};
 use super::validate;
 use lockstep_core::PERMITTED_FIRMS_MAX;
 use schemars::JsonSchema;
@@ -18,7 +18,7 @@ pub struct FirmConfig {
 }
 
 /// An order entry session and its login.
-#[derive(Clone, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct SessionConfig {
     /// 1 to `capacity.sessions_max`.
@@ -27,8 +27,10 @@ pub struct SessionConfig {
     pub user: String,
     /// Code of the session's firm.
     pub firm: String,
-    /// Password hash as a PHC string, from `lockstep admin hash-password`.
-    pub password_argon2id: String,
+    /// Password hash as a PHC string, from `lockstep admin hash-password`. If the key is absent, the session keeps its
+    /// password, and a new session cannot log in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_argon2id: Option<Secret>,
     /// Codes of up to 16 other firms for which the session may enter orders. If the key is absent, the list is kept,
     /// and a new session has none.
     #[serde(default)]
@@ -63,8 +65,11 @@ impl SessionConfig {
         let current = current.unwrap_or(SessionDefinition::new(self.id, 0, user));
         let permitted = self.permitted_firms.as_ref();
         let permitted = permitted.and_then(|codes| permitted_firms(codes.iter().filter_map(id_of)));
+        let password = self.password_argon2id.as_ref();
+        let password = password.and_then(|text| parse_hash(text.expose()).ok());
         SessionDefinition {
             user,
+            password: password.unwrap_or(current.password),
             firm: id_of(&self.firm).unwrap_or(current.firm),
             permitted_firms: permitted.unwrap_or(current.permitted_firms),
             ..current.with(&self.fields)
@@ -93,19 +98,7 @@ impl SessionConfig {
                 permitted.len()
             ));
         }
-        parse_hash(&self.password_argon2id).map_err(|e| {
-            format!("password_argon2id {e}; create a hash with `lockstep admin hash-password`")
-        })
-    }
-}
-
-/// Omits the password hash.
-impl std::fmt::Debug for SessionConfig {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SessionConfig")
-            .field("id", &self.id)
-            .field("user", &self.user)
-            .field("firm", &self.firm)
-            .finish_non_exhaustive()
+        let password = self.password_argon2id.as_ref();
+        password.map_or(Ok(()), |text| parse_hash(text.expose()).map(drop))
     }
 }

@@ -1,9 +1,43 @@
-//! Password hashes in the configuration file.
+//! Password hashes in definitions.
 
 use argon2::password_hash::PasswordHasher;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::{Algorithm, Argon2, Params, Version};
+use lockstep_core::PASSWORD_HASH_MAX;
+use lockstep_runtime::notation::WITHHELD;
 use lockstep_wire::soup::Password;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Limits of a hash's cost. Every node verifies passwords with the parameters in the log, so a hash that needs more
+/// memory than a host has would abort one leader after the other.
+const MEMORY_KIB_MAX: u32 = 256 * 1024;
+const PASSES_MAX: u32 = 16;
+
+/// The text of a password hash. It has no `Display`, and `Debug` omits it.
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(transparent)]
+#[schemars(inline)]
+pub struct Secret(String);
+
+impl Secret {
+    /// The text. Never print or log it.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<String> for Secret {
+    fn from(text: String) -> Self {
+        Self(text)
+    }
+}
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(WITHHELD)
+    }
+}
 
 /// Argon2 parameters. `DEFAULT` is OWASP's recommendation; `CHEAP` is for tests and demonstrations.
 #[derive(Clone, Copy, Debug)]
@@ -33,18 +67,48 @@ pub fn hash_password(password: &Password, cost: HashCost) -> Result<String, Stri
     Ok(hash.to_string())
 }
 
-/// Checks that `text` is an argon2id PHC string.
-pub fn parse_hash(text: &str) -> Result<(), String> {
+/// Checks that `text` is an argon2id PHC string that a node can verify. The error does not contain `text`.
+pub fn parse_hash(text: &str) -> Result<lockstep_core::PasswordHash, String> {
+    check_hash(text).map_err(|e| {
+        format!("password_argon2id {e}; create a hash with `lockstep admin hash-password`")
+    })
+}
+
+fn check_hash(text: &str) -> Result<lockstep_core::PasswordHash, String> {
     let hash = PasswordHash::new(text).map_err(|e| format!("is not a PHC string: {e}"))?;
     if hash.algorithm.as_str() != "argon2id" {
         return Err(format!("uses {}, not argon2id", hash.algorithm));
     }
-    Ok(())
+    if hash.salt.is_none() || hash.hash.is_none() {
+        return Err("has no salt or no hash".to_owned());
+    }
+    let params = Params::try_from(&hash).map_err(|e| format!("has invalid parameters: {e}"))?;
+    let (memory_kib, passes) = (params.m_cost(), params.t_cost());
+    if memory_kib > MEMORY_KIB_MAX || passes > PASSES_MAX {
+        return Err(format!(
+            "has m={memory_kib},t={passes}: must be at most m={MEMORY_KIB_MAX},t={PASSES_MAX}"
+        ));
+    }
+    lockstep_core::PasswordHash::new(text.as_bytes()).ok_or_else(|| {
+        let length = text.len();
+        format!("has {length} characters: must have at most {PASSWORD_HASH_MAX}")
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rejects_hashes_that_no_node_could_verify() {
+        let with = |cost: &str| format!("$argon2id$v=19${cost},p=1$c29tZXNhbHQ$aGFzaGhhc2hoYXNo");
+        assert!(parse_hash(&with("m=262144,t=16")).is_ok());
+        for cost in ["m=4000000000,t=1", "m=64,t=17"] {
+            let error = parse_hash(&with(cost)).unwrap_err();
+            assert!(error.contains("at most m=262144,t=16"), "{error}");
+        }
+        assert!(parse_hash("$argon2id$v=19$m=64,t=1,p=1").is_err());
+    }
 
     #[test]
     fn rejects_other_algorithms() {

@@ -32,9 +32,6 @@ pub struct Proposal {
     pub entry: String,
     /// What it changes in an existing entry, such as `static_collar 5% -> 6%`. Empty for a new entry.
     pub changes: Vec<String>,
-    /// The session that it defines, if any. The session's login takes effect only if this record is
-    /// applied.
-    pub session: Option<u32>,
 }
 
 impl Proposal {
@@ -43,7 +40,6 @@ impl Proposal {
             record,
             entry: String::new(),
             changes: Vec::new(),
-            session: None,
         }
     }
 }
@@ -56,15 +52,7 @@ pub fn proposals(config: &Config, machine: &StateMachine) -> Vec<Vec<u8>> {
 
 /// Like [`proposals`], with a description of what each record changes.
 pub async fn explained_proposals(config: &Config, current: &impl VenueState) -> Vec<Proposal> {
-    let mut all = Vec::new();
-    let capacity = raised_capacity(config, &current.bounds().await);
-    if capacity != current.bounds().await {
-        all.push(Proposal::new(record(&capacity, &[], OPERATOR)));
-    }
-    let capacity = raised_risk_capacity(config, &current.risk_bounds().await);
-    if capacity != current.risk_bounds().await {
-        all.push(Proposal::new(record(&capacity, &[], OPERATOR)));
-    }
+    let mut all = capacity_proposals(config, current).await;
     for firm in &config.firms {
         let body = DefineFirm {
             firm: firm.id,
@@ -85,7 +73,30 @@ pub async fn explained_proposals(config: &Config, current: &impl VenueState) -> 
     for instrument in &config.instruments {
         all.extend(instrument_proposals(instrument, current).await);
     }
+    let before = current.calendar().await;
+    if before.as_ref() != Some(&config.day) {
+        let before = before.as_ref().map(definition::entries);
+        all.push(Proposal {
+            record: config.day.record(OPERATOR),
+            entry: "day".to_owned(),
+            changes: changes(before, &definition::entries(&config.day)),
+        });
+    }
     all.extend(day_times_proposal(config, current).await);
+    all
+}
+
+/// The records that raise the logged capacities to the configured ones.
+pub async fn capacity_proposals(config: &Config, current: &impl VenueState) -> Vec<Proposal> {
+    let mut all = Vec::new();
+    let capacity = raised_capacity(config, &current.bounds().await);
+    if capacity != current.bounds().await {
+        all.push(Proposal::new(record(&capacity, &[], OPERATOR)));
+    }
+    let capacity = raised_risk_capacity(config, &current.risk_bounds().await);
+    if capacity != current.risk_bounds().await {
+        all.push(Proposal::new(record(&capacity, &[], OPERATOR)));
+    }
     all
 }
 
@@ -163,8 +174,7 @@ async fn session_proposal(
         proposal: Proposal {
             record: wanted.record(OPERATOR),
             entry: trimmed(&wanted.user),
-            changes: changes(before.map(|before| before.entries()), &wanted.entries()),
-            session: Some(session.id),
+            changes: before.map_or(Vec::new(), |before| wanted.changes_from(&before)),
         },
         before: before.map(|before| before.user),
         after: wanted.user,
@@ -202,7 +212,6 @@ async fn instrument_proposals(
             record: wanted.record(OPERATOR),
             entry: instrument.symbol.clone(),
             changes: changes(before.map(|before| before.entries()), &wanted.entries()),
-            session: None,
         });
     }
     if let Some(schedule) = instrument.schedule() {
@@ -217,7 +226,6 @@ async fn instrument_proposals(
                     before.map(|before| schedule_entries(&before)),
                     &schedule_entries(&body),
                 ),
-                session: None,
             });
         }
     }
@@ -232,7 +240,6 @@ async fn day_times_proposal(config: &Config, current: &impl VenueState) -> Optio
         record: record(&wanted, &[], OPERATOR),
         entry: wanted.date.to_string(),
         changes: changes(Some(day_entries(&before)), &day_entries(&wanted)),
-        session: None,
     })
 }
 

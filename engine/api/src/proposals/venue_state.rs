@@ -1,5 +1,6 @@
 //! Reads the current definitions, from a state machine or from the running engine.
 
+use crate::config::DayConfig;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{Limits, StateMachine};
@@ -33,6 +34,8 @@ pub trait VenueState {
     async fn firm_limits(&self, id: u32) -> Option<Limits>;
     /// Times of the open day.
     async fn day_times(&self) -> Option<SetDayTimes>;
+    /// The calendar; `None` if the log has none, or one that this binary cannot read.
+    async fn calendar(&self) -> Option<DayConfig>;
 }
 
 /// The record that sets this schedule.
@@ -136,5 +139,9 @@ impl VenueState for StateMachine {
     async fn day_times(&self) -> Option<SetDayTimes> {
         let day = self.day();
         day.open.then_some(day.times)
+    }
+
+    async fn calendar(&self) -> Option<DayConfig> {
+        DayConfig::of(Self::calendar(self)?).ok()
     }
 }

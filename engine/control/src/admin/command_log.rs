@@ -7,6 +7,7 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_api::config::Peer;
 use lockstep_runtime::event_log;
+use lockstep_runtime::notation::without_hashes;
 
 use std::fs;
 
@@ -66,7 +67,7 @@ pub fn command(peer: &Peer, identity: &str, command: &Command, outcome: &Outcome
     {
         event_log::name_instruments(vec![(defined.id, symbol.clone())]);
     }
-    let text = serde_json::to_string(command).unwrap_or_default();
+    let text = without_hashes(&serde_json::to_string(command).unwrap_or_default());
     let text: String = text.chars().take(COMMAND_LENGTH_MAX).collect();
     let operator = user_name(peer.uid);
     match refusal(outcome) {

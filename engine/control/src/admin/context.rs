@@ -2,6 +2,7 @@
 
 use super::bypass_control::BypassControl;
 use super::monitor::ClusterMonitor;
+use super::state_follower::Followed;
 use super::submit::Submitter;
 use crate::disk_space::SpaceMonitor;
 use crate::schedule::Schedule;
@@ -20,13 +21,18 @@ use std::sync::Arc;
 /// Everything that is needed to execute commands.
 #[derive(Debug)]
 pub struct CommandContext {
+    /// The file with which the node started. Its definition is not the venue's: see [`super::seed`].
     pub config: Config,
+    /// The file has not been compared with the venue yet.
+    pub must_compare_file: bool,
     pub queries: EngineQueries,
     /// Client of the consensus agent. `None` on a single node.
     pub cluster: Option<ReplicaClient>,
     pub submitter: Submitter,
     pub schedule: Schedule,
     pub passwords: Passwords,
+    /// The state from which `passwords` and the calendar of `schedule` were copied.
+    pub followed: Followed,
     pub space: SpaceMonitor,
     pub status: Arc<Status>,
     /// `None` if the snapshot agent is not running.

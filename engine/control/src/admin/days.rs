@@ -24,8 +24,8 @@ impl CommandContext {
     ) -> Result<CommandResult, Problem> {
         let now_ns = self.venue_now_ns();
         let day = match date {
-            None => day::day_at(&self.config.day, now_ns),
-            Some(date) => day::day_opened_at(&self.config.day, date, now_ns),
+            None => day::day_at(self.schedule.calendar(), now_ns),
+            Some(date) => day::day_opened_at(self.schedule.calendar(), date, now_ns),
         };
         let day = day.ok_or_else(|| match date {
             None => malformed("the clock is out of range"),
@@ -39,7 +39,7 @@ impl CommandContext {
     pub(super) async fn reopen_day(&mut self, identity: &str) -> Result<CommandResult, Problem> {
         let last = views::last_day(&self.queries).await?;
         let now_ns = self.venue_now_ns();
-        let day = day::day_opened_at(&self.config.day, last.date, now_ns);
+        let day = day::day_opened_at(self.schedule.calendar(), last.date, now_ns);
         let day = day.ok_or_else(|| views::not_found("no trading day has been opened yet"))?;
         self.put_opening(&day, true, identity).await
     }
@@ -108,7 +108,7 @@ impl CommandContext {
         let mut after = self.schedule.clone();
         after.set_config(wanted.clone(), self.venue_now_ns());
         let day = views::last_day(&self.queries).await?;
-        if self.config.day == *wanted || !day.open {
+        if self.schedule.calendar() == wanted || !day.open {
             return Ok((after, Vec::new()));
         }
         let at = |at_ns: Option<u64>| match at_ns {
@@ -195,7 +195,7 @@ impl CommandContext {
             && !day.open
         {
             let opens = match self.schedule.opens_at_ns() {
-                Some(at_ns) => day::clock_text(&self.config.day, at_ns),
+                Some(at_ns) => day::clock_text(self.schedule.calendar(), at_ns),
                 None => "when an operator opens it".to_owned(),
             };
             tracing::warn!(next = %opens, "no trading day is open: clients cannot log in");

@@ -7,8 +7,9 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::definition::{
     InstrumentDefinition, PermittedFirms, SessionDefinition, permitted_firms,
 };
+use lockstep_api::config::{Secret, parse_hash};
 use lockstep_api::proposals::VenueState;
-use lockstep_core::PERMITTED_FIRMS_MAX;
+use lockstep_core::{PERMITTED_FIRMS_MAX, PasswordHash};
 use lockstep_record::command as body;
 
 pub(super) fn firm(define: &DefineFirm) -> Result<Vec<u8>, Problem> {
@@ -46,9 +47,15 @@ pub(super) async fn session(
     let firm = required(firm.or(current.map(|c| c.firm)), "session", id, "firm")?;
     let user = required(user.or(current.map(|c| c.user)), "session", id, "user")?;
     let current = current.unwrap_or(SessionDefinition::new(id, firm, user));
+    let password = match define.password_argon2id.as_ref().map(Secret::expose) {
+        None => current.password,
+        Some("none") => PasswordHash::NONE,
+        Some(text) => parse_hash(text).map_err(malformed)?,
+    };
     let definition = SessionDefinition {
         firm,
         user,
+        password,
         permitted_firms: permitted.unwrap_or(current.permitted_firms),
         ..current.with(&define.fields)
     };

@@ -12,11 +12,9 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_core::{StateMachine, inspect};
-use lockstep_order_entry::credentials;
 use lockstep_pipeline::queries;
 use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
-use lockstep_wire::soup::User;
 
 impl CommandContext {
     /// Executes one command under the operator's identity. For a list, returns the first page.
@@ -76,7 +74,7 @@ impl CommandContext {
         let queries = &self.queries;
         Ok(match command {
             Command::ShowStatus => self.status().await?.into(),
-            Command::ShowDay => views::day(queries, &self.config.day, &self.schedule)
+            Command::ShowDay => views::day(queries, self.schedule.calendar(), &self.schedule)
                 .await?
                 .into(),
             Command::ShowCapacity => views::capacity(queries).await?.into(),
@@ -175,27 +173,13 @@ impl CommandContext {
         identity: &str,
     ) -> Result<CommandResult, Problem> {
         if let Command::SetSchedule(set) = command {
-            let checked = self.config.day.check_schedule(&set.schedule.schedule());
+            let checked = self
+                .schedule
+                .calendar()
+                .check_schedule(&set.schedule.schedule());
             checked.map_err(malformed)?;
         }
-        let applied = self.log(command, identity).await?;
-        if applied
-            .iter()
-            .all(|record| record.outcome == RecordOutcome::Applied)
-        {
-            self.rename_login(command);
-        }
-        Ok(applied.into())
-    }
-
-    /// After a change of a session's user, lets the new user log in with the session's password.
-    fn rename_login(&self, command: &Command) {
-        if let Command::DefineSession(define) = command
-            && let Some(user) = define.user.as_deref().and_then(|user| User::new(user).ok())
-        {
-            let effective = credentials::renamed(&self.passwords.all(), define.id, user);
-            self.passwords.replace(effective);
-        }
+        Ok(self.log(command, identity).await?.into())
     }
 
     async fn status(&mut self) -> Result<StatusView, Problem> {
@@ -270,7 +254,7 @@ impl CommandContext {
             grace_ns: summary.grace_ns,
             clock_ahead_ns: self.clock_ahead_ns(),
             log_lines_lost: event_log::lost(),
-            day: views::day_view(&summary.day, &self.config.day, &self.schedule),
+            day: views::day_view(&summary.day, self.schedule.calendar(), &self.schedule),
         })
     }
 
@@ -310,6 +294,10 @@ impl CommandContext {
     /// Sends records to the log and returns the result of each.
     pub(super) async fn apply(&mut self, records: &[Vec<u8>], identity: &str) -> Vec<Applied> {
         let results = self.submitter.submit(records, identity).await;
+        // A new password or calendar is in effect before the operator gets the reply.
+        if results.iter().all(|(_, result)| result.is_some()) {
+            self.follow_state().await;
+        }
         let mut all = Vec::with_capacity(results.len());
         for (record, result) in results {
             let reason = match result.and_then(|result| result.refusal) {
@@ -339,6 +327,6 @@ fn applied(
         reason,
         changes: Vec::new(),
         symbol: None,
-        record: hex::encode(record),
+        record: hex::encode(config::definition::redacted(record)),
     }
 }

@@ -1,6 +1,7 @@
 //! Reads definitions from the running engine, with one small query per entry.
 
 use super::views;
+use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_api::proposals::VenueState;
 use lockstep_core::{Limits, StateMachine};
@@ -136,5 +137,10 @@ impl VenueState for EngineState<'_> {
     async fn day_times(&self) -> Option<SetDayTimes> {
         self.ask(|machine| at_once(VenueState::day_times(machine)))
             .await
+    }
+
+    async fn calendar(&self) -> Option<DayConfig> {
+        let calendar = self.ask(|machine| machine.calendar().copied()).await?;
+        DayConfig::of(&calendar).ok()
     }
 }

@@ -23,7 +23,9 @@ pub mod os;
 mod poison;
 mod records;
 mod reload;
+pub mod seed;
 pub mod server;
+mod state_follower;
 pub mod submit;
 mod term;
 pub mod translate;
@@ -36,7 +38,7 @@ pub use members::members_in;
 pub use monitor::ClusterMonitor;
 pub use os::own_uid;
 pub use server::AdminServer;
-pub use term::Prepared;
+pub use state_follower::Followed;
 
 #[cfg(test)]
 mod tests;

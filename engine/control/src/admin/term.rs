@@ -1,23 +1,17 @@
 //! The operator worker's takeover when its node becomes leader: it continues from the replicated
 //! state.
-//!
-//! The calendar and passwords are not in the log: they come from this node's configuration file.
-//! Disk space is local too.
 
 use super::audit::audit_record;
 use super::context::CommandContext;
-use super::engine_state::EngineState;
-use super::{days, views};
+use super::days;
 use crate::schedule::Schedule;
 use lockstep_api::admin::protocol::{Command, Problem, ProblemCode};
 use lockstep_api::config::definition::record;
-use lockstep_api::proposals::{self, OPERATOR, Proposal};
+use lockstep_api::proposals::OPERATOR;
 use lockstep_core::{Handover, StateMachine, inspect};
-use lockstep_order_entry::{credentials, passwords};
 use lockstep_record::command::SetGrace;
 use lockstep_record::{LogIndex, Term, Timestamp};
 use lockstep_runtime::task::Steps;
-use lockstep_wire::soup::User;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,13 +19,6 @@ use std::time::Duration;
 const ENGINE_PAUSE: Duration = Duration::from_micros(200);
 /// The grace period of a new cluster. `set-grace` changes it.
 const GRACE: Duration = Duration::from_secs(30);
-
-/// The configured definitions that were missing from the log after batch `index`.
-#[derive(Clone, Debug)]
-pub struct Prepared {
-    pub index: LogIndex,
-    pub proposals: Vec<Proposal>,
-}
 
 /// The state after the term's first batch.
 #[derive(Clone, Copy, Debug)]
@@ -47,16 +34,8 @@ struct TermStart {
 
 impl CommandContext {
     /// Takes over from the previous leader, then allows logins. Returns false if the term ended
-    /// meanwhile. `prepared` was computed at startup.
-    ///
-    /// Configured definitions are proposed only at cluster startup, which lasts until a leader has
-    /// completed this function. So later changes by operators survive a leader change.
-    pub async fn begin_term(
-        &mut self,
-        term: Term,
-        steps: &Steps,
-        prepared: Option<Prepared>,
-    ) -> bool {
+    /// meanwhile.
+    pub async fn begin_term(&mut self, term: Term, steps: &Steps) -> bool {
         let Some(start) = self.state_of(term, steps).await else {
             return false;
         };
@@ -68,45 +47,31 @@ impl CommandContext {
         {
             return false;
         }
-        let has_new_file = self.reread_file();
-        let is_start = start.handover.term.0 < self.status.leader_history.first_term();
-        // Meanwhile, the followers apply the term's first batch.
-        if !is_start && !self.settle_logins_by_state().await {
+        if !start.is_reported && !self.report_members().await {
             return false;
         }
-        if !start.is_reported && !self.report_members().await {
+        if !self.seed().await {
             return false;
         }
         self.take_over_day(&start, steps.now_ns());
         self.space.begin_term(start.is_cancel_only);
         let now_ns = self.venue_now_ns();
-        let due = if self.status.leader_history.follows_outage() {
+        let mut due = if self.status.leader_history.follows_outage() {
             self.schedule.due_at_start(now_ns)
         } else {
             self.schedule.due(now_ns)
         };
-        let has_handed_over = !is_start && due.is_empty();
+        if start.handover.term == Term(0) && start.grace_ns == 0 {
+            let grace = GRACE.as_nanos() as u64;
+            due.insert(0, record(&SetGrace { grace }, &[], OPERATOR));
+        }
+        let has_handed_over = due.is_empty();
         if has_handed_over && !self.hand_over().await {
             return false;
         }
         self.await_agreement(start.index, steps).await;
-        let mut proposals = Vec::new();
-        if is_start {
-            // Valid only if nothing but the term's first batch was applied since.
-            let prepared = prepared.filter(|p| !has_new_file && start.index.0 == p.index.0 + 1);
-            let Some(definitions) = self.definitions(&start, prepared).await else {
-                return false;
-            };
-            proposals = definitions;
-        }
-        proposals.extend(due.into_iter().map(Proposal::new));
-        let records: Vec<_> = proposals.into_iter().map(|p| p.record).collect();
-        let results = self.submitter.submit_at_start(&records, OPERATOR).await;
+        let results = self.submitter.submit_at_start(&due, OPERATOR).await;
         if results.iter().any(Option::is_none) {
-            return false;
-        }
-        // The sessions of the definitions are in the log only now.
-        if is_start && !self.settle_logins_by_state().await {
             return false;
         }
         if !has_handed_over && !self.hand_over().await {
@@ -172,71 +137,13 @@ impl CommandContext {
         let day = &start.day;
         let open_date = day.open.then_some(day.date);
         let platform = Arc::clone(&self.platform);
-        self.schedule = Schedule::new(self.config.day.clone(), open_date, day.date, platform);
+        let calendar = self.schedule.calendar().clone();
+        self.schedule = Schedule::new(calendar, open_date, day.date, platform);
         self.schedule
             .resume(served_until_ns.max(start.handover.until.0));
         if start.handover.closes_at != Timestamp(0) {
             self.schedule.continue_close(start.handover.closes_at.0);
         }
-    }
-
-    /// The configured definitions that are missing from the log. `None` if the engine times out.
-    async fn definitions(
-        &mut self,
-        start: &TermStart,
-        prepared: Option<Prepared>,
-    ) -> Option<Vec<Proposal>> {
-        let mut all = match prepared {
-            Some(prepared) => prepared.proposals,
-            None => {
-                let state = EngineState::new(&self.queries);
-                let all = proposals::explained_proposals(&self.config, &state).await;
-                (!state.has_failed()).then_some(all)?
-            }
-        };
-        if self.schedule.is_left_open() {
-            proposals::remove_day_times(&mut all);
-        }
-        if start.handover.term == Term(0) && start.grace_ns == 0 {
-            let grace = GRACE.as_nanos() as u64;
-            all.push(Proposal::new(record(&SetGrace { grace }, &[], OPERATOR)));
-        }
-        Some(all)
-    }
-
-    /// Activates the file's passwords for the sessions' users as recorded in the log. Returns false
-    /// if the engine times out.
-    async fn settle_logins_by_state(&mut self) -> bool {
-        let Ok(bounds) = views::capacity(&self.queries).await else {
-            return false;
-        };
-        // No client is served yet, so this query need not be paged.
-        let all = Vec::with_capacity(bounds.sessions_max as usize);
-        let users = self.queries.ask(all, |machine, users| {
-            let sessions = machine.sessions().take(users.capacity());
-            users.extend(sessions.map(|session| (session.session.0, session.user)));
-        });
-        let Some(users) = users.await else {
-            return false;
-        };
-        let users = users.iter();
-        let users = users.filter_map(|(id, user)| Some((*id, User::new(&views::text(user)).ok()?)));
-        let users: Vec<_> = users.collect();
-        // The file was checked when it was read.
-        let wanted = passwords::credentials(&self.config).unwrap_or_default();
-        let effective = credentials::at_startup(&users, &wanted);
-        if effective.len() < users.len() {
-            let without = users
-                .iter()
-                .find(|(id, _)| effective.iter().all(|c| c.session != *id));
-            tracing::warn!(
-                count = users.len() - effective.len(),
-                first_session = without.map(|(id, _)| id),
-                "sessions have no password in this node's configuration file, and cannot log in"
-            );
-        }
-        self.passwords.replace(effective);
-        true
     }
 
     /// Only the leader accepts commands; any node serves views.

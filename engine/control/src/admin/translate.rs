@@ -197,7 +197,7 @@ async fn set_entry(scope: &Scope, state: u8, known: &impl VenueState) -> Result<
     }))
 }
 
-pub(super) fn disconnect(session: u32) -> Vec<u8> {
+fn disconnect(session: u32) -> Vec<u8> {
     unsigned(&body::OperatorDisconnect {
         session,
         _reserved: [0; 4],

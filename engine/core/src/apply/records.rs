@@ -11,10 +11,10 @@ use lockstep_record::command::{
     DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect, EnableEntry, EnterOrder,
     FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel,
     OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection,
-    RetireInstrument, RevertFeature, SetBounds, SetDayTimes, SetEntryState, SetFeatureOperators,
-    SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition, SetProtection,
-    SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SkipRecord,
-    StartAuction, StartTimeline,
+    RetireInstrument, RevertFeature, SetBounds, SetCalendar, SetDayTimes, SetEntryState,
+    SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition,
+    SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle,
+    SkipRecord, StartAuction, StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -104,6 +104,7 @@ impl StateMachine {
             Kind::SET_DAY_TIMES => {
                 self.operator::<SetDayTimes, S>(record, out, Self::set_day_times)
             }
+            Kind::SET_CALENDAR => self.operator::<SetCalendar, S>(record, out, Self::set_calendar),
             Kind::DAY_OPEN => self.operator::<DayOpen, S>(record, out, Self::open_day),
             Kind::DAY_CLOSE => self.operator::<DayClose, S>(record, out, Self::close_day),
             _ => self.apply_protection(record, out),
@@ -340,7 +341,7 @@ impl StateMachine {
         let Some(body) = record.body::<B>() else {
             return self.no_body::<B, S>(record, out);
         };
-        self.check_parts(record, |_| false)?;
+        self.check_parts(record, |tag| tag == PartTag::CREDENTIAL_SEQUENCE)?;
         handle(self, record, body, out);
         Ok(())
     }
@@ -497,6 +498,10 @@ const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::TOP_SHARE,
     PartTag::RANDOM_SEED,
     PartTag::AFTER_OUTAGE,
+    PartTag::PASSWORD_HASH,
+    PartTag::TIME_ZONE,
+    PartTag::HOLIDAYS,
+    PartTag::HALF_DAYS,
     PartTag::FEATURE_NAME,
     PartTag::FEATURE_TEXT,
     PartTag::FEATURE_RELEASE,

@@ -65,14 +65,22 @@ impl StateMachine {
         walk_bounds(reader, &mut bounds);
         walk_features(reader, &mut self.features);
         self.read_active(reader)?;
-        let mut more = [false; 3];
+        let mut more = [false; 4];
         walk_day(reader, &mut self.day, &mut self.handover, &mut more);
-        let [has_members, has_confirmation, has_feature_only_orders] = more;
+        let [
+            has_members,
+            has_confirmation,
+            has_feature_only_orders,
+            has_calendar,
+        ] = more;
         if has_members {
             self.read_members(reader)?;
         }
         if has_confirmation {
             self.read_confirmation(reader)?;
+        }
+        if has_calendar {
+            walk_calendar(reader, &mut self.calendar);
         }
         walk_last_numbers(reader, &mut self.last_reference, &mut self.last_match);
         reader.u64(&mut self.random_seed);
@@ -86,6 +94,9 @@ impl StateMachine {
         self.read_firms(reader)?;
         reader.section(Section::Sessions)?;
         self.read_sessions(reader)?;
+        if self.access_sequence() > self.position.sequence {
+            return Err(reader.invalid("a credential or the calendar is newer than the state"));
+        }
         reader.section(Section::Books)?;
         let mut references = References::new();
         self.read_books(reader, &mut references)?;
@@ -154,6 +165,8 @@ impl StateMachine {
                 return Err(reader.invalid("a session has a protocol level without the feature"));
             }
             session.defined = true;
+            let newest = &mut self.sessions.credential_sequence;
+            *newest = session.credential_sequence.max(*newest);
             let level = core::mem::take(&mut session.level);
             *self.sessions.get_mut(id) = session;
             self.sessions.set_level(id, level);

@@ -12,6 +12,7 @@
 //! If most states lack the new field, use `walk_flags` to write it only when present. Older images
 //! then stay readable, and older journals keep their state hashes.
 
+mod access;
 mod features;
 mod load;
 mod members;
@@ -42,6 +43,7 @@ use crate::state::sweep::{OrderFilter, Sweep};
 use crate::state::tick::{TICK_BANDS_MAX, TickBand, TickTable};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
+use access::{walk_calendar, walk_credential};
 use lockstep_record::event::CancelReason;
 use lockstep_record::{FirmId, InstrumentId, Sequence, SessionId, Timestamp};
 pub use page::{PageCursor, StatePage};
@@ -190,6 +192,7 @@ impl StateMachine {
             confirmation: _, // written by write_confirmation
             position: _,     // written by write_image
             day,
+            calendar,
             handover,
             firms: _,       // written by write_firms
             sessions: _,    // written by write_sessions
@@ -220,10 +223,14 @@ impl StateMachine {
             !self.members().is_empty(),
             self.confirmation != Confirmation::default(),
             self.extensions.has_feature_only_orders,
+            calendar.is_set(),
         ];
         walk_day(writer, &mut day.clone(), &mut handover.clone(), &mut more);
         self.write_members(writer);
         self.write_confirmation(writer);
+        if calendar.is_set() {
+            walk_calendar(writer, &mut calendar.clone());
+        }
         walk_last_numbers(writer, &mut last_reference.clone(), &mut last_match.clone());
         writer.u64(&mut random_seed.clone());
         walk_counters(writer, &mut counters.clone());
@@ -505,9 +512,9 @@ fn walk_features(walk: &mut impl Walk, features: &mut Features) {
     walk.u32(sweeps_max);
 }
 
-/// `more` holds three flags: the cluster membership follows, the confirmation state follows, and
-/// feature-only orders have been entered.
-fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: &mut [bool; 3]) {
+/// `more` holds four flags: the cluster membership follows, the confirmation state follows,
+/// feature-only orders have been entered, and the calendar follows.
+fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: &mut [bool; 4]) {
     let Day {
         open,
         date,
@@ -519,7 +526,12 @@ fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: 
     } = day;
     let mut has_timeline = *timeline != 0;
     let mut is_operated = *handover != Handover::default();
-    let [has_members, has_confirmation, has_feature_only_orders] = more;
+    let [
+        has_members,
+        has_confirmation,
+        has_feature_only_orders,
+        has_calendar,
+    ] = more;
     walk_flags(
         walk,
         [
@@ -529,6 +541,7 @@ fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: 
             has_confirmation,
             has_feature_only_orders,
             &mut has_timeline,
+            has_calendar,
         ],
     );
     walk.u32(date);
@@ -623,6 +636,8 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         has_new_user,
         timeline,
         reconnect_by,
+        credential_sequence,
+        password,
         permitted,
         permitted_count,
         disabled,
@@ -636,6 +651,7 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     entry.walk(walk);
     let mut has_own_deadline = *reconnect_by != Timestamp(0);
     let mut has_level = *level != 0;
+    let mut has_credential = *credential_sequence != Sequence(0);
     let mut has_timeline = *timeline != 0;
     walk_flags(
         walk,
@@ -645,8 +661,12 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
             &mut has_level,
             &mut has_timeline,
             has_new_user,
+            &mut has_credential,
         ],
     );
+    if has_credential {
+        walk_credential(walk, credential_sequence, password);
+    }
     if has_timeline {
         walk_timeline(walk, timeline);
     }

@@ -10,7 +10,7 @@ use lockstep_record::event::{
     CancelReason, ConnectionEnd, Control, EventSink, LoginRejectReason, Refusal,
 };
 use lockstep_record::{
-    ConnectionEpoch, Gateway, Record, SessionId, SessionName, StreamNumber, Timestamp,
+    ConnectionEpoch, Gateway, PartTag, Record, SessionId, SessionName, StreamNumber, Timestamp,
 };
 
 /// `Disconnect.reason` when the node shuts down. The client is not at fault, so no orders are
@@ -28,7 +28,7 @@ impl StateMachine {
         let (gateway, connection) = (source.gateway, body.connection.to_native());
         let number = body.requested_number.to_native();
         let id = source.session;
-        if let Err(reason) = self.check_login(id, body, number) {
+        if let Err(reason) = self.check_login(record, body, number) {
             out.control(&Control::LoginRejected {
                 gateway,
                 connection,
@@ -78,15 +78,18 @@ impl StateMachine {
 
     fn check_login(
         &self,
-        id: SessionId,
+        record: &Record<'_>,
         body: &ArchivedLogin,
         number: u64,
     ) -> Result<(), LoginRejectReason> {
         let user = body.user.map(|letter| letter.to_ascii_uppercase());
-        let session = self
-            .sessions
-            .find(id)
-            .filter(|session| session.user == user);
+        // The password may have changed since order entry verified it.
+        let verified = record.parts().find(PartTag::CREDENTIAL_SEQUENCE);
+        let session = self.sessions.find(record.header().source.session);
+        let session = session.filter(|session| {
+            let current = Some(session.credential_sequence.0);
+            session.user == user && verified.is_none_or(|part| part.u64() == current)
+        });
         let Some(session) = session else {
             return Err(LoginRejectReason::NotAuthorized);
         };

@@ -6,6 +6,7 @@
 use crate::book::allocation::Allocation;
 use crate::book::ladder::TICK_MAX;
 use crate::rules::outbox::Outbox;
+use crate::state::credential::PasswordHash;
 use crate::state::features::PRICE_CEILING;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
@@ -72,14 +73,16 @@ impl StateMachine {
         let Some((self_trade_group, self_trade_mode)) = self_trade(record) else {
             return Err(Refusal::Value);
         };
-        let is_reassigned = self
-            .sessions
-            .find(id)
-            .is_some_and(|now| now.user != user || now.firm != firm);
-        if is_reassigned {
-            // The connection was authorised for the former user and firm, whose cancel-on-disconnect setting applies.
+        let password = password_of(record).ok_or(Refusal::Value)?;
+        let is_revoked = self.sessions.find(id).is_some_and(|now| {
+            let loses_password = now.password.is_set() && !password.is_set();
+            now.user != user || now.firm != firm || loses_password
+        });
+        if is_revoked {
+            // The connection was authorised by the former definition, whose cancel-on-disconnect setting applies.
             self.force_disconnect(id, out);
         }
+        self.set_credential(id, user, password);
         let session = self.sessions.get_mut(id);
         let is_new = !session.defined;
         let before = *session;
@@ -117,6 +120,17 @@ impl StateMachine {
             );
         }
         Ok(())
+    }
+
+    /// Sets a session's password. Call it before the user changes. A change invalidates the logins that were verified
+    /// against the former credential and are still on their way to the log.
+    fn set_credential(&mut self, id: SessionId, user: [u8; 6], password: PasswordHash) {
+        let session = self.sessions.get_mut(id);
+        if session.password != password || (session.user != user && password.is_set()) {
+            session.password = password;
+            session.credential_sequence = self.position.sequence;
+            self.sessions.credential_sequence = self.position.sequence;
+        }
     }
 
     /// The permitted firms in a session's definition, in its order. `None` if one is not defined, or if there are too
@@ -201,6 +215,14 @@ impl StateMachine {
         self.instruments.get_mut(id).collared = rules.collars();
         Ok(())
     }
+}
+
+/// The password hash in a session's definition. `None` if it is invalid.
+fn password_of(record: &Record<'_>) -> Option<PasswordHash> {
+    let part = record.parts().find(PartTag::PASSWORD_HASH);
+    part.map_or(Some(PasswordHash::NONE), |part| {
+        PasswordHash::new(part.value)
+    })
 }
 
 /// Self-trade group and mode in a session's definition; both 0 if it has none.

@@ -6,6 +6,7 @@ pub(crate) mod account_query;
 pub(crate) mod admission;
 pub(crate) mod attribution;
 pub(crate) mod auction;
+pub(crate) mod calendar;
 pub(crate) mod call;
 pub(crate) mod cancel;
 pub(crate) mod collar;

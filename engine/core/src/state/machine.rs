@@ -3,6 +3,7 @@
 use crate::book::pool::OrderPool;
 use crate::state::active::ActiveFeatures;
 use crate::state::bounds::{Bounds, Capacity};
+use crate::state::calendar::Calendar;
 use crate::state::confirmation::Confirmation;
 use crate::state::day::{Day, DayTimes};
 use crate::state::digest::Digest;
@@ -104,6 +105,7 @@ pub struct StateMachine {
     pub(crate) confirmation: Confirmation,
     pub(crate) position: Position,
     pub(crate) day: Day,
+    pub(crate) calendar: Calendar,
     pub(crate) handover: Handover,
     pub(crate) firms: Firms,
     pub(crate) sessions: Sessions,
@@ -165,6 +167,7 @@ impl StateMachine {
                 forked_from: [b' '; 10],
                 times: DayTimes::of_midnight(0, 0),
             },
+            calendar: Calendar::NONE,
             handover: Handover::default(),
             firms: Firms::new(),
             sessions: Sessions::new(),

@@ -5,7 +5,9 @@
 pub(crate) mod active;
 pub(crate) mod book_kind;
 pub(crate) mod bounds;
+pub(crate) mod calendar;
 pub(crate) mod confirmation;
+pub(crate) mod credential;
 pub(crate) mod day;
 pub(crate) mod digest;
 pub(crate) mod extension;

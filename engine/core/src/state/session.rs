@@ -2,6 +2,7 @@
 //!
 //! They are in tables by session id, so that the hot path needs no hash lookup.
 
+use crate::state::credential::PasswordHash;
 use crate::state::order::Detail;
 use crate::state::order_counts::OrderCounts;
 use crate::state::risk::EntryState;
@@ -11,7 +12,9 @@ use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
 use lockstep_record::event::UserRef;
-use lockstep_record::{ConnectionEpoch, FirmId, Gateway, InstrumentId, SessionId, Timestamp};
+use lockstep_record::{
+    ConnectionEpoch, FirmId, Gateway, InstrumentId, Sequence, SessionId, Timestamp,
+};
 
 /// Highest protocol level of a session.
 pub const LEVEL_MAX: u8 = 1;
@@ -75,6 +78,9 @@ pub(crate) struct Session {
     /// While it awaits reconnection, when it loses its orders: [`NEVER`] = no deadline yet; 0 = at
     /// the deadline of [`Grace`](crate::state::risk::Grace), which is the earliest one.
     pub reconnect_by: Timestamp,
+    /// See [`Credential::sequence`](crate::Credential::sequence).
+    pub credential_sequence: Sequence,
+    pub password: PasswordHash,
 }
 
 /// The deadline of a session that has none. The next term start or DayOpen gives it one.
@@ -113,6 +119,8 @@ pub(crate) const UNDEFINED: Session = Session {
     has_new_user: false,
     timeline: 0,
     reconnect_by: Timestamp(0),
+    credential_sequence: Sequence(0),
+    password: PasswordHash::NONE,
 };
 
 impl Session {
@@ -147,6 +155,8 @@ pub(crate) struct Sessions {
     pub order_counts: OrderCounts,
     /// Number of sessions with a protocol level above 0.
     with_level: u32,
+    /// The highest `credential_sequence` of all sessions.
+    pub credential_sequence: Sequence,
 }
 
 /// The value that an order stores for its session and channel.
@@ -178,6 +188,7 @@ impl Sessions {
             sweeps: Sweeps::new(),
             order_counts: OrderCounts::new(),
             with_level: 0,
+            credential_sequence: Sequence(0),
         }
     }
 

@@ -2,13 +2,17 @@
 
 use crate::state::active::{FeatureState, Override};
 use crate::state::bounds::Bounds;
+use crate::state::calendar::Calendar;
+use crate::state::credential::Credential;
 use crate::state::features::Features;
 use crate::state::handover::Handover;
 use crate::state::machine::{Counters, StateMachine};
 use crate::state::registry::Feature;
 use crate::state::risk::EntryState;
 use lockstep_record::command::SetDayTimes;
-use lockstep_record::{ConnectionEpoch, FirmId, SessionId, StreamNumber, Term, Timestamp};
+use lockstep_record::{
+    ConnectionEpoch, FirmId, Sequence, SessionId, StreamNumber, Term, Timestamp,
+};
 
 /// The trading day.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +56,8 @@ pub struct SessionView {
     pub self_trade_mode: u8,
     /// 0, or 1 if its executions carry the counterparty's firm.
     pub protocol_level: u8,
+    /// False if the session cannot log in.
+    pub has_password: bool,
 }
 
 impl StateMachine {
@@ -130,6 +136,37 @@ impl StateMachine {
         }
     }
 
+    /// The trading calendar; `None` if the log has none yet.
+    pub fn calendar(&self) -> Option<&Calendar> {
+        self.calendar.is_set().then_some(&self.calendar)
+    }
+
+    /// The credential of a defined session.
+    pub fn credential(&self, id: SessionId) -> Option<Credential> {
+        self.sessions.find(id).map(|session| Credential {
+            session: id,
+            user: session.user,
+            password: session.password,
+            sequence: session.credential_sequence,
+        })
+    }
+
+    /// The last record that changed a credential or the calendar; 0 = none. Nodes keep copies of both outside the state
+    /// machine, and refresh them when this increases.
+    #[inline]
+    pub fn access_sequence(&self) -> Sequence {
+        self.sessions
+            .credential_sequence
+            .max(self.calendar.sequence)
+    }
+
+    /// Whether the venue has a definition: a calendar, a firm or an instrument. No configuration file seeds it then.
+    pub fn is_seeded(&self) -> bool {
+        self.calendar.is_set()
+            || self.firms.defined().next().is_some()
+            || self.instruments.defined().next().is_some()
+    }
+
     /// Defined firms by id.
     pub fn firms(&self) -> impl Iterator<Item = FirmView> + '_ {
         self.firms.defined().map(|(firm, code)| FirmView {
@@ -170,6 +207,7 @@ impl StateMachine {
             self_trade_group: session.self_trade_group,
             self_trade_mode: session.self_trade_mode,
             protocol_level: session.level,
+            has_password: session.password.is_set(),
         })
     }
 

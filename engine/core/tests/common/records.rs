@@ -70,7 +70,7 @@ requests! {
     ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature
     FinaliseFeature SetMembers ReportMember ClusterCommand
-    ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel StartTimeline
+    ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel StartTimeline SetCalendar
 }
 
 pub const GATEWAY: u16 = 3;

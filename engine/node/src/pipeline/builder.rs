@@ -336,6 +336,8 @@ impl<'a> Builder<'a> {
             ),
             schedule: state.schedule,
             passwords: state.passwords,
+            followed: state.followed,
+            must_compare_file: state.must_compare_file,
             space: state.space,
             status: Arc::clone(status),
             snapshots: self
@@ -354,7 +356,6 @@ impl<'a> Builder<'a> {
         self.add_worker(OperatorWorker::new(OperatorParts {
             context,
             server: ends.server,
-            opening: state.opening,
             skips: ends.skips,
             begun: state.begun,
             commands: commands.clone(),

@@ -2,24 +2,21 @@
 
 use super::parts::{Parts, setup_fatal};
 use lockstep_api::config::{Config, SPARE_CONNECTIONS};
-use lockstep_api::proposals::{self, Proposal};
+use lockstep_control::admin::Followed;
+use lockstep_control::admin::seed::warn_if_file_differs;
 use lockstep_control::disk_space::SpaceMonitor;
 use lockstep_control::schedule::Schedule;
 use lockstep_core::StateMachine;
-use lockstep_core::inspect::SessionView;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
-use lockstep_order_entry::credentials;
-use lockstep_order_entry::passwords::{self, LoginCache, Passwords, VerifierParts};
+use lockstep_order_entry::passwords::{LoginCache, Passwords, VerifierParts};
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_record::{LogIndex, Sequence, Timestamp};
-use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::{self};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::task::at_once;
 use lockstep_storage::recovery::Recovered;
-use lockstep_wire::soup::User;
 use std::sync::Arc;
 
 /// Values from the recovered state, read before the engine takes it.
@@ -33,7 +30,7 @@ pub(super) struct Venue {
 /// The initial state of order entry.
 pub(super) struct Sessions {
     pub verifier: VerifierParts,
-    /// The last record of [`Control::opening`]. Clients are served once it has been applied.
+    /// The last recovered record. The node listens once the engine has reported it as applied.
     pub ready: Sequence,
     pub next_numbers: Vec<u64>,
     pub is_day_over: bool,
@@ -43,9 +40,9 @@ pub(super) struct Sessions {
 pub(super) struct Control {
     pub passwords: Passwords,
     pub schedule: Schedule,
+    pub followed: Followed,
+    pub must_compare_file: bool,
     pub space: SpaceMonitor,
-    /// The records to propose first.
-    pub opening: Vec<Proposal>,
     pub begun: LogIndex,
 }
 
@@ -58,10 +55,10 @@ impl Venue {
         counters: &Counters,
     ) -> Result<Self, Fatal> {
         let (machine, log) = (&recovered.machine, &recovered.log);
-        let passwords = Passwords::new(credentials::at_startup(
-            &users(machine),
-            &passwords::credentials(config)?,
-        ));
+        let (followed, passwords, calendar) = Followed::start(machine);
+        if machine.is_seeded() {
+            at_once(warn_if_file_differs(config, machine));
+        }
         let sessions_max = sessions_max(config, machine);
         let logins = Arc::new(SharedLogins::new(sessions_max));
         let cache = cache(config, recovered, parts, sessions_max)?;
@@ -79,55 +76,30 @@ impl Venue {
         let day = machine.day();
         let open_date = day.open.then_some(day.date);
         let platform = &parts.platform;
-        let mut schedule = Schedule::new(
-            config.day.clone(),
-            open_date,
-            day.date,
-            Arc::clone(platform),
-        );
-        let venue_now_ns = platform.wall_ns().max(log.tail.timestamp);
+        let mut schedule = Schedule::new(calendar, open_date, day.date, Arc::clone(platform));
         schedule.resume(log.tail.timestamp);
         if machine.handover().closes_at != Timestamp(0) {
             schedule.continue_close(machine.handover().closes_at.0);
         }
-        // A replica runs the calendar only once it is the leader.
-        let mut opening = if !config.cluster.is_enabled() {
-            opening_proposals(config, machine, &mut schedule, venue_now_ns)
-        } else {
-            at_once(proposals::explained_proposals(config, machine))
-        };
         let is_single_node = !config.cluster.is_enabled();
         // In a cluster, cancel-only mode may have been caused by another node's disks.
         let is_cancel_only = is_single_node && machine.is_cancel_only();
         let streams = recovered.streams.root();
-        let mut space = SpaceMonitor::new(config, log, streams, is_cancel_only, counters);
-        // The first disk space check runs before any client is served.
-        let now = Now {
-            monotonic_ns: platform.monotonic_ns(),
-        };
-        if is_single_node {
-            let first_check = space.check(now, platform.wall_ns());
-            opening.extend(first_check.map(Proposal::new));
-        }
-        // A follower redirects clients to the leader, so it has no opening records to wait for.
-        let awaited = if is_single_node {
-            opening.len() + recovered.unlogged.skips.len()
-        } else {
-            0
-        };
+        let space = SpaceMonitor::new(config, log, streams, is_cancel_only, counters);
         Ok(Self {
             logins,
             sessions: Sessions {
                 verifier,
-                ready: Sequence(machine.last_sequence().0 + awaited as u64),
+                ready: machine.last_sequence(),
                 next_numbers: next_numbers(config, machine),
                 is_day_over: !day.open,
             },
             control: Control {
                 passwords,
                 schedule,
+                followed,
+                must_compare_file: !machine.is_seeded(),
                 space,
-                opening,
                 begun: machine.last_index(),
             },
         })
@@ -155,41 +127,17 @@ fn cache<S: Storage, N>(
     })
 }
 
-/// Registers instrument symbols with the event log: those in the state, and those that the
-/// configuration will define.
+/// Registers instrument symbols with the event log: those in the state, and those with which
+/// the file may seed the venue.
 fn name_instruments(config: &Config, machine: &StateMachine) {
     let defined = machine.instruments().map(|instrument| {
         let symbol = String::from_utf8_lossy(&instrument.symbol);
         (instrument.instrument.0, symbol.trim_end().to_owned())
     });
-    let configured = config.instruments.iter().map(|i| (i.id, i.symbol.clone()));
+    let is_new = !machine.is_seeded();
+    let configured = config.instruments.iter().filter(|_| is_new);
+    let configured = configured.map(|i| (i.id, i.symbol.clone()));
     event_log::name_instruments(configured.chain(defined).collect());
-}
-
-/// Returns the first records to propose: definitions that are missing from the log, and calendar
-/// events that are due.
-fn opening_proposals(
-    config: &Config,
-    machine: &StateMachine,
-    schedule: &mut Schedule,
-    venue_now_ns: u64,
-) -> Vec<Proposal> {
-    let mut proposals = at_once(proposals::explained_proposals(config, machine));
-    if schedule.is_left_open() {
-        proposals::remove_day_times(&mut proposals);
-    }
-    let due = schedule.due_at_start(venue_now_ns);
-    proposals.extend(due.into_iter().map(Proposal::new));
-    proposals
-}
-
-/// Returns the id and user name of each session in the state.
-fn users(machine: &StateMachine) -> Vec<(u32, User)> {
-    let user = |session: SessionView| {
-        let name = String::from_utf8_lossy(&session.user).trim_end().to_owned();
-        Some((session.session.0, User::new(&name).ok()?))
-    };
-    machine.sessions().filter_map(user).collect()
 }
 
 /// Returns the highest possible session id: the larger of the logged and the configured capacity.

@@ -248,7 +248,7 @@ impl LoginCache {
 
 fn mac(key: &SealKey, credential: &Credential, password: &Password) -> [u8; 32] {
     let password = password.as_bytes();
-    let hash = credential.password_argon2id.as_bytes();
+    let hash = credential.password_argon2id.expose().as_bytes();
     // Sized exactly, because a reallocation would leave a copy of the password.
     let mut message = Zeroizing::new(Vec::with_capacity(7 + password.len() + hash.len()));
     message.extend_from_slice(credential.user.padded());
@@ -421,7 +421,8 @@ mod tests {
         Credential {
             user: User::new(user).unwrap(),
             session,
-            password_argon2id: hash.to_owned(),
+            password_argon2id: hash.to_owned().into(),
+            sequence: 1,
         }
     }
 

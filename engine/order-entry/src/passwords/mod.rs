@@ -1,4 +1,4 @@
-//! Stores the configured passwords, and checks the passwords that clients send.
+//! Keeps a copy of the credentials in the state, and checks the passwords that clients send.
 //!
 //! An argon2id hash takes tens of milliseconds, so it must never run on an agent's thread.
 //! `verifier` runs the workers, `queue` schedules the hashes, and `cache` stores verified
@@ -14,11 +14,10 @@ pub use verifier::{CacheWorker, Finding, HashWorker, Verdict, Verifier, Verifier
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
-use lockstep_api::config::{Config, SessionConfig};
-use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_api::config::Secret;
 use lockstep_wire::soup::{Password, User};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use zeroize::Zeroizing;
 
@@ -27,90 +26,78 @@ use zeroize::Zeroizing;
 pub struct Credential {
     pub user: User,
     pub session: u32,
-    pub password_argon2id: String,
+    pub password_argon2id: Secret,
+    /// The record that set it. A login carries this into the log, so the state machine detects a stale copy.
+    pub sequence: u64,
 }
 
-/// The sessions of a configuration as credentials.
-pub fn credentials(config: &Config) -> Result<Vec<Credential>, Fatal> {
-    let credential = |session: &SessionConfig| {
-        let user = User::new(&session.user).map_err(|e| {
-            Fatal::new(
-                ExitCode::Configuration,
-                format!("session {}: user: {e}", session.id),
-            )
-        })?;
-        Ok(Credential {
-            user,
-            session: session.id,
-            password_argon2id: session.password_argon2id.clone(),
+impl Credential {
+    /// Converts a credential of the state. `None` if the session cannot log in.
+    fn of(logged: &lockstep_core::Credential) -> Option<Self> {
+        let password = logged.password.is_set().then(|| logged.password.expose())?;
+        Some(Self {
+            user: User::new(str::from_utf8(&logged.user).ok()?.trim_end()).ok()?,
+            session: logged.session.0,
+            password_argon2id: String::from_utf8_lossy(password).into_owned().into(),
+            sequence: logged.sequence.0,
         })
-    };
-    config.sessions.iter().map(credential).collect()
+    }
 }
 
-/// The credentials in effect. Workers read them, and a reload replaces them. No agent ever waits
-/// for the lock.
+/// A copy of the state's credentials. The control worker updates it on every node, and the password workers read it. No
+/// agent takes the lock.
 #[derive(Clone, Debug, Default)]
-pub struct Passwords {
-    /// Sorted by user, each with the generation since which it is unchanged.
-    credentials: Arc<Mutex<Vec<(Credential, u64)>>>,
-    generation: Arc<AtomicU64>,
+pub struct Passwords(Arc<Mutex<Table>>);
+
+#[derive(Debug, Default)]
+struct Table {
+    by_user: BTreeMap<[u8; 6], Credential>,
+    /// The key of each session in `by_user`.
+    users: BTreeMap<u32, [u8; 6]>,
+}
+
+impl Table {
+    fn remove(&mut self, session: u32) {
+        if let Some(user) = self.users.remove(&session) {
+            self.by_user.remove(&user);
+        }
+    }
+
+    fn insert(&mut self, credential: Credential) {
+        let (session, user) = (credential.session, *credential.user.padded());
+        self.remove(session);
+        self.users.insert(session, user);
+        // A user that moves to another session may arrive there before it has left the first.
+        if let Some(former) = self.by_user.insert(user, credential) {
+            self.users.remove(&former.session);
+        }
+    }
 }
 
 impl Passwords {
-    pub fn new(credentials: Vec<Credential>) -> Self {
+    #[cfg(test)]
+    pub(crate) fn new(credentials: Vec<Credential>) -> Self {
         let passwords = Self::default();
-        passwords.replace(credentials);
+        let insert = |credential| passwords.lock().insert(credential);
+        credentials.into_iter().for_each(insert);
         passwords
     }
 
-    /// Replaces the credentials, also for logins in progress. Logged-in connections are not
-    /// affected.
-    pub fn replace(&self, mut credentials: Vec<Credential>) {
-        credentials.sort_unstable_by_key(|c| *c.user.padded());
-        let mut current = self.lock();
-        if current.iter().map(|(c, _)| c).eq(&credentials) {
-            return;
+    /// Replaces the credential of one session by that in the state.
+    pub fn update(&self, logged: &lockstep_core::Credential) {
+        match Credential::of(logged) {
+            Some(credential) => self.lock().insert(credential),
+            None => self.lock().remove(logged.session.0),
         }
-        let generation = self.generation() + 1;
-        let dated = credentials.into_iter().map(|new| {
-            let same = entry(&current, &new.user).filter(|(old, _)| *old == new);
-            let since = same.map_or(generation, |(_, since)| *since);
-            (new, since)
-        });
-        *current = dated.collect();
-        self.generation.store(generation, Ordering::Release);
-    }
-
-    /// The credentials in effect, sorted by user.
-    pub fn all(&self) -> Vec<Credential> {
-        self.lock().iter().map(|(c, _)| c.clone()).collect()
-    }
-
-    /// A number that increases whenever the credentials change.
-    pub fn generation(&self) -> u64 {
-        self.generation.load(Ordering::Acquire)
-    }
-
-    /// Returns whether a user's credential was removed or changed after `generation`. It takes the lock only if some
-    /// credential has changed since then.
-    pub fn is_revoked(&self, user: &User, generation: u64) -> bool {
-        self.generation() != generation
-            && entry(&self.lock(), user).is_none_or(|(_, since)| *since > generation)
     }
 
     fn find(&self, user: &User) -> Option<Credential> {
-        entry(&self.lock(), user).map(|(c, _)| c.clone())
+        self.lock().by_user.get(user.padded()).cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<(Credential, u64)>> {
-        self.credentials.lock().unwrap_or_else(|e| e.into_inner())
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
-}
-
-fn entry<'a>(sorted: &'a [(Credential, u64)], user: &User) -> Option<&'a (Credential, u64)> {
-    let found = sorted.binary_search_by_key(user.padded(), |(c, _)| *c.user.padded());
-    found.ok().map(|at| &sorted[at])
 }
 
 /// A login whose password has to be verified.

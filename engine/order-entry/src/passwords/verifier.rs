@@ -5,7 +5,7 @@
 //! wait.
 
 use super::queue::{HashQueue, Taken};
-use super::{LoginCache, Passwords, Request, is_right};
+use super::{Credential, LoginCache, Passwords, Request, is_right};
 use crate::passwords::cache::Lookup;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_net::{ConnectionId, Waker};
@@ -32,6 +32,8 @@ pub struct Verdict {
     /// True if the user exists.
     pub is_known: bool,
     pub finding: Finding,
+    /// [`Credential::sequence`] of the credential that was checked; 0 if the user does not exist.
+    pub credential_sequence: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +86,6 @@ struct Unhashed {
 /// Order entry's handle to the workers. Dropping it stops them.
 #[derive(Debug)]
 pub struct Verifier {
-    passwords: Passwords,
     requests: SyncSender<Request>,
     verdicts: Receiver<Verdict>,
     /// By slot: generation of the connection whose login is being verified; 0 = none.
@@ -127,7 +128,7 @@ impl Verifier {
         // drains it in every duty cycle.
         let (responses, verdicts) = channel();
         let shared = Arc::new(Shared {
-            passwords: parts.passwords.clone(),
+            passwords: parts.passwords,
             cache: parts.cache,
             unhashed: Mutex::default(),
             changed: Condvar::new(),
@@ -148,7 +149,6 @@ impl Verifier {
             next: None,
         };
         let verifier = Self {
-            passwords: parts.passwords,
             requests,
             verdicts,
             live,
@@ -156,10 +156,6 @@ impl Verifier {
             unread,
         };
         (verifier, cache_worker, hashing)
-    }
-
-    pub fn passwords(&self) -> &Passwords {
-        &self.passwords
     }
 
     /// Requests a verdict. Returns false if the queue is full; retry later.
@@ -221,11 +217,15 @@ impl Shared {
             if lookup == Lookup::HitFromUsualNetwork || lookup == Lookup::Hit && !request.is_limited
             {
                 self.cache.insert(credential, password, address);
-                return self.respond(&request, true, Finding::Cached(credential.session));
+                return self.respond(
+                    &request,
+                    Some(credential),
+                    Finding::Cached(credential.session),
+                );
             }
         }
         if request.is_limited {
-            return self.respond(&request, credential.is_some(), Finding::Limited);
+            return self.respond(&request, credential.as_ref(), Finding::Limited);
         }
         let id = ConnectionId(request.connection);
         if let Some(cache_miss) = self.cache_miss.get(id.slot() as usize) {
@@ -235,13 +235,14 @@ impl Shared {
         self.changed.notify_one();
     }
 
-    fn respond(&self, request: &Request, is_known: bool, finding: Finding) {
+    fn respond(&self, request: &Request, known: Option<&Credential>, finding: Finding) {
         let verdict = Verdict {
             connection: request.connection,
             address: request.address,
             user: request.user,
-            is_known,
+            is_known: known.is_some(),
             finding,
+            credential_sequence: known.map_or(0, |credential| credential.sequence),
         };
         // Increment the count first, because order entry reads no more verdicts than it counts.
         // Sending fails only after order entry has stopped.
@@ -256,8 +257,8 @@ impl Shared {
         let request = &taken.request;
         let known = self.passwords.find(&request.user);
         let phc = match &known {
-            Some(credential) => &credential.password_argon2id,
-            None => decoy.get_or_insert_with(decoy_hash),
+            Some(credential) => credential.password_argon2id.expose(),
+            None => decoy.get_or_insert_with(decoy_hash).as_str(),
         };
         let is_right = is_right(&request.password, phc);
         let right = known.as_ref().filter(|_| is_right);
@@ -272,7 +273,7 @@ impl Shared {
         unhashed.verified.extend(others);
         drop(unhashed);
         let finding = right.map_or(Finding::Wrong, |c| Finding::Right(c.session));
-        self.respond(request, known.is_some(), finding);
+        self.respond(request, known.as_ref(), finding);
     }
 }
 
@@ -357,7 +358,6 @@ impl Worker for HashWorker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::passwords::Credential;
     use crate::passwords::tests::on_threads;
     use lockstep_runtime::platform::ThisMachine;
 
@@ -369,7 +369,8 @@ mod tests {
         Credential {
             user: User::new(user).unwrap(),
             session,
-            password_argon2id: hash_password(&password, HashCost::CHEAP).unwrap(),
+            password_argon2id: hash_password(&password, HashCost::CHEAP).unwrap().into(),
+            sequence: 1,
         }
     }
 
@@ -428,7 +429,7 @@ mod tests {
         let mut verifier = start(&passwords);
         let mut find = |password: &str| finding(&mut verifier, "alice", password);
         assert_eq!(find("first"), Finding::Right(1));
-        passwords.replace(vec![credential("ALICE", "second", 2)]);
+        passwords.lock().insert(credential("ALICE", "second", 2));
         assert_eq!(find("first"), Finding::Wrong);
         assert_eq!(find("second"), Finding::Right(2));
     }

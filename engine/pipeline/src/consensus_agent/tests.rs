@@ -96,7 +96,6 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
         status: Arc::clone(&status),
         committed: LogEnd::default(),
         leadership: Arc::clone(&leadership),
-        begins_with: BatchKind::TermStart,
         commit_index: counters.counter(CounterId::CommitIndex),
     };
     let mut consensus = parts.into_agent(Scripted(Arc::clone(&script)));

@@ -1,4 +1,5 @@
-//! Escapes text from clients, files and other operators before it is shown on a terminal.
+//! Escapes text from clients, files and other operators before it is shown on a terminal, and removes password hashes
+//! from it.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -21,6 +22,21 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// What tools print in place of a password hash.
+pub const WITHHELD: &str = "(withheld)";
+
+/// Replaces each argon2 PHC string in `text` by [`WITHHELD`].
+pub fn without_hashes(text: &str) -> String {
+    let is_phc = |letter: char| letter.is_ascii_alphanumeric() || "$=,+/.-".contains(letter);
+    let (mut shown, mut rest) = (String::new(), text);
+    while let Some(at) = rest.find("$argon2") {
+        shown += &rest[..at];
+        shown += WITHHELD;
+        rest = rest[at..].trim_start_matches(is_phc);
+    }
+    shown + rest
+}
+
 fn is_plain(letter: char) -> bool {
     let misleads = matches!(
         letter,
@@ -34,6 +50,14 @@ fn is_plain(letter: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hashes_are_removed_from_text() {
+        let hash = "$argon2id$v=19$m=64,t=1,p=1$c29tZX+h/HQ$aGFzaGhhc2hoYXNo";
+        let text = format!("{{\"a\":\"{hash}\",\"b\":\"$5\"}} {hash}");
+        let shown = "{\"a\":\"(withheld)\",\"b\":\"$5\"} (withheld)";
+        assert_eq!(without_hashes(&text), shown);
+    }
 
     /// Regression: a client order id with `ESC [2J` cleared the operator's screen, and one with a line end added a row to a
     /// table.

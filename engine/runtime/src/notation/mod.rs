@@ -16,7 +16,7 @@ pub use decimal::{
     PRICE_PLACES, Price, parse_percent, parse_price, percent, short_price, wide_price,
 };
 pub use duration::{clock_time, duration, parse_clock_time, parse_duration};
-pub use escape::escaped;
+pub use escape::{WITHHELD, escaped, without_hashes};
 pub use feature::{feature_value, parse_feature_value};
 use thiserror::Error;
 pub use time_of_day::TimeOfDay;

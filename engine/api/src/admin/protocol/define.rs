@@ -1,6 +1,7 @@
 //! The arguments of the commands that define firms, sessions and instruments.
 
 use super::IdOrName;
+use crate::config::Secret;
 use crate::config::definition::{InstrumentFields, List, SessionFields, parse_list};
 use clap::Args;
 use schemars::JsonSchema;
@@ -18,7 +19,7 @@ pub struct DefineFirm {
     pub code: String,
 }
 
-/// Defines a session, or changes the given fields of one. Its password is only in the configuration file.
+/// Defines a session, or changes the given fields of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DefineSession {
@@ -33,6 +34,11 @@ pub struct DefineSession {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub firm: Option<IdOrName>,
+    /// Password hash as a PHC string, from `lockstep admin hash-password`. `none` removes the password: the session is
+    /// disconnected and cannot log in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "HASH")]
+    pub password_argon2id: Option<Secret>,
     /// Codes or ids of up to 16 other firms for which the session may enter orders. An empty list (`none` on the command line) removes them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "FIRM,...", value_parser = parse_list::<IdOrName>)]

@@ -1,8 +1,9 @@
-//! Instrument and session definitions: their fields, and the records that store them.
+//! Definitions of instruments, sessions and the calendar: their fields, and the records that store them.
 //!
 //! A definition record replaces the whole definition. A change therefore reads the current definition from the state,
 //! overrides the given fields and writes all of them back (decision 0021).
 
+mod calendar;
 mod instrument;
 mod instrument_fields;
 mod record;
@@ -12,7 +13,7 @@ mod text;
 
 pub use instrument::InstrumentDefinition;
 pub use instrument_fields::{AllocationMethod, CollarAction, InstrumentFields, TickBand};
-pub use record::{record, signed};
+pub use record::{record, redacted, signed};
 pub use schedule::ScheduleTimes;
 pub use session::{
     PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms,

@@ -40,6 +40,24 @@ pub fn signed(record: &[u8], identity: &str, request: u64) -> Vec<u8> {
     out
 }
 
+/// Copies a record for display, with the value of a password hash removed.
+///
+/// Panics if `record` is not a record.
+pub fn redacted(record: &[u8]) -> Vec<u8> {
+    let body_end = RECORD_HEADER_LENGTH + usize::from(u16::from_le_bytes([record[20], record[21]]));
+    let mut out = vec![0; record.len()];
+    out[..body_end].copy_from_slice(&record[..body_end]);
+    let mut length = body_end;
+    for part in Parts::parse(&record[body_end..]).unwrap_or(Parts::NONE) {
+        let is_secret = part.tag == PartTag::PASSWORD_HASH;
+        let value = if is_secret { &[] } else { part.value };
+        length += write_part(&mut out[length..], part.tag, part.policy, value);
+    }
+    out[0..4].copy_from_slice(&(length as u32).to_le_bytes());
+    out.truncate(length);
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,9 +1,9 @@
 //! A session's fields, and its definition as the state stores it.
 
 use super::record::record;
-use super::text::{Entries, entries, trimmed};
+use super::text::{Entries, changes, entries, trimmed};
 use clap::{Args, ValueEnum};
-use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine};
+use lockstep_core::{PERMITTED_FIRMS_MAX, PasswordHash, StateMachine};
 use lockstep_record::command::DefineSession;
 use lockstep_record::{PartTag, SessionId};
 use schemars::JsonSchema;
@@ -64,6 +64,7 @@ pub struct SessionDefinition {
     pub id: u32,
     pub firm: u32,
     pub user: [u8; 6],
+    pub password: PasswordHash,
     pub permitted_firms: PermittedFirms,
     pub cancel_on_disconnect: bool,
     pub order_entry: bool,
@@ -79,6 +80,7 @@ impl SessionDefinition {
             id,
             firm,
             user,
+            password: PasswordHash::NONE,
             permitted_firms: [0; PERMITTED_FIRMS_MAX],
             cancel_on_disconnect: false,
             order_entry: true,
@@ -95,6 +97,7 @@ impl SessionDefinition {
             id,
             firm: session.firm.0,
             user: session.user,
+            password: machine.credential(SessionId(id))?.password,
             permitted_firms: permitted_firms(firms.iter().map(|firm| firm.0))?,
             cancel_on_disconnect: session.cancel_on_disconnect,
             order_entry: session.order_entry,
@@ -145,6 +148,20 @@ impl SessionDefinition {
         all
     }
 
+    /// One line for each difference from `before`. No line contains a password hash.
+    pub fn changes_from(&self, before: &Self) -> Vec<String> {
+        let mut all = changes(&before.entries(), &self.entries());
+        if self.password != before.password {
+            let change = match (before.password.is_set(), self.password.is_set()) {
+                (true, true) => "password changed",
+                (true, false) => "password removed",
+                (false, _) => "password set",
+            };
+            all.push(change.to_owned());
+        }
+        all
+    }
+
     /// The firms for which the session may enter orders in addition to its own.
     pub fn used_firms(&self) -> impl Iterator<Item = u32> + '_ {
         self.permitted_firms
@@ -171,6 +188,9 @@ impl SessionDefinition {
         }
         if self.self_trade_mode != 0 {
             parts.push((PartTag::SELF_TRADE_MODE, vec![self.self_trade_mode]));
+        }
+        if self.password.is_set() {
+            parts.push((PartTag::PASSWORD_HASH, self.password.expose().to_vec()));
         }
         record(&body, &parts, operator)
     }

@@ -20,7 +20,7 @@ const RECENT_CHANGES_MAX: usize = 32;
 impl CommandContext {
     pub(super) fn explainer(&self) -> Explainer<'_> {
         Explainer {
-            day: &self.config.day,
+            day: self.schedule.calendar(),
             by: &self.feature_changes,
         }
     }

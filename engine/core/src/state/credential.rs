@@ -1,0 +1,57 @@
+//! Password hashes. The state machine stores and replicates them; order entry verifies passwords against them.
+
+use core::fmt;
+use lockstep_record::{Sequence, SessionId};
+
+/// Maximum length of a PHC string in bytes. The default parameters need 97.
+pub const PASSWORD_HASH_MAX: usize = 192;
+
+/// A password hash as a PHC string, or none. It has no `Display`, and `Debug` omits the value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct PasswordHash {
+    pub(crate) length: u8,
+    /// Zeros after `length`.
+    pub(crate) bytes: [u8; PASSWORD_HASH_MAX],
+}
+
+impl PasswordHash {
+    /// No password: the session cannot log in.
+    pub const NONE: Self = Self {
+        length: 0,
+        bytes: [0; PASSWORD_HASH_MAX],
+    };
+
+    /// `None` unless `text` is 1 to [`PASSWORD_HASH_MAX`] printable ASCII characters.
+    pub fn new(text: &[u8]) -> Option<Self> {
+        let mut hash = Self::NONE;
+        hash.bytes.get_mut(..text.len())?.copy_from_slice(text);
+        hash.length = text.len() as u8;
+        (hash.is_set() && text.iter().all(u8::is_ascii_graphic)).then_some(hash)
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.length != 0
+    }
+
+    /// The PHC string; empty if there is no password. Never print or log it.
+    pub fn expose(&self) -> &[u8] {
+        &self.bytes[..usize::from(self.length)]
+    }
+}
+
+impl fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_set() { "(withheld)" } else { "none" })
+    }
+}
+
+/// What a client needs to log in to a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Credential {
+    pub session: SessionId,
+    /// In upper case, padded right with spaces.
+    pub user: [u8; 6],
+    pub password: PasswordHash,
+    /// The last record that changed the password, or the user of a session with a password; 0 = none.
+    pub sequence: Sequence,
+}

@@ -44,7 +44,7 @@ pub(super) fn config(
         // Writing to a string cannot fail.
         let _ = write!(
             list,
-            "{{ node = {}, address = \"{address}\", clients = \"none:{at}\" }},",
+            "{{ node = {}, address = \"{address}\", clients = \"none:1\" }},",
             at + 1
         );
     }

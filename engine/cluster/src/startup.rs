@@ -12,7 +12,7 @@ use crate::replica::parts::{AdminLink, Fencing, Host, MembershipState, Persisten
 use crate::replication::catch_up::CatchUpReader;
 use crate::replication::hard_state::{HardStateWriter, PersistentState};
 use crate::transport::{LinkCounters, PeerEndpoint};
-use lockstep_api::config::Config;
+use lockstep_api::config::{Config, HostPort};
 use lockstep_journal::directory::{
     AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN,
 };
@@ -34,7 +34,7 @@ use lockstep_raft::{
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::platform::{Platform, SharedPlatform};
 use lockstep_runtime::worker::Worker;
 use lockstep_storage::drill::Drill;
 use lockstep_storage::recovery::ReplicaLog;
@@ -161,11 +161,17 @@ pub fn prepare<S: Storage>(
     let (reader, to_catch_up) =
         CatchUpReader::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
     let (requests, from_admin) = mailbox::create();
+    let resolve = |address: &HostPort| Some(address.resolve(&*platform).ok()?[0]);
+    let wildcard = (std::net::Ipv4Addr::UNSPECIFIED, this.address.port()).into();
+    let listen = config.cluster.listen.or(this.address.socket_addr());
     for peer in &config.cluster.nodes {
+        let Some(link) = resolve(&peer.address) else {
+            continue;
+        };
         status.addresses.learn(NodeAddress {
             node: peer.node,
-            link: peer.address,
-            clients: peer.clients.clone(),
+            link,
+            clients: peer.clients.to_string(),
         });
     }
     let current = members::to_stored(changed_at, &membership);
@@ -189,8 +195,8 @@ pub fn prepare<S: Storage>(
             start,
             key,
         },
-        listen: this.address,
-        peers: peer_endpoints(config, &membership),
+        listen: listen.unwrap_or(wildcard),
+        peers: peer_endpoints(config, &membership, &*platform),
         is_drill: drill.is_some(),
         is_volatile: !config.acknowledge.allow_volatile
             && matches!(log.storage.volatility(), Ok(Volatility::Volatile(_))),
@@ -353,7 +359,11 @@ fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, Re
 
 /// All members except this node. A joining node also uses the nodes of its configuration, until it
 /// has replicated the membership.
-fn peer_endpoints(config: &Config, membership: &Membership) -> Vec<PeerEndpoint> {
+fn peer_endpoints(
+    config: &Config,
+    membership: &Membership,
+    platform: &dyn Platform,
+) -> Vec<PeerEndpoint> {
     let mut nodes = membership.nodes();
     let configured = &config.cluster.nodes;
     if !membership.is_member(NodeId(config.cluster.node)) {
@@ -364,7 +374,7 @@ fn peer_endpoints(config: &Config, membership: &Membership) -> Vec<PeerEndpoint>
     nodes.retain(|node| node.0 != config.cluster.node);
     let address = |node: NodeId| {
         let recovered = configured.iter().find(|peer| peer.node == node.0);
-        recovered.map(|peer| peer.address)
+        Some(recovered?.address.resolve(platform).ok()?[0])
     };
     let nodes = nodes.into_iter().map(|node| PeerEndpoint {
         node,

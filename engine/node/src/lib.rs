@@ -64,7 +64,8 @@ pub struct Node {
     /// Sleeper of the thread that owns the node.
     sleeper: Sleeper,
     agents: Vec<JoinHandle<()>>,
-    worker_threads: Vec<JoinHandle<()>>,
+    /// Each with [`Worker::is_awaited_at_stop`].
+    worker_threads: Vec<(JoinHandle<()>, bool)>,
     /// Set once the agents have exited, so that no further segments are preallocated.
     agents_done: Arc<AtomicBool>,
     has_reported_address: bool,
@@ -241,9 +242,9 @@ impl Node {
             .into_iter()
             .chain([Box::new(housekeeping) as _])
         {
-            let name = worker.name();
+            let (name, is_awaited) = (worker.name(), worker.is_awaited_at_stop());
             let started = start_worker(worker, &platform, &agents_done);
-            worker_threads.push(started.map_err(|e| thread_fatal(name, &e))?);
+            worker_threads.push((started.map_err(|e| thread_fatal(name, &e))?, is_awaited));
         }
         let agents = pipeline.agents.into_iter().map(|(name, make)| match name {
             AgentName::OrderEntry => (name, restricting_capabilities(make, bypass.clone())),
@@ -297,7 +298,14 @@ impl Node {
         self.stop.request();
         join(self.agents, &self.stop);
         self.agents_done.store(true, Ordering::Release);
-        join(self.worker_threads, &self.stop);
+        let awaited = self
+            .worker_threads
+            .into_iter()
+            .filter_map(|(worker, is_awaited)| {
+                worker.thread().unpark();
+                is_awaited.then_some(worker)
+            });
+        join(awaited.collect(), &self.stop);
         match self.stop.take_fatal() {
             Some(fatal) => Err(fatal),
             None => {

@@ -63,7 +63,7 @@ struct RawPeer {
 /// Returns the address on which a node listens for peers.
 fn address(cluster: &Cluster, at: usize) -> SocketAddr {
     let member = cluster.nodes[at].config.cluster.this_node();
-    member.unwrap().address
+    member.unwrap().address.socket_addr().unwrap()
 }
 
 impl RawPeer {

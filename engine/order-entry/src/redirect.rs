@@ -7,12 +7,17 @@ use super::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::status::Status;
 use lockstep_record::event::LoginRejectReason;
-use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, encode_debug};
+use lockstep_runtime::host_port::HOST_PORT_LENGTH_MAX;
+use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, DEBUG_TEXT_LENGTH_MAX, encode_debug};
 use std::sync::Arc;
 
 /// Longest time that a login waits for a leader. It is then rejected, and the client can try
 /// another node, which may reach more of the cluster.
 const LEADER_WAIT_NS_MAX: u64 = 100_000_000;
+
+const _: () = assert!(
+    "node 18446744073709551615 leads: ".len() + HOST_PORT_LENGTH_MAX <= DEBUG_TEXT_LENGTH_MAX
+);
 
 /// The current leader, and the client addresses of the cluster's nodes.
 #[derive(Clone, Debug)]

@@ -1,4 +1,4 @@
-//! What a node needs from the machine besides storage and network: clocks, random numbers, and the id of the boot.
+//! What a node needs from the machine besides storage and network: clocks, random numbers, host names, and the id of the boot.
 //!
 //! Code of a node gets them only from here. So a test or the simulator can supply its own, and then every run can be
 //! repeated.
@@ -12,9 +12,10 @@ use sha2::{Digest as _, Sha256};
 use std::fmt::Debug;
 use std::fs::File;
 use std::io::{self, Read};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Gives a node its clocks, random numbers and the id of the boot.
@@ -43,6 +44,12 @@ pub trait Platform: Send + Sync + Debug {
 
     /// A directory in memory. Its files survive the process, but not a restart of the machine.
     fn memory_directory(&self) -> &Path;
+
+    /// Looks up the addresses of a host name, in order of preference. It may block for many seconds.
+    ///
+    /// # Errors
+    /// If the name is unknown, or no name server responds.
+    fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>>;
 
     /// Whether a shutdown has been requested. A long recovery polls this.
     fn must_stop(&self) -> bool {
@@ -115,6 +122,10 @@ impl Platform for ThisMachine {
         Path::new("/dev/shm")
     }
 
+    fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {
+        lockstep_net::resolve(name)
+    }
+
     fn must_stop(&self) -> bool {
         signals::stop_requested()
     }
@@ -145,6 +156,14 @@ pub struct SimulatedMachine {
     memory_directory: PathBuf,
     must_stop: AtomicBool,
     features_max: AtomicU32,
+    network: Mutex<SimulatedHost>,
+}
+
+/// The network configuration of a [`SimulatedMachine`].
+#[derive(Clone, Debug, Default)]
+pub struct SimulatedHost {
+    /// The records that its name server has. A name may have several.
+    pub names: Vec<(String, IpAddr)>,
 }
 
 impl SimulatedMachine {
@@ -159,6 +178,7 @@ impl SimulatedMachine {
             memory_directory: memory_directory.to_owned(),
             must_stop: AtomicBool::new(false),
             features_max: AtomicU32::new(Capacity::default().features_max),
+            network: Mutex::default(),
         };
         machine.boot_id = BootId(machine.random_bytes());
         machine
@@ -174,6 +194,11 @@ impl SimulatedMachine {
     /// Installs a release whose last feature has this number. The next start runs it.
     pub fn install(&self, features_max: u32) {
         self.features_max.store(features_max, Ordering::Relaxed);
+    }
+
+    /// The network configuration, to read or change. Drop the guard before the node takes a step.
+    pub fn network(&self) -> MutexGuard<'_, SimulatedHost> {
+        self.network.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the wall clock.
@@ -227,6 +252,12 @@ impl Platform for SimulatedMachine {
 
     fn memory_directory(&self) -> &Path {
         &self.memory_directory
+    }
+
+    fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {
+        let network = self.network();
+        let records = network.names.iter().filter(|(known, _)| known == name);
+        Ok(records.map(|(_, ip)| *ip).collect())
     }
 
     fn must_stop(&self) -> bool {

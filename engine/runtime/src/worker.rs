@@ -47,6 +47,11 @@ pub trait Worker: Send {
     fn finish(&mut self, now: Now) {
         let _ = now;
     }
+
+    /// Whether a stop waits for the current step. False only for a worker that writes nothing, and whose step may block for long.
+    fn is_awaited_at_stop(&self) -> bool {
+        true
+    }
 }
 
 impl Worker for Box<dyn Worker> {
@@ -68,6 +73,10 @@ impl Worker for Box<dyn Worker> {
 
     fn finish(&mut self, now: Now) {
         (**self).finish(now);
+    }
+
+    fn is_awaited_at_stop(&self) -> bool {
+        (**self).is_awaited_at_stop()
     }
 }
 

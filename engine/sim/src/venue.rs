@@ -40,8 +40,8 @@ fn address(number: u8, port: u16) -> SocketAddr {
 pub fn member(node: u64, host: u8) -> ClusterNode {
     ClusterNode {
         node,
-        address: address(host, 9000),
-        clients: address(host, 7000).to_string(),
+        address: address(host, 9000).into(),
+        clients: address(host, 7000).into(),
     }
 }
 
@@ -56,6 +56,7 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Co
     config.cluster = ClusterConfig {
         node: u64::from(number),
         nodes: (1..=nodes).map(|n| member(n.into(), n)).collect(),
+        listen: None,
         key_file: Some("none".into()),
         // Longer than in production, so that a simulated second needs fewer steps.
         heartbeat_ms: 20,

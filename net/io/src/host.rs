@@ -1,6 +1,7 @@
-//! Reads properties of the host: kernel release, limits, whether io_uring is allowed. Used only at start-up.
+//! Reads properties of the host: kernel release, limits, whether io_uring is allowed. Also resolves host names. No agent calls it.
 
-use std::fs;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::{fs, io};
 
 use rustix::process::{Resource, getrlimit};
 
@@ -47,5 +48,27 @@ fn resource_limit(resource: Resource) -> ResourceLimit {
     ResourceLimit {
         soft: limit.current.unwrap_or(u64::MAX),
         hard: limit.maximum.unwrap_or(u64::MAX),
+    }
+}
+
+/// Looks up a host name in `/etc/hosts` and in DNS. It blocks until a name server responds, or all have timed out.
+///
+/// # Errors
+/// The error of `getaddrinfo`.
+pub fn resolve(name: &str) -> io::Result<Vec<IpAddr>> {
+    crate::sockopt::use_built_in_name_services();
+    let found = (name, 0).to_socket_addrs()?;
+    Ok(found.map(|address| address.ip()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn resolves_localhost() {
+        let found = super::resolve("localhost").unwrap();
+        assert!(
+            found.first().is_some_and(|ip| ip.is_loopback()),
+            "{found:?}"
+        );
     }
 }

@@ -94,6 +94,7 @@ pub use connections::Connections;
 pub use driver::{Close, CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
 pub use epoll::EpollDriver;
 pub use error::NetError;
+pub use host::resolve;
 pub use limits::Limits;
 pub use memory::{Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
 pub use polled::PolledDriver;

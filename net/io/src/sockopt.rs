@@ -1,4 +1,5 @@
 //! Socket options that `rustix` does not offer: `TCP_RTO_MIN_US`, `TCP_REPAIR`, `TCP_INFO`, `SO_PEERGROUPS`, busy polling.
+//! Also one option of the resolver.
 #![allow(unsafe_code)]
 
 use std::ffi::c_int;
@@ -46,6 +47,23 @@ pub fn read(socket: impl AsFd, level: c_int, name: c_int, value: &mut [u32]) -> 
         libc::getsockopt(fd, level, name, value.as_mut_ptr().cast(), &raw mut length)
     })?;
     Ok(value.len().min(length as usize / size_of::<u32>()))
+}
+
+/// Makes glibc ignore the `hosts` line of `nsswitch.conf`. For any service but these two, a static binary would load the host's
+/// shared libraries, and crash if they belong to another release of glibc.
+pub(crate) fn use_built_in_name_services() {
+    #[cfg(target_env = "gnu")]
+    {
+        use std::ffi::c_char;
+        unsafe extern "C" {
+            fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
+        }
+        static ONCE: std::sync::Once = std::sync::Once::new();
+        // SAFETY: both are static C strings, and `ONCE` keeps the call from overlapping a lookup through `resolve`.
+        ONCE.call_once(|| {
+            _ = unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) }
+        });
+    }
 }
 
 fn check(result: c_int) -> io::Result<()> {

@@ -4,6 +4,7 @@ use super::units::{Milliseconds, Unit};
 use super::validate;
 use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_raft::VOTERS_MAX;
+use lockstep_runtime::host_port::HostPort;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -15,9 +16,13 @@ use std::path::PathBuf;
 pub struct ClusterConfig {
     /// The id of this node, which must be listed in `nodes`; 0 for a standalone node.
     pub node: u64,
-    /// All nodes of the cluster, including this one; at most 7:
-    /// `[{ node = 1, address = "10.0.0.1:9100", clients = "10.0.0.1:9001" }]`.
+    /// This node and its peers; at most 7: `[{ node = 1, address = "node1:9100", clients = "10.1.0.1:9001" }]`. A new cluster
+    /// lists all its nodes. Later a node needs only its own entry: it learns and stores where its peers are.
     pub nodes: Vec<ClusterNode>,
+    /// Listen address for peers, if it differs from this node's `address`, as behind NAT. By default that `address`; if it is a
+    /// host name, its port on all interfaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listen: Option<SocketAddr>,
     /// File with the shared key that authenticates peers: at least 32 random bytes. Required in a cluster.
     pub key_file: Option<PathBuf>,
     /// Interval between the leader's heartbeats.
@@ -34,10 +39,10 @@ pub struct ClusterConfig {
 pub struct ClusterNode {
     /// Node id, from 1. A node that has lost its disk rejoins under a new id.
     pub node: u64,
-    /// Address for connections from peers.
-    pub address: SocketAddr,
-    /// Address to which other nodes redirect clients while this node is the leader.
-    pub clients: String,
+    /// Advertised address for connections from peers: a host name or IP address, and a port.
+    pub address: HostPort,
+    /// Advertised address for clients, to which other nodes redirect them while this node is the leader.
+    pub clients: HostPort,
 }
 
 impl Default for ClusterConfig {
@@ -45,6 +50,7 @@ impl Default for ClusterConfig {
         Self {
             node: 0,
             nodes: Vec::new(),
+            listen: None,
             key_file: None,
             heartbeat_ms: 10,
             election_timeout_ms: 100,
@@ -93,8 +99,9 @@ impl ClusterConfig {
         )?;
         validate::unique(
             "cluster.nodes: address",
-            self.nodes.iter().map(|entry| entry.address),
+            self.nodes.iter().map(|entry| &entry.address),
         )?;
+        self.nodes.iter().try_for_each(ClusterNode::check)?;
         if self.this_node().is_none() {
             return Err(format!(
                 "cluster.node = {}: must be one of cluster.nodes",
@@ -111,6 +118,27 @@ impl ClusterConfig {
             return Err(format!(
                 "cluster.election_timeout = {timeout}: must be at least three times cluster.heartbeat ({heartbeat})"
             ));
+        }
+        Ok(())
+    }
+}
+
+impl ClusterNode {
+    fn check(&self) -> Result<(), String> {
+        for (key, address, listen) in [
+            ("address", &self.address, "cluster.listen"),
+            ("clients", &self.clients, "network.listen"),
+        ] {
+            let is_wildcard = address
+                .socket_addr()
+                .is_some_and(|address| address.ip().is_unspecified());
+            if is_wildcard || address.port() == 0 {
+                return Err(format!(
+                    "cluster.nodes: node {}: {key} = \"{address}\": must be a host and port that others can connect to. To listen on all \
+                     interfaces, set {listen}",
+                    self.node
+                ));
+            }
         }
         Ok(())
     }
@@ -154,6 +182,12 @@ mod tests {
                 "three times",
             ),
             (format!("node = 1\n{NODES}"), "durable", "key_file"),
+            (
+                with("node = 1").replace("10.0.0.2", "0.0.0.0"),
+                "durable",
+                "set cluster.listen",
+            ),
+            (with("node = 1").replace("b:1", "b"), "durable", "HOST:PORT"),
             ("node = 1".to_owned(), "durable", "nodes is empty"),
             (String::new(), "replicated", "needs cluster.nodes"),
             (

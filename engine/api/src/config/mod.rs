@@ -30,6 +30,7 @@ pub use instrument::InstrumentConfig;
 pub use lockstep_journal::directory::AcknowledgementPolicy;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+pub use lockstep_runtime::host_port::HostPort;
 pub use lockstep_runtime::notation::TimeOfDay;
 use lockstep_runtime::notation::without_hashes;
 pub use logins::LoginsConfig;

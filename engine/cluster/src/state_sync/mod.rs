@@ -60,7 +60,12 @@ pub fn run(
     let peers = config.cluster.nodes.iter();
     let peers = peers.filter(|member| member.node != node);
     let mut peers: Vec<_> = peers
-        .map(|member| (NodeId(member.node), member.address))
+        .filter_map(|member| {
+            Some((
+                NodeId(member.node),
+                member.address.resolve(&**platform).ok()?[0],
+            ))
+        })
         .collect();
     let journal = data.open_directory(JOURNAL_DIRECTORY).ok();
     // Recovery reports what is wrong with the directory.

@@ -167,6 +167,10 @@ impl Platform for SteadyClock {
         self.platform.memory_directory()
     }
 
+    fn resolve(&self, name: &str) -> io::Result<Vec<std::net::IpAddr>> {
+        self.platform.resolve(name)
+    }
+
     fn must_stop(&self) -> bool {
         self.platform.must_stop()
     }

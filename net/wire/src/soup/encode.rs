@@ -21,8 +21,8 @@ pub const END_OF_SESSION: [u8; 3] = [0, 1, b'Z'];
 /// The complete Logout Request packet.
 pub const LOGOUT_REQUEST: [u8; 3] = [0, 1, b'O'];
 
-/// Maximum length of a debug packet's text. Longer text is truncated.
-pub const DEBUG_TEXT_LENGTH_MAX: usize = 160;
+/// Maximum length of a debug packet's text. Longer text is truncated. A redirect with the longest host name fits.
+pub const DEBUG_TEXT_LENGTH_MAX: usize = 320;
 /// Length of the longest debug packet, with its header.
 pub const DEBUG_PACKET_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + DEBUG_TEXT_LENGTH_MAX;
 
@@ -164,7 +164,7 @@ mod tests {
         let long = std::string::String::from_utf8(std::vec![b'x'; 1000]).unwrap();
         let length = encode_debug(&long, &mut out);
         assert_eq!(length, DEBUG_PACKET_LENGTH_MAX);
-        assert_eq!(out[..3], [0, 161, b'+']);
+        assert_eq!(out[..3], [1, 65, b'+']);
         assert!(out[3..].iter().all(|&byte| byte == b'x'));
     }
 }

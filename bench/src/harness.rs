@@ -126,7 +126,15 @@ impl Harness {
         } = recover(&config, |_| ())?;
         let counters = Counters::create(&directory.join("counters"))?;
         let platform = ThisMachine::shared();
-        let path = OrderPath::new(&config, machine, log, 1, None, &platform, &counters)?;
+        let path = OrderPath::new(
+            &config,
+            machine,
+            log,
+            1,
+            Default::default(),
+            &platform,
+            &counters,
+        )?;
         let LogAccess {
             buffer,
             storage,

@@ -109,7 +109,15 @@ impl<S: Storage> Node<S> {
         };
         let counters = Counters::create(&directory.join("counters"))?;
         let machine = recovered.machine;
-        let path = OrderPath::new(config, machine, log, 1, None, &platform, &counters)?;
+        let path = OrderPath::new(
+            config,
+            machine,
+            log,
+            1,
+            Default::default(),
+            &platform,
+            &counters,
+        )?;
         let Some((log, digests)) = path.replica else {
             bail!("the configuration has no [cluster] section");
         };

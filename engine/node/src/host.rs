@@ -7,6 +7,7 @@
 use crate::stage::MakeAgent;
 use crate::stage::{Stage, run_cycle};
 use lockstep_api::config::{AgentName, Idle, ThreadConfig};
+use lockstep_net::{WaitSet, Waker};
 use lockstep_runtime::affinity;
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::capabilities::{self, Retain};
@@ -15,10 +16,11 @@ use lockstep_runtime::platform::SharedPlatform;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Runs the agents of a thread until the node stops.
+/// Runs the agents of a thread until the node stops. A thread that parks needs the `waker` that its agents' producers call.
 pub fn run_thread(
     config: &ThreadConfig,
     agents: Vec<(AgentName, MakeAgent)>,
+    waker: Option<Waker>,
     stop: &Arc<Stop>,
     platform: &SharedPlatform,
 ) {
@@ -32,7 +34,7 @@ pub fn run_thread(
     if !config.agents.contains(&AgentName::OrderEntry) {
         capabilities::restrict(Retain::Nothing);
     }
-    if let Err(fatal) = run_stages(config.idle, agents, stop, platform) {
+    if let Err(fatal) = run_stages(Idler::new(config.idle, waker), agents, stop, platform) {
         stop.fail(fatal);
     }
 }
@@ -44,7 +46,7 @@ fn now(platform: &SharedPlatform) -> Now {
 }
 
 fn run_stages(
-    idle: Idle,
+    mut idler: Idler,
     agents: Vec<(AgentName, MakeAgent)>,
     stop: &Arc<Stop>,
     platform: &SharedPlatform,
@@ -54,7 +56,6 @@ fn run_stages(
         stages.push(Stage::new(name, make()?));
     }
     let stages = &mut stages[..];
-    let mut idler = Idler::new(idle);
     while !stop.is_requested() {
         let work = run_cycle(stages, || now(platform))?;
         idler.after(work, stages);
@@ -85,51 +86,63 @@ fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> R
 #[derive(Debug)]
 struct Idler {
     idle: Idle,
-    empty: u32,
+    /// Consecutive duty cycles without work.
+    empty: u64,
+    /// Only for `park`.
+    wait: Option<WaitSet>,
 }
 
 impl Idler {
-    const BACKOFF_SPINS: u32 = 1_000;
-    const BACKOFF_YIELDS: u32 = 1_100;
-    /// The longest time an agent parks on its descriptor. Other events for the thread, such as a
-    /// write completion or an admin query, can be delayed by this much.
-    const PARK: Duration = Duration::from_micros(500);
-    /// The park timeout after `LONG_IDLE_CYCLES` empty cycles (about 50 ms), so that an idle venue
-    /// uses little CPU.
-    const PARK_LONG: Duration = Duration::from_millis(5);
-    const LONG_IDLE_CYCLES: u32 = 100;
+    const BACKOFF_SPINS: u64 = 1_000;
+    const BACKOFF_YIELDS: u64 = 1_100;
+    /// The first park after work ends after this time, and each further one after twice the last. Requests, replication and
+    /// disk completions wake the thread. The timeout is for timers, and for producers that wait for space.
+    const PARK_MIN: Duration = Duration::from_millis(1);
+    const PARK_MAX: Duration = Duration::from_millis(5);
 
-    fn new(idle: Idle) -> Self {
-        Self { idle, empty: 0 }
+    fn new(idle: Idle, waker: Option<Waker>) -> Self {
+        Self {
+            idle,
+            empty: 0,
+            wait: waker.map(WaitSet::new),
+        }
     }
 
     #[inline]
     fn after(&mut self, work: usize, stages: &mut [Stage]) {
         if work != 0 {
+            // Spares the producers their system call.
+            if let Some(wait) = self.wait.as_mut().filter(|_| self.empty % 2 == 1) {
+                wait.skip();
+                wait.wait();
+            }
             self.empty = 0;
             return;
         }
-        self.empty = self.empty.saturating_add(1);
+        self.empty += 1;
         match self.idle {
             Idle::Spin => std::hint::spin_loop(),
             Idle::Yield => std::thread::yield_now(),
             Idle::Backoff if self.empty < Self::BACKOFF_SPINS => std::hint::spin_loop(),
             Idle::Backoff if self.empty < Self::BACKOFF_YIELDS => std::thread::yield_now(),
             Idle::Backoff => std::thread::sleep(Duration::from_micros(50)),
-            // Yield a few times first, because passing data between the agents of one thread takes a few cycles.
-            Idle::Park if self.empty < 8 => std::thread::yield_now(),
-            Idle::Park => {
-                let is_long_idle = self.empty > Self::LONG_IDLE_CYCLES;
-                let timeout = if is_long_idle {
-                    Self::PARK_LONG
-                } else {
-                    Self::PARK
-                };
-                if !stages.iter_mut().any(|s| s.agent.park(timeout)) {
-                    std::thread::sleep(Duration::from_micros(100));
-                }
-            }
+            Idle::Park => self.park(stages),
         }
+    }
+
+    /// Announces a wait after one empty duty cycle, and sleeps after the next. That cycle finds whatever arrived too early
+    /// to cause a wake-up.
+    fn park(&mut self, stages: &mut [Stage]) {
+        let wait = self.wait.as_mut().expect("a thread that parks has a waker");
+        if self.empty % 2 == 1 {
+            let timeout = Self::PARK_MIN * (1 << (self.empty / 2).min(8));
+            return wait.begin(timeout.min(Self::PARK_MAX));
+        }
+        // Order entry comes last, because its driver may perform the wait itself.
+        for stage in stages.iter_mut().rev() {
+            stage.agent.prepare_wait(wait);
+        }
+        wait.wait();
     }
 }
 
@@ -174,8 +187,9 @@ mod tests {
         fn do_work(&mut self, _: Now) -> Result<usize, Fatal> {
             Ok(0)
         }
-        fn park(&mut self, timeout: Duration) -> bool {
-            self.0.send(timeout).is_ok()
+        fn prepare_wait(&mut self, wait: &mut WaitSet) {
+            self.0.send(wait.timeout()).unwrap();
+            wait.skip();
         }
     }
 
@@ -185,15 +199,14 @@ mod tests {
         let (sender, parked) = std::sync::mpsc::channel();
         let agent = Box::new(Parked(sender));
         let mut stages = [Stage::new(AgentName::Snapshot, agent)];
-        let mut idler = Idler::new(Idle::Park);
-        let mut last = |cycles: u32, work| {
+        let mut idler = Idler::new(Idle::Park, Waker::new().ok());
+        let mut timeouts_ms = |cycles: u32, work| {
             (0..cycles).for_each(|_| idler.after(work, &mut stages));
-            parked.try_iter().last()
+            Vec::from_iter(parked.try_iter().map(|timeout| timeout.as_millis()))
         };
-        assert_eq!(last(Idler::LONG_IDLE_CYCLES, 0), Some(Idler::PARK));
-        assert_eq!(last(1, 0), Some(Idler::PARK_LONG));
-        assert_eq!(last(1, 1), None);
-        assert_eq!(last(20, 0), Some(Idler::PARK));
+        assert_eq!(timeouts_ms(10, 0), [1, 2, 4, 5, 5]);
+        assert!(timeouts_ms(1, 1).is_empty());
+        assert_eq!(timeouts_ms(2, 0), [1]);
     }
 
     /// Regression: a shutdown took up to 25 s. Agents waiting for the last disk write yielded a
@@ -221,6 +234,7 @@ mod tests {
         run_thread(
             &thread,
             vec![(AgentName::Sequencer, make)],
+            None,
             &stop,
             &ThisMachine::shared(),
         );

@@ -21,6 +21,7 @@ use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_order_entry::{Network, Sockets};
 use lockstep_pipeline::journal;
 use lockstep_pipeline::status::{FinalState, Status};
+use lockstep_pipeline::wakers::Wakers;
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::capabilities::{self, Retain};
 use lockstep_runtime::counters::Counters;
@@ -229,8 +230,9 @@ impl Node {
         };
         let bypass = parts.network.bypass();
         let pipeline = Pipeline::new(config, recovered, parts, worker_parts, &counters)?;
-        let wakers = vec![sleeper.waker(), pipeline.operator_waker];
+        let mut wakers = vec![sleeper.waker(), pipeline.operator_waker];
         signals::wake(wakers.clone());
+        wakers.extend(pipeline.status.wakers.all());
         pipeline.stop.wake_on_request(wakers);
         let allocations = options.allocation_count;
         let housekeeping = Housekeeping::new(&counters, allocations, signals::page_bytes())
@@ -250,7 +252,8 @@ impl Node {
             AgentName::OrderEntry => (name, restricting_capabilities(make, bypass.clone())),
             _ => (name, make),
         });
-        let agents = start_threads(config, agents.collect(), &pipeline.stop, &platform)?;
+        let wakers = &pipeline.status.wakers;
+        let agents = start_threads(config, agents.collect(), wakers, &pipeline.stop, &platform)?;
         capabilities::restrict(Retain::Nothing);
         Ok(Self {
             stop: pipeline.stop,
@@ -379,6 +382,7 @@ fn restricting_capabilities(order_entry: MakeAgent, bypass: Option<BypassRequest
 fn start_threads(
     config: &Config,
     mut plans: Vec<(AgentName, MakeAgent)>,
+    wakers: &Wakers,
     stop: &Arc<Stop>,
     platform: &SharedPlatform,
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
@@ -393,12 +397,13 @@ fn start_threads(
                 agents.push(plans.swap_remove(at));
             }
         }
+        let waker = thread.agents.first().and_then(|agent| wakers.of(*agent));
         let (thread, stop) = (thread.clone(), Arc::clone(stop));
         let platform = Arc::clone(platform);
         let name = format!("agents-{i}");
         let handle = std::thread::Builder::new()
             .name(name.clone())
-            .spawn(move || run_thread(&thread, agents, &stop, &platform))
+            .spawn(move || run_thread(&thread, agents, waker, &stop, &platform))
             .map_err(|e| thread_fatal(&name, &e))?;
         threads.push(handle);
     }

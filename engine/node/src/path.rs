@@ -10,7 +10,6 @@ use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_journal::writer::WriterOptions;
 use lockstep_journal::{Appender, LogBuffer};
-use lockstep_net::Waker;
 use lockstep_pipeline::consensus::Solo;
 use lockstep_pipeline::consensus_agent::ConsensusParts;
 use lockstep_pipeline::digests::DigestHistory;
@@ -21,6 +20,7 @@ use lockstep_pipeline::queries::{self, QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::sequencer::{BatchLimits, Sequencer, SequencerAgent};
 use lockstep_pipeline::sink::{EgressSink, FRAME_MAX};
 use lockstep_pipeline::status::{AppliedDigest, Status};
+use lockstep_pipeline::wakers::Wakers;
 use lockstep_record::{Term, Timestamp};
 use lockstep_runtime::clock::BatchClock;
 use lockstep_runtime::counters::{CounterId, Counters};
@@ -78,13 +78,12 @@ pub struct LogAccess<S: Storage = DirectStorage> {
 
 impl<S: Storage> OrderPath<S> {
     /// Builds the path on a recovered log. `egress_readers` is the number of egress ring consumers.
-    /// `waker` wakes order entry if it parks on a different thread from the engine.
     pub fn new(
         config: &Config,
         machine: StateMachine,
         log: OpenLog<S>,
         egress_readers: usize,
-        waker: Option<Waker>,
+        wakers: Wakers,
         platform: &SharedPlatform,
         counters: &Counters,
     ) -> Result<Self, Fatal> {
@@ -103,7 +102,7 @@ impl<S: Storage> OrderPath<S> {
         )?;
         let (results, results_out, queries) = queries::create()
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("operator result ring: {e}")))?;
-        let status = status_of(&machine);
+        let status = status_of(&machine, wakers);
         let (buffer, committed) = (Arc::clone(&log.buffer), log.end());
         let leadership = Arc::new(match log.member {
             Some(_) => Leadership::clustered(),
@@ -135,7 +134,6 @@ impl<S: Storage> OrderPath<S> {
             committed,
             leadership: Arc::clone(&leadership),
             commit_index: counters.counter(CounterId::CommitIndex),
-            waker: None,
         };
         let sink = EgressSink::new(to_clients, spill_bytes(config, &machine)).with_results(results);
         let engine = EngineAgent::new(
@@ -147,7 +145,6 @@ impl<S: Storage> OrderPath<S> {
             Arc::clone(&queries),
             counters,
         )
-        .with_waker(waker)
         .with_hold(log.hold);
         let is_forked = log.member.is_none() && log.tail.term < log.loss_term;
         let timeline = is_forked.then(|| lockstep_pipeline::timeline::start(&**platform));
@@ -181,13 +178,14 @@ impl<S: Storage> OrderPath<S> {
     }
 }
 
-fn status_of(machine: &StateMachine) -> Arc<Status> {
+fn status_of(machine: &StateMachine, wakers: Wakers) -> Arc<Status> {
     let applied = AppliedDigest {
         index: machine.last_index(),
         digest: machine.digest(),
         feature_set: machine.features().set_version,
     };
-    let status = Status::new(applied, machine.last_index());
+    let mut status = Status::new(applied, machine.last_index());
+    status.wakers = wakers;
     status.set_applied(applied, machine.last_sequence(), machine.next_deadline());
     Arc::new(status)
 }

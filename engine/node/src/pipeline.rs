@@ -12,7 +12,7 @@ pub use parts::{Parts, WorkerParts};
 use crate::path::OrderPath;
 use crate::stage::MakeAgent;
 use builder::{Builder, ClusterEnds, ControlEnds, OrderEntryEnds};
-use lockstep_api::config::{AgentName, Config, Idle};
+use lockstep_api::config::{AgentName, Config};
 use lockstep_cluster::ClusterTime;
 use lockstep_control::run::{Commands, Skips};
 use lockstep_journal::archive::{ArchiveError, set_archive_location};
@@ -22,6 +22,7 @@ use lockstep_order_entry::Network;
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::segments::SegmentWorker;
 use lockstep_pipeline::status::Status;
+use lockstep_pipeline::wakers::Wakers;
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
@@ -68,12 +69,12 @@ impl<S: Storage> Pipeline<S> {
     ) -> Result<Self, Fatal> {
         let time = cluster_time(config, &mut parts);
         let platform = Arc::clone(&parts.platform);
-        let wakers = Wakers::new(config)?;
+        let wakers = Wakers::new(&config.threads).map_err(setup_fatal("eventfd of a thread"))?;
         let venue = Venue::new(
             config,
             &recovered,
             &parts,
-            wakers.order_entry.clone(),
+            wakers.of(AgentName::OrderEntry),
             counters,
         )?;
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the control worker"))?;
@@ -90,21 +91,12 @@ impl<S: Storage> Pipeline<S> {
             unlogged,
         } = recovered;
 
-        let mut path = OrderPath::new(
-            config,
-            machine,
-            log,
-            2,
-            wakers.by_engine(),
-            &platform,
-            counters,
-        )?;
+        let mut path = OrderPath::new(config, machine, log, 2, wakers, &platform, counters)?;
         let mut node = Builder::new(config, counters, &platform, path.ends.status);
         let mut archiver = worker_parts.archiver;
         archiver.archive = usable_archive(&path.log.storage, archiver.archive)?;
         path.log.archive.clone_from(&archiver.archive);
         path.log.streams = Some(streams.root().clone());
-        path.consensus.waker = wakers.engine();
 
         let cluster = match path.replica.zip(cluster.transpose()?) {
             Some((replica, ends)) => {
@@ -129,7 +121,6 @@ impl<S: Storage> Pipeline<S> {
             records: path.ends.operator,
             results: path.ends.results,
             queries: path.ends.queries,
-            engine_waker: wakers.engine(),
             cluster,
             bypass: parts.network.bypass(),
             server: worker_parts.admin,
@@ -139,7 +130,6 @@ impl<S: Storage> Pipeline<S> {
         let order_entry = OrderEntryEnds {
             ingress: path.ends.ingress,
             egress: path.ends.egress,
-            waker: wakers.order_entry,
         };
         node.add_order_entry(parts, order_entry, venue.sessions, (streams, reader))?;
         let commands = node.add_control(control, venue.control);
@@ -182,42 +172,5 @@ fn usable_archive<S: Storage>(journal: &S, archive: Option<S>) -> Result<Option<
             );
             Ok(None)
         }
-    }
-}
-
-/// The waker of the order entry thread, if that thread parks and depends on another one. Without
-/// it, acknowledgements would wait for the park timeout.
-struct Wakers {
-    order_entry: Option<Waker>,
-    /// Whether the engine runs on the order entry thread.
-    is_shared: bool,
-}
-
-impl Wakers {
-    fn new(config: &Config) -> Result<Self, Fatal> {
-        let mut threads = config.threads.iter();
-        let thread = threads.find(|t| t.agents.contains(&AgentName::OrderEntry));
-        let hosts = |name| thread.is_some_and(|t| t.agents.contains(&name));
-        let is_shared = hosts(AgentName::Engine);
-        let parks = thread.is_some_and(|t| t.idle == Idle::Park);
-        let order_entry = (parks && !(is_shared && hosts(AgentName::Consensus))).then(Waker::new);
-        let order_entry = order_entry
-            .transpose()
-            .map_err(setup_fatal("eventfd of order entry"))?;
-        Ok(Self {
-            order_entry,
-            is_shared,
-        })
-    }
-
-    /// Returns the waker with which the engine wakes order entry on another thread.
-    fn by_engine(&self) -> Option<Waker> {
-        self.order_entry.clone().filter(|_| !self.is_shared)
-    }
-
-    /// Returns the waker with which consensus and control wake an engine that shares the order
-    /// entry thread.
-    fn engine(&self) -> Option<Waker> {
-        self.order_entry.clone().filter(|_| self.is_shared)
     }
 }

@@ -24,3 +24,4 @@ mod site;
 mod stepped;
 mod terms;
 mod timeline;
+mod wake_ups;

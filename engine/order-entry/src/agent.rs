@@ -2,8 +2,9 @@
 //! that uses it.
 
 use super::{Network, OrderEntry, Out, StreamSource};
+use lockstep_api::config::AgentName;
 use lockstep_net::{
-    Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId, Waker,
+    Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId, WaitSet,
 };
 use lockstep_pipeline::status::Status;
 use lockstep_record::{Sequence, SessionId};
@@ -12,7 +13,6 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// How long a shutdown waits for clients to read their last messages.
 const STOP_FLUSH_NS_MAX: u64 = 1_000_000_000;
@@ -29,9 +29,6 @@ pub struct OrderEntrySetup<N> {
     /// of the day).
     pub ready: Sequence,
     pub status: Arc<Status>,
-    /// Wakes the agent when the engine has messages. Needed only if its thread parks and the engine
-    /// is on another thread.
-    pub waker: Option<Waker>,
 }
 
 pub struct OrderEntryAgent<S, N: Network> {
@@ -53,12 +50,9 @@ impl<S, N: Network> Debug for OrderEntryAgent<S, N> {
 impl<S: StreamSource, N: Network> OrderEntryAgent<S, N> {
     /// Creates the driver. Call this on the thread that will run the agent.
     pub fn new(order_entry: OrderEntry<S>, mut setup: OrderEntrySetup<N>) -> Result<Self, Fatal> {
-        let mut driver = (setup.network)
+        let driver = (setup.network)
             .driver(&setup.limits)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
-        if let Some(waker) = &setup.waker {
-            driver.set_waker(waker);
-        }
         Ok(Self {
             order_entry,
             setup,
@@ -107,24 +101,16 @@ impl<S: StreamSource, N: Network> Agent for OrderEntryAgent<S, N> {
         work += self.driver.poll(&mut Callbacks {
             order_entry: &mut self.order_entry,
         });
+        if work != 0 {
+            self.setup.status.wakers.wake(AgentName::Sequencer);
+        }
         let network = &mut self.setup.network;
         network.report_failures(&self.driver, now.monotonic_ns);
         Ok(work)
     }
 
-    fn park(&mut self, timeout: Duration) -> bool {
-        let Some(waker) = &self.setup.waker else {
-            self.driver.wait(timeout);
-            return true;
-        };
-        waker.announce();
-        // Messages that arrived between the last check and the announcement caused no wake-up, so
-        // check again.
-        if self.order_entry.is_idle() {
-            self.driver.wait(timeout);
-        }
-        waker.retract();
-        true
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        self.driver.prepare_wait(wait);
     }
 
     fn on_stop_requested(&mut self) {

@@ -420,11 +420,6 @@ impl<S: StreamSource> OrderEntry<S> {
         self.egress.peek().is_none()
     }
 
-    /// Returns whether no work from other threads is pending.
-    pub fn is_idle(&mut self) -> bool {
-        self.egress_is_drained() && !self.verifier.has_verdict()
-    }
-
     /// Returns whether a connection has bytes that the kernel has not accepted.
     pub fn has_unsent(&self, out: &impl Out) -> bool {
         self.connections

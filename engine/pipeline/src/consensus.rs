@@ -5,11 +5,11 @@
 
 use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_journal::BatchView;
+use lockstep_net::WaitSet;
 use lockstep_record::Term;
 use lockstep_record::command::StartTimeline;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::Fatal;
-use std::time::Duration;
 
 pub use lockstep_raft::{LogEnd, LogEntry};
 
@@ -74,10 +74,9 @@ pub trait Consensus {
         let _ = now;
         has_committed_all
     }
-    /// See [`lockstep_runtime::agent::Agent::park`].
-    fn park(&mut self, timeout: Duration) -> bool {
-        let _ = timeout;
-        false
+    /// See [`lockstep_runtime::agent::Agent::prepare_wait`].
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        let _ = wait;
     }
 }
 

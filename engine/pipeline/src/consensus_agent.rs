@@ -4,15 +4,15 @@ use crate::consensus::{Consensus, LogEnd, LogEntry};
 use crate::leadership::{Lead, Leadership};
 use crate::sequencer::{BatchLog, BatchSeal, LogTail};
 use crate::status::Status;
+use lockstep_api::config::AgentName;
 use lockstep_journal::{Appender, LogBuffer, LogBufferReader, LogPosition, SealFields};
-use lockstep_net::Waker;
+use lockstep_net::WaitSet;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::Counter;
 use lockstep_runtime::fatal::Fatal;
 use std::sync::Arc;
-use std::time::Duration;
 
 impl BatchLog for Appender {
     fn begin(&mut self, body_max: usize) -> bool {
@@ -83,7 +83,6 @@ pub struct ConsensusAgent<C> {
     /// Whether the node is shutting down.
     is_shutting_down: bool,
     commit_index: Counter,
-    waker: Option<Waker>,
 }
 
 /// Most batches reported in one duty cycle.
@@ -98,8 +97,6 @@ pub struct ConsensusParts {
     pub committed: LogEnd,
     pub leadership: Arc<Leadership>,
     pub commit_index: Counter,
-    /// Wakes the thread of the sequencer and engine, if it is a different thread and may park.
-    pub waker: Option<Waker>,
 }
 
 impl ConsensusParts {
@@ -118,7 +115,6 @@ impl ConsensusParts {
             end: self.committed,
             is_shutting_down: false,
             commit_index: self.commit_index,
-            waker: self.waker,
         }
     }
 }
@@ -148,11 +144,10 @@ impl<C: Consensus> ConsensusAgent<C> {
         work
     }
 
-    #[inline]
-    fn wake_others(&self) {
-        if let Some(waker) = &self.waker {
-            waker.wake();
-        }
+    /// The sequencer follows a leadership decision, and order entry admits or disconnects clients.
+    fn wake_for_decision(&self) {
+        self.status.wakers.wake(AgentName::Sequencer);
+        self.status.wakers.wake(AgentName::OrderEntry);
     }
 
     /// Advances a leadership change by one step. `term` is the term in which this node leads, if
@@ -161,7 +156,7 @@ impl<C: Consensus> ConsensusAgent<C> {
     fn change_leader(&mut self, term: Option<Term>, now: Now) -> bool {
         if self.leading.take().is_some() {
             self.leadership.decide(None);
-            self.wake_others();
+            self.wake_for_decision();
             self.is_stopping = true;
         } else if self.is_stopping {
             // Until it has acknowledged the decision, the sequencer may still append a batch of its
@@ -190,7 +185,7 @@ impl<C: Consensus> ConsensusAgent<C> {
                 timeline: self.consensus.poll_timeline(),
             };
             self.leadership.decide(term.map(lead));
-            self.wake_others();
+            self.wake_for_decision();
             self.leading = term;
             self.has_published = true;
         }
@@ -205,6 +200,9 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
         let mut work = self.report_appended(BATCHES_MAX);
+        if work != 0 && self.leading.is_none() {
+            self.status.wake_journal();
+        }
         work += self.consensus.do_work(now)?;
         let mut term = self.consensus.poll_leadership();
         if self.is_shutting_down && self.consensus.must_abandon_input() {
@@ -217,6 +215,7 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
             && let Some(record) = self.consensus.poll_proposal()
         {
             self.leadership.propose(record);
+            self.status.wakers.wake(AgentName::Sequencer);
         }
         let persisted = self.buffer.durable_position();
         if persisted != self.persisted {
@@ -230,14 +229,14 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
                 .publish_commit(committed.index.0, LogPosition(committed.position));
             self.status.set_commit_index(committed.index);
             self.commit_index.set(committed.index.0);
-            self.wake_others();
+            self.status.wakers.wake(AgentName::Engine);
             work += 1;
         }
         Ok(work + self.consensus.flush(now))
     }
 
-    fn park(&mut self, timeout: Duration) -> bool {
-        self.consensus.park(timeout)
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        self.consensus.prepare_wait(wait);
     }
 
     fn on_stop_requested(&mut self) {

@@ -10,15 +10,20 @@ use crate::poison::{Decision, Hold, apply_skips, mark, skip_in};
 use crate::queries::QuerySlot;
 use crate::sink::{EgressSink, YieldingSink};
 use crate::status::{AppliedDigest, FinalState, Status};
+use lockstep_api::config::AgentName;
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::{BatchHeader, LogBuffer, LogBufferReader, LogPosition};
-use lockstep_net::Waker;
+use lockstep_net::WaitSet;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::{BatchInfo, LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a parked engine checks a full egress ring. Its consumers wake nobody.
+const BACKPRESSURE_POLL: Duration = Duration::from_micros(100);
 
 /// Most batches applied in one duty cycle, so that order entry on the same thread is not starved.
 const BATCHES_MAX: usize = 64;
@@ -42,7 +47,6 @@ pub struct EngineAgent {
     /// Page checksums for the scrub.
     pages: Arc<StatePages>,
     /// Wakes order entry if it parks on another thread.
-    waker: Option<Waker>,
     /// Cluster only: digests for comparison with the peers.
     digests: Option<Arc<DigestHistory>>,
     /// Set only while a poison record is unresolved.
@@ -76,7 +80,6 @@ impl EngineAgent {
             status,
             queries,
             pages: Arc::default(),
-            waker: None,
             digests: None,
             hold: None,
             counters: EngineCounters {
@@ -87,12 +90,6 @@ impl EngineAgent {
                 open_orders: counters.counter(CounterId::OpenOrders),
             },
         }
-    }
-
-    /// Sets the waker of order entry on another thread. It is woken when there is output to send.
-    pub fn with_waker(mut self, waker: Option<Waker>) -> Self {
-        self.waker = waker;
-        self
     }
 
     /// Records the digests of recent batches in `digests`.
@@ -258,17 +255,18 @@ impl Agent for EngineAgent {
         }
         if self.sink.has_spilled() {
             self.status.set_engine_progress(self.sink.work_done());
+            // No acknowledgement waits for the stream store, so it is woken only when the ring is full.
+            self.status.wakers.wake(AgentName::Stream);
+            self.status.wakers.wake(AgentName::OrderEntry);
         }
         if applied != 0 {
             mark::end();
             self.publish_status();
-            if let Some(waker) = &self.waker {
-                waker.wake();
-            }
+            self.status.wakers.wake(AgentName::OrderEntry);
             if begins_term {
                 // A new leader serves clients once a quorum has confirmed the state after this
                 // batch.
-                self.status.wake_consensus();
+                self.status.wakers.wake(AgentName::Consensus);
             }
         }
         // At most one query, between two batches: the state is consistent there, and trading is
@@ -277,6 +275,12 @@ impl Agent for EngineAgent {
         // This does not count as work, or an idle venue would never park.
         self.pages.serve(&self.machine);
         Ok(applied + served)
+    }
+
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        if self.sink.has_spilled() {
+            wait.limit(BACKPRESSURE_POLL);
+        }
     }
 
     fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {

@@ -1,6 +1,7 @@
 //! The journal agent, and the mapping of journal errors to exit codes.
 
 use crate::status::Status;
+use lockstep_api::config::AgentName;
 use lockstep_journal::directory::{DirectoryError, HardStateError};
 use lockstep_journal::journal::OpenError;
 use lockstep_journal::reader::ReadError;
@@ -8,9 +9,11 @@ use lockstep_journal::recovery::RecoveryError;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::writer::{JournalError, JournalWriter};
 use lockstep_journal::{HeaderBlockError, LogBuffer, LogBufferError};
+use lockstep_net::WaitSet;
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 /// With the policies `local` and `replicated`, the journal writes when there are at least this many bytes …
@@ -36,6 +39,8 @@ pub struct JournalAgent<S: Storage> {
     buffer: Arc<LogBuffer>,
     status: Arc<Status>,
     next_write_ns: u64,
+    /// Whether the last duty cycle did not run the writer, which then has no reason to keep the thread awake.
+    is_deferring: bool,
     durable: Counter,
     writes: Counter,
     stalls: Counter,
@@ -54,6 +59,7 @@ impl<S: Storage> JournalAgent<S> {
             buffer,
             status,
             next_write_ns: 0,
+            is_deferring: false,
             durable: counters.counter(CounterId::DurablePosition),
             writes: counters.counter(CounterId::JournalWrites),
             stalls: counters.counter(CounterId::JournalStalls),
@@ -92,6 +98,7 @@ impl<S: Storage> JournalAgent<S> {
             self.durable.set(self.buffer.durable_position().0);
             self.writes.set(counts.writes);
             self.changes.set(counts.changes);
+            self.status.wakers.wake(AgentName::Consensus);
         }
         // A stalled cycle reports no work.
         if counts.stalls != stalls {
@@ -109,7 +116,14 @@ impl<S: Storage> Agent for JournalAgent<S> {
     #[inline]
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
         let action = self.action(now);
+        self.is_deferring = action == WriteAction::Wait;
         self.write(action)
+    }
+
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        if !self.is_deferring && !self.writer.prepare_wait(wait.waker().as_fd()) {
+            wait.skip();
+        }
     }
 
     fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {

@@ -20,3 +20,4 @@ pub mod sequencer;
 pub mod sink;
 pub mod status;
 pub mod timeline;
+pub mod wakers;

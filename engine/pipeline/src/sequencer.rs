@@ -9,6 +9,7 @@ use crate::consensus::LogEnd;
 use crate::leadership::{Lead, Leadership};
 use crate::status::{AppliedDigest, Status};
 use crate::timeline;
+use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::record;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::{LogIndex, Record, Sequence, Term, Timestamp};
@@ -282,7 +283,8 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
             applied,
             feature_set_version: applied.feature_set,
         });
-        self.status.wake_consensus();
+        self.status.wakers.wake(AgentName::Consensus);
+        self.status.wake_journal();
         self.tail.timestamp = timestamp;
         self.tail.next_index.0 += 1;
         self.tail.next_sequence.0 += u64::from(records);
@@ -330,7 +332,7 @@ impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
         self.first_record = timeline.map(|body| record(&body, &[], timeline::IDENTITY));
         self.decision = decision;
         self.leadership.set_followed(decision);
-        self.sequencer.status.wake_consensus();
+        self.sequencer.status.wakers.wake(AgentName::Consensus);
     }
 }
 

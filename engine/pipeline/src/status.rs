@@ -3,7 +3,8 @@
 use crate::addresses::Addresses;
 use crate::audit::PendingAudit;
 use crate::leader_history::LeaderHistory;
-use lockstep_net::Waker;
+use crate::wakers::Wakers;
+use lockstep_api::config::AgentName;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::clock;
 use std::net::SocketAddr;
@@ -81,10 +82,8 @@ pub struct Status {
     held_index: AtomicU64,
     /// A majority of the peers has applied that record.
     may_apply_held: AtomicBool,
-    /// Cluster only: wakes the consensus thread if it is parked.
-    consensus_waker: OnceLock<Waker>,
-    /// Wakes the order entry thread if it is parked.
-    order_entry_waker: OnceLock<Waker>,
+    /// Wake the threads that park.
+    pub wakers: Wakers,
 }
 
 impl Status {
@@ -117,27 +116,16 @@ impl Status {
             held_sequence: AtomicU64::new(0),
             held_index: AtomicU64::new(0),
             may_apply_held: AtomicBool::new(false),
-            consensus_waker: OnceLock::new(),
-            order_entry_waker: OnceLock::new(),
+            wakers: Wakers::default(),
         }
     }
 
-    /// Only cluster consensus calls this, once.
-    pub fn set_consensus_waker(&self, waker: Waker) {
-        let _ = self.consensus_waker.set(waker);
-    }
-
-    /// Signals that there is a new batch to replicate. Costs a fence if consensus is not parked.
+    /// Signals that there are new batches to write, unless no acknowledgement waits for them.
     #[inline]
-    pub fn wake_consensus(&self) {
-        if let Some(waker) = self.consensus_waker.get() {
-            waker.wake();
+    pub fn wake_journal(&self) {
+        if !self.may_defer_writes() {
+            self.wakers.wake(AgentName::Journal);
         }
-    }
-
-    /// Call this once, before any thread runs.
-    pub fn set_order_entry_waker(&self, waker: Waker) {
-        let _ = self.order_entry_waker.set(waker);
     }
 
     /// Only the engine calls this.
@@ -256,9 +244,7 @@ impl Status {
     /// Only the control thread of a cluster node calls this: the node accepts logins in `term`.
     pub fn set_serving(&self, term: Term) {
         self.serving_term.store(term.0, Ordering::Release);
-        if let Some(waker) = self.order_entry_waker.get() {
-            waker.wake();
-        }
+        self.wakers.wake(AgentName::OrderEntry);
     }
 
     /// Cluster only: whether this node accepts logins.

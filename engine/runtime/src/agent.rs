@@ -4,10 +4,10 @@
 //! strategy; the simulator calls the same agents step by step.
 
 use crate::fatal::Fatal;
+pub use lockstep_net::WaitSet;
 use lockstep_net::Waker;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 /// The time at which a duty cycle began. The thread reads the clocks once for each cycle; agents never do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,11 +29,10 @@ pub trait Agent {
         self.do_work(now)
     }
 
-    /// Blocks until there may be work, at most `timeout`. Agents that own a descriptor implement it. Only the idle
-    /// strategy `park` calls it, on the first agent of a thread that returns true.
-    fn park(&mut self, timeout: Duration) -> bool {
-        let _ = timeout;
-        false
+    /// Adds the agent's descriptors and timers to `wait`, before a thread with the idle strategy `park` sleeps. Work from
+    /// another agent needs nothing here: the producer calls the thread's waker.
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        let _ = wait;
     }
 
     /// Called once when a stop is requested: the agent must take no more input from outside.

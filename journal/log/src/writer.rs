@@ -17,6 +17,7 @@ use crate::storage::{
 };
 use crate::{LogBuffer, LogPosition};
 use std::collections::VecDeque;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -143,6 +144,8 @@ pub struct JournalWriter<S: Storage> {
     submitted: LogPosition,
     /// Duty cycles that the next write still has to wait.
     held_cycles: u32,
+    /// Whether the last duty cycle delayed the next write.
+    is_holding: bool,
     /// The published position at the last duty cycle.
     seen: LogPosition,
     next_token: u64,
@@ -184,6 +187,7 @@ impl<S: Storage> JournalWriter<S> {
             in_flight: VecDeque::with_capacity(LANE_DEPTH_MAX),
             submitted: durable,
             held_cycles: 0,
+            is_holding: false,
             seen: durable,
             next_token: 0,
             counts: WriterCounts::default(),
@@ -222,6 +226,14 @@ impl<S: Storage> JournalWriter<S> {
     /// The delays of `do_work` are counted in calls, and assume a busy loop.
     pub fn do_work_undelayed(&mut self) -> Result<usize, JournalError> {
         self.cycle(false)
+    }
+
+    /// Makes the completion of a write signal `eventfd`, which must be the same in each call. Returns false if the
+    /// caller must run another duty cycle instead of sleeping.
+    pub fn prepare_wait(&mut self, eventfd: BorrowedFd<'_>) -> bool {
+        let is_delayed = self.is_holding && self.submitted < self.buffer.published_position();
+        let lane = self.lane.as_mut();
+        lane.is_none_or(|lane| lane.prepare_wait(eventfd)) && !is_delayed
     }
 
     fn cycle(&mut self, may_hold: bool) -> Result<usize, JournalError> {
@@ -268,11 +280,13 @@ impl<S: Storage> JournalWriter<S> {
 
     fn work(&mut self, may_hold: bool) -> Result<usize, JournalError> {
         let mut work = self.complete()?;
+        self.is_holding = false;
         if self.buffer.truncation().step() != Step::None {
             return Ok(work + self.truncate()?);
         }
         let published = self.buffer.published_position();
-        if self.is_held(work > 0, published) && may_hold {
+        self.is_holding = self.is_held(work > 0, published) && may_hold;
+        if self.is_holding {
             return Ok(work);
         }
         while let Some(end) = self.next_end(published) {

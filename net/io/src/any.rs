@@ -13,7 +13,7 @@ use crate::error::NetError;
 use crate::limits::Limits;
 use crate::probe::probe;
 use crate::uring::UringDriver;
-use crate::waker::Waker;
+use crate::wait::WaitSet;
 
 /// Which driver to use.
 #[derive(Copy, Clone, Default, Eq, PartialEq, Debug)]
@@ -138,8 +138,8 @@ impl Driver for AnyDriver {
         either!(self, driver => driver.poll(handler))
     }
 
-    fn set_waker(&mut self, waker: &Waker) {
-        either!(self, driver => driver.set_waker(waker));
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        either!(self, driver => driver.prepare_wait(wait));
     }
 
     fn wait(&mut self, timeout: Duration) {

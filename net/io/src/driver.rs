@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::connections::Connections;
 use crate::error::NetError;
-use crate::waker::Waker;
+use crate::wait::WaitSet;
 
 /// Id of one connection: `generation: u32 << 32 | slot: u32`, with generations from 1.
 ///
@@ -159,10 +159,11 @@ pub trait Driver {
     /// bytes, of which there are at most `receive_budget_bytes`.
     fn poll<H: Handler>(&mut self, handler: &mut H) -> usize;
 
-    /// Makes `wait` also end when this waker is called. Use it once for each driver.
-    fn set_waker(&mut self, waker: &Waker);
+    /// Flushes, and adds the driver to a wait that it shares with other event sources. Call it after all others have
+    /// been added: a driver that busy-polls its NIC performs the wait itself.
+    fn prepare_wait(&mut self, wait: &mut WaitSet);
 
-    /// Flushes, then blocks until there may be work or `timeout` has passed. For idle strategies that park.
+    /// Flushes, then blocks until there may be work or `timeout` has passed. For a thread with no other event source.
     fn wait(&mut self, timeout: Duration);
 
     /// Passes all requests since the last call to the kernel. This takes at most one `enter` with io_uring, and one

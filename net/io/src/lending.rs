@@ -5,7 +5,6 @@
 //! methods of [`Connections`] that take one are hidden from its documentation.
 
 use std::net::TcpStream;
-use std::os::fd::BorrowedFd;
 
 use crate::connections::Connections;
 pub use crate::delivery::{Delivery, store};
@@ -33,10 +32,4 @@ pub trait Lender: Driver {
 
     /// Reports that user space has received `count` bytes of the connection, and that there are no more.
     fn record_bypassed_receive(&mut self, index: u32, count: usize);
-
-    /// Prepares to block on [`Lender::descriptor`]. Returns false if there is work already.
-    fn prepare_wait(&mut self) -> bool;
-
-    /// A descriptor that becomes readable when the driver has work.
-    fn descriptor(&self) -> BorrowedFd<'_>;
 }

@@ -61,7 +61,7 @@
 //! ```
 //!
 //! # Unsafe
-//! Unsafe code is allowed only in `pool`, `sockopt` and `uring`.
+//! Unsafe code is allowed only in `pool`, `sockopt`, `uring` and `wait`.
 
 mod accepts;
 mod any;
@@ -87,6 +87,7 @@ pub mod socket;
 pub mod sockopt;
 mod transport;
 mod uring;
+mod wait;
 mod waker;
 
 pub use any::{AnyDriver, DriverKind, UnknownDriver};
@@ -101,4 +102,5 @@ pub use polled::PolledDriver;
 pub use probe::{ProbeReport, Unavailable, probe};
 pub use socket::ReservedAddress;
 pub use uring::UringDriver;
+pub use wait::WaitSet;
 pub use waker::Waker;

@@ -6,7 +6,6 @@
 use std::io;
 use std::marker::PhantomData;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use crate::budget::{Budget, Budgets};
@@ -22,7 +21,7 @@ use crate::limits::Limits;
 use crate::slot::Phase;
 use crate::socket::{self, Mode};
 use crate::transport::{Event, Transport};
-use crate::waker::Waker;
+use crate::wait::WaitSet;
 
 /// The readiness of a slot's socket, accumulated from its events.
 #[derive(Copy, Clone, Default, Debug)]
@@ -78,7 +77,6 @@ pub struct PolledDriver<T: Transport> {
     dirty: Vec<u32>,
     due: Vec<u32>,
     polls_to_housekeeping: u32,
-    waker: Option<Waker>,
     /// Like the io_uring driver, it must stay on the thread that created it.
     _not_send: PhantomData<*const ()>,
 }
@@ -101,7 +99,6 @@ impl<T: Transport> PolledDriver<T> {
             dirty: Vec::with_capacity(count),
             due: Vec::with_capacity(count),
             polls_to_housekeeping: HOUSEKEEPING_POLLS,
-            waker: None,
             _not_send: PhantomData,
         })
     }
@@ -446,14 +443,19 @@ impl<T: Transport> Driver for PolledDriver<T> {
         work
     }
 
-    fn set_waker(&mut self, waker: &Waker) {
-        self.waker = Some(waker.clone());
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        self.flush();
+        if self.has_work() {
+            wait.skip();
+        }
+        self.transport.watch(wait);
+        self.polls_to_housekeeping = 1;
     }
 
     fn wait(&mut self, timeout: Duration) {
         self.flush();
         if !self.has_work() {
-            self.transport.wait(self.waker.as_ref(), timeout);
+            self.transport.wait(timeout);
         }
         self.polls_to_housekeeping = 1;
     }
@@ -518,15 +520,5 @@ impl Lender for EpollDriver {
 
     fn record_bypassed_receive(&mut self, index: u32, count: usize) {
         self.budgets.received(index, count, true);
-    }
-
-    fn prepare_wait(&mut self) -> bool {
-        self.flush();
-        self.polls_to_housekeeping = 1;
-        !self.has_work()
-    }
-
-    fn descriptor(&self) -> BorrowedFd<'_> {
-        self.transport.descriptor()
     }
 }

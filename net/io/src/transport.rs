@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::waker::Waker;
+use crate::wait::WaitSet;
 
 /// A change of one registered socket.
 #[derive(Copy, Clone, Debug)]
@@ -74,7 +74,10 @@ pub trait Transport: Debug {
     /// Closes with a reset. Bytes that the peer has not received are dropped.
     fn reset(&mut self, socket: Self::Socket);
 
-    /// Blocks until there may be an event, the waker is called, or `timeout` has passed. If the caller advances the
-    /// transport's time, it returns at once.
-    fn wait(&mut self, waker: Option<&Waker>, timeout: Duration);
+    /// Makes the next event end `wait`.
+    fn watch(&self, wait: &mut WaitSet);
+
+    /// Blocks until there may be an event, or `timeout` has passed. If the caller advances the transport's time, it
+    /// returns at once.
+    fn wait(&mut self, timeout: Duration);
 }

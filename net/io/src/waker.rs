@@ -1,4 +1,4 @@
-//! Wakes a waiting driver from another thread: an eventfd, and a flag that saves the system call when no thread waits.
+//! Wakes a waiting thread from another thread: an eventfd, and a flag that saves the system call when no thread waits.
 //!
 //! The waiting side sets the flag, checks once more for work, then waits. The other side makes its work visible, then
 //! checks the flag. Each side has a fence between its two steps, so at least one of them sees the other.
@@ -63,15 +63,20 @@ impl Waker {
         fence(Ordering::SeqCst);
     }
 
-    /// Called by the waiter after its wait. Earlier wake-ups are discarded.
-    pub fn retract(&self) {
+    /// Called by the waiter after its wait, so that further wake-ups cost no system call.
+    pub(crate) fn withdraw(&self) {
         self.shared.waiting.store(false, Ordering::Relaxed);
+    }
+
+    /// Ends the announcement, and discards earlier wake-ups.
+    pub fn retract(&self) {
+        self.withdraw();
         // EAGAIN means that there was no wake-up.
         let _ = rustix::io::read(self, &mut [0u8; size_of::<u64>()]);
     }
 }
 
-/// Readable after a wake-up, for a waiter that is not a driver and polls by itself.
+/// Readable after a wake-up.
 impl AsFd for Waker {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.shared.event.as_fd()

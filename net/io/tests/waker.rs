@@ -3,7 +3,7 @@
 mod common;
 
 use common::*;
-use lockstep_net::{Driver, Limits, Waker};
+use lockstep_net::{Driver, Limits, WaitSet, Waker};
 use lockstep_xdp::HostDriver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,7 +60,7 @@ fn work_is_noticed(mut driver: HostDriver) {
             }
         })
     };
-    driver.set_waker(&waker);
+    let mut wait = WaitSet::new(waker);
     driver
         .listen("127.0.0.1:0".parse().expect("an address"), 4)
         .expect("a listener");
@@ -70,11 +70,12 @@ fn work_is_noticed(mut driver: HostDriver) {
     while last < ROUNDS {
         driver.poll(&mut handler);
         driver.flush();
-        waker.announce();
-        if work.load(Ordering::Acquire) == last {
-            driver.wait(NEVER);
+        wait.begin(NEVER);
+        if work.load(Ordering::Acquire) != last {
+            wait.skip();
         }
-        waker.retract();
+        driver.prepare_wait(&mut wait);
+        wait.wait();
         last = work.load(Ordering::Acquire);
         seen.store(last, Ordering::Release);
     }
@@ -86,25 +87,60 @@ fn work_is_noticed(mut driver: HostDriver) {
 fn stale_wake_up_is_discarded(kind: Kind) {
     let waker = Waker::new().expect("an eventfd");
     let mut driver = driver(kind);
-    driver.set_waker(&waker);
+    let mut wait = WaitSet::new(waker.clone());
     let mut handler = Recorder::new();
     waker.wake();
-    waker.announce();
+    wait.begin(NEVER);
     waker.wake();
-    driver.wait(NEVER);
-    waker.retract();
+    driver.prepare_wait(&mut wait);
+    wait.wait();
     while driver.poll(&mut handler) != 0 {}
     let begun = Instant::now();
-    waker.announce();
-    driver.wait(Duration::from_millis(20));
-    waker.retract();
+    wait.begin(Duration::from_millis(20));
+    driver.prepare_wait(&mut wait);
+    wait.wait();
     assert!(
         begun.elapsed() >= Duration::from_millis(10),
         "a spurious wake-up"
     );
 }
 
+/// Regression: a thread with two drivers waited for the first only, so peers waited for its timeout.
+fn any_driver_of_a_thread_ends_the_wait(kind: Kind) {
+    connections_are_noticed(&mut [driver(kind), driver(kind)]);
+}
+
+/// Connects to each driver in turn while the thread sleeps.
+fn connections_are_noticed(drivers: &mut [HostDriver]) {
+    let mut wait = WaitSet::new(Waker::new().expect("an eventfd"));
+    let any_port = "127.0.0.1:0".parse().expect("an address");
+    let listen = |driver: &mut HostDriver| driver.listen(any_port, 4).expect("a listener").1;
+    let addresses: Vec<_> = drivers.iter_mut().map(listen).collect();
+    let mut handler = Recorder::new();
+    let begun = Instant::now();
+    for (at, address) in addresses.into_iter().enumerate() {
+        let client = std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_millis(20));
+            std::net::TcpStream::connect(address).expect("a connection")
+        });
+        while drivers[at].stats().accepted == 0 {
+            wait.begin(NEVER);
+            for driver in drivers.iter_mut() {
+                driver.prepare_wait(&mut wait);
+            }
+            wait.wait();
+            drivers[at].poll(&mut handler);
+        }
+        // The connection stays open: its end would wake the thread in the next round.
+        std::mem::forget(client.join().expect("the client"));
+        handler = Recorder::new();
+        while drivers[at].poll(&mut handler) != 0 {}
+    }
+    assert!(begun.elapsed() < NEVER, "a wait was left to its timeout");
+}
+
 on_kernel_drivers!(
+    any_driver_of_a_thread_ends_the_wait,
     work_from_another_thread_ends_the_wait,
     stale_wake_up_is_discarded
 );

@@ -14,7 +14,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use crate::arrivals::{Held, PeerEnd};
@@ -35,6 +35,7 @@ use crate::repair::FallbackError;
 use crate::requests::BypassRequests;
 use crate::table::SlotByTuple;
 use crate::watcher::{ResetWatcher, Sequences};
+use lockstep_net::WaitSet;
 use lockstep_net::lending::{Lender, Phase};
 use lockstep_net::{CloseReason, Handler};
 
@@ -257,6 +258,8 @@ pub(crate) struct DataPath {
     started: Instant,
     /// The cached clock, at most about 20 µs old.
     pub(crate) now: u64,
+    /// The thread may have slept since `now` was read.
+    is_now_stale: bool,
     /// The TSC at that time.
     now_ticks: u64,
     /// Number of handovers or route lookups that this duty cycle may still make.
@@ -350,6 +353,7 @@ impl DataPath {
             limiter: HandoverLimiter::new(),
             started: Instant::now(),
             now: 0,
+            is_now_stale: false,
             now_ticks: 0,
             handovers_left: 0,
             has_seen_ack: false,
@@ -453,6 +457,10 @@ impl DataPath {
 
     /// Sends the waiting bytes of connections in user space.
     pub(crate) fn flush<D: Lender>(&mut self, driver: &mut D) {
+        // Responses may be sent before the next `poll`. Their deadlines must not start before the wait.
+        if std::mem::take(&mut self.is_now_stale) {
+            self.now = self.started.elapsed().as_micros() as u64;
+        }
         let mut dirty = std::mem::take(&mut self.dirty);
         driver.parts().0.take_lent_dirty(&mut dirty);
         for index in dirty.drain(..) {
@@ -475,26 +483,19 @@ impl DataPath {
         self.queues.iter().any(Queue::is_stuck)
     }
 
-    /// Blocks until a frame arrives, `ready` or `waker_fd` is readable, or a connection's timer or `timeout` has passed.
-    pub(crate) fn wait(
-        &mut self,
-        ready: BorrowedFd<'_>,
-        waker_fd: Option<BorrowedFd<'_>>,
-        timeout: Duration,
-    ) {
+    /// Makes `wait` end when a frame arrives or a connection's timer expires.
+    pub(crate) fn prepare_wait(&mut self, wait: &mut WaitSet) {
         if !self.held.is_empty() || self.queues.iter().any(Queue::is_sending) {
-            return;
+            wait.skip();
         }
         let now = self.started.elapsed().as_micros() as u64;
-        let timer = Duration::from_micros(self.next_deadline.saturating_sub(now));
-        let sockets = self.queues.iter().map(Queue::descriptor);
-        queue::wait_for_any(
-            ready,
-            waker_fd.into_iter().chain(sockets),
-            timeout.min(timer),
-        );
-        // Responses may be sent before the next `poll`. Their deadlines must not start before this wait.
-        self.now = self.started.elapsed().as_micros() as u64;
+        wait.limit(Duration::from_micros(
+            self.next_deadline.saturating_sub(now),
+        ));
+        for queue in &self.queues {
+            wait.watch(queue.descriptor());
+        }
+        self.is_now_stale = true;
     }
 
     fn send<D: Lender>(&mut self, driver: &mut D, index: u32) {

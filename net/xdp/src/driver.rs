@@ -1,14 +1,13 @@
 //! A driver that puts the bypass in front of one of the kernel's drivers.
 
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::time::Duration;
 
 use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
 use crate::frame::FallbackReason;
 use lockstep_net::lending::Lender;
 use lockstep_net::{
-    ConnectionId, Connections, Driver, DriverStats, Handler, ListenerId, NetError, Waker,
+    ConnectionId, Connections, Driver, DriverStats, Handler, ListenerId, NetError, WaitSet, Waker,
 };
 
 /// Serves connections with `D`, and the latency-sensitive ones in user space.
@@ -16,7 +15,8 @@ use lockstep_net::{
 pub struct BypassDriver<D: Lender> {
     driver: D,
     data_path: DataPath,
-    waker: Option<Waker>,
+    /// For [`Driver::wait`], which creates it.
+    own_wait: Option<WaitSet>,
 }
 
 impl<D: Lender> BypassDriver<D> {
@@ -25,7 +25,7 @@ impl<D: Lender> BypassDriver<D> {
         Self {
             driver,
             data_path,
-            waker: None,
+            own_wait: None,
         }
     }
 
@@ -96,23 +96,25 @@ impl<D: Lender> Driver for BypassDriver<D> {
         quick + self.driver.poll(handler)
     }
 
-    fn set_waker(&mut self, waker: &Waker) {
-        self.waker = Some(waker.clone());
-        self.driver.set_waker(waker);
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        self.data_path.flush(&mut self.driver);
+        self.data_path.prepare_wait(wait);
+        self.driver.prepare_wait(wait);
+        // Output is waiting for free frames, or for a handover.
+        if self.driver.connections().needs_lent_flush() && !self.data_path.is_stuck() {
+            wait.skip();
+        }
     }
 
     fn wait(&mut self, timeout: Duration) {
-        self.data_path.flush(&mut self.driver);
-        if !self.driver.prepare_wait() {
-            return;
+        let new = || Waker::new().ok().map(WaitSet::new);
+        // Without a free descriptor there is no wait, which the caller cannot tell from a spurious wake-up.
+        if let Some(mut wait) = self.own_wait.take().or_else(new) {
+            wait.begin(timeout);
+            self.prepare_wait(&mut wait);
+            wait.wait();
+            self.own_wait = Some(wait);
         }
-        // Output is waiting for free frames, or for a handover.
-        if self.driver.connections().needs_lent_flush() && !self.data_path.is_stuck() {
-            return;
-        }
-        let waker_fd = self.waker.as_ref().map(Waker::as_fd);
-        self.data_path
-            .wait(self.driver.descriptor(), waker_fd, timeout);
     }
 
     fn flush(&mut self) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lockstep_net::{
     AnyDriver, ConnectionId, Connections, Driver, DriverKind, DriverStats, EpollDriver, Handler,
-    Limits, ListenerId, NetError, UringDriver, Waker,
+    Limits, ListenerId, NetError, UringDriver, WaitSet,
 };
 
 use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
@@ -164,8 +164,8 @@ impl Driver for HostDriver {
         either!(self, driver => driver.poll(handler))
     }
 
-    fn set_waker(&mut self, waker: &Waker) {
-        either!(self, driver => driver.set_waker(waker));
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        either!(self, driver => driver.prepare_wait(wait));
     }
 
     fn wait(&mut self, timeout: Duration) {

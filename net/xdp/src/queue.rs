@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use lockstep_net::sockopt;
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::sockopt as xdp;
 use rustix::net::xdp::{
@@ -467,26 +466,6 @@ pub(crate) fn ticks() -> u64 {
         static NEXT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
         NEXT.fetch_add(1 << 32, Ordering::Relaxed)
     }
-}
-
-/// Blocks until `first` or one of `others` is readable, or `timeout` has passed. Does not allocate.
-pub(crate) fn wait_for_any<'a>(
-    first: BorrowedFd<'a>,
-    others: impl Iterator<Item = BorrowedFd<'a>>,
-    timeout: Duration,
-) {
-    const MAX: usize = 130;
-    let mut polled = [first; MAX].map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
-    let mut count = 1;
-    for (entry, fd) in polled[1..].iter_mut().zip(others) {
-        *entry = PollFd::from_borrowed_fd(fd, PollFlags::IN);
-        count += 1;
-    }
-    // The next duty cycle finds the work, whatever ended the wait.
-    let _ = poll(
-        &mut polled[..count],
-        Timespec::try_from(timeout).ok().as_ref(),
-    );
 }
 
 /// Prefers memory from the NIC's NUMA node. If the machine has no nodes, or does not allow this, other memory works

@@ -372,6 +372,7 @@ const UNSAFE_MODULES: &[&str] = &[
     "net/io/src/sockopt.rs",
     "net/io/src/uring/mod.rs",
     "net/io/src/uring/ring.rs",
+    "net/io/src/wait.rs",
     "net/xdp/src/bpf.rs",
     "net/xdp/src/nic.rs",
     "net/xdp/src/queue.rs",

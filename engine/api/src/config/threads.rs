@@ -41,14 +41,15 @@ impl AgentName {
 }
 
 /// A thread and the agents that it runs. Without any entry, one thread runs all agents with the idle strategy
-/// `backoff`.
+/// `park`.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct ThreadConfig {
     /// The core to which the thread is pinned. By default it is not pinned.
     #[serde(default)]
     pub core: Option<u32>,
-    /// Idle strategy.
+    /// What the thread does without work. `spin` has the lowest latency and needs a core of its own. `yield` and `backoff`
+    /// poll too, but let other threads run. `park` sleeps until a socket, the disk or another thread has work for it.
     pub idle: Idle,
     /// Nice value, -20 to 19, for cores that are not isolated; by default that of the process. Applied only if the host
     /// allows it: a negative value needs CAP_SYS_NICE or `ulimit -e`. The worker that creates segments uses the value
@@ -73,7 +74,7 @@ pub(super) fn add_defaults(threads: &mut Vec<ThreadConfig>, needs_snapshot: bool
     if threads.is_empty() {
         threads.push(ThreadConfig {
             core: None,
-            idle: Idle::Backoff,
+            idle: Idle::Park,
             nice: None,
             agents: AgentName::ALL.to_vec(),
         });

@@ -16,8 +16,9 @@ use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox;
 use crate::replication::window::Window;
 use crate::transport::{Callbacks, Peers, SPARE_CONNECTIONS};
+use lockstep_api::config::AgentName;
 use lockstep_journal::BatchView;
-use lockstep_net::{Driver, Waker};
+use lockstep_net::{Driver, WaitSet};
 use lockstep_pipeline::consensus::{Consensus, LogEnd, LogEntry};
 use lockstep_raft::{AcknowledgePolicy, Health, LogIndex, NodeId, RaftNode};
 use lockstep_record::Term;
@@ -28,8 +29,6 @@ use parts::{AdminLink, Fencing, Host, MembershipState, Persistence, ReplicaParts
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest sleep while an acknowledgement waits for the disk, because no waker reports the end of a write.
-const WRITE_PARK_MAX: Duration = Duration::from_micros(100);
 /// The interval between updates of the standby counters.
 const STANDBY_METRICS_NS: u64 = 100_000_000;
 
@@ -45,8 +44,8 @@ pub struct Replica<D> {
     has_appended: bool,
     peers: Peers,
     driver: D,
-    /// Ends the driver's wait: there is a new batch, or a worker has finished.
-    waker: Waker,
+    /// The longest sleep, so that heartbeats and elections are on time.
+    park_max: Duration,
     persistence: Persistence,
     membership: MembershipState,
     fencing: Fencing,
@@ -65,11 +64,10 @@ impl<D: Driver> Replica<D> {
         let (config, host, stored) = (parts.config, parts.host, parts.persistence.stored);
         let listening = driver.listen(parts.listen, SPARE_CONNECTIONS);
         listening.map_err(|e| Fatal::new(ExitCode::Bind, format!("cluster.nodes: {e}")))?;
-        let waker = Waker::new().map_err(|e| setup("descriptor of a waker", &e))?;
-        driver.set_waker(&waker);
-        parts.persistence.writer.set_waker(&waker);
-        parts.catch_up.set_waker(&waker);
-        host.status.set_consensus_waker(waker.clone());
+        if let Some(waker) = host.status.wakers.of(AgentName::Consensus) {
+            parts.persistence.writer.set_waker(&waker);
+            parts.catch_up.set_waker(&waker);
+        }
         let seed = host.platform.random_id();
         let seed = seed.map_err(|e| setup("random numbers", &e))?;
         let seed = u64::from_le_bytes(*seed.first_chunk().expect("sixteen bytes"));
@@ -128,7 +126,7 @@ impl<D: Driver> Replica<D> {
                 parts.counters,
             ),
             driver,
-            waker,
+            park_max: Duration::from_nanos(config.heartbeat_ns / 4),
             persistence: parts.persistence,
             membership: parts.membership,
             fencing: parts.fencing,
@@ -403,20 +401,12 @@ impl<D: Driver> Consensus for Replica<D> {
             && (self.has_other_leader() || has_no_peers || has_timed_out)
     }
 
-    fn park(&mut self, mut timeout: Duration) -> bool {
-        let (published, durable) = self.log.positions();
-        let writes = !self.host.status.may_defer_writes() && durable < published;
-        if writes {
-            timeout = timeout.min(WRITE_PARK_MAX);
-        }
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        wait.limit(self.park_max);
         if self.peers.awaits_budget() {
-            timeout = timeout.min(Duration::from_nanos(outbox::BUDGET_PERIOD_NS));
+            wait.limit(Duration::from_nanos(outbox::BUDGET_PERIOD_NS));
         }
-        // A wake-up just before this is missed, and costs one timeout.
-        self.waker.announce();
-        self.driver.wait(timeout);
-        self.waker.retract();
-        true
+        self.driver.prepare_wait(wait);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Sends the operator's records to the log, and waits for the result of each.
 
+use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::signed;
 use lockstep_pipeline::queries::{RecordResult, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
@@ -56,6 +57,7 @@ impl Submitter {
                 }
                 self.steps.pause(RING_FULL_PAUSE).await;
             }
+            self.status.wakers.wake(AgentName::Sequencer);
         }
         true
     }
@@ -68,6 +70,7 @@ impl Submitter {
         let mut is_sent = false;
         let taken = || {
             is_sent = is_sent || ring.push(tag, record);
+            self.status.wakers.wake(AgentName::Sequencer);
             let is_taken = is_sent && ring.depth_bytes() == 0;
             // The sequencer drops the records of a term that has ended, so the term is read second.
             let is_same_term = self.status.term_tag() == tag;
@@ -135,6 +138,7 @@ impl Submitter {
                     self.last_request -= 1;
                     break;
                 }
+                self.status.wakers.wake(AgentName::Sequencer);
                 sent.push((record, None));
             }
             match self.results.next_result() {

@@ -106,7 +106,6 @@ pub(super) struct OrderEntryEnds {
     pub ingress: ring::Producer,
     /// One reader for the connections, one for the stream files.
     pub egress: Vec<ring::Consumer>,
-    pub waker: Option<Waker>,
 }
 
 /// How control is connected to the rest of the node.
@@ -114,7 +113,6 @@ pub(super) struct ControlEnds {
     pub records: ring::Producer,
     pub results: RecordResultReceiver,
     pub queries: Arc<QuerySlot>,
-    pub engine_waker: Option<Waker>,
     pub cluster: Option<AdminRequester>,
     pub bypass: Option<BypassRequests>,
     pub server: Option<AdminServer>,
@@ -295,16 +293,12 @@ impl<'a> Builder<'a> {
             redirector: config.cluster.is_enabled().then(redirect),
         };
         let order_entry = OrderEntry::new(order_entry, self.counters);
-        if let Some(waker) = &ends.waker {
-            self.status.set_order_entry_waker(waker.clone());
-        }
         let setup = OrderEntrySetup {
             network: parts.network,
             limits: limits(config, parts.connections_max),
             listen: config.network.listen,
             ready: sessions.ready,
             status: Arc::clone(&self.status),
-            waker: ends.waker,
         };
         let make: MakeAgent =
             Box::new(move || Ok(Box::new(OrderEntryAgent::new(order_entry, setup)?)));
@@ -319,7 +313,8 @@ impl<'a> Builder<'a> {
         let report = || capabilities::of_this_binary(self.config.cluster.node, &*self.platform);
         let context = CommandContext {
             config: self.config.clone(),
-            queries: EngineQueries::new(ends.queries, steps.clone()).with_waker(ends.engine_waker),
+            queries: EngineQueries::new(ends.queries, steps.clone())
+                .with_waker(status.wakers.of(AgentName::Engine)),
             monitor: ends
                 .cluster
                 .is_some()

@@ -180,11 +180,6 @@ impl Verifier {
         cache_miss.is_some_and(|u| u.load(Ordering::Acquire) == connection.generation())
     }
 
-    /// Whether [`Self::poll`] would return something.
-    pub fn has_verdict(&self) -> bool {
-        self.unread.load(Ordering::Acquire) != 0
-    }
-
     /// The next verdict, if there is one. It may be for a connection that was closed while the hash was calculated.
     #[inline]
     pub fn poll(&mut self) -> Option<Verdict> {

@@ -90,7 +90,6 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
     let (script, leadership) = (Arc::<Mutex<Script>>::default(), Arc::default());
     let parts = ConsensusParts {
-        waker: None,
         log: reader,
         buffer,
         status: Arc::clone(&status),

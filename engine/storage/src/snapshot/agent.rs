@@ -13,7 +13,7 @@ use lockstep_journal::LogBuffer;
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::pages::StatePages;
-use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::agent::{Agent, Now, WaitSet};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::sync::Arc;
@@ -244,11 +244,10 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
         "snapshot"
     }
 
-    /// This agent is alone on its thread and polls the log only periodically. A stop unparks the
-    /// thread.
-    fn park(&mut self, timeout: Duration) -> bool {
-        std::thread::park_timeout(timeout.max(PARK));
-        true
+    /// This agent is alone on its thread and polls the log only periodically. A stop unparks the thread.
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        std::thread::park_timeout(PARK);
+        wait.skip();
     }
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {

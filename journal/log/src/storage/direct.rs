@@ -459,4 +459,11 @@ impl WriteLane for DirectLane {
             Self::Blocking(lane) => lane.poll(),
         }
     }
+
+    fn prepare_wait(&mut self, eventfd: std::os::fd::BorrowedFd<'_>) -> bool {
+        match self {
+            Self::Uring(lane) => lane.prepare_wait(eventfd),
+            Self::Blocking(lane) => lane.prepare_wait(eventfd),
+        }
+    }
 }

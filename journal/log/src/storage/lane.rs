@@ -4,6 +4,7 @@
 use super::{StorageError, StorageFile};
 use crate::{LogBuffer, LogPosition};
 use std::collections::VecDeque;
+use std::os::fd::BorrowedFd;
 
 /// Bytes of a log buffer from a position on; only whole blocks.
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +83,12 @@ pub trait WriteLane: Send + std::fmt::Debug {
     fn submit_sync(&mut self, file: &Self::File, token: u64) -> Result<(), StorageError>;
     /// Returns one completion, if there is any. It never waits.
     fn poll(&mut self) -> Result<Option<Completion>, StorageError>;
+    /// Makes later completions signal `eventfd`, which must be the same in each call. Returns false if the caller must
+    /// poll instead of sleeping.
+    fn prepare_wait(&mut self, eventfd: BorrowedFd<'_>) -> bool {
+        let _ = eventfd;
+        true
+    }
 }
 
 /// A lane that performs each operation synchronously. Used for in-memory storage, and if io_uring

@@ -220,6 +220,34 @@ fn an_abandoned_write_is_waited_for() {
     assert_eq!(storage.map("data").unwrap().len(), 1 << 20);
 }
 
+/// Regression: a parked thread noticed the end of a write only at its next timeout.
+#[test]
+fn a_completed_write_signals_the_eventfd() {
+    use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+    use std::os::fd::AsFd;
+    let directory = disk_directory();
+    let storage = DirectStorage::open(directory.path()).unwrap();
+    let buffer = log_buffer(&directory);
+    let mut lane = storage.lane(Arc::clone(&buffer)).unwrap();
+    let file = storage.create("data", WriteMode::DirectSync).unwrap();
+    let event = eventfd(0, EventfdFlags::NONBLOCK).unwrap();
+    let never = Timespec::try_from(std::time::Duration::from_secs(120)).unwrap();
+    for token in 0..20 {
+        let bytes = LogBytes::new(&buffer, LogPosition(0), 4096);
+        lane.submit_write(&file, 0, bytes, token).unwrap();
+        loop {
+            let _ = rustix::io::read(&event, &mut [0; 8]);
+            if lane.poll().unwrap().is_some() {
+                break;
+            }
+            if lane.prepare_wait(event.as_fd()) {
+                let ready = poll(&mut [PollFd::new(&event, PollFlags::IN)], Some(&never));
+                assert_ne!(ready, Ok(0), "the wait was left to its timeout");
+            }
+        }
+    }
+}
+
 #[test]
 fn a_file_open_for_direct_writes_is_locked() {
     let directory = disk_directory();

@@ -11,6 +11,7 @@ use crate::LogBuffer;
 use io_uring::{IoUring, opcode, squeue, types};
 use std::fmt;
 use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,6 +39,8 @@ pub struct UringLane {
     in_flight: [Option<InFlight>; SLOTS],
     /// Whether the kernel has pinned the ring's pages, which saves pinning them for each write.
     registered: bool,
+    /// Whether completions signal an eventfd. If not, the thread spins while it waits for one.
+    signals: bool,
     /// Keeps the memory mapped that the kernel reads. It must outlive the operations of `ring` (see `drop`).
     source: Arc<LogBuffer>,
 }
@@ -66,6 +69,7 @@ impl UringLane {
             ring,
             in_flight: Default::default(),
             registered,
+            signals: false,
             source,
         })
     }
@@ -192,7 +196,9 @@ impl WriteLane for UringLane {
             // A synchronous write completes in a kernel worker on this core. A spinning thread
             // delays that worker for a whole time slice (4 ms, measured). Yielding costs one system
             // call per poll if no other thread is runnable.
-            std::thread::yield_now();
+            if !self.signals {
+                std::thread::yield_now();
+            }
             if self.ring.submission().taskrun() {
                 // This runs deferred task work. An error recurs at the next poll.
                 let _ = self.ring.submit();
@@ -204,6 +210,15 @@ impl WriteLane for UringLane {
         let slot = entry.user_data() as usize;
         let operation = self.in_flight.get_mut(slot).and_then(Option::take);
         Ok(operation.map(|operation| Self::complete(&operation, entry.result())))
+    }
+
+    fn prepare_wait(&mut self, eventfd: BorrowedFd<'_>) -> bool {
+        if !self.signals {
+            let submitter = self.ring.submitter();
+            self.signals = submitter.register_eventfd(eventfd.as_raw_fd()).is_ok();
+        }
+        let is_ready = self.ring.submission().taskrun() || !self.ring.completion().is_empty();
+        self.in_flight.iter().all(Option::is_none) || (self.signals && !is_ready)
     }
 }
 

@@ -8,7 +8,7 @@ mod selector;
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use crate::clock::Clock;
@@ -17,7 +17,7 @@ use crate::limits::Limits;
 use crate::polled::PolledDriver;
 use crate::socket::{self, Mode};
 use crate::transport::{Event, Transport};
-use crate::waker::Waker;
+use crate::wait::WaitSet;
 
 use selector::Selector;
 
@@ -40,13 +40,6 @@ impl EpollDriver {
         let selector =
             Selector::new(limits.events_per_poll_max as usize).map_err(NetError::Epoll)?;
         Self::over(Epoll { selector }, Clock::system(), limits)
-    }
-}
-
-impl Epoll {
-    /// A descriptor that is readable when there are events.
-    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
-        self.selector.descriptor()
     }
 }
 
@@ -118,7 +111,11 @@ impl Transport for Epoll {
         socket::reset_on_close(&socket);
     }
 
-    fn wait(&mut self, waker: Option<&Waker>, timeout: Duration) {
-        self.selector.wait(waker.map(Waker::as_fd), timeout);
+    fn watch(&self, wait: &mut WaitSet) {
+        wait.watch(self.selector.descriptor());
+    }
+
+    fn wait(&mut self, timeout: Duration) {
+        self.selector.wait(timeout);
     }
 }

@@ -94,17 +94,11 @@ impl Selector {
         })
     }
 
-    /// Blocks until there are events, `waker_fd` is readable, or `timeout` has passed. The timeout is in nanoseconds, which
-    /// `epoll_wait` does not support.
-    pub(crate) fn wait(&self, waker_fd: Option<BorrowedFd<'_>>, timeout: Duration) {
-        let epoll = self.epoll.as_fd();
-        let mut polled = [epoll, waker_fd.unwrap_or(epoll)]
-            .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
-        let count = 1 + usize::from(waker_fd.is_some());
+    /// Blocks until there are events, or `timeout` has passed. The timeout is in nanoseconds, which `epoll_wait` does not
+    /// support.
+    pub(crate) fn wait(&self, timeout: Duration) {
+        let mut polled = [PollFd::new(&self.epoll, PollFlags::IN)];
         // The next `fetch` finds the events, whatever ended the wait.
-        let _ = poll(
-            &mut polled[..count],
-            Timespec::try_from(timeout).ok().as_ref(),
-        );
+        let _ = poll(&mut polled, Timespec::try_from(timeout).ok().as_ref());
     }
 }

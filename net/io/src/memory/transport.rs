@@ -11,7 +11,7 @@ use crate::error::NetError;
 use crate::limits::Limits;
 use crate::polled::PolledDriver;
 use crate::transport::{Event, Transport};
-use crate::waker::Waker;
+use crate::wait::WaitSet;
 
 /// A driver for a [`MemoryNetwork`]. `wait` flushes and returns at once, because the caller advances the time.
 pub type MemoryDriver = PolledDriver<Memory>;
@@ -126,5 +126,9 @@ impl Transport for Memory {
         socket.reset();
     }
 
-    fn wait(&mut self, _: Option<&Waker>, _: Duration) {}
+    fn watch(&self, wait: &mut WaitSet) {
+        wait.skip();
+    }
+
+    fn wait(&mut self, _: Duration) {}
 }

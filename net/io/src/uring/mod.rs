@@ -18,7 +18,7 @@ use std::io;
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use rustix::net::SocketAddrAny;
@@ -35,7 +35,7 @@ use crate::limits::Limits;
 use crate::probe;
 use crate::slot::Phase;
 use crate::socket::{self, Mode};
-use crate::waker::Waker;
+use crate::wait::WaitSet;
 
 use operation::{Kind, Outstanding, operations_max};
 pub(crate) use ring::{Ring, SetupError};
@@ -82,8 +82,7 @@ pub struct UringDriver {
     dirty: Vec<u32>,
     due: Vec<u32>,
     polls_to_housekeeping: u32,
-    waker: Option<Waker>,
-    /// True if the kernel watches the waker.
+    /// True if the ring polls the thread's waker, which it does only while it busy-polls.
     waker_armed: bool,
     /// The ring belongs to this thread.
     _not_send: PhantomData<*const ()>,
@@ -118,7 +117,6 @@ impl UringDriver {
             dirty: Vec::with_capacity(count),
             due: Vec::with_capacity(count),
             polls_to_housekeeping: HOUSEKEEPING_POLLS,
-            waker: None,
             waker_armed: false,
             _not_send: PhantomData,
         })
@@ -474,19 +472,29 @@ impl Driver for UringDriver {
         work
     }
 
-    fn set_waker(&mut self, waker: &Waker) {
-        self.waker = Some(waker.clone());
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        // The kernel busy-polls only for a thread that waits in the ring.
+        if self.ring.busy_polls() && !wait.has_descriptors() && !wait.timeout().is_zero() {
+            if !std::mem::replace(&mut self.waker_armed, true) {
+                let waker = wait.waker().as_raw_fd();
+                self.ring.push_poll(waker, Kind::Wake.tag(u32::MAX));
+            }
+            self.wait(wait.timeout());
+            return wait.skip();
+        }
+        self.ring.signal(wait.waker());
+        self.drive_dirty();
+        self.polls_to_housekeeping = 1;
+        if self.ring.should_enter() {
+            self.ring.enter();
+        }
+        if self.ring.has_completions() || self.memory.connections.has_due() {
+            wait.skip();
+        }
     }
 
     fn wait(&mut self, timeout: Duration) {
         self.drive_dirty();
-        if !self.waker_armed
-            && let Some(waker) = &self.waker
-        {
-            self.waker_armed = true;
-            self.ring
-                .push_poll(waker.as_raw_fd(), Kind::Wake.tag(u32::MAX));
-        }
         if !self.ring.has_completions() && !self.memory.connections.has_due() {
             self.ring.enter_and_wait(timeout);
         }
@@ -543,19 +551,6 @@ impl Lender for UringDriver {
 
     fn record_bypassed_receive(&mut self, index: u32, count: usize) {
         self.budgets.received(index, count, true);
-    }
-
-    fn prepare_wait(&mut self) -> bool {
-        self.drive_dirty();
-        self.polls_to_housekeeping = 1;
-        if self.ring.should_enter() {
-            self.ring.enter();
-        }
-        !self.ring.has_completions() && !self.memory.connections.has_due()
-    }
-
-    fn descriptor(&self) -> BorrowedFd<'_> {
-        self.ring.descriptor()
     }
 }
 

@@ -5,11 +5,13 @@
 #![allow(unsafe_code)]
 
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 use io_uring::types::{CancelBuilder, Fd, Napi, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode, squeue};
+
+use crate::waker::Waker;
 
 /// IORING_RECVSEND_POLL_FIRST: wait for readiness before the first try (Linux 5.19).
 const POLL_FIRST: u16 = 1;
@@ -29,6 +31,9 @@ pub(crate) struct Ring {
     io: IoUring,
     /// True if a queued operation should not wait for the next idle poll.
     urgent: bool,
+    busy_polls: bool,
+    /// The waker that completions signal.
+    signalled: Option<Waker>,
     pub(crate) enters: u64,
 }
 
@@ -80,15 +85,23 @@ impl Ring {
         Ok(Self {
             io,
             urgent: false,
+            busy_polls: false,
+            signalled: None,
             enters: 0,
         })
     }
 
     /// From now on, [`Ring::enter_and_wait`] busy-polls the sockets' NICs for `time` before it sleeps.
-    pub(crate) fn busy_poll(&self, time: Duration) -> io::Result<()> {
+    pub(crate) fn busy_poll(&mut self, time: Duration) -> io::Result<()> {
         let us = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
         let mut settings = Napi::new().set_busy_poll_timeout(us);
-        self.io.submitter().register_napi(&mut settings)
+        self.io.submitter().register_napi(&mut settings)?;
+        self.busy_polls = true;
+        Ok(())
+    }
+
+    pub(crate) fn busy_polls(&self) -> bool {
+        self.busy_polls
     }
 
     /// Returns whether `poll` must enter the kernel: completions wait until this thread runs their kernel work
@@ -113,10 +126,20 @@ impl Ring {
         cqueue::sock_nonempty(flags)
     }
 
-    /// A descriptor that is readable when there are completions, or kernel work that leads to some.
-    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
-        // SAFETY: `self.io` owns the descriptor, and outlives the borrow.
-        unsafe { BorrowedFd::borrow_raw(self.io.as_raw_fd()) }
+    /// From now on, completions and the kernel work that leads to them signal `waker`'s eventfd.
+    pub(crate) fn signal(&mut self, waker: &Waker) {
+        let eventfd = waker.as_raw_fd();
+        if self.signalled.as_ref().map(Waker::as_raw_fd) == Some(eventfd) {
+            return;
+        }
+        let submitter = self.io.submitter();
+        if self.signalled.take().is_some() {
+            let _ = submitter.unregister_eventfd();
+        }
+        // This fails only without memory. The wait then ends by its timeout, and the next one tries again.
+        if submitter.register_eventfd(eventfd).is_ok() {
+            self.signalled = Some(waker.clone());
+        }
     }
 
     pub(crate) fn is_urgent(&self) -> bool {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use lockstep_net::{
     ConnectionId, Connections, Driver, DriverKind, DriverStats, Handler, Limits, ListenerId,
-    MemoryDriver, MemoryNetwork, MemoryStream, NetError, Waker, probe,
+    MemoryDriver, MemoryNetwork, MemoryStream, NetError, WaitSet, probe,
 };
 use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 
@@ -124,8 +124,8 @@ impl Driver for TestDriver {
         either!(self, driver => driver.poll(handler))
     }
 
-    fn set_waker(&mut self, waker: &Waker) {
-        either!(self, driver => driver.set_waker(waker));
+    fn prepare_wait(&mut self, wait: &mut WaitSet) {
+        either!(self, driver => driver.prepare_wait(wait));
     }
 
     fn wait(&mut self, timeout: Duration) {

@@ -5,7 +5,7 @@
 //! (`rules/settle.rs`).
 
 mod look_ahead;
-mod records;
+pub(crate) mod records;
 
 use crate::error::ApplyError;
 use crate::rules::outbox::Outbox;
@@ -72,6 +72,8 @@ impl StateMachine {
         let (mut rest, mut record_count) = (records, batch.record_count);
         if batch.kind.begins_term() {
             self.end_term();
+            // Only the leader that staged them would commit them.
+            self.discard_staged();
             // Connections end with the leader that held them; cancel-on-disconnect does not fire.
             self.begin_grace(batch.timestamp);
             // The timeline starts before due timers fire, because their messages and numbers belong

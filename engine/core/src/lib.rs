@@ -5,7 +5,7 @@
 //!
 //! This crate never reads a clock, does I/O, uses external randomness or floats, iterates over an
 //! unordered map or starts a thread. It allocates only when an operator raises the capacity limits
-//! ([`Bounds`]) or defines the first pro-rata instrument, never because of a client.
+//! ([`Bounds`]), stages a definition or defines the first pro-rata instrument, never because of a client.
 //!
 //! ```
 //! use lockstep_core::{Capacity, StateMachine};
@@ -64,6 +64,7 @@ pub use state::risk::bounds::{POSITIONS_MAX, PROTECTIONS_MAX, TRADES_MAX};
 pub use state::risk::limits::Limits;
 pub use state::risk::{EntryState, Exposure, RiskBounds, Scope};
 pub use state::session::PERMITTED_FIRMS_MAX;
+pub use state::staging::STAGED_BYTES_MAX;
 pub use state::tick::{TICK_BANDS_MAX, TickBand};
 pub use view::invariants::{Counted, Part};
 

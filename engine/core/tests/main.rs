@@ -28,6 +28,7 @@ mod released;
 mod risk;
 mod robustness;
 mod scenarios;
+mod staging;
 mod stops;
 mod supervision;
 mod sweep;

@@ -67,7 +67,7 @@ pub struct Feed<O> {
     displays: Displays,
     incoming: Option<Incoming>,
     listed: BTreeMap<u32, Listed>,
-    /// Instruments that the current batch defines, if the state machine accepts it.
+    /// Instruments that the current batch has defined, and that are not published yet.
     defined: BTreeMap<u32, Listed>,
     /// True if the current batch may have changed the instruments.
     redefined: bool,
@@ -179,8 +179,7 @@ impl<O: Output> Feed<O> {
         }
     }
 
-    /// Publishes an instrument defined in this batch. An event for it proves that its definition
-    /// was accepted.
+    /// Publishes an instrument defined in this batch, before its first event.
     fn publish_definition(&mut self, instrument: u32) {
         if let Some(listed) = self.defined.remove(&instrument) {
             self.list(instrument, listed);
@@ -296,8 +295,12 @@ impl<O: Output> EventSink for Feed<O> {
         self.settle();
         let kind = record.header().kind;
         self.starts_timeline = kind == Kind::START_TIMELINE;
-        self.redefined |= matches!(kind, Kind::DEFINE_INSTRUMENT | Kind::DAY_OPEN);
+        self.redefined |= kind == Kind::DAY_OPEN;
+    }
+
+    fn defined(&mut self, record: &Record<'_>) {
         if let Some(defined) = record.body::<DefineInstrument>() {
+            self.redefined = true;
             let id = defined.instrument.to_native();
             if !self.listed.contains_key(&id) {
                 let listed = Listed {

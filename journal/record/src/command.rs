@@ -268,6 +268,17 @@ bodies! {
         20 _reserved: [u8; 12],
     }
 
+    /// Applies the staged definition records (those with a `STAGED` part) in their order: all of them, or none if one
+    /// would be refused. In either case they are discarded.
+    CommitDefinition / ArchivedCommitDefinition = COMMIT_DEFINITION(103, "commit_definition") v 1 Halt, 16 bytes {
+        /// The revision from which the records were derived: the sequence of the last record that changed the venue's
+        /// definition, or 0 for a new venue. The commit is refused if the venue has another revision.
+        0 revision: u64,
+        /// The number of staged records.
+        8 records: u32,
+        12 _reserved: u32,
+    }
+
     /// Opens a trading day and resets UserRefNums and outbound sequence numbers.
     DayOpen / ArchivedDayOpen = DAY_OPEN(68, "day_open") v 1 Halt, 32 bytes {
         /// The midnight from which message timestamps count, in ns since the Unix epoch.

@@ -598,6 +598,14 @@ pub enum Refusal {
     FeatureTick = 45,
     /// The activation exempts a node that is not in the cluster.
     FeatureNode = 46,
+    /// The venue's definition has changed since the staged records were derived from it.
+    DefinitionStale = 50,
+    /// A staged record is missing or out of order.
+    DefinitionIncomplete = 51,
+    /// The staged records exceed their size limit.
+    DefinitionTooLarge = 52,
+    /// The id or the symbol belongs to a retired instrument.
+    Retired = 53,
 }
 
 impl Refusal {
@@ -645,6 +653,10 @@ impl Refusal {
         Self::FeatureRestored,
         Self::FeatureTick,
         Self::FeatureNode,
+        Self::DefinitionStale,
+        Self::DefinitionIncomplete,
+        Self::DefinitionTooLarge,
+        Self::Retired,
     ];
 
     /// Decodes a refusal's number; `None` if this build does not know it.
@@ -711,6 +723,18 @@ impl Refusal {
                 "an instrument's tick size exceeds this limit, so it could not trade"
             }
             Self::FeatureNode => "the exempted node is not in the cluster",
+            Self::DefinitionStale => {
+                "the venue's definition has changed since the difference was computed: repeat the command"
+            }
+            Self::DefinitionIncomplete => {
+                "a staged record is missing, as after a leader change: repeat the command"
+            }
+            Self::DefinitionTooLarge => {
+                "the changes exceed the limit of 64 MiB of records: apply them in several files"
+            }
+            Self::Retired => {
+                "the id or the symbol belongs to a retired instrument; both are free when the next day opens"
+            }
         }
     }
 }
@@ -883,6 +907,10 @@ pub trait EventSink {
     /// sequence number.
     #[inline(always)]
     fn record(&mut self, _sequence: Sequence, _record: &Record<'_>) {}
+    /// Called when a definition record has taken effect, after its events: never for a refused one, and for a staged
+    /// one during the record that commits it. Tools that track firms, sessions or instruments use this.
+    #[inline(always)]
+    fn defined(&mut self, _record: &Record<'_>) {}
     /// Receives the next event of a session's stream. Borrowed data is valid only during the call.
     fn deliver(&mut self, to: &Delivery, event: Event<'_>);
     /// Receives a control, in order with the events.
@@ -897,6 +925,10 @@ pub trait EventSink {
 impl EventSink for &mut dyn EventSink {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         (**self).record(sequence, record);
+    }
+
+    fn defined(&mut self, record: &Record<'_>) {
+        (**self).defined(record);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {

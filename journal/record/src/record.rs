@@ -207,6 +207,9 @@ impl PartTag {
     /// u64 request id chosen by the sender of an operator's record. If it is not 0, the state
     /// machine reports the record's result under this id.
     pub const OPERATOR_REQUEST: Self = Self(320);
+    /// u32 position, from 0, of a definition record among those that the next `CommitDefinition` applies. Until then
+    /// the record has no effect. Position 0 discards any earlier staged records.
+    pub const STAGED: Self = Self(322);
 
     /// Allocation in an instrument's definition: `F` price-time, `P` pro-rata, `T` price-time with a share for the
     /// first order.

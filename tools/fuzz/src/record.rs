@@ -49,7 +49,7 @@ pub mod record {
         ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover SetCalendar
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand
         ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect
-        StartTimeline
+        StartTimeline CommitDefinition
     }
 
     pub fn run(data: &[u8]) {

@@ -154,6 +154,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::OPERATOR => ("operator", Text),
         PartTag::COMMAND => ("command", Text),
         PartTag::OPERATOR_REQUEST => ("operator_request", Integer),
+        PartTag::STAGED => ("staged", Integer),
         PartTag::ALLOCATION => ("allocation", Text),
         PartTag::ALLOCATION_MINIMUM => ("allocation_minimum", Integer),
         PartTag::RANDOM_SEED => ("random_seed", Integer),

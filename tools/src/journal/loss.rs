@@ -348,6 +348,9 @@ impl<W: Write> EventSink for Lost<'_, W> {
         self.flush_command();
         self.now.0 = sequence.0;
         self.command_line = self.command_line(record);
+    }
+
+    fn defined(&mut self, record: &Record<'_>) {
         if let Some(defined) = record.body::<DefineSession>() {
             self.users.insert(defined.session.to_native(), defined.user);
         }

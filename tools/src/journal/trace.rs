@@ -197,13 +197,17 @@ impl Search {
 }
 
 impl EventSink for Search {
+    fn defined(&mut self, record: &Record<'_>) {
+        if let Some(defined) = record.body::<DefineSession>() {
+            self.define(defined.session.to_native(), defined.user);
+        }
+    }
+
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.ledger.record(sequence.0);
         self.sequence = sequence.0;
         self.entering = false;
-        if let Some(defined) = record.body::<DefineSession>() {
-            self.define(defined.session.to_native(), defined.user);
-        } else if let Some(order) = record.body::<EnterOrder>() {
+        if let Some(order) = record.body::<EnterOrder>() {
             self.entering = true;
             if self.named_by(
                 record,

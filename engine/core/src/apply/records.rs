@@ -3,18 +3,19 @@
 use crate::error::ApplyError;
 use crate::rules::options::{Halt, Options};
 use crate::rules::outbox::Outbox;
+use crate::rules::staging::{is_definition, is_staged};
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::AuctionRules;
 use lockstep_record::command::{
-    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, ConfirmFeature, DayClose, DayOpen,
-    DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect, EnableEntry, EnterOrder,
-    FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel,
-    OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection,
-    RetireInstrument, RevertFeature, SetBounds, SetCalendar, SetDayTimes, SetEntryState,
-    SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition,
-    SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle,
-    SkipRecord, StartAuction, StartTimeline,
+    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CommitDefinition, ConfirmFeature,
+    DayClose, DayOpen, DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect,
+    EnableEntry, EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder,
+    OperatorCancel, OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember,
+    ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetCalendar, SetDayTimes,
+    SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits, SetMembers,
+    SetPosition, SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule,
+    SetThrottle, SkipRecord, StartAuction, StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -70,12 +71,16 @@ impl StateMachine {
     }
 
     #[inline(never)]
-    fn apply_rare<S: EventSink>(
+    pub(crate) fn apply_rare<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), ApplyError> {
-        match record.header().kind {
+        let kind = record.header().kind;
+        if (is_definition(record) || kind == Kind::SET_DAY_TIMES) && is_staged(record) {
+            return self.apply_staged(record, out);
+        }
+        match kind {
             Kind::ACCOUNT_QUERY => self.client::<AccountQuery, S>(record, out, Self::account_query),
             Kind::MASS_CANCEL => self.client::<MassCancel, S>(record, out, Self::mass_cancel),
             Kind::DISABLE_ENTRY => self.client::<DisableEntry, S>(record, out, Self::disable_entry),
@@ -90,6 +95,9 @@ impl StateMachine {
             }
             Kind::DEFINE_INSTRUMENT => {
                 self.operator::<DefineInstrument, S>(record, out, Self::define_instrument)
+            }
+            Kind::COMMIT_DEFINITION => {
+                self.fallible_command::<CommitDefinition, S>(record, out, Self::commit_definition)
             }
             Kind::SET_INSTRUMENT_STATE => {
                 self.operator::<SetInstrumentState, S>(record, out, Self::set_instrument_state)
@@ -165,10 +173,10 @@ impl StateMachine {
             }
             Kind::SKIP_RECORD => self.operator::<SkipRecord, S>(record, out, Self::skip_record),
             Kind::ACTIVATE_FEATURE => {
-                self.feature_command::<ActivateFeature, S>(record, out, Self::activate_or_defer)
+                self.fallible_command::<ActivateFeature, S>(record, out, Self::activate_or_defer)
             }
             Kind::CONFIRM_FEATURE => {
-                self.feature_command::<ConfirmFeature, S>(record, out, Self::confirm_feature)
+                self.fallible_command::<ConfirmFeature, S>(record, out, Self::confirm_feature)
             }
             Kind::SET_FEATURE_OPERATORS => {
                 self.operator::<SetFeatureOperators, S>(record, out, Self::set_feature_operators)
@@ -374,9 +382,28 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Like [`Self::operator`], for a record that may need a feature that this binary lacks, which
-    /// is a fatal error.
-    fn feature_command<B: Body, S: EventSink>(
+    /// Handles a definition record that takes effect only with a later commit.
+    #[cold]
+    fn apply_staged<S: EventSink>(
+        &mut self,
+        record: &Record<'_>,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), ApplyError> {
+        let is_known = |tag| tag == PartTag::STAGED || is_operator_part(tag);
+        let refusal = if !self.check_parts(record, is_known)? {
+            Some(Refusal::UnknownPart)
+        } else if record.header().source.session != SessionId::NONE {
+            Some(Refusal::NotOperator)
+        } else {
+            self.stage(record).err()
+        };
+        self.report_operator_result(record, refusal, out);
+        Ok(())
+    }
+
+    /// Like [`Self::operator`], for a record that may need a feature or a capacity that this node lacks, which is a
+    /// fatal error.
+    fn fallible_command<B: Body, S: EventSink>(
         &mut self,
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
@@ -397,7 +424,7 @@ impl StateMachine {
         lacking.map_or(Ok(()), Err)
     }
 
-    /// Counts a refusal, and reports the result of the record if it carries a request id.
+    /// Counts a refusal or a change of the definition, and reports the result of the record if it carries a request id.
     fn report_operator_result<S: EventSink>(
         &mut self,
         record: &Record<'_>,
@@ -405,6 +432,9 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         self.counters.refused += u64::from(refusal.is_some());
+        if refusal.is_none() && is_definition(record) && !is_staged(record) {
+            self.advance_revision(record, out);
+        }
         let part = record.parts().find(PartTag::OPERATOR_REQUEST);
         let request = part.and_then(|part| part.u64()).unwrap_or(0);
         if request != 0 {
@@ -481,7 +511,7 @@ impl StateMachine {
 }
 
 /// Returns whether an operator's record may carry this part.
-fn is_operator_part(tag: PartTag) -> bool {
+pub(crate) fn is_operator_part(tag: PartTag) -> bool {
     OPERATOR_PARTS.contains(&tag) || AuctionRules::tags().any(|rule| rule == tag)
 }
 

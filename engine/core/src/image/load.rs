@@ -52,6 +52,7 @@ impl StateMachine {
             return Err(LoadError::Version { found: version });
         }
         walk_position(&mut reader, &mut machine.position, &mut machine.digest);
+        reader.u64(&mut machine.staging.revision.0);
         let references = machine.read_content(&mut reader)?;
         reader.end()?;
         machine.check_loaded(&references, both)?;
@@ -92,6 +93,7 @@ impl StateMachine {
         self.extensions.first.complete();
         self.extensions.has_feature_only_orders = has_feature_only_orders;
         self.read_firms(reader)?;
+        self.read_staged(reader)?;
         reader.section(Section::Sessions)?;
         self.read_sessions(reader)?;
         if self.access_sequence() > self.position.sequence {

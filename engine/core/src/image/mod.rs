@@ -18,6 +18,7 @@ mod load;
 mod members;
 mod page;
 mod risk;
+mod staging;
 mod walk;
 
 use crate::book::allocation::Allocation;
@@ -55,15 +56,15 @@ use walk::{Writer, walk_flags};
 /// Version of the image layout, and its first field. It is frozen from the first release on,
 /// because released logs must keep their state hashes: a new field is then written only while its
 /// feature is active.
-pub const IMAGE_VERSION: u32 = 9;
+pub const IMAGE_VERSION: u32 = 10;
 
 /// A part of the image, and a section of a snapshot. An image has each section once, in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u32)]
 pub enum Section {
-    /// Log position and digest.
+    /// Log position, digest and the revision of the definition.
     Position = 1,
-    /// Capacity limits, features, day, last assigned numbers, counters and firms.
+    /// Capacity limits, features, day, last assigned numbers, counters, firms and staged definitions.
     Venue = 2,
     Sessions = 3,
     /// Instruments with their live orders.
@@ -177,6 +178,7 @@ impl StateMachine {
         writer.put(IMAGE_VERSION);
         let (mut position, mut digest) = (self.position, self.digest);
         walk_position(&mut writer, &mut position, &mut digest);
+        writer.u64(&mut self.staging.revision.0.clone());
         self.write_content(&mut writer);
     }
 
@@ -190,6 +192,7 @@ impl StateMachine {
             active: _,       // written by write_active
             members: _,      // written by write_members
             confirmation: _, // written by write_confirmation
+            staging: _,      // written by write_image and write_staged
             position: _,     // written by write_image
             day,
             calendar,
@@ -236,6 +239,7 @@ impl StateMachine {
         walk_counters(writer, &mut counters.clone());
         writer.u64(&mut random.0.clone());
         self.write_firms(writer);
+        self.write_staged(writer);
         writer.section(Section::Sessions);
         self.write_sessions(writer);
         writer.section(Section::Books);

@@ -15,6 +15,15 @@ impl StateMachine {
         body: &ArchivedSetCalendar,
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
+        self.calendar = self.check_calendar(record, body)?;
+        Ok(())
+    }
+
+    pub(crate) fn check_calendar(
+        &self,
+        record: &Record<'_>,
+        body: &ArchivedSetCalendar,
+    ) -> Result<Calendar, Refusal> {
         let part = |tag| record.parts().find(tag).map_or(&[][..], |part| part.value);
         let calendar = Calendar {
             body: SetCalendar {
@@ -29,7 +38,6 @@ impl StateMachine {
         if !calendar.is_legal() {
             return Err(Refusal::Value);
         }
-        self.calendar = calendar;
-        Ok(())
+        Ok(calendar)
     }
 }

@@ -200,6 +200,20 @@ impl StateMachine {
         body: &ArchivedSetDayTimes,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
+        let times = self.check_day_times(body)?;
+        self.day.times = times;
+        if self.day.open {
+            for id in (1..self.instruments.id_end()).map(InstrumentId) {
+                self.instruments
+                    .phase_mut(id)
+                    .skip_to(&times, out.timestamp);
+                self.arm(id);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_day_times(&self, body: &ArchivedSetDayTimes) -> Result<DayTimes, Refusal> {
         let times = DayTimes {
             date: body.date.to_native(),
             from: body.times_from.to_native(),
@@ -213,15 +227,6 @@ impl StateMachine {
         if !times.is_legal() {
             return Err(Refusal::Value);
         }
-        self.day.times = times;
-        if self.day.open {
-            for id in (1..self.instruments.id_end()).map(InstrumentId) {
-                self.instruments
-                    .phase_mut(id)
-                    .skip_to(&times, out.timestamp);
-                self.arm(id);
-            }
-        }
-        Ok(())
+        Ok(times)
     }
 }

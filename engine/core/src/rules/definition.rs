@@ -1,11 +1,13 @@
 //! Operator commands that define firms, sessions and instruments.
 //!
 //! A definition creates or updates an entry. If any part exceeds a capacity limit or contradicts
-//! the state, the whole definition is refused and counted.
+//! the state, the whole definition is refused and counted. Every refusal is in a `check_*` function, which
+//! a commit of staged definitions calls too (`staging.rs`).
 
 use crate::book::allocation::Allocation;
 use crate::book::ladder::TICK_MAX;
 use crate::rules::outbox::Outbox;
+use crate::rules::staging::Pending;
 use crate::state::credential::PasswordHash;
 use crate::state::features::PRICE_CEILING;
 use crate::state::firm::BLANK_FIRM;
@@ -27,22 +29,58 @@ impl StateMachine {
         body: &ArchivedDefineFirm,
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
+        self.check_firm(body, &self.nothing_pending())?;
+        *self.firms.code_mut(FirmId(body.firm.to_native())) = body.code;
+        Ok(())
+    }
+
+    pub(crate) fn check_firm(
+        &self,
+        body: &ArchivedDefineFirm,
+        pending: &Pending,
+    ) -> Result<(), Refusal> {
         let firm = FirmId(body.firm.to_native());
-        let taken = self
-            .firms
-            .defined()
-            .any(|(id, code)| id != firm && code == body.code);
-        if !self.firms.in_bounds(firm) {
-            return Err(out_of_bounds(firm.0, Refusal::FirmCapacity));
-        }
+        check_id(firm.0, pending.bounds.firms_max, Refusal::FirmCapacity)?;
         if body.code == BLANK_FIRM {
             return Err(Refusal::Value);
         }
-        if taken {
+        let taken = |(id, code)| id != firm && code == body.code;
+        if self.firms.defined().any(taken) || pending.firms.is_taken(body.code, firm.0) {
             return Err(Refusal::Taken);
         }
-        *self.firms.code_mut(firm) = body.code;
         Ok(())
+    }
+
+    pub(crate) fn check_session_definition(
+        &self,
+        record: &Record<'_>,
+        body: &ArchivedDefineSession,
+        pending: &Pending,
+    ) -> Result<CheckedSession, Refusal> {
+        let id = SessionId(body.session.to_native());
+        let user = body.user.map(|letter| letter.to_ascii_uppercase());
+        let taken = |other| other != id && self.sessions.get(other).user == user;
+        check_id(id.0, pending.bounds.sessions_max, Refusal::SessionCapacity)?;
+        if !self.has_firm(FirmId(body.firm.to_native()), pending) {
+            return Err(Refusal::Undefined);
+        }
+        if user == [b' '; 6] || body.cancel_on_disconnect > 1 || body.order_entry > 1 {
+            return Err(Refusal::Value);
+        }
+        // A defined user is unique already, and the search visits every session.
+        let is_same_user = self.sessions.find(id).is_some_and(|now| now.user == user);
+        if !is_same_user && self.sessions.defined().any(taken)
+            || pending.sessions.is_taken(user, id.0)
+        {
+            return Err(Refusal::Taken);
+        }
+        let permitted = self.permitted_firms(record, pending);
+        Ok(CheckedSession {
+            user,
+            permitted: permitted.ok_or(Refusal::Undefined)?,
+            self_trade: self_trade(record).ok_or(Refusal::Value)?,
+            password: password_of(record).ok_or(Refusal::Value)?,
+        })
     }
 
     pub(crate) fn define_session<S: EventSink>(
@@ -53,27 +91,12 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let id = SessionId(body.session.to_native());
         let firm = FirmId(body.firm.to_native());
-        let user = body.user.map(|letter| letter.to_ascii_uppercase());
-        let taken = |other| other != id && self.sessions.get(other).user == user;
-        if !self.sessions.in_bounds(id) {
-            return Err(out_of_bounds(id.0, Refusal::SessionCapacity));
-        }
-        if !self.firms.is_defined(firm) {
-            return Err(Refusal::Undefined);
-        }
-        if user == [b' '; 6] || body.cancel_on_disconnect > 1 || body.order_entry > 1 {
-            return Err(Refusal::Value);
-        }
-        if self.sessions.defined().any(taken) {
-            return Err(Refusal::Taken);
-        }
-        let Some((permitted, permitted_count)) = self.permitted_firms(record) else {
-            return Err(Refusal::Undefined);
-        };
-        let Some((self_trade_group, self_trade_mode)) = self_trade(record) else {
-            return Err(Refusal::Value);
-        };
-        let password = password_of(record).ok_or(Refusal::Value)?;
+        let CheckedSession {
+            user,
+            password,
+            permitted: (permitted, permitted_count),
+            self_trade: (self_trade_group, self_trade_mode),
+        } = self.check_session_definition(record, body, &self.nothing_pending())?;
         let is_revoked = self.sessions.find(id).is_some_and(|now| {
             let loses_password = now.password.is_set() && !password.is_set();
             now.user != user || now.firm != firm || loses_password
@@ -135,7 +158,11 @@ impl StateMachine {
 
     /// The permitted firms in a session's definition, in its order. `None` if one is not defined, or if there are too
     /// many.
-    fn permitted_firms(&self, record: &Record<'_>) -> Option<([FirmId; PERMITTED_FIRMS_MAX], u8)> {
+    fn permitted_firms(
+        &self,
+        record: &Record<'_>,
+        pending: &Pending,
+    ) -> Option<([FirmId; PERMITTED_FIRMS_MAX], u8)> {
         let mut permitted = [FirmId(0); PERMITTED_FIRMS_MAX];
         let mut count = 0;
         for part in record
@@ -143,7 +170,7 @@ impl StateMachine {
             .filter(|part| part.tag == PartTag::PERMITTED_FIRM)
         {
             let firm = FirmId(part.u32()?);
-            *permitted.get_mut(count)? = self.firms.is_defined(firm).then_some(firm)?;
+            *permitted.get_mut(count)? = self.has_firm(firm, pending).then_some(firm)?;
             count += 1;
         }
         Some((permitted, count as u8))
@@ -170,42 +197,8 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let id = InstrumentId(body.instrument.to_native());
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
-        if !self.instruments.in_bounds(id) {
-            return Err(out_of_bounds(id.0, Refusal::InstrumentCapacity));
-        }
-        if body.symbol == [b' '; 8]
-            || !(1..=TICK_MAX).contains(&tick_size)
-            || !(1..=self.value_for(QUANTITY_MAX, id)).contains(&u64::from(lot_size))
-            || u64::from(tick_size).min(PRICE_CEILING) > self.value_for(PRICE_MAX, id)
-        {
-            return Err(Refusal::Value);
-        }
-        let other = self.instruments.find(body.symbol);
-        if other.is_some_and(|other| other != id) {
-            return Err(Refusal::Taken);
-        }
-        let Some(ticks) = TickTable::read(record, tick_size, PRICE_CEILING) else {
-            return Err(Refusal::Value);
-        };
-        let Some(allocation) = allocation_of(record) else {
-            return Err(Refusal::Value);
-        };
-        let now = self.instruments.get(id);
-        if now.retired {
-            return Err(Refusal::Taken);
-        }
-        let Some(rules) = AuctionRules::of(record) else {
-            return Err(Refusal::Value);
-        };
-        let live =
-            !self.instruments.is_empty(id) || self.stops.any_of(id.0) || self.pegs.any_of(id.0);
-        if live && (now.tick_size != tick_size || now.symbol != body.symbol) {
-            return Err(Refusal::LiveOrders);
-        }
-        let is_fixed = self.day.open && !self.features.live_allocation;
-        if live && is_fixed && now.allocation != allocation {
-            return Err(Refusal::LiveOrders);
-        }
+        let (ticks, allocation, rules) =
+            self.check_instrument(record, body, &self.nothing_pending())?;
         self.set_allocation(id, allocation);
         self.instruments
             .define(id, body.symbol, tick_size, lot_size);
@@ -215,6 +208,81 @@ impl StateMachine {
         self.instruments.get_mut(id).collared = rules.collars();
         Ok(())
     }
+
+    /// Returns the values of the record's parts.
+    pub(crate) fn check_instrument(
+        &self,
+        record: &Record<'_>,
+        body: &ArchivedDefineInstrument,
+        pending: &Pending,
+    ) -> Result<(TickTable, Allocation, AuctionRules), Refusal> {
+        let id = InstrumentId(body.instrument.to_native());
+        let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
+        let id_max = pending.bounds.instruments_max;
+        check_id(id.0, id_max, Refusal::InstrumentCapacity)?;
+        let (tick_size_max, lot_size_max) = self.size_limits(id);
+        if body.symbol == [b' '; 8]
+            || !(1..=tick_size_max).contains(&tick_size)
+            || !(1..=lot_size_max).contains(&lot_size)
+        {
+            return Err(Refusal::Value);
+        }
+        let is_retired = |id: InstrumentId| {
+            pending.retired.contains(&id.0)
+                || self.instruments.is_defined(id) && self.instruments.get(id).retired
+        };
+        let holder = self.instruments.find(body.symbol);
+        if is_retired(id) || holder.is_some_and(is_retired) {
+            return Err(Refusal::Retired);
+        }
+        if holder.is_some_and(|holder| holder != id)
+            || pending.instruments.is_taken(body.symbol, id.0)
+        {
+            return Err(Refusal::Taken);
+        }
+        let ticks = TickTable::read(record, tick_size, PRICE_CEILING).ok_or(Refusal::Value)?;
+        let allocation = allocation_of(record).ok_or(Refusal::Value)?;
+        let rules = AuctionRules::of(record).ok_or(Refusal::Value)?;
+        let has_orders = self.instruments.is_defined(id)
+            && (!self.instruments.is_empty(id)
+                || self.stops.any_of(id.0)
+                || self.pegs.any_of(id.0));
+        if has_orders {
+            let now = self.instruments.get(id);
+            let is_fixed = self.day.open && !self.features.live_allocation;
+            if now.tick_size != tick_size
+                || now.symbol != body.symbol
+                || is_fixed && now.allocation != allocation
+            {
+                return Err(Refusal::LiveOrders);
+            }
+        }
+        Ok((ticks, allocation, rules))
+    }
+
+    /// The largest tick size (in 1/10,000) and lot size with which an instrument could trade. The features `price_max`
+    /// and `quantity_max` determine them.
+    pub fn size_limits(&self, id: InstrumentId) -> (u32, u32) {
+        let price_max = self.value_for(PRICE_MAX, id);
+        let tick_size_max = if price_max < PRICE_CEILING {
+            TICK_MAX.min(price_max as u32)
+        } else {
+            TICK_MAX
+        };
+        let lot_size_max = u32::try_from(self.value_for(QUANTITY_MAX, id));
+        (tick_size_max, lot_size_max.unwrap_or(u32::MAX))
+    }
+}
+
+/// The values of a session's definition that had to be parsed.
+pub(crate) struct CheckedSession {
+    /// In upper case.
+    pub user: [u8; 6],
+    password: PasswordHash,
+    /// The firms and their count.
+    permitted: ([FirmId; PERMITTED_FIRMS_MAX], u8),
+    /// Group and mode.
+    self_trade: (u32, u8),
 }
 
 /// The password hash in a session's definition. `None` if it is invalid.
@@ -254,11 +322,11 @@ fn allocation_of(record: &Record<'_>) -> Option<Allocation> {
     Allocation::of(letter, minimum, value(PartTag::TOP_SHARE)?)
 }
 
-/// The refusal for an id that is outside its table.
-fn out_of_bounds(id: u32, capacity: Refusal) -> Refusal {
-    if id == 0 {
-        Refusal::OutOfBounds
-    } else {
-        capacity
+/// `capacity` is the refusal for an id above `id_max`.
+fn check_id(id: u32, id_max: u32, capacity: Refusal) -> Result<(), Refusal> {
+    match id {
+        0 => Err(Refusal::OutOfBounds),
+        id if id > id_max => Err(capacity),
+        _ => Ok(()),
     }
 }

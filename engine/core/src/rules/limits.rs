@@ -7,6 +7,7 @@
 use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
+use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
 use crate::state::risk::limits::Limits;
 use crate::state::risk::position::FREE_POSITION;
@@ -25,29 +26,50 @@ impl StateMachine {
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let limits = Limits::of(body);
-        let scope = Scope::read(body.scope, body.id.to_native());
-        let firm = matches!(scope, Some(Scope::Firm(_)));
-        // Positions belong to firms, and exist only if `positions_max` is set.
-        if limits.limits_position() && !firm {
-            return Err(Refusal::Value);
-        }
-        if limits.limits_position() && !self.risk.positions.are_kept() {
-            return Err(Refusal::PositionCapacity);
-        }
-        match scope {
-            Some(Scope::Session(id)) if self.sessions.find(id).is_some() => {
-                self.risk.session_mut(id).limits = limits;
-            }
-            Some(Scope::Firm(id)) if self.firms.is_defined(id) => {
-                self.risk.firm_mut(id).account.limits = limits;
-            }
-            Some(Scope::Session(_) | Scope::Firm(_)) => {
-                return Err(Refusal::Undefined);
-            }
-            _ => return Err(Refusal::Value),
+        match self.check_set_limits(body, &self.nothing_pending())? {
+            Scope::Session(id) => self.risk.session_mut(id).limits = limits,
+            Scope::Firm(id) => self.risk.firm_mut(id).account.limits = limits,
+            _ => unreachable!("only sessions and firms have limits"),
         }
         if !self.risk.tracking {
             self.track();
+        }
+        Ok(())
+    }
+
+    /// Returns the session or the firm that gets the limits.
+    pub(crate) fn check_set_limits(
+        &self,
+        body: &ArchivedSetLimits,
+        pending: &Pending,
+    ) -> Result<Scope, Refusal> {
+        let limits = Limits::of(body);
+        let scope = Scope::read(body.scope, body.id.to_native()).ok_or(Refusal::Value)?;
+        // Positions belong to firms, and exist only if `positions_max` is set.
+        if limits.limits_position() && !matches!(scope, Scope::Firm(_)) {
+            return Err(Refusal::Value);
+        }
+        if limits.limits_position() && pending.risk_bounds.positions_max == 0 {
+            return Err(Refusal::PositionCapacity);
+        }
+        let is_defined = match scope {
+            Scope::Session(id) => self.has_session(id, pending),
+            Scope::Firm(id) => self.has_firm(id, pending),
+            _ => return Err(Refusal::Value),
+        };
+        is_defined.then_some(scope).ok_or(Refusal::Undefined)
+    }
+
+    pub(crate) fn check_throttle(
+        &self,
+        body: &ArchivedSetThrottle,
+        pending: &Pending,
+    ) -> Result<(), Refusal> {
+        if !self.has_session(SessionId(body.session.to_native()), pending) {
+            return Err(Refusal::Undefined);
+        }
+        if (body.window == 0) != (body.messages_max == 0) {
+            return Err(Refusal::Value);
         }
         Ok(())
     }
@@ -60,12 +82,7 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let id = SessionId(body.session.to_native());
         let (window, messages_max) = (body.window.to_native(), body.messages_max.to_native());
-        if self.sessions.find(id).is_none() {
-            return Err(Refusal::Undefined);
-        }
-        if (window == 0) != (messages_max == 0) {
-            return Err(Refusal::Value);
-        }
+        self.check_throttle(body, &self.nothing_pending())?;
         self.sessions.get_mut(id).throttled = messages_max != 0;
         *self.risk.throttle_mut(id) = Throttle {
             window,

@@ -46,6 +46,7 @@ pub(crate) mod risk_bounds;
 pub(crate) mod schedule;
 pub(crate) mod settle;
 pub(crate) mod skip;
+pub(crate) mod staging;
 pub(crate) mod stop;
 pub(crate) mod sweep;
 pub(crate) mod timeline;

@@ -4,6 +4,7 @@
 //! day opens, so that they identify only one instrument on any day.
 
 use crate::rules::outbox::Outbox;
+use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
 use crate::state::sweep::OrderFilter;
 use crate::state::tick::TickTable;
@@ -20,7 +21,23 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let id = InstrumentId(body.instrument.to_native());
-        if !self.instruments.is_defined(id) || self.instruments.get(id).retired {
+        let filter = self.check_retire(body, &self.nothing_pending())?;
+        self.instruments.get_mut(id).retired = true;
+        for session in (1..self.sessions.id_end()).map(SessionId) {
+            self.cancel_all(session, &filter, CancelReason::Supervisory, out);
+        }
+        self.end_instrument(id, out);
+        Ok(())
+    }
+
+    /// Returns the filter that selects the instrument's orders.
+    pub(crate) fn check_retire(
+        &self,
+        body: &ArchivedRetireInstrument,
+        pending: &Pending,
+    ) -> Result<OrderFilter, Refusal> {
+        let id = InstrumentId(body.instrument.to_native());
+        if !self.has_live_instrument(id, pending) {
             return Err(Refusal::Undefined);
         }
         let filter = OrderFilter {
@@ -33,12 +50,7 @@ impl StateMachine {
             // No stream could report the cancels.
             return Err(Refusal::NoDay);
         }
-        self.instruments.get_mut(id).retired = true;
-        for session in (1..self.sessions.id_end()).map(SessionId) {
-            self.cancel_all(session, &filter, CancelReason::Supervisory, out);
-        }
-        self.end_instrument(id, out);
-        Ok(())
+        Ok(filter)
     }
 
     fn is_any_live(&self, filter: &OrderFilter) -> bool {

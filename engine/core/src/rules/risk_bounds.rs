@@ -2,9 +2,11 @@
 //! risk limits.
 
 use crate::error::ApplyError;
+use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
 use crate::state::risk::RiskBounds;
 use crate::table::NONE;
+use alloc::collections::BTreeSet;
 use lockstep_record::SessionId;
 use lockstep_record::command::ArchivedSetRiskBounds;
 use lockstep_record::event::Refusal;
@@ -17,8 +19,8 @@ impl StateMachine {
         body: &ArchivedSetRiskBounds,
     ) -> Result<Result<(), Refusal>, ApplyError> {
         let bounds = RiskBounds::of(body);
-        if !bounds.may_follow(&self.risk.bounds) {
-            return Ok(Err(Refusal::BoundLowered));
+        if let Err(refusal) = self.check_risk_bounds(&bounds, &self.nothing_pending()) {
+            return Ok(Err(refusal));
         }
         if let Some((bound, wanted, held)) = bounds.beyond(&self.capacity) {
             let sequence = self.position.sequence;
@@ -30,6 +32,35 @@ impl StateMachine {
             });
         }
         Ok(self.grow_risk(&bounds))
+    }
+
+    pub(crate) fn check_risk_bounds(
+        &self,
+        bounds: &RiskBounds,
+        pending: &Pending,
+    ) -> Result<(), Refusal> {
+        if !bounds.may_follow(&pending.risk_bounds) {
+            return Err(Refusal::BoundLowered);
+        }
+        let begins_positions = pending.risk_bounds.positions_max == 0 && bounds.positions_max != 0;
+        if begins_positions && self.positions_of_live_orders() > bounds.positions_max as usize {
+            return Err(Refusal::PositionCapacity);
+        }
+        Ok(())
+    }
+
+    /// The number of pairs of firm and instrument that have a live order.
+    fn positions_of_live_orders(&self) -> usize {
+        let mut pairs = BTreeSet::new();
+        for id in self.sessions.defined() {
+            let mut slot = self.sessions.get(id).first_order;
+            while slot != NONE {
+                let order = self.counted(slot);
+                pairs.insert((order.firm.0, order.instrument.0));
+                slot = self.details[slot as usize].next;
+            }
+        }
+        pairs.len()
     }
 
     /// Allocates the tables, and creates positions for the firms that have live orders. Refused if

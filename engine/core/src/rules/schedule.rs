@@ -4,6 +4,7 @@
 //! The clock is the timestamp of a batch. Changes that are due happen before the first record of the batch.
 
 use crate::rules::outbox::Outbox;
+use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
 use crate::state::registry::PRICE_MAX;
 use crate::state::schedule::{NEVER, Phase, SCHEDULED, Schedule};
@@ -20,18 +21,24 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let id = InstrumentId(body.instrument.to_native());
-        if !self.instruments.is_live(id) {
-            return Err(Refusal::Undefined);
-        }
-        let Some(schedule) = Schedule::of(body) else {
-            return Err(Refusal::Value);
-        };
+        let schedule = self.check_schedule(body, &self.nothing_pending())?;
         let phase = self.instruments.phase_mut(id);
         phase.schedule = schedule;
         // Times that have passed today have no effect.
         phase.skip_to(&self.day.times, out.timestamp);
         self.arm(id);
         Ok(())
+    }
+
+    pub(crate) fn check_schedule(
+        &self,
+        body: &ArchivedSetSchedule,
+        pending: &Pending,
+    ) -> Result<Schedule, Refusal> {
+        if !self.has_live_instrument(InstrumentId(body.instrument.to_native()), pending) {
+            return Err(Refusal::Undefined);
+        }
+        Schedule::of(body).ok_or(Refusal::Value)
     }
 
     pub(crate) fn set_reference_price<S: EventSink>(

@@ -18,6 +18,7 @@ use crate::state::order_counts::OrderCounts;
 use crate::state::peg::Pegs;
 use crate::state::risk::Risk;
 use crate::state::session::Sessions;
+use crate::state::staging::Staging;
 use crate::state::stop::Stops;
 use crate::state::tick::TickTables;
 use crate::state::timers::Timers;
@@ -103,6 +104,7 @@ pub struct StateMachine {
     pub(crate) active: ActiveFeatures,
     pub(crate) members: Members,
     pub(crate) confirmation: Confirmation,
+    pub(crate) staging: Staging,
     pub(crate) position: Position,
     pub(crate) day: Day,
     pub(crate) calendar: Calendar,
@@ -152,6 +154,7 @@ impl StateMachine {
             active: ActiveFeatures::new(),
             members: Members::NONE,
             confirmation: Confirmation::default(),
+            staging: Staging::default(),
             position: Position {
                 term: Term(0),
                 index: LogIndex(0),

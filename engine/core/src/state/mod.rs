@@ -27,6 +27,7 @@ pub(crate) mod registry;
 pub(crate) mod risk;
 pub(crate) mod schedule;
 pub(crate) mod session;
+pub(crate) mod staging;
 pub(crate) mod statistics;
 pub(crate) mod stop;
 pub(crate) mod sweep;

@@ -71,6 +71,7 @@ requests! {
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature
     FinaliseFeature SetMembers ReportMember ClusterCommand
     ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel StartTimeline SetCalendar
+    CommitDefinition
 }
 
 pub const GATEWAY: u16 = 3;

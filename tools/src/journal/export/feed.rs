@@ -209,6 +209,10 @@ impl EventSink for DayFeed {
         self.feed.record(sequence, record);
     }
 
+    fn defined(&mut self, record: &Record<'_>) {
+        self.feed.defined(record);
+    }
+
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         self.feed.deliver(to, event);
     }

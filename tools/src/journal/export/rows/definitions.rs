@@ -19,7 +19,7 @@ const UNKNOWN_OWNER: Owner = Owner {
     user: [b' '; 6],
 };
 
-/// A definition in the current batch. The state shows whether it was accepted.
+/// A definition in the current batch.
 #[derive(Clone, Copy, Debug)]
 enum Defined {
     Session(SessionId),
@@ -60,18 +60,17 @@ impl Definitions {
         }
     }
 
-    /// Must be called for every record, because a new session can act in the batch that defines it.
-    /// Rejected definitions are corrected at the end of the batch.
-    pub fn record(&mut self, record: &Record<'_>, location: &Location) {
+    /// Must be called for every definition that takes effect, because a new session can act in the batch that defines it.
+    pub fn define(&mut self, record: &Record<'_>, location: &Location) {
         if let Some(firm) = record.body::<DefineFirm>() {
             self.changed = true;
-            self.firms.entry(firm.firm.to_native()).or_insert(firm.code);
+            self.firms.insert(firm.firm.to_native(), firm.code);
         } else if let Some(session) = record.body::<DefineSession>() {
             self.changed = true;
             let id = session.session.to_native();
             let firm = self.firms.get(&session.firm.to_native());
             let (firm, user) = (firm.copied().unwrap_or(UNKNOWN_OWNER.firm), session.user);
-            self.owners.entry(id).or_insert(Owner { firm, user });
+            self.owners.insert(id, Owner { firm, user });
             self.defined
                 .push((*location, Defined::Session(SessionId(id))));
         } else if let Some(instrument) = record.body::<DefineInstrument>() {
@@ -83,7 +82,7 @@ impl Definitions {
         }
     }
 
-    /// Writes the batch's definitions as the state has accepted them.
+    /// Writes the batch's definitions as the state has them.
     pub fn end_batch(&mut self, machine: &StateMachine, out: &mut Out) {
         if std::mem::take(&mut self.changed) {
             self.take(machine);
@@ -114,7 +113,7 @@ fn yes_or_no(value: bool) -> Cell<'static> {
     Cell::Text(if value { "Y" } else { "N" })
 }
 
-/// Writes the definition of a session or an instrument in the state. Writes nothing if a new one was rejected.
+/// Writes the definition of a session or an instrument in the state.
 fn row(machine: &StateMachine, location: &Location, defined: Defined, out: &mut Out) {
     match defined {
         Defined::Session(id) if out.wants(Table::Sessions) => {

@@ -270,9 +270,12 @@ impl EventSink for Rows {
         self.location.sequence = sequence.0;
         self.location.cause = header.kind.name().unwrap_or("unknown");
         self.location.session = Some(header.source.session.0);
-        self.definitions.record(record, &self.location);
         self.audit
             .record(record, &self.location, &self.definitions, &mut self.out);
+    }
+
+    fn defined(&mut self, record: &Record<'_>) {
+        self.definitions.define(record, &self.location);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {

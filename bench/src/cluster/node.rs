@@ -3,6 +3,7 @@
 use crate::harness::Ends;
 use anyhow::{Result, anyhow, bail};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
+use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::protocol::capabilities;
 use lockstep_cluster::startup::{LogEnds, SharedParts};
 use lockstep_cluster::{AdminRequester, ClusterTime, LinkCounters};
@@ -137,7 +138,11 @@ impl<S: Storage> Node<S> {
             ends,
             &path.log,
             shared,
-            (Arc::clone(&platform), parts.network.for_nodes(), key),
+            (
+                Arc::clone(&platform),
+                parts.network.for_nodes(),
+                ClusterKeys::new(key),
+            ),
         )?;
         let LogAccess {
             buffer, preparer, ..

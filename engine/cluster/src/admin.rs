@@ -2,6 +2,7 @@
 
 use crate::fencing::fenced_nodes::FencedNode;
 use crate::health::peer_reports::PeerReport;
+use crate::keys::Fingerprints;
 use crate::mailbox::Requester;
 use crate::membership::change::{ChangeProgress, JoinRequest, SwitchProgress, SwitchRequest};
 use crate::membership::loss::{LossRefused, PromotionPreview};
@@ -63,6 +64,8 @@ pub enum AdminResponse {
 pub struct ClusterStatus {
     pub consensus: Status,
     pub links: Vec<LinkStatus>,
+    /// The cluster keys that this node accepts.
+    pub keys: Fingerprints,
     /// This node's capabilities.
     pub report: ReportMember,
     /// Where this node's log ends.

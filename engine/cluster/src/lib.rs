@@ -13,8 +13,8 @@
 //! | `health` | health checks, state digests, cluster time |
 //! | `transport` | one connection to each peer |
 //! | `replication` | the log, the hard state, what is sent to each peer, catch-up reads |
-//! | `handshake` | mutual authentication of two nodes |
-//! | `protocol` | frames, control messages and memberships as bytes |
+//! | `handshake` | mutual authentication of two nodes, by Noise |
+//! | `protocol` | frames and their encryption, control messages and memberships as bytes |
 //! | `fencing` | timelines, and the nodes that a forced promotion has fenced |
 //! | `mailbox` | one request at a time between two threads |
 //!
@@ -39,6 +39,7 @@ mod transport;
 pub use admin::{AdminRequest, AdminRequester, AdminResponse, ClusterStatus, ReplicaClient};
 pub use health::cluster_time::{ClusterTime, TimeStep};
 pub use health::peer_reports::PeerReport;
+pub use lockstep_pipeline::keys;
 pub use membership::change::{ChangeProgress, JoinRequest, SwitchProgress, SwitchRequest};
 pub use membership::loss::{LossRefused, PromotionPreview};
 pub use membership::promotion::{PromotionRefused, PromotionRequest};

@@ -5,13 +5,14 @@ use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker;
 use crate::handshake::Identity;
 use crate::health::cluster_time::ClusterTime;
+use crate::keys::{ClusterKeys, KeyFileError};
 use crate::mailbox;
 use crate::membership::bootstrap::{configured_membership, may_bootstrap, previous_node_id};
 use crate::protocol::members;
 use crate::replica::parts::{AdminLink, Fencing, Host, MembershipState, Persistence, ReplicaParts};
 use crate::replication::catch_up::CatchUpReader;
 use crate::replication::hard_state::{HardStateWriter, PersistentState};
-use crate::transport::{LinkCounters, PeerEndpoint};
+use crate::transport::{LinkCounters, LocalKeys, PeerEndpoint};
 use lockstep_api::config::{Config, HostPort};
 use lockstep_journal::directory::{
     AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN,
@@ -42,9 +43,6 @@ use std::sync::Arc;
 
 /// The window of recent batches is this fraction (1/n) of the log buffer's length.
 const WINDOW_SHARE: u64 = 4;
-
-/// Shortest content of `cluster.key_file`.
-const CLUSTER_KEY_LENGTH_MIN: usize = 32;
 
 /// A replica that is ready to start, and its worker threads.
 #[allow(missing_debug_implementations)]
@@ -99,15 +97,15 @@ pub fn prepare<S: Storage>(
     ends: LogEnds,
     log: &LogFiles<S>,
     shared: SharedParts,
-    (platform, key): (SharedPlatform, SealKey),
+    (platform, keys): (SharedPlatform, ClusterKeys),
 ) -> Result<Prepared, Fatal> {
     let Some(this) = config.cluster.this_node() else {
         unreachable!("the configuration was validated");
     };
     let drill = Drill::read(&log.storage).map_err(|e| storage_fatal(&e))?;
-    let (cluster_id, key) = match drill.as_ref().map(|drill| drill.key(&key)) {
-        Some(key) => (ids(&key).0, key),
-        None => (log.meta.cluster_id, key),
+    let cluster_id = match &drill {
+        Some(drill) => ids(&drill.key(&keys.current())).0,
+        None => log.meta.cluster_id,
     };
     let stored = *recovered.hard_state.state();
     let [id, _] = halves(stored.log_buffer_id.0);
@@ -176,6 +174,8 @@ pub fn prepare<S: Storage>(
     }
     let current = members::to_stored(changed_at, &membership);
     let election_timeout_ns = config.cluster.election_timeout_ms * 1_000_000;
+    let mut workers: Vec<Box<dyn Worker>> = vec![Box::new(writer), Box::new(reader)];
+    workers.extend(keys.watcher().map(|watcher| Box::new(watcher) as _));
     let parts = ReplicaParts {
         config: lockstep_raft::Config {
             node: NodeId(this.node),
@@ -193,11 +193,12 @@ pub fn prepare<S: Storage>(
                 .then_some(membership.timeline_id),
             records_log2: 0,
             start,
-            key,
+            allows_cleartext: !config.cluster.encryption,
         },
         listen: listen.unwrap_or(wildcard),
         peers: peer_endpoints(config, &membership, &*platform),
         is_drill: drill.is_some(),
+        keys: LocalKeys::new(keys, drill),
         is_volatile: !config.acknowledge.allow_volatile
             && matches!(log.storage.volatility(), Ok(Volatility::Volatile(_))),
         superseded_by,
@@ -253,7 +254,7 @@ pub fn prepare<S: Storage>(
     };
     Ok(Prepared {
         parts,
-        workers: vec![Box::new(writer), Box::new(reader)],
+        workers,
         requests,
     })
 }
@@ -511,42 +512,19 @@ pub fn ids(key: &SealKey) -> (ClusterId, TimelineId) {
     )
 }
 
-/// Reads the cluster key; `None`: this is a single node.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the key file is not part of the node's data"
-)]
-pub fn read_key(config: &Config) -> Result<Option<SealKey>, Fatal> {
-    let Some(path) = config
-        .cluster
-        .key_file
-        .as_ref()
+/// Reads the cluster keys; `None`: this is a single node.
+pub fn read_key(config: &Config) -> Result<Option<ClusterKeys>, Fatal> {
+    let path = config.cluster.key_file.as_deref();
+    let keys = path
         .filter(|_| config.cluster.is_enabled())
-    else {
-        return Ok(None);
-    };
-    let hint = "create it once (`head -c 32 /dev/urandom > FILE`) and copy it to all nodes";
-    let bytes = std::fs::read(path)
-        .map(zeroize::Zeroizing::new)
-        .map_err(|e| {
-            let error = StorageError::from_io("read", path, &e);
-            Fatal::new(
-                storage_code(&error),
-                format!("cluster.key_file: {error}; {hint}"),
-            )
-        })?;
-    // An attacker who connects, or impersonates a node, can brute-force the key offline against a
-    // MAC. That is infeasible with 32 random bytes.
-    if bytes.len() < CLUSTER_KEY_LENGTH_MIN {
-        let what = format!(
-            "cluster.key_file: {} has {} bytes, but a cluster key needs {CLUSTER_KEY_LENGTH_MIN} random bytes: {hint}",
-            path.display(),
-            bytes.len()
-        );
-        return Err(Fatal::new(ExitCode::Configuration, what));
-    }
-    let key = SealKey::new(&bytes);
-    let key =
-        key.map_err(|e| Fatal::new(ExitCode::Configuration, format!("cluster.key_file: {e}")))?;
-    Ok(Some(key))
+        .map(ClusterKeys::read);
+    keys.transpose().map_err(|why| {
+        let code = match &why {
+            KeyFileError::Read { path, error } => {
+                storage_code(&StorageError::from_io("read", path, error))
+            }
+            _ => ExitCode::Configuration,
+        };
+        Fatal::new(code, why.to_string())
+    })
 }

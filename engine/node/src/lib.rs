@@ -85,7 +85,7 @@ pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, F
     let mut options = FormatOptions::new_cluster(system_time_ns())
         .map_err(|e| Fatal::new(ExitCode::Io, format!("random ids: {e}")))?;
     if let Some(key) = lockstep_cluster::startup::read_key(config)? {
-        (options.cluster_id, options.timeline_id) = lockstep_cluster::startup::ids(&key);
+        (options.cluster_id, options.timeline_id) = lockstep_cluster::startup::ids(&key.current());
     }
     options.segment_data_length = config.journal.segment_bytes;
     if let Some(like) = like {

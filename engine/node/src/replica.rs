@@ -3,9 +3,9 @@
 use crate::path::LogAccess;
 use crate::stage::MakeAgent;
 use lockstep_api::config::Config;
+use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::startup::{self, LogEnds, LogFiles, Prepared, SharedParts};
 use lockstep_cluster::{AdminRequester, Replica};
-use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::consensus_agent::ConsensusParts;
@@ -32,7 +32,7 @@ pub fn build<S: Storage, N: Network + 'static>(
     ends: LogEnds,
     log: &LogAccess<S>,
     shared: SharedParts,
-    (platform, mut network, key): (SharedPlatform, N, SealKey),
+    (platform, mut network, key): (SharedPlatform, N, ClusterKeys),
 ) -> Result<ReplicaAgent, Fatal> {
     let files = LogFiles {
         buffer: Arc::clone(&log.buffer),

@@ -5,6 +5,7 @@ use super::stepped::{
 };
 use lockstep_api::admin::protocol::{ClusterView, Command, Outcome, Request};
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_cluster::keys::{ClusterKeys, Keyring};
 use lockstep_core::StateMachine;
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -28,7 +29,7 @@ fn host(id: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, id)
 }
 
-const KEY: &[u8] = b"the key of this cluster";
+pub const KEY: &[u8] = b"the key of this cluster";
 
 pub struct Node {
     pub id: u8,
@@ -50,8 +51,8 @@ pub struct Node {
     pub archive: Option<MemoryStorage>,
     /// The number of times a poison record has aborted the process.
     pub aborts: u32,
-    /// The contents of the cluster key file.
-    pub key: &'static [u8],
+    /// Stands for the node's key files.
+    pub keys: ClusterKeys,
 }
 
 /// Emulates the process's panic hook. A panic outside a record is a bug, and fails the test.
@@ -115,7 +116,7 @@ impl Node {
             memory,
             archive: None,
             aborts: 0,
-            key: KEY,
+            keys: ClusterKeys::new(SealKey::new(KEY).unwrap()),
         };
         node.edit_file(|_| text.clone());
         node.start();
@@ -151,8 +152,7 @@ impl Node {
             memory: &self.memory,
             archive: self.archive.clone(),
         };
-        let key = SealKey::new(self.key).unwrap();
-        let started = AssertUnwindSafe(|| environment.start(Some(key), change));
+        let started = AssertUnwindSafe(|| environment.start(Some(self.keys.clone()), change));
         self.running = match catch_unwind(started) {
             Ok(running) => Some(running),
             Err(panic) => {
@@ -189,6 +189,13 @@ impl Node {
             assert!(self.may_exit, "node {}: {fatal}", self.id);
             (self.running, self.exit) = (None, Some(fatal));
         }
+    }
+
+    /// Changes the contents of `cluster.key_file`, and of the file with the new key.
+    pub fn set_keys(&self, current: &[u8], new: Option<&[u8]>) {
+        let key = |bytes| SealKey::new(bytes).unwrap();
+        let (current, new) = (key(current), new.map(key));
+        self.keys.set(Keyring { current, new });
     }
 
     /// Changes the node's configuration file.

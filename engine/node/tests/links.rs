@@ -1,124 +1,23 @@
 //! Unauthenticated and faulty peers connect to a node. Each is rejected with a reason and counted,
 //! and the cluster is unaffected.
-//!
-//! The messages are encoded here from docs/cluster-protocol.md, independently of the node's
-//! encoder.
 
 use super::fencing::fenced_nodes;
-use super::harness::Cluster;
+use super::harness::{Cluster, KEY};
+use super::raw_peer::{
+    OPENING, PREAMBLE, RESPONSE, RawPeer, address, frame, hello, opening, refused,
+};
 use super::site::{STANDBY, Venue};
-use super::stepped::CLIENTS;
 use lockstep_api::config::AgentName;
-use lockstep_journal::Checksum;
-use lockstep_journal::seal::SealKey;
-use lockstep_net::MemoryStream;
 use lockstep_runtime::counters::CounterId;
-use std::io::{Read, Write};
-use std::net::SocketAddr;
+use std::io::Write;
 use std::time::Duration;
 
-const HELLO: usize = 216;
+const OTHER_KEY: &[u8] = b"the key of another cluster";
 
-/// Returns the hello that node `from` sends to node `to`.
-fn hello(from: u64, to: u64) -> Vec<u8> {
-    let mut bytes = vec![0; HELLO];
-    bytes[..8].copy_from_slice(b"LKSGROUP");
-    bytes[16..24].copy_from_slice(&from.to_le_bytes());
-    bytes[24..32].copy_from_slice(&to.to_le_bytes());
-    bytes[32..48].fill(1);
-    bytes[48..56].copy_from_slice(&(1u64 << 20).to_le_bytes());
-    bytes[64..80].fill(7);
-    bytes[80..96].fill(from as u8);
-    bytes[11] = 1;
-    bytes[192] = 1;
-    for voter in 1..=3 {
-        bytes[96 + 8 * voter] = voter as u8;
-    }
+fn with_byte(mut bytes: Vec<u8>, at: usize, value: u8) -> Vec<u8> {
+    assert_ne!(std::mem::replace(&mut bytes[at], value), value);
     bytes
 }
-
-fn mac(key: &[u8], connecting: &[u8], listening: &[u8]) -> Vec<u8> {
-    let transcript = [&[1], connecting, listening].concat();
-    SealKey::new(key).unwrap().mac(&transcript).to_vec()
-}
-
-fn frame(number: u64, content: &[u8]) -> Vec<u8> {
-    let mut head = vec![0; 16];
-    head[..4].copy_from_slice(&(content.len() as u32).to_le_bytes());
-    head[8..].copy_from_slice(&number.to_le_bytes());
-    head.extend_from_slice(&content[..content.len().min(64)]);
-    let checksum = Checksum::of(&head).0;
-    head[4..8].copy_from_slice(&checksum[..4]);
-    head.extend_from_slice(&content[content.len().min(64)..]);
-    head
-}
-
-/// A connection on the peer protocol whose bytes the test writes.
-struct RawPeer {
-    stream: MemoryStream,
-    received: Vec<u8>,
-    is_closed: bool,
-}
-
-/// Returns the address on which a node listens for peers.
-fn address(cluster: &Cluster, at: usize) -> SocketAddr {
-    let member = cluster.nodes[at].config.cluster.this_node();
-    member.unwrap().address.socket_addr().unwrap()
-}
-
-impl RawPeer {
-    fn new(cluster: &Cluster, at: usize) -> Self {
-        Self::with(cluster.network.connect(CLIENTS, address(cluster, at)))
-    }
-
-    fn with(stream: MemoryStream) -> Self {
-        Self {
-            stream,
-            received: Vec::new(),
-            is_closed: false,
-        }
-    }
-
-    fn send(&mut self, cluster: &mut Cluster, bytes: &[u8]) {
-        let mut sent = 0;
-        cluster.run("the bytes to be sent", |_| {
-            match self.stream.write(&bytes[sent..]) {
-                Ok(length) => sent += length,
-                Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock),
-            }
-            sent == bytes.len()
-        });
-    }
-
-    fn poll(&mut self) {
-        let mut bytes = [0; 4096];
-        match self.stream.read(&mut bytes) {
-            Ok(0) => self.is_closed = true,
-            Ok(length) => self.received.extend_from_slice(&bytes[..length]),
-            Err(error) => self.is_closed |= error.kind() != std::io::ErrorKind::WouldBlock,
-        }
-    }
-
-    fn receive(&mut self, cluster: &mut Cluster, length: usize) {
-        cluster.run("a response", |_| {
-            self.poll();
-            self.received.len() >= length
-        });
-    }
-
-    fn await_close(&mut self, cluster: &mut Cluster) {
-        cluster.run("the connection to close", |_| {
-            self.poll();
-            self.is_closed
-        });
-    }
-}
-
-fn refused(cluster: &Cluster, at: usize) -> u64 {
-    cluster.nodes[at].counter(CounterId::PeerRejections)
-}
-
-const KEY: &[u8] = b"the key of this cluster";
 
 /// A port scanner, a node of another cluster, an outdated key or a replayed handshake must not
 /// cause an election, and must be easy to diagnose.
@@ -128,40 +27,47 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
     let (leader, term) = (cluster.leader().unwrap(), cluster.view(0).term);
-    let changed = |change: fn(&mut Vec<u8>)| {
-        let mut hello = hello(2, 1);
-        change(&mut hello);
-        hello
-    };
-    // The reason is byte 10 of the response. A client that does not speak the protocol gets no
-    // response.
-    let cases = [
+    let changed = |at, value| with_byte(hello(2, 1), at, value);
+    let valid = || opening(KEY, &hello(2, 1)).0;
+    // A client that does not speak the protocol gets no response.
+    let unauthenticated = [
         ("garbage", vec![0xA5; 4096], None),
-        ("a web browser", b"GET / HTTP/1.1\r\n\r\n".repeat(12), None),
-        ("another version", changed(|h| h[8..10].fill(9)), Some(2)),
-        ("another cluster", changed(|h| h[40] = 9), Some(3)),
-        ("another segment length", changed(|h| h[50] = 9), Some(4)),
-        ("not a member", changed(|h| h[16] = 9), Some(5)),
-        ("the node's own id", changed(|h| h[16] = 1), Some(6)),
-        ("meant for another node", changed(|h| h[24] = 3), Some(7)),
-        ("an id that is already connected", hello(2, 1), Some(9)),
-        ("another policy", changed(|h| h[11] = 2), Some(11)),
-        ("other members", changed(|h| h[128] = 4), Some(12)),
-        ("a fenced timeline", changed(|h| h[192] = 9), Some(13)),
+        ("a web browser", b"GET / HTTP/1.1\r\n\r\n".to_vec(), None),
+        ("another version", with_byte(valid(), 9, 9), Some(2)),
+        (
+            "another cluster",
+            opening(OTHER_KEY, &changed(20, 9)).0,
+            Some(3),
+        ),
+        ("another key", opening(OTHER_KEY, &hello(2, 1)).0, Some(8)),
+        ("an altered opening", with_byte(valid(), 8, 1), Some(15)),
     ];
-    for (what, bytes, reason) in cases {
+    for (what, bytes, reason) in unauthenticated {
         let before = refused(&cluster, 0);
         let mut peer = RawPeer::new(&cluster, 0);
         peer.send(&mut cluster, &bytes);
         peer.await_close(&mut cluster);
-        let code = peer.received.get(..HELLO).map(|refusal| refusal[10]);
-        assert_eq!(code, reason, "{what}");
-        // Regression: a refusal disclosed the cluster id, journal id and membership, which an
-        // unauthenticated peer could then echo.
-        let disclosed = peer.received.iter().skip(11).take(HELLO - 11);
-        let disclosed: u32 = disclosed.map(|byte| u32::from(*byte)).sum();
-        // Only a node on an older timeline gets more: the current timeline.
-        assert_eq!(disclosed, u32::from(reason == Some(13)), "{what}");
+        // Regression: a refusal disclosed the cluster id, journal id and membership.
+        let expected = reason.map(|reason| [&b"LKSGROUP\0\0"[..], &[reason, 0]].concat());
+        assert_eq!(peer.received, expected.unwrap_or_default(), "{what}");
+        assert_eq!(refused(&cluster, 0), before + 1, "{what}");
+    }
+    let with_the_key = [
+        ("another cluster", changed(20, 9), 3),
+        ("another segment length", changed(50, 9), 4),
+        ("not a member", changed(0, 9), 5),
+        ("the node's own id", changed(0, 1), 6),
+        ("meant for another node", changed(8, 3), 7),
+        ("an id that is already connected", hello(2, 1), 9),
+        ("another policy", changed(186, 2), 11),
+        ("other members", changed(88, 4), 12),
+        ("a fenced timeline", changed(168, 9), 13),
+    ];
+    for (what, hello, reason) in with_the_key {
+        let before = refused(&cluster, 0);
+        let mut peer = RawPeer::open(&mut cluster, 0, &hello);
+        assert_eq!(peer.read_response(&mut cluster), Some(reason), "{what}");
+        peer.await_close(&mut cluster);
         assert_eq!(refused(&cluster, 0), before + 1, "{what}");
     }
     cluster.trade(&mut clients, 2);
@@ -171,10 +77,9 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
     );
 }
 
-/// Regression: an attacker took over the address of a stopped node. The peers connected and sent
-/// their MAC first, which allowed an offline dictionary attack on the cluster key.
+/// An attacker without the key takes over the address of a stopped node, and reflects a peer's own message.
 #[test]
-fn impostor_gets_no_mac_for_offline_attack() {
+fn impostor_gets_no_confirmation() {
     let mut cluster = Cluster::new();
     cluster.await_leader();
     cluster.nodes[0].running = None;
@@ -185,21 +90,20 @@ fn impostor_gets_no_mac_for_offline_attack() {
         stream.is_some()
     });
     let mut impostor = RawPeer::with(stream.unwrap());
-    impostor.receive(&mut cluster, HELLO);
-    let theirs = impostor.received.clone();
-    let mut ours = hello(1, u64::from(theirs[16]));
-    // The impostor echoes the cluster id from the peer's hello.
-    ours[32..48].copy_from_slice(&theirs[32..48]);
-    let guessed = SealKey::new(b"a password of the cluster").unwrap();
-    let mac = guessed.mac(&[&[2], &theirs[..], &ours].concat());
-    impostor.send(&mut cluster, &[&ours[..], &mac].concat());
+    impostor.receive(&mut cluster, OPENING);
+    let before = refused(&cluster, 1) + refused(&cluster, 2);
+    let theirs = std::mem::take(&mut impostor.received);
+    let reflected = [
+        &theirs[..PREAMBLE],
+        &theirs[PREAMBLE + 32..][..RESPONSE - PREAMBLE],
+    ];
+    impostor.send(&mut cluster, &reflected.concat());
     impostor.await_close(&mut cluster);
-    let refusal = &impostor.received[HELLO..];
-    assert_eq!((refusal.len(), refusal[10]), (HELLO, 8), "another key");
-    assert!(refusal[11..].iter().all(|byte| *byte == 0));
+    assert!(impostor.received.is_empty());
+    assert_eq!(refused(&cluster, 1) + refused(&cluster, 2), before + 1);
 }
 
-/// Node 3 is down and is impersonated: first without the key, then by a faulty peer that has it.
+/// Node 3 is down and is impersonated: first by a replay, then by a faulty peer that has it.
 #[test]
 fn faulty_or_forged_peer_loses_only_its_connection() {
     let mut cluster = Cluster::new();
@@ -208,28 +112,27 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);
     let (leader, term) = (cluster.leader().unwrap(), cluster.view(0).term);
-    let handshake = |cluster: &mut Cluster, key: &[u8]| {
-        let mut peer = RawPeer::new(cluster, 0);
-        let ours = hello(3, 1);
-        peer.send(cluster, &ours);
-        peer.receive(cluster, HELLO + 32);
-        let response = mac(key, &ours, &peer.received[..HELLO]);
-        peer.send(cluster, &response);
-        (peer, response)
-    };
+    let mut recorded = RawPeer::open(&mut cluster, 0, &hello(3, 1));
+    recorded.read_response(&mut cluster).unwrap();
+    let confirmation = recorded.encrypt(&[0]);
+    recorded.send(&mut cluster, &confirmation);
+    recorded.receive(&mut cluster, RESPONSE + 1);
+    // The opening names the process that is connected. A confirmed one would replace that connection.
     let before = refused(&cluster, 0);
-    let (mut peer, _) = handshake(&mut cluster, b"the key of another cluster");
-    peer.await_close(&mut cluster);
-    assert_eq!(peer.received[HELLO + 32 + 10], 8, "another key");
-
-    let (peer, old_mac) = handshake(&mut cluster, KEY);
-    drop(peer);
-    (0..50).for_each(|_| cluster.step());
-    let mut peer = RawPeer::new(&cluster, 0);
-    peer.send(&mut cluster, &[hello(3, 1), old_mac].concat());
-    peer.await_close(&mut cluster);
-    assert_eq!(peer.received[HELLO + 32 + 10], 8, "a replayed handshake");
-    assert_eq!(refused(&cluster, 0), before + 2);
+    let mut replay = RawPeer::open(&mut cluster, 0, &hello(3, 1));
+    assert_eq!(replay.read_response(&mut cluster), Some(0));
+    replay.send(&mut cluster, &confirmation);
+    replay.await_close(&mut cluster);
+    assert_eq!(replay.received.len(), RESPONSE, "it gets no frame");
+    assert_eq!(refused(&cluster, 0), before + 1);
+    (0..50).for_each(|_| {
+        cluster.step();
+        recorded.poll();
+    });
+    assert!(
+        !recorded.is_closed,
+        "the replay has displaced the connection"
+    );
 
     // A valid heartbeat with this term would depose the leader. None of these malformed ones may.
     let mut message = [0; 64];
@@ -255,8 +158,9 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
     ];
     for (what, bytes) in cases {
         let before = refused(&cluster, 0);
-        let (mut peer, _) = handshake(&mut cluster, KEY);
-        peer.send(&mut cluster, &bytes);
+        let mut peer = RawPeer::connect(&mut cluster, 0, &hello(3, 1));
+        let message = peer.message(&bytes);
+        peer.send(&mut cluster, &message);
         peer.await_close(&mut cluster);
         assert_eq!(refused(&cluster, 0), before + 1, "{what}");
     }
@@ -291,13 +195,11 @@ fn observed_term_is_not_a_vote() {
         cluster.nodes[whole].counter(CounterId::PeersConnected) == 0
     });
     let ours = hello(node_id(leader), node_id(whole));
-    let mut peer = RawPeer::new(&cluster, whole);
-    peer.send(&mut cluster, &ours);
-    peer.receive(&mut cluster, HELLO + 32);
-    let response = mac(KEY, &ours, &peer.received[..HELLO]);
+    let mut peer = RawPeer::connect(&mut cluster, whole, &ours);
     let mut message = [0; 64];
     (message[2], message[8], message[24]) = (9, OBSERVED, 1);
-    peer.send(&mut cluster, &[&response[..], &frame(1, &message)].concat());
+    let message = peer.message(&frame(1, &message));
+    peer.send(&mut cluster, &message);
     cluster.run("the term is seen", |cluster| {
         cluster.view(whole).term >= u64::from(OBSERVED)
     });
@@ -352,16 +254,17 @@ fn unauthenticated_bytes_change_no_status() {
         (node.connected, node.error, node.version)
     };
     let before = link(&mut cluster);
-    let changed = |at: usize, value: u8| {
-        let mut hello = hello(3, 1);
-        hello[at] = value;
-        hello
-    };
+    let changed = |at, value| with_byte(hello(3, 1), at, value);
+    // An attacker can record an opening. This one has another release.
+    let recorded = opening(KEY, &changed(180, 99)).0;
     let cases = [
-        ("a refusal", changed(10, 3)),
-        ("another cluster", changed(40, 9)),
-        ("a wrong MAC", [changed(56, 99), vec![0; 32]].concat()),
-        ("a late refusal", [hello(3, 1), changed(10, 3)].concat()),
+        ("a refusal", with_byte(recorded.clone(), 10, 3)),
+        ("another cluster", opening(OTHER_KEY, &changed(20, 9)).0),
+        (
+            "a replayed refused opening",
+            opening(KEY, &changed(50, 9)).0,
+        ),
+        ("a wrong confirmation", [recorded, vec![3; 17]].concat()),
     ];
     for (what, bytes) in cases {
         let count = refused(&cluster, 0);
@@ -373,7 +276,7 @@ fn unauthenticated_bytes_change_no_status() {
     }
 }
 
-/// Regression: a hello without a MAC, with the id of a fenced node, permanently marked that node as
+/// Regression: an unauthenticated hello, with the id of a fenced node, permanently marked that node as
 /// notified of the promotion.
 #[test]
 fn an_unauthenticated_hello_does_not_mark_a_fenced_node_as_notified() {
@@ -382,12 +285,10 @@ fn an_unauthenticated_hello_does_not_mark_a_fenced_node_as_notified() {
     venue.promote("the power of site A is off").unwrap();
     venue.await_standby();
     let cluster = &mut venue.cluster;
-    let mut client = RawPeer::new(cluster, STANDBY);
-    client.send(cluster, &hello(1, 4));
-    client.receive(cluster, HELLO + 32);
-    assert_eq!(client.received[10], 13, "refused as fenced");
-    // The only MAC that it has is the one in the refusal.
-    let reflected = client.received[HELLO..].to_vec();
+    let mut client = RawPeer::open(cluster, STANDBY, &hello(1, 4));
+    assert_eq!(client.read_response(cluster), Some(13), "refused as fenced");
+    // Whoever replays an opening has only the bytes of the response.
+    let reflected = client.received[RESPONSE - 17..].to_vec();
     let _ = client.stream.write(&reflected);
     client.await_close(cluster);
     assert_eq!(
@@ -407,7 +308,7 @@ fn refused_connections_that_stay_open_do_not_delay_a_peer() {
     let mut flood = Vec::new();
     let mut step = |cluster: &mut Cluster| {
         let mut client = RawPeer::new(cluster, 0);
-        client.send(cluster, &[0xA5; HELLO]);
+        client.send(cluster, &[0xA5; OPENING]);
         flood.push(client);
         cluster.step();
     };
@@ -435,31 +336,20 @@ fn reconnecting_peer_is_not_a_duplicate_node() {
 
     // Each connection stays open and silent, as if its FIN had been lost.
     let connect = |cluster: &mut Cluster, start: u8| {
-        let mut ours = hello(3, 1);
-        ours[168] = start;
-        let mut peer = RawPeer::new(cluster, 0);
-        peer.send(cluster, &ours);
-        cluster.run("a response or a close", |_| {
-            peer.poll();
-            peer.is_closed || peer.received.len() >= HELLO
-        });
-        if peer.received.get(10) == Some(&0) {
-            peer.receive(cluster, HELLO + 32);
-            let mac = mac(KEY, &ours, &peer.received[..HELLO]);
-            peer.send(cluster, &mac);
-            peer.receive(cluster, HELLO + 32 + 1);
+        let mut peer = RawPeer::open(cluster, 0, &with_byte(hello(3, 1), 128, start));
+        let response = peer.read_response(cluster);
+        if response == Some(0) {
+            let confirmation = peer.encrypt(&[0]);
+            peer.send(cluster, &confirmation);
+            peer.receive(cluster, RESPONSE + 1);
         }
-        peer
+        (response, peer)
     };
     cluster.run_for(Duration::from_millis(100));
     let _old = connect(&mut cluster, 1);
     let same_process = connect(&mut cluster, 1);
-    assert_eq!(
-        same_process.received[10], 0,
-        "it replaces the old connection"
-    );
-    let restarted = connect(&mut cluster, 2);
-    assert_eq!(restarted.received.get(10), None, "closed without a refusal");
-    assert_eq!(connect(&mut cluster, 2).received[10], 0);
+    assert_eq!(same_process.0, Some(0), "it replaces the old connection");
+    assert_eq!(connect(&mut cluster, 2).0, None, "closed without a refusal");
+    assert_eq!(connect(&mut cluster, 2).0, Some(0));
     assert_eq!([0, 1].map(|at| refused(&cluster, at)), [0, 0]);
 }

@@ -18,6 +18,7 @@ mod poison;
 mod policy;
 mod promotion;
 mod quick_close;
+mod raw_peer;
 mod recovery;
 mod replacement;
 mod site;

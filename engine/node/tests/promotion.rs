@@ -37,7 +37,7 @@ fn standby_with_wrong_key_is_not_promoted() {
     let cluster = &mut venue.cluster;
     let standby = &mut cluster.nodes[STANDBY];
     standby.running = None;
-    standby.key = b"the key of last year";
+    standby.set_keys(b"the key of last year", None);
     standby.start();
     cluster.run_for(LONG);
     let reason = promote(cluster, STANDBY).expect("it was promoted");

@@ -3,9 +3,9 @@
 
 use lockstep_api::admin::protocol::{Command, Outcome, Reply};
 use lockstep_api::config::{Config, HashCost, JOURNAL_DIRECTORY, hash_password};
+use lockstep_cluster::keys::ClusterKeys;
 use lockstep_core::StateMachine;
 use lockstep_journal::directory::{self, FormatOptions};
-use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, TimelineId};
 use lockstep_net::{MemoryNetwork, MemoryStream};
@@ -81,7 +81,7 @@ impl Environment<'_> {
     /// Starts a node. `change` may alter the recovered state.
     pub fn start(
         &self,
-        cluster_key: Option<SealKey>,
+        cluster_key: Option<ClusterKeys>,
         change: impl FnOnce(StateMachine) -> StateMachine,
     ) -> SteppedNode<MemoryStorage> {
         let mut parts = Parts {

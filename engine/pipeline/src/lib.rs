@@ -9,6 +9,7 @@ pub mod digests;
 pub mod egress;
 pub mod engine;
 pub mod journal;
+pub mod keys;
 pub mod leader_history;
 pub mod leadership;
 pub mod logins;

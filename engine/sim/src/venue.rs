@@ -1,6 +1,7 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
 use lockstep_api::config::{AcknowledgementPolicy, ClusterConfig, ClusterNode, Config};
+use lockstep_cluster::keys::ClusterKeys;
 use lockstep_journal::seal::SealKey;
 use std::net::SocketAddr;
 
@@ -25,9 +26,9 @@ pub fn text(config: &Config) -> String {
 }
 
 /// The key with which the nodes of a simulated cluster authenticate each other.
-pub fn cluster_key() -> SealKey {
+pub fn cluster_key() -> ClusterKeys {
     match SealKey::new(b"the simulator's cluster") {
-        Ok(key) => key,
+        Ok(key) => ClusterKeys::new(key),
         Err(error) => unreachable!("a constant: {error}"),
     }
 }
@@ -58,6 +59,7 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Co
         nodes: (1..=nodes).map(|n| member(n.into(), n)).collect(),
         listen: None,
         key_file: Some("none".into()),
+        encryption: true,
         // Longer than in production, so that a simulated second needs fewer steps.
         heartbeat_ms: 20,
         election_timeout_ms: 200,

@@ -23,8 +23,12 @@ pub struct ClusterConfig {
     /// host name, its port on all interfaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listen: Option<SocketAddr>,
-    /// File with the shared key that authenticates peers: at least 32 random bytes. Required in a cluster.
+    /// File with the shared key that authenticates peers: at least 32 random bytes. Required in a cluster. During a key rotation the
+    /// node also accepts the key in a file of the same name with the suffix `.new`. Both are read again without a restart.
     pub key_file: Option<PathBuf>,
+    /// Encrypt and authenticate all traffic between nodes. Set it to `false` only on a trusted network: the handshake still needs the
+    /// key, but later traffic can be read and altered. A connection is in cleartext only if both of its nodes allow that.
+    pub encryption: bool,
     /// Interval between the leader's heartbeats.
     #[serde(rename = "heartbeat", with = "Milliseconds")]
     pub heartbeat_ms: u64,
@@ -52,6 +56,7 @@ impl Default for ClusterConfig {
             nodes: Vec::new(),
             listen: None,
             key_file: None,
+            encryption: true,
             heartbeat_ms: 10,
             election_timeout_ms: 100,
         }

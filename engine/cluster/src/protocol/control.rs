@@ -5,6 +5,7 @@
 use super::capabilities::CapabilitiesBody;
 use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline::TimelineRank;
+use crate::keys::{Fingerprint, Fingerprints};
 use lockstep_journal::directory::{Acknowledged, NodeIds};
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
@@ -66,6 +67,8 @@ pub enum ControlMessage {
     Pong(u64),
     /// See [`lockstep_raft::RaftNode::acknowledged`].
     Acknowledged(Acknowledged),
+    /// The cluster keys that the sender accepts.
+    Keys(Fingerprints),
 }
 
 /// A node's addresses, as gossiped.
@@ -191,6 +194,7 @@ enum Kind {
     Acknowledged = 141,
     Clock = 144,
     LossTerm = 145,
+    Keys = 146,
     Ping = 150,
     Pong = 151,
     Audit = 155,
@@ -345,6 +349,7 @@ impl ControlMessage {
                 ];
                 Layout::of_numbers(Kind::Chunk, &numbers).with(chunk.leads.into(), chunk.checksum)
             }
+            Self::Keys(keys) => Layout::of_numbers(Kind::Keys, &keys.map(Fingerprint::encode)),
             Self::Ping(number) => Layout::of_numbers(Kind::Ping, &[number]),
             Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
@@ -461,6 +466,7 @@ impl ControlMessage {
                 checksum: extra,
                 leads: flags == 1,
             }),
+            Kind::Keys => Self::Keys([words[0], words[1]].map(Fingerprint::decode)),
             Kind::Ping => Self::Ping(words[0]),
             Kind::Pong => Self::Pong(words[0]),
             Kind::Acknowledged => Self::Acknowledged(Acknowledged {

@@ -1,6 +1,7 @@
 //! What nodes send each other and store about each other, as bytes. No I/O. `docs/cluster-protocol.md` is normative.
 
 pub mod capabilities;
+pub mod channel;
 pub mod control;
 pub mod frame;
 pub mod members;

@@ -233,6 +233,7 @@ impl<D: Driver> Replica<D> {
             AdminRequest::Status => AdminResponse::Status(Box::new(ClusterStatus {
                 consensus: self.log.raft.status(),
                 links: self.peers.links(),
+                keys: self.peers.accepted_keys(),
                 report: self.host.capabilities,
                 position: self.health.position(&self.log),
                 peer_reports: self.health.peer_reports.iter().copied().collect(),

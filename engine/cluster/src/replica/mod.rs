@@ -120,6 +120,7 @@ impl<D: Driver> Replica<D> {
             },
             peers: Peers::new(
                 parts.identity,
+                parts.keys,
                 &parts.peers,
                 stored.journals,
                 Arc::clone(&host.platform),

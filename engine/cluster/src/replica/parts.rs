@@ -10,7 +10,7 @@ use crate::mailbox::{Requester, Responder};
 use crate::protocol::control::GossipAddress;
 use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
-use crate::transport::{self, LinkCounters, PeerEndpoint, StandbyCounters};
+use crate::transport::{self, LinkCounters, LocalKeys, PeerEndpoint, StandbyCounters};
 use lockstep_journal::directory::StoredMembership;
 use lockstep_journal::{Follower, LogTail, TimelineId};
 use lockstep_net::{Limits, Waker};
@@ -29,6 +29,7 @@ use std::sync::Arc;
 pub struct ReplicaParts {
     pub(crate) config: Config,
     pub(crate) identity: Identity,
+    pub(crate) keys: LocalKeys,
     /// The address to which peers connect.
     pub(crate) listen: SocketAddr,
     pub(crate) peers: Vec<PeerEndpoint>,

@@ -5,3 +5,4 @@ pub mod hard_state;
 pub mod log;
 pub mod outbox;
 pub mod window;
+pub mod wire;

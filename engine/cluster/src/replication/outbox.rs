@@ -4,10 +4,10 @@
 
 use super::catch_up::{BatchRange, ReadBatches, ReadChunk};
 use super::log::ReplicatedLog;
+use super::wire::Wire;
 use crate::protocol::control::{ChunkHeader, ControlMessage};
-use crate::protocol::frame::{self, HEAD_LENGTH, HEADER_LENGTH};
+use crate::protocol::frame::{Content, HEAD_LENGTH, HEADER_LENGTH};
 use lockstep_journal::state_sync::ChunkPosition;
-use lockstep_net::{ConnectionId, Connections};
 use lockstep_raft::message::{Append, Body};
 use lockstep_raft::{LogIndex, Message, Term};
 use std::collections::VecDeque;
@@ -53,7 +53,6 @@ impl SendBudget {
 
 #[derive(Debug, Default)]
 pub struct Outbox {
-    frames: u64,
     sent_ns: u64,
     now_ns: u64,
     waiting: VecDeque<(Term, Append)>,
@@ -83,14 +82,14 @@ enum Sent {
 impl Outbox {
     /// Starts again for a new connection.
     pub fn begin(&mut self, now_ns: u64) {
-        (self.frames, self.sent_ns, self.now_ns) = (0, now_ns, now_ns);
+        (self.sent_ns, self.now_ns) = (now_ns, now_ns);
         self.waiting.clear();
         (self.from_disk, self.retry_ns) = (ReadBatches::default(), 0);
         self.wanted.clear();
         (self.requested, self.chunk) = (None, None);
     }
 
-    pub fn send(&mut self, message: &Message, to: ConnectionId, connections: &mut Connections) {
+    pub fn send(&mut self, message: &Message, wire: &mut Wire<'_>) {
         match message.body {
             // This includes empty appends, which probe for the preceding batch.
             Body::Append(append) => {
@@ -99,27 +98,23 @@ impl Outbox {
                 }
             }
             _ => {
-                if connections.send_capacity(to) >= HEAD_LENGTH {
-                    self.frames += 1;
+                if wire.capacity() >= HEAD_LENGTH {
                     self.sent_ns = self.now_ns;
-                    connections.send(to, &frame::encode(self.frames, message, 0));
+                    wire.begin_frame(&Content::Message(*message), 0);
                 }
             }
         }
     }
 
-    /// A control message is dropped if the send buffer is full. A later one supersedes it.
-    pub fn send_control(
-        &mut self,
-        control: &ControlMessage,
-        to: ConnectionId,
-        connections: &mut Connections,
-    ) {
-        if connections.send_capacity(to) >= HEAD_LENGTH {
-            self.frames += 1;
+    /// Sends a control message at once. Returns false if it is dropped, because the send buffer is full; a later one supersedes it.
+    pub fn send_control(&mut self, control: &ControlMessage, wire: &mut Wire<'_>) -> bool {
+        let fits = wire.capacity() >= HEAD_LENGTH;
+        if fits {
             self.sent_ns = self.now_ns;
-            connections.send(to, &frame::encode_control(self.frames, control, 0));
+            wire.begin_frame(&Content::Control(*control), 0);
+            wire.flush();
         }
+        fits
     }
 
     /// Queues a new node's request for a chunk. A correct node never exceeds the limit.
@@ -142,14 +137,8 @@ impl Outbox {
     }
 
     /// Sends the next requested chunk, if it is ready. Returns the number of frames.
-    fn send_chunk(
-        &mut self,
-        peer: usize,
-        to: ConnectionId,
-        log: &mut ReplicatedLog,
-        connections: &mut Connections,
-    ) -> usize {
-        let capacity = connections.send_capacity(to);
+    fn send_chunk(&mut self, peer: usize, log: &mut ReplicatedLog, wire: &mut Wire<'_>) -> usize {
+        let capacity = wire.capacity();
         let fits = |read: &mut ReadChunk| {
             HEAD_LENGTH + read.chunk.bytes.len() + SHORT_MESSAGES_BYTES <= capacity
         };
@@ -173,11 +162,9 @@ impl Outbox {
             checksum,
             leads: log.raft.is_leader(),
         });
-        self.frames += 1;
         self.sent_ns = self.now_ns;
-        let head = frame::encode_control(self.frames, &sent_part, chunk.bytes.len());
-        connections.send(to, &head);
-        connections.send(to, &chunk.bytes);
+        wire.begin_frame(&Content::Control(sent_part), chunk.bytes.len());
+        wire.write(&chunk.bytes);
         1
     }
 
@@ -197,11 +184,10 @@ impl Outbox {
     pub fn send_waiting(
         &mut self,
         peer: usize,
-        to: ConnectionId,
         log: &mut ReplicatedLog,
-        connections: &mut Connections,
+        wire: &mut Wire<'_>,
     ) -> usize {
-        let mut work = self.send_chunk(peer, to, log, connections);
+        let mut work = self.send_chunk(peer, log, wire);
         self.budget.refresh(self.now_ns);
         while !self.awaits_budget()
             && let Some((term, append)) = self.waiting.front().copied()
@@ -211,7 +197,7 @@ impl Outbox {
                 self.waiting.pop_front();
                 continue;
             }
-            match self.send_append(term, append, to, log, connections) {
+            match self.send_append(term, append, log, wire) {
                 Sent::Whole => drop(self.waiting.pop_front()),
                 Sent::UpTo(index) => {
                     let (_, rest) = append.split_after(index);
@@ -242,11 +228,10 @@ impl Outbox {
         &mut self,
         term: Term,
         append: Append,
-        to: ConnectionId,
         log: &ReplicatedLog,
-        connections: &mut Connections,
+        wire: &mut Wire<'_>,
     ) -> Sent {
-        let capacity = connections.send_capacity(to);
+        let capacity = wire.capacity();
         let capacity = capacity.saturating_sub(SHORT_MESSAGES_BYTES + HEAD_LENGTH);
         let batch = |index| log.window.get(index).or_else(|| self.from_disk.get(index));
         let (mut last, mut length) = (append.previous.0, 0);
@@ -280,13 +265,10 @@ impl Outbox {
             term,
             body: Body::Append(sent_part),
         };
-        connections.send(to, &frame::encode(self.frames + 1, &message, length));
+        wire.begin_frame(&Content::Message(message), length);
         for index in append.previous.0 + 1..=last {
-            let bytes = batch(index).expect("the batch was measured above");
-            let sent = connections.send(to, bytes);
-            debug_assert_eq!(sent, bytes.len(), "the send capacity was checked");
+            wire.write(batch(index).expect("the batch was measured above"));
         }
-        self.frames += 1;
         self.sent_ns = self.now_ns;
         self.budget.bytes += length;
         if is_whole {
@@ -297,20 +279,11 @@ impl Outbox {
     }
 
     /// Sends a keepalive if nothing was sent for `after_ns`.
-    pub fn send_keepalive(
-        &mut self,
-        now_ns: u64,
-        after_ns: u64,
-        to: ConnectionId,
-        connections: &mut Connections,
-    ) {
+    pub fn send_keepalive(&mut self, now_ns: u64, after_ns: u64, wire: &mut Wire<'_>) {
         self.now_ns = now_ns;
-        if now_ns.saturating_sub(self.sent_ns) >= after_ns
-            && connections.send_capacity(to) >= HEADER_LENGTH
-        {
-            self.frames += 1;
+        if now_ns.saturating_sub(self.sent_ns) >= after_ns && wire.capacity() >= HEADER_LENGTH {
             self.sent_ns = now_ns;
-            connections.send(to, &frame::encode_keepalive(self.frames));
+            wire.begin_frame(&Content::Keepalive, 0);
         }
     }
 }

@@ -1,16 +1,20 @@
 //! A blocking connection to a running peer. To that peer, this node is a replica that only requests files and reports its progress.
 
-use crate::handshake::{HELLO_LENGTH, HandshakeError, Hello, Identity, MAC_LENGTH, Side};
+use crate::handshake::{HandshakeError, Identity, Initiator, RESPONSE_LENGTH};
+use crate::keys::ClusterKeys;
+use crate::protocol::channel::Channel;
 use crate::protocol::control::{ChunkHeader, ControlMessage};
-use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
+use crate::protocol::frame::Content;
 use crate::replication::catch_up::checksum;
-use lockstep_journal::directory::NodeStart;
+use lockstep_journal::directory::{Acknowledged, NodeStart};
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_raft::NodeId;
 use lockstep_runtime::platform::SharedPlatform;
+use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
@@ -38,6 +42,15 @@ impl From<String> for Refusal {
     }
 }
 
+impl From<HandshakeError> for Refusal {
+    fn from(why: HandshakeError) -> Self {
+        match why {
+            HandshakeError::Removed(_) => Self::NotAMember,
+            why => Self::Other(why.to_string()),
+        }
+    }
+}
+
 /// The progress of the state sync. It is sent to all peers, so that an operator can query any of
 /// them.
 pub type SharedProgress = Arc<Mutex<TransferProgress>>;
@@ -46,6 +59,7 @@ pub type SharedProgress = Arc<Mutex<TransferProgress>>;
 #[derive(Clone, Debug)]
 pub struct LocalNode {
     pub identity: Identity,
+    pub keys: ClusterKeys,
     pub platform: SharedPlatform,
     pub copied: SharedProgress,
 }
@@ -54,67 +68,76 @@ pub struct LocalNode {
 #[derive(Debug)]
 pub struct Link {
     stream: TcpStream,
+    /// Input that the channel has not consumed yet.
     bytes: Vec<u8>,
-    /// The number of frames received.
-    frames_in: u64,
-    sender: Arc<Mutex<Sender>>,
+    chunks: VecDeque<(ChunkHeader, Vec<u8>)>,
+    shared: Arc<Mutex<Shared>>,
     platform: SharedPlatform,
 }
 
-/// The sending half, shared with the keepalive thread.
+/// What the link shares with its keepalive thread.
 #[derive(Debug)]
-struct Sender {
+struct Shared {
     stream: TcpStream,
-    frames: u64,
+    channel: Channel,
 }
 
-impl Sender {
-    fn send(&mut self, control: Option<&ControlMessage>) -> std::io::Result<()> {
-        self.frames += 1;
-        match control {
-            Some(control) => {
-                let frame = frame::encode_control(self.frames, control, 0);
-                self.stream.write_all(&frame)
-            }
-            None => {
-                let frame = frame::encode_keepalive(self.frames);
-                self.stream.write_all(&frame)
-            }
-        }
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    fn send(&mut self, content: &Content) -> std::io::Result<()> {
+        let mut result = Ok(());
+        // A frame without payload is written by exactly one of the two calls.
+        let mut write = |bytes: &[u8]| result = self.stream.write_all(bytes);
+        self.channel.begin_frame(content, 0, &mut write);
+        self.channel.flush(write);
+        result
     }
 
     /// Starts a thread that sends keepalives or progress reports until the link is dropped.
-    fn send_keepalive(sender: &Arc<Mutex<Self>>, copied: SharedProgress) {
-        let sender = Arc::downgrade(sender);
+    fn send_keepalive(shared: &Arc<Mutex<Self>>, copied: SharedProgress) {
+        let shared = Arc::downgrade(shared);
         std::thread::spawn(move || {
-            while let Some(sender) = sender.upgrade() {
-                let copied = *copied.lock().unwrap_or_else(PoisonError::into_inner);
-                let control = (copied.all != 0).then_some(ControlMessage::SyncProgress(copied));
-                let mut sender = sender.lock().unwrap_or_else(PoisonError::into_inner);
-                if sender.send(control.as_ref()).is_err() {
+            while let Some(shared) = shared.upgrade() {
+                let content = match *lock(&copied) {
+                    TransferProgress { all: 0, .. } => Content::Keepalive,
+                    copied => Content::Control(ControlMessage::SyncProgress(copied)),
+                };
+                if lock(&shared).send(&content).is_err() {
                     return;
                 }
-                drop(sender);
                 std::thread::sleep(KEEPALIVE_PERIOD);
             }
         });
     }
 }
 
-/// Reads exactly `bytes.len()` bytes.
-fn read_whole(
-    stream: &mut TcpStream,
-    bytes: &mut [u8],
-    platform: &SharedPlatform,
-) -> Result<(), Refusal> {
-    let (mut taken, until) = (0, Instant::now() + TIMEOUT);
-    while taken < bytes.len() {
-        taken += read_some(stream, &mut bytes[taken..], platform)?;
+/// Runs the handshake with node `to`.
+fn authenticate(stream: &mut TcpStream, local: &LocalNode, to: NodeId) -> Result<Channel, Refusal> {
+    let text = |e: std::io::Error| e.to_string();
+    // No worker watches the key files yet. An invalid one is reported once the node has started.
+    let _ = local.keys.reload();
+    let identity = &local.identity;
+    let ours = identity.hello(to, NodeStart::default(), Acknowledged::default());
+    let (mut initiator, opening) = Initiator::open(ours, &local.keys.keyring(), &local.platform)?;
+    stream.write_all(&opening).map_err(text)?;
+    let (mut response, mut length) = ([0; RESPONSE_LENGTH], 0);
+    let until = Instant::now() + TIMEOUT;
+    let mut session = loop {
+        length += read_some(stream, &mut response[length..], &local.platform)?;
+        if let Some(session) = initiator.read_response(&response[..length])? {
+            break session;
+        }
         if Instant::now() > until {
             return Err(Refusal::Other("it does not respond in time".to_owned()));
         }
-    }
-    Ok(())
+    };
+    session.refusal().map_or(Ok(()), Err)?;
+    identity.check(&session.theirs)?;
+    stream.write_all(&session.confirm(Ok(()))).map_err(text)?;
+    Ok(session.into_channel())
 }
 
 /// Reads what arrives within the socket's read timeout.
@@ -159,9 +182,6 @@ impl Link {
     }
 
     fn handshake(mut stream: TcpStream, local: &LocalNode, to: NodeId) -> Result<Self, Refusal> {
-        let LocalNode {
-            identity, platform, ..
-        } = local;
         let text = |e: std::io::Error| e.to_string();
         stream.set_nodelay(true).map_err(text)?;
         // With a short timeout, each read periodically checks whether the process must stop.
@@ -169,44 +189,24 @@ impl Link {
             .set_read_timeout(Some(KEEPALIVE_PERIOD))
             .map_err(text)?;
         stream.set_write_timeout(Some(TIMEOUT)).map_err(text)?;
-        let random = platform.random_id().map_err(text)?;
-        let ours = identity.hello(to, random, NodeStart::default());
-        stream.write_all(&ours.encode()).map_err(text)?;
-        let mut hello = [0; HELLO_LENGTH];
-        read_whole(&mut stream, &mut hello, platform)?;
-        let theirs = Hello::decode(&hello).map_err(|e| e.to_string())?;
-        let mut mac = [0; MAC_LENGTH];
-        if let Err(why) = identity.check(&theirs) {
-            let has_mac = read_whole(&mut stream, &mut mac, platform).is_ok();
-            let header = [hello.as_slice(), &mac].concat();
-            return Err(match theirs.read_refusal(&header, &ours, identity) {
-                Some(HandshakeError::Removed(_)) if has_mac => Refusal::NotAMember,
-                _ => Refusal::Other(why.to_string()),
-            });
-        }
-        read_whole(&mut stream, &mut mac, platform)?;
-        let checked = identity.verify_mac(Side::Listening, &ours, &theirs, &mac);
-        checked.map_err(|e| e.to_string())?;
-        let mac = identity.mac(Side::Connecting, &ours, &theirs);
-        stream.write_all(&mac).map_err(text)?;
-        let sender = Arc::new(Mutex::new(Sender {
+        let shared = Arc::new(Mutex::new(Shared {
+            channel: authenticate(&mut stream, local, to)?,
             stream: stream.try_clone().map_err(text)?,
-            frames: 0,
         }));
-        Sender::send_keepalive(&sender, Arc::clone(&local.copied));
+        Shared::send_keepalive(&shared, Arc::clone(&local.copied));
         Ok(Self {
             stream,
             bytes: Vec::new(),
-            frames_in: 0,
-            sender,
-            platform: Arc::clone(platform),
+            chunks: VecDeque::new(),
+            shared,
+            platform: Arc::clone(&local.platform),
         })
     }
 
     /// Requests a chunk. Responses arrive in the order of the requests.
     pub fn request(&self, wanted: ChunkPosition) -> Result<(), Refusal> {
-        let mut sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner);
-        let sent = sender.send(Some(&ControlMessage::ChunkRequest(wanted)));
+        let request = Content::Control(ControlMessage::ChunkRequest(wanted));
+        let sent = lock(&self.shared).send(&request);
         Ok(sent.map_err(|e| e.to_string())?)
     }
 
@@ -214,32 +214,13 @@ impl Link {
     pub fn next_chunk(&mut self) -> Result<(ChunkHeader, Vec<u8>), Refusal> {
         let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
-            let frame = frame::decode(&self.bytes, self.frames_in + 1, FRAME_LENGTH_MAX);
-            let Some(frame) = frame.map_err(|e| e.to_string())? else {
-                self.read_more()?;
-                continue;
-            };
-            let response = match frame.content {
-                Content::Control(ControlMessage::Chunk(header)) => {
-                    Some((header, frame.batches.to_vec()))
-                }
-                Content::Control(ControlMessage::OtherJournal) => {
-                    let why = "it has stored another journal id for this node";
-                    return Err(Refusal::Other(why.to_owned()));
-                }
-                // Other messages are irrelevant before this node has started.
-                _ => None,
-            };
-            let length = frame.length;
-            self.frames_in += 1;
-            self.bytes.drain(..length);
-            match response {
+            match self.chunks.pop_front() {
                 Some((header, bytes)) if checksum(&bytes) != header.checksum => {
                     let why = "a chunk was corrupted in transit";
                     return Err(Refusal::Other(why.to_owned()));
                 }
-                Some(response) => return Ok(response),
-                None => {}
+                Some(chunk) => return Ok(chunk),
+                None => self.receive()?,
             }
         }
         Err(Refusal::Other("it does not respond in time".to_owned()))
@@ -247,14 +228,32 @@ impl Link {
 
     /// Waits briefly, and discards what arrives. An error: the connection has ended.
     pub fn idle(&mut self) -> Result<(), Refusal> {
-        self.bytes.clear();
-        self.read_more()
+        self.chunks.clear();
+        self.receive()
     }
 
-    fn read_more(&mut self) -> Result<(), Refusal> {
-        let mut chunk = [0; 64 << 10];
-        let length = read_some(&mut self.stream, &mut chunk, &self.platform)?;
-        self.bytes.extend_from_slice(&chunk[..length]);
+    /// Reads once, and queues the chunks that are then complete.
+    fn receive(&mut self) -> Result<(), Refusal> {
+        let mut input = [0; 64 << 10];
+        let length = read_some(&mut self.stream, &mut input, &self.platform)?;
+        self.bytes.extend_from_slice(&input[..length]);
+        let mut is_other_journal = false;
+        let taken = lock(&self.shared).channel.receive(&self.bytes, |frame| {
+            match frame.content {
+                Content::Control(ControlMessage::Chunk(header)) => {
+                    self.chunks.push_back((header, frame.batches.to_vec()));
+                }
+                Content::Control(ControlMessage::OtherJournal) => is_other_journal = true,
+                // Other messages are irrelevant before this node has started.
+                _ => {}
+            }
+            ControlFlow::Continue(())
+        });
+        self.bytes.drain(..taken.map_err(|e| e.to_string())?);
+        if is_other_journal {
+            let why = "it has stored another journal id for this node";
+            return Err(Refusal::Other(why.to_owned()));
+        }
         Ok(())
     }
 }

@@ -10,6 +10,7 @@
 mod link;
 
 use crate::handshake::Identity;
+use crate::keys::ClusterKeys;
 use crate::membership::bootstrap::{configured_membership, refuse_previous_node_id};
 use crate::protocol::control::ChunkHeader;
 use crate::protocol::members;
@@ -17,7 +18,6 @@ use crate::replication::outbox::CHUNKS_IN_FLIGHT_MAX;
 use link::{Link, LocalNode, Refusal, SharedProgress};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::{LOCK_NAME, NodeStart, read_meta};
-use lockstep_journal::seal::SealKey;
 use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncReceiver, is_unfinished};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_pipeline::journal::storage_fatal;
@@ -52,7 +52,7 @@ type PeerAddresses = [(NodeId, SocketAddr)];
 pub fn run(
     config: &Config,
     data: &DirectStorage,
-    key: &SealKey,
+    keys: &ClusterKeys,
     platform: &SharedPlatform,
     report: fn(&str),
 ) -> Result<(), Fatal> {
@@ -97,8 +97,9 @@ pub fn run(
             timeline_id: None,
             records_log2: 0,
             start: NodeStart::default(),
-            key: key.clone(),
+            allows_cleartext: !config.cluster.encryption,
         },
+        keys: keys.clone(),
         platform: Arc::clone(platform),
         copied: SharedProgress::default(),
     };

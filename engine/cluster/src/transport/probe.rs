@@ -55,9 +55,8 @@ impl Peers {
     }
 
     fn dial(&mut self, at: usize, since_ns: u64, driver: &mut impl Driver) -> Contact {
-        let attempt = self.peers[at]
-            .connection
-            .and_then(|id| self.find(id).copied());
+        let current = self.peers[at].connection;
+        let attempt = self.connections.iter().find(|c| Some(c.id) == current);
         let peer = &mut self.peers[at];
         let PeerEndpoint { node, address } = peer.endpoint;
         if address.is_none() {
@@ -66,7 +65,9 @@ impl Peers {
         if peer.probe.dialed_ns < Some(since_ns) {
             match attempt {
                 Some(new) if new.since_ns >= since_ns => peer.probe.dialed_ns = Some(new.since_ns),
-                Some(old) if old.stage == Stage::Connecting => driver.close(old.id, Close::Now),
+                Some(old) if matches!(old.stage, Stage::Connecting) => {
+                    driver.close(old.id, Close::Now)
+                }
                 Some(_) => {}
                 None => {
                     peer.probe.dialed_ns = Some(self.now_ns);

@@ -9,6 +9,7 @@ use lockstep_api::admin::protocol::{
     SetPolicy, SwitchView, SyncProgress, TransferLeadership, TransferView,
 };
 use lockstep_cluster::fencing::fenced_nodes::{FenceState, FencedNode};
+use lockstep_cluster::keys::Fingerprints;
 use lockstep_cluster::{
     AdminRequest, AdminResponse, BuildVersion, ChangeProgress, ClusterStatus, JoinRequest,
     LogReport, PromotionPreview, PromotionRequest, SwitchProgress, SwitchRequest,
@@ -441,6 +442,9 @@ fn member_view(
         connected: true,
         error: None,
         version: Some(BuildVersion::of_this_binary().to_string()),
+        encrypted: None,
+        key: None,
+        accepted_keys: Vec::new(),
         last: None,
         stored: None,
         sequence: None,
@@ -454,7 +458,9 @@ fn member_view(
         quorum_survives: status.survives_loss_of(node),
         digest: None,
     };
+    let names = |keys: Fingerprints| keys.iter().flatten().map(ToString::to_string).collect();
     if node == consensus.node {
+        view.accepted_keys = names(status.keys);
         (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));
         view.problems = problems(consensus.health);
         add_position(&mut view, &status.position);
@@ -470,6 +476,9 @@ fn member_view(
     view.connected = false;
     if let Some(link) = link {
         view.connected = link.is_up;
+        view.encrypted = link.is_encrypted;
+        view.key = link.key.map(|key| key.to_string());
+        view.accepted_keys = names(link.accepted_keys);
         view.error = link.last_error.map(|why| why.to_string());
         view.version = link.version.map(|version| version.to_string());
     }

@@ -11,6 +11,7 @@ use crate::stage::{MakeAgent, prebuilt};
 use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS};
 use lockstep_cluster::AdminRequester;
 use lockstep_cluster::ReplicaClient;
+use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::protocol::capabilities;
 use lockstep_cluster::startup::{LogEnds, SharedParts};
 use lockstep_cluster::{ClusterTime, LinkCounters};
@@ -19,7 +20,6 @@ use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
 use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext};
 use lockstep_control::run::{Commands, OperatorParts, OperatorWorker, Skips};
-use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{Limits, Waker};
 use lockstep_order_entry::passwords::Verifier;
@@ -75,7 +75,7 @@ pub(super) struct ClusterEnds<N> {
     time: ClusterTime,
     logins: Arc<SharedLogins>,
     control_waker: Waker,
-    peers: (SharedPlatform, N, SealKey),
+    peers: (SharedPlatform, N, ClusterKeys),
 }
 
 impl<N: Network> ClusterEnds<N> {

@@ -1,10 +1,10 @@
 //! The dependencies that the caller injects into a node, and recovery with them.
 
 use lockstep_api::config::Config;
+use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::membership::bootstrap;
 use lockstep_control::admin::AdminServer;
 use lockstep_journal::recovery::CommitMode;
-use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::NetError;
 use lockstep_order_entry::Network;
@@ -31,7 +31,7 @@ pub struct Parts<N> {
     /// If true, recovery uses only the caller's thread, so that a run depends only on its seed.
     pub uses_one_thread: bool,
     /// The key with which the nodes of a cluster authenticate each other. A single node needs none.
-    pub cluster_key: Option<SealKey>,
+    pub cluster_key: Option<ClusterKeys>,
 }
 
 impl<N: Network> Parts<N> {
@@ -74,7 +74,7 @@ impl<N: Network> Parts<N> {
     }
 
     /// The platform, network and key for connections to peers.
-    pub(super) fn for_peers(&mut self) -> Result<(SharedPlatform, N, SealKey), Fatal> {
+    pub(super) fn for_peers(&mut self) -> Result<(SharedPlatform, N, ClusterKeys), Fatal> {
         let missing = || {
             Fatal::new(
                 ExitCode::Configuration,

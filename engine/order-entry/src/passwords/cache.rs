@@ -20,6 +20,7 @@
 use super::{Credential, network_of};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Volatility;
+use lockstep_pipeline::keys::ClusterKeys;
 use lockstep_pipeline::logins::{self, SharedLogins};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_wire::soup::Password;
@@ -61,11 +62,19 @@ pub struct LoginCache {
     cluster: Option<ClusterCache>,
 }
 
-/// The cache that is replicated in a cluster, and its key.
+/// The cache that is replicated in a cluster, and its keys.
 #[derive(Debug)]
 struct ClusterCache {
-    key: SealKey,
+    keys: ClusterKeys,
     logins: Arc<SharedLogins>,
+}
+
+impl ClusterCache {
+    /// The key of the entries. It follows a rotation of the cluster key, so that it stays the same on all nodes.
+    fn key(&self) -> SealKey {
+        let key = SealKey::new(&self.keys.current().mac(b"logins that were right"));
+        key.unwrap_or_else(|e| unreachable!("32 bytes are enough: {e}"))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -145,11 +154,10 @@ impl LoginCache {
         }
     }
 
-    /// Replicates the cache to the other nodes of a cluster. `key` is the cluster key.
-    pub fn share(mut self, key: &SealKey, logins: Arc<SharedLogins>) -> Self {
-        let key = SealKey::new(&key.mac(b"logins that were right"));
-        let key = key.unwrap_or_else(|e| unreachable!("32 bytes are enough: {e}"));
-        self.cluster = Some(ClusterCache { key, logins });
+    /// Replicates the cache to the other nodes of a cluster.
+    pub fn share(mut self, keys: &ClusterKeys, logins: Arc<SharedLogins>) -> Self {
+        let keys = keys.clone();
+        self.cluster = Some(ClusterCache { keys, logins });
         self
     }
 
@@ -170,7 +178,7 @@ impl LoginCache {
     fn check_cluster(&self, credential: &Credential, password: &Password, network: u64) -> Lookup {
         let known = self.cluster.as_ref().and_then(|cluster| {
             let cached = cluster.logins.get(credential.session)?;
-            Some((cached, mac(&cluster.key, credential, password)))
+            Some((cached, mac(&cluster.key(), credential, password)))
         });
         match known {
             Some((cached, mac))
@@ -223,7 +231,7 @@ impl LoginCache {
         if let Some(cluster) = &self.cluster {
             cluster.logins.record(logins::LoginMac {
                 session: credential.session,
-                mac: mac(&cluster.key, credential, password),
+                mac: mac(&cluster.key(), credential, password),
                 network: cached.network,
                 used_s: cached.used_s,
             });
@@ -462,7 +470,7 @@ mod tests {
         let logins = [(); 2].map(|()| Arc::new(SharedLogins::new(10)));
         let [one, two] = logins.each_ref().map(|logins| {
             let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
-            cache.share(&key, Arc::clone(logins))
+            cache.share(&ClusterKeys::new(key.clone()), Arc::clone(logins))
         });
         let alice = credential("ALICE", 3, "hash");
         one.insert(&alice, &password("secret"), HOME);
@@ -477,7 +485,7 @@ mod tests {
         // A replicated entry is useless without the cluster key.
         let other = SealKey::new(b"the key of another cluster").unwrap();
         let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
-        let other = cache.share(&other, Arc::clone(&logins[1]));
+        let other = cache.share(&ClusterKeys::new(other), Arc::clone(&logins[1]));
         assert_eq!(other.check(&alice, &password("secret"), HOME), Lookup::Miss);
     }
 

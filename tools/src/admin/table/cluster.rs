@@ -23,8 +23,9 @@ pub fn status(view: &ClusterView) -> String {
     let mut table = Table::new(names).align_numbers();
     table.extend(view.members.iter().map(|member| row(view, member)));
     format!(
-        "{}{table}{}{}",
+        "{}{table}{}{}{}",
         headline(view),
+        keys(view),
         site::lines(view),
         hint(view)
     )
@@ -68,6 +69,37 @@ fn headline(view: &ClusterView) -> String {
          committed up to batch {}, applied up to {}\n",
         view.policy, view.committed, view.applied
     )
+}
+
+/// One line for the cluster key, or one for each node while their keys differ. Also names the connections without encryption.
+fn keys(view: &ClusterView) -> String {
+    let known = || view.members.iter().filter(|m| !m.accepted_keys.is_empty());
+    let Some(first) = known().next().map(|member| &member.accepted_keys) else {
+        return String::new();
+    };
+    let is_settled = |member: &MemberView| {
+        member.accepted_keys == *first && member.key.iter().all(|key| *key == first[0])
+    };
+    let line = |member: &MemberView| {
+        let used = member
+            .key
+            .as_ref()
+            .map(|key| format!("; its connection uses {key}"));
+        let (node, accepted) = (member.node, member.accepted_keys.join(" and "));
+        format!(
+            "node {node} accepts key {accepted}{}\n",
+            used.unwrap_or_default()
+        )
+    };
+    let mut text = match &first[..] {
+        [key] if known().all(is_settled) => format!("cluster key {key}\n"),
+        _ => known().map(line).collect(),
+    };
+    for member in view.members.iter().filter(|m| m.encrypted == Some(false)) {
+        let node = member.node;
+        text += &format!("the connection to node {node} is NOT ENCRYPTED (`cluster.encryption`)\n");
+    }
+    text
 }
 
 fn reaches(view: &ClusterView, node: u64) -> bool {
@@ -292,6 +324,9 @@ mod tests {
     fn member(node: u64, quorum_survives: bool) -> MemberView {
         MemberView {
             node,
+            encrypted: None,
+            key: None,
+            accepted_keys: Vec::new(),
             clients: format!("10.0.0.{node}:9001"),
             voter: true,
             standby: false,

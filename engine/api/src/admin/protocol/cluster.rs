@@ -334,6 +334,15 @@ pub struct MemberView {
     /// Its release, if it was ever connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// Whether the responding node's connection to it is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
+    /// The fingerprint of the cluster key that has authenticated that connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The fingerprints of the cluster keys that it accepts, the new one first: the first 16 digits of each file's SHA-256.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accepted_keys: Vec<String>,
     /// The index of its last batch in memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<u64>,

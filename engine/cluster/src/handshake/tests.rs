@@ -1,0 +1,118 @@
+use super::hello::tests::{hello, identity};
+use super::*;
+use lockstep_journal::seal::SealKey;
+use lockstep_raft::NodeId;
+use lockstep_runtime::platform::ThisMachine;
+
+/// Each number stands for a key; the last one is the current key.
+fn keyring(keys: &[u8]) -> Keyring {
+    let mut keys = keys.iter().map(|key| SealKey::new(&[*key; 32]).unwrap());
+    Keyring {
+        current: keys.next_back().unwrap(),
+        new: keys.next(),
+    }
+}
+
+fn open(from: &Identity, keys: &[u8]) -> (Initiator, [u8; OPENING_LENGTH]) {
+    Initiator::open(hello(from, 1), &keyring(keys), &ThisMachine::shared()).unwrap()
+}
+
+fn read(opening: &[u8], keys: &[u8]) -> Result<Option<Responder>, HandshakeError> {
+    let cluster_id = identity(1).cluster_id;
+    Responder::read_opening(opening, cluster_id, &keyring(keys), &ThisMachine::shared())
+}
+
+fn respond(opening: &[u8], keys: &[u8], node: &Identity) -> (Session, [u8; RESPONSE_LENGTH]) {
+    let responder = read(opening, keys).unwrap().unwrap();
+    responder.respond(hello(node, 2), Ok(())).unwrap()
+}
+
+/// The channels of the initiator and the responder. `allows_cleartext` is the setting of each.
+pub(crate) fn channels(allows_cleartext: [bool; 2]) -> [Channel; 2] {
+    let (mut two, mut one) = (identity(2), identity(1));
+    [two.allows_cleartext, one.allows_cleartext] = allows_cleartext;
+    let (mut initiator, opening) = open(&two, &[1]);
+    let (mut listening, response) = respond(&opening, &[1], &one);
+    let mut connecting = initiator.read_response(&response).unwrap().unwrap();
+    let confirmation = connecting.confirm(Ok(()));
+    listening.read_confirmation(&confirmation).unwrap();
+    [connecting, listening].map(Session::into_channel)
+}
+
+#[test]
+fn only_two_nodes_that_both_allow_it_use_cleartext() {
+    for allows in [[false, false], [false, true], [true, false], [true, true]] {
+        let encrypted = channels(allows).map(|channel| channel.is_encrypted());
+        assert_eq!(encrypted, [allows != [true, true]; 2]);
+    }
+}
+
+#[test]
+fn the_first_common_key_is_used() {
+    let cases: [(&[u8], &[u8], u8); 4] = [
+        (&[2, 1], &[1], 1),
+        (&[1], &[2, 1], 1),
+        (&[2, 1], &[2, 1], 2),
+        (&[2, 1], &[2], 2),
+    ];
+    for (offered, accepted, used) in cases {
+        let (mut initiator, opening) = open(&identity(2), offered);
+        let (listening, response) = respond(&opening, accepted, &identity(1));
+        let connecting = initiator.read_response(&response).unwrap().unwrap();
+        let used = Fingerprint::of(&keyring(&[used]).current);
+        assert_eq!([connecting.key, listening.key], [used; 2]);
+    }
+    let (_, mut opening) = open(&identity(2), &[2, 1]);
+    assert_eq!(read(&opening, &[3]).err(), Some(HandshakeError::OtherKey));
+    opening[PREAMBLE_LENGTH] ^= 1;
+    let foreign = read(&opening, &[3]).err();
+    assert_eq!(foreign, Some(HandshakeError::OtherCluster));
+}
+
+#[test]
+fn a_change_to_any_used_byte_fails_the_handshake() {
+    let (_, opening) = open(&identity(2), &[1]);
+    for at in 0..OPENING_LENGTH - size_of::<NoiseMessage>() {
+        assert!(matches!(read(&opening[..at], &[1]), Ok(None)), "{at}");
+        let mut wrong = opening;
+        wrong[at] ^= 1;
+        assert!(read(&wrong, &[1]).is_err(), "{at}");
+    }
+    for at in (0..PREAMBLE_LENGTH).chain((PREAMBLE_LENGTH..RESPONSE_LENGTH).step_by(13)) {
+        let (mut initiator, opening) = open(&identity(2), &[1]);
+        let (_, mut response) = respond(&opening, &[1], &identity(1));
+        assert!(matches!(initiator.read_response(&response[..at]), Ok(None)));
+        response[at] ^= 1;
+        assert!(initiator.read_response(&response).is_err(), "{at}");
+    }
+}
+
+#[test]
+fn a_replayed_handshake_is_never_confirmed() {
+    let (mut initiator, opening) = open(&identity(2), &[1]);
+    let (mut first, response) = respond(&opening, &[1], &identity(1));
+    let mut connecting = initiator.read_response(&response).unwrap().unwrap();
+    let confirmation = connecting.confirm(Ok(()));
+    assert_eq!(first.read_confirmation(&confirmation), Ok(()));
+    let (mut second, _) = respond(&opening, &[1], &identity(1));
+    let replayed = second.read_confirmation(&confirmation);
+    assert_eq!(replayed, Err(HandshakeError::Tampered));
+    let (mut later, _) = open(&identity(2), &[1]);
+    let replayed = later.read_response(&response).err();
+    assert_eq!(replayed, Some(HandshakeError::Tampered));
+}
+
+/// A removed node exits, so a forged refusal must not look like a removal.
+#[test]
+fn only_an_authenticated_refusal_reports_a_removal() {
+    let why = HandshakeError::NotAMember(NodeId(2));
+    let (mut initiator, opening) = open(&identity(2), &[1]);
+    let forged = initiator.read_response(&refusal(&why)).err();
+    assert_eq!(forged, Some(HandshakeError::ByPeer(5)));
+    let mut one = identity(1);
+    one.membership.index = 77;
+    let responder = read(&opening, &[1]).unwrap().unwrap();
+    let (_, response) = responder.respond(hello(&one, 2), Err(why)).unwrap();
+    let session = initiator.read_response(&response).unwrap().unwrap();
+    assert_eq!(session.refusal(), Some(HandshakeError::Removed(77)));
+}

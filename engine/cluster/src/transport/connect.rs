@@ -1,0 +1,250 @@
+//! Opens, supervises and closes connections, and receives the driver's callbacks.
+
+use super::{
+    Connection, FENCE_BACKOFF_NS, FENCE_RETRY_NS, HANDSHAKE_NS_MAX, PROBE_NS, PeerEvent, Peers,
+    RETRY_NS, SILENCE_NS_MAX, Stage, UNAUTHENTICATED_MAX,
+};
+use crate::replication::log::{BufferSpace, ReplicatedLog};
+use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
+use std::cmp::Reverse;
+use std::net::SocketAddr;
+
+impl Peers {
+    /// Connects to disconnected peers, closes silent connections, and resumes paused ones.
+    pub fn maintain(&mut self, log: &mut ReplicatedLog, driver: &mut impl Driver) {
+        let now_ns = self.now_ns;
+        for at in 0..self.peers.len() {
+            let peer = &mut self.peers[at];
+            let Some(connection) = peer.connection else {
+                let is_probe = peer.is_fenced || peer.endpoint.node > self.identity.node;
+                if is_probe && !peer.is_fenced && peer.retry_ns == 0 {
+                    peer.retry_ns = now_ns + PROBE_NS;
+                }
+                if now_ns >= peer.retry_ns {
+                    self.connect(at, is_probe, driver);
+                }
+                continue;
+            };
+            if peer.is_paused {
+                peer.received_ns = now_ns;
+                match log.buffer_space() {
+                    BufferSpace::Later => {}
+                    BufferSpace::Enough => {
+                        peer.is_paused = false;
+                        driver.resume(connection);
+                    }
+                    // The first message on a new connection carries the current commit index.
+                    BufferSpace::AfterCommit => {
+                        peer.is_paused = false;
+                        driver.close(connection, Close::Now);
+                    }
+                }
+            }
+            let is_silent = now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
+            let has_left = !self
+                .identity
+                .admits(peer.endpoint.node, peer.membership_index);
+            if peer.is_up && (is_silent || has_left) {
+                driver.close(connection, Close::Now);
+            }
+        }
+        self.rotate_keys(driver);
+        for at in 0..self.connections.len() {
+            if let Stage::Contested(responder) = &self.connections[at].stage {
+                self.resolve_contest(at, responder.theirs.sender(), driver.connections());
+            }
+        }
+        let peers = &self.peers;
+        let is_late = |c: &&Connection| {
+            let is_fenced = c.peer.is_some_and(|at| peers[at].is_fenced);
+            let max_ns = match c.stage {
+                Stage::Up => return false,
+                Stage::AwaitingResponse(_) if is_fenced => FENCE_BACKOFF_NS,
+                _ => HANDSHAKE_NS_MAX,
+            };
+            now_ns.saturating_sub(c.since_ns) > max_ns
+        };
+        for connection in self.connections.iter().filter(is_late) {
+            driver.close(connection.id, Close::Now);
+        }
+    }
+
+    /// `is_probe`: only to check whether the peer refuses this node. The peer may have dropped this
+    /// node's address, because this node was removed.
+    pub(super) fn connect(&mut self, at: usize, is_probe: bool, driver: &mut impl Driver) {
+        if self.is_address_reassigned(self.peers[at].endpoint) {
+            self.peers[at].retry_ns = self.now_ns + PROBE_NS;
+            return;
+        }
+        let peer = &mut self.peers[at];
+        peer.retry_ns = self.now_ns
+            + match is_probe {
+                _ if peer.is_fenced => FENCE_RETRY_NS,
+                true => PROBE_NS,
+                false => RETRY_NS,
+            };
+        // Without a timeline of its own, this node cannot fence another.
+        let may_connect =
+            !self.is_isolated && (!peer.is_fenced || self.identity.timeline_id.is_some());
+        let Some(address) = peer
+            .endpoint
+            .address
+            .filter(|_| may_connect && !self.is_drill)
+        else {
+            return;
+        };
+        // There is no free descriptor or slot: retry later.
+        let Ok(id) = driver.connect(address) else {
+            return;
+        };
+        // After a key change, the old connection stays in use until this one replaces it.
+        peer.connection.get_or_insert(id);
+        self.connections.push(Connection {
+            id,
+            stage: Stage::Connecting,
+            peer: Some(at),
+            address,
+            since_ns: self.now_ns,
+            is_probe,
+        });
+    }
+
+    /// Closes an unauthenticated connection other than `newest` if there are too many. Refused ones count too: they hold a slot of
+    /// the driver for as long as their sender keeps them open. The order of eviction keeps a flood from displacing a peer's handshake.
+    fn evict_unauthenticated(&mut self, newest: ConnectionId, to: &mut Connections) {
+        let unauthenticated = || self.connections.iter().filter(|c| c.peer.is_none());
+        if unauthenticated().count() <= UNAUTHENTICATED_MAX {
+            return;
+        }
+        let priority = |c: &&Connection| {
+            let is_same_host = |address: SocketAddr| address.ip() == c.address.ip();
+            let mut configured = self.peers.iter().filter_map(|peer| peer.endpoint.address);
+            let same_host = unauthenticated().filter(|other| is_same_host(other.address));
+            (
+                !matches!(c.stage, Stage::Closing),
+                configured.any(is_same_host),
+                Reverse(same_host.count()),
+                matches!(c.stage, Stage::AwaitingConfirmation(_)),
+                c.since_ns,
+            )
+        };
+        let older = unauthenticated().filter(|c| c.id != newest);
+        if let Some(evicted) = older.min_by_key(priority) {
+            let (id, address) = (evicted.id, evicted.address);
+            let is_closing = matches!(evicted.stage, Stage::Closing);
+            self.connections.retain(|c| c.id != id);
+            to.close(id, Close::Now);
+            if !is_closing {
+                let why = format_args!("closed, because more than {UNAUTHENTICATED_MAX} are open");
+                self.log_unauthenticated(address, why);
+            }
+        }
+    }
+
+    fn end(&mut self, id: ConnectionId, why: CloseReason, log: &mut ReplicatedLog) {
+        let Some(at) = self.connections.iter().position(|c| c.id == id) else {
+            return;
+        };
+        let ended = self.connections.swap_remove(at);
+        let Some(peer) = ended.peer.map(|at| &mut self.peers[at]) else {
+            return;
+        };
+        if peer.connection != Some(id) {
+            return;
+        }
+        peer.connection = None;
+        if matches!(ended.stage, Stage::AwaitingResponse(_)) {
+            peer.probe.abandoned_ns = Some(ended.since_ns);
+        }
+        let is_hung_up =
+            matches!(ended.stage, Stage::AwaitingResponse(_)) && why != CloseReason::Local;
+        if peer.is_fenced && is_hung_up {
+            // Something accepts connections there, but does not use this protocol.
+            let retry_ns = self.now_ns + FENCE_BACKOFF_NS;
+            peer.retry_ns = peer.retry_ns.max(retry_ns);
+        }
+        if std::mem::take(&mut peer.is_up) {
+            let node = peer.endpoint.node;
+            let is_silent = self.now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
+            let is_truncated = peer.channel.take().is_some_and(|c| c.has_partial_input())
+                && (is_silent || why == CloseReason::PeerClosed);
+            peer.keys = None;
+            // The process may come back soon.
+            let is_probe = peer.endpoint.node > self.identity.node;
+            peer.retry_ns = self.now_ns + if is_probe { PROBE_NS } else { RETRY_NS / 4 };
+            self.counters.up.set(self.up_count() as u64);
+            tracing::info!(%node, "cluster: connection lost");
+            if is_truncated {
+                self.log_refusal(format_args!("node {node}"), "its last message is truncated");
+            }
+            // If this node has closed the connection, the other process still runs.
+            if why != CloseReason::Local {
+                log.raft.handle_link_lost(node);
+            }
+            self.events.push(PeerEvent::Connection(node));
+        }
+    }
+}
+
+/// The functions that the driver calls.
+#[derive(Debug)]
+pub struct Callbacks<'a> {
+    pub peers: &'a mut Peers,
+    pub log: &'a mut ReplicatedLog,
+}
+
+impl Handler for Callbacks<'_> {
+    fn accepted(
+        &mut self,
+        to: &mut Connections,
+        _: ListenerId,
+        id: ConnectionId,
+        address: SocketAddr,
+    ) {
+        self.peers.connections.push(Connection {
+            id,
+            stage: Stage::AwaitingOpening,
+            peer: None,
+            address,
+            since_ns: self.peers.now_ns,
+            is_probe: false,
+        });
+        self.peers.evict_unauthenticated(id, to);
+    }
+
+    fn connected(
+        &mut self,
+        to: &mut Connections,
+        id: ConnectionId,
+        result: Result<(), std::io::ErrorKind>,
+    ) {
+        match result {
+            Ok(()) => self.peers.begin_handshake(id, to),
+            Err(_) => self.peers.end(id, CloseReason::Local, self.log),
+        }
+    }
+
+    fn received(&mut self, to: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {
+        let mut taken = 0;
+        loop {
+            let rest = &bytes[taken..];
+            let step = match self.peers.find(id).map(|c| (&c.stage, c.peer)) {
+                None | Some((Stage::Closing | Stage::Contested(_), _)) => return bytes.len(),
+                Some((Stage::Up, Some(at))) => {
+                    return taken + self.peers.receive_frames(at, rest, to, self.log);
+                }
+                Some(_) => self.peers.advance_handshake(id, rest, to, self.log),
+            };
+            taken += step;
+            if step == 0 || taken == bytes.len() {
+                return taken;
+            }
+        }
+    }
+
+    fn sendable(&mut self, _: &mut Connections, _: ConnectionId) {}
+
+    fn closed(&mut self, _: &mut Connections, id: ConnectionId, why: CloseReason) {
+        self.peers.end(id, why, self.log);
+    }
+}

@@ -1,0 +1,191 @@
+//! Sends and receives frames on the connections that are up.
+
+use super::{KEEPALIVE_NS, Peer, PeerEvent, Peers};
+use crate::protocol::control::ControlMessage;
+use crate::protocol::frame::{Content, Frame};
+use crate::replication::catch_up::{ReadBatches, ReadChunk};
+use crate::replication::log::{MessageOutcome, ReplicatedLog};
+use crate::replication::outbox::Outbox;
+use crate::replication::wire::Wire;
+use lockstep_net::{Close, ConnectionId, Connections};
+use lockstep_raft::{LogIndex, NodeId, Outgoing, Term};
+use std::ops::ControlFlow;
+
+impl Peer {
+    /// `None` unless the connection is up.
+    pub(super) fn wire<'a>(
+        &'a mut self,
+        connections: &'a mut Connections,
+    ) -> Option<(&'a mut Outbox, Wire<'a>)> {
+        let wire = Wire::new(self.channel.as_mut()?, self.connection?, connections);
+        Some((&mut self.outbox, wire))
+    }
+}
+
+impl Peers {
+    /// Sends a Raft message. It is dropped if there is no connection or no buffer space, as on any
+    /// network. [`Self::send_waiting`] must follow.
+    pub fn send(&mut self, outgoing: &Outgoing, connections: &mut Connections) {
+        let to = |peer: &&mut Peer| peer.endpoint.node == outgoing.to;
+        let peer = self.peers.iter_mut().find(to);
+        if let Some((outbox, mut wire)) = peer.and_then(|peer| peer.wire(connections)) {
+            outbox.send(&outgoing.message, &mut wire);
+        }
+    }
+
+    /// Sends each connected peer the control message that `control` returns for it.
+    pub fn send_control(
+        &mut self,
+        to: &mut Connections,
+        mut control: impl FnMut(NodeId) -> Option<ControlMessage>,
+    ) {
+        for peer in &mut self.peers {
+            let node = peer.endpoint.node;
+            if let Some((outbox, mut wire)) = peer.wire(to)
+                && let Some(control) = control(node)
+            {
+                outbox.send_control(&control, &mut wire);
+            }
+        }
+    }
+
+    /// Sends queued batches while there is buffer space, and flushes each channel. Returns the number of messages sent.
+    pub fn send_waiting(
+        &mut self,
+        log: &mut ReplicatedLog,
+        connections: &mut Connections,
+    ) -> usize {
+        let mut work = 0;
+        let first = self.first;
+        for at in (first..self.peers.len()).chain(0..first) {
+            let Some((outbox, mut wire)) = self.peers[at].wire(connections) else {
+                continue;
+            };
+            let was_reading = log.is_reading();
+            work += outbox.send_waiting(at, log, &mut wire);
+            if log.is_reading() && !was_reading {
+                self.first = at + 1;
+            }
+            outbox.send_keepalive(self.now_ns, KEEPALIVE_NS, &mut wire);
+            wire.flush();
+        }
+        work
+    }
+
+    /// Whether batches wait for the next budget period, see [`Outbox::awaits_budget`].
+    pub fn awaits_budget(&self) -> bool {
+        let mut peers = self.peers.iter();
+        peers.any(|peer| peer.is_up && peer.outbox.awaits_budget())
+    }
+
+    /// Handles a state sync chunk that was read from disk.
+    pub fn handle_chunk(&mut self, read: ReadChunk) {
+        if let Some(peer) = self.peers.get_mut(read.peer) {
+            peer.outbox.handle_chunk(read);
+        }
+    }
+
+    /// Handles batches that were read from disk.
+    pub fn handle_batches_read(&mut self, found: ReadBatches) {
+        if let Some(peer) = self.peers.get_mut(found.peer) {
+            peer.outbox.handle_batches_read(found);
+        }
+    }
+
+    /// Handles a peer's frames. Returns the number of bytes consumed.
+    pub(super) fn receive_frames(
+        &mut self,
+        at: usize,
+        bytes: &[u8],
+        to: &mut Connections,
+        log: &mut ReplicatedLog,
+    ) -> usize {
+        let peer = &mut self.peers[at];
+        // The frames borrow the channel, so nothing can be sent to this peer while they are handled.
+        let (Some(id), Some(mut channel)) = (peer.connection, peer.channel.take()) else {
+            return bytes.len();
+        };
+        let received = channel.receive(bytes, |frame| self.handle_frame(at, id, &frame, to, log));
+        let peer = &mut self.peers[at];
+        // Unauthenticated bytes are no sign of life: a forged length must not keep a stalled connection open.
+        if received != Ok(0) || !channel.is_encrypted() {
+            peer.received_ns = self.now_ns;
+        }
+        peer.channel = Some(channel);
+        let node = peer.endpoint.node;
+        received.unwrap_or_else(|why| {
+            self.log_refusal(format_args!("node {node}"), why);
+            to.close(id, Close::Now);
+            bytes.len()
+        })
+    }
+
+    /// Breaks if the connection is paused or closed.
+    fn handle_frame(
+        &mut self,
+        at: usize,
+        id: ConnectionId,
+        frame: &Frame<'_>,
+        to: &mut Connections,
+        log: &mut ReplicatedLog,
+    ) -> ControlFlow<()> {
+        let (peer, now_ns) = (&mut self.peers[at], self.now_ns);
+        let node = peer.endpoint.node;
+        let outcome = match frame.content {
+            Content::Keepalive => None,
+            Content::Message(message) => {
+                Some(log.handle_message(node, &message, frame.batches, now_ns))
+            }
+            Content::Control(ControlMessage::ChunkRequest(wanted)) => {
+                peer.outbox.handle_chunk_request(wanted);
+                None
+            }
+            Content::Control(ControlMessage::Keys(theirs)) => {
+                if let Some(keys) = &mut peer.keys {
+                    keys.theirs = Some(theirs);
+                }
+                None
+            }
+            // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and since then an
+            // operator may have accepted the loss.
+            Content::Control(ControlMessage::Acknowledged(acknowledged)) => {
+                peer.acknowledged = Some(acknowledged);
+                // It takes effect at once: the next control message lets a sole voter elect
+                // itself.
+                let (term, index) = (Term(acknowledged.term), LogIndex(acknowledged.index));
+                log.raft.handle_committed_at_peer((term, index));
+                None
+            }
+            // It takes effect at once: a vote in the same read may make this node the leader.
+            Content::Control(control @ ControlMessage::LossTerm(term)) => {
+                if term > self.loss_term {
+                    self.loss_term = term;
+                    self.events.push(PeerEvent::Control(node, control));
+                }
+                None
+            }
+            Content::Control(control) => {
+                self.events.push(PeerEvent::Control(node, control));
+                None
+            }
+        };
+        match outcome {
+            None | Some(Ok(MessageOutcome::Whole)) => {}
+            Some(Ok(MessageOutcome::LogFull)) => {
+                // Backpressure: further batches wait in the leader's buffers for this node,
+                // where they affect no other peer.
+                peer.is_paused = true;
+                to.pause(id);
+                return ControlFlow::Break(());
+            }
+            Some(Err(why)) => {
+                self.log_refusal(format_args!("node {node}"), why);
+                if why.ends_connection() {
+                    to.close(id, Close::Now);
+                    return ControlFlow::Break(());
+                }
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}

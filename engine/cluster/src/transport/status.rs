@@ -1,0 +1,111 @@
+//! What an operator sees of the connections: counters, logged refusals, and the view for `cluster status`.
+
+use super::{ERROR_VISIBLE_NS, Peer, Peers};
+use crate::handshake::HandshakeError;
+use crate::keys::{Fingerprint, Fingerprints};
+use crate::protocol::capabilities::BuildVersion;
+use crate::protocol::channel::Channel;
+use lockstep_raft::NodeId;
+use lockstep_record::command::ReportMember;
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use std::fmt::Display;
+use std::net::SocketAddr;
+
+/// The status of the connection to a peer.
+#[derive(Clone, Debug)]
+pub struct LinkStatus {
+    pub node: NodeId,
+    pub is_up: bool,
+    /// The peer's release, if it was ever connected.
+    pub version: Option<BuildVersion>,
+    /// The peer's capabilities, if it was ever connected.
+    pub report: Option<ReportMember>,
+    /// Why the last handshake failed, unless one has succeeded since.
+    pub last_error: Option<HandshakeError>,
+    /// `None` while the connection is down.
+    pub is_encrypted: Option<bool>,
+    /// The key that has authenticated the connection.
+    pub key: Option<Fingerprint>,
+    /// The keys that the peer has reported on it.
+    pub accepted_keys: Fingerprints,
+}
+
+/// The numbers of connected peers, and of refused handshakes and messages.
+#[derive(Clone, Debug)]
+pub struct LinkCounters {
+    pub up: Counter,
+    pub refused: Counter,
+    pub standbys: StandbyCounters,
+}
+
+/// What the loss of a site would cost now. A standby reports its own values.
+#[derive(Clone, Debug)]
+pub struct StandbyCounters {
+    pub ready: Counter,
+    pub lag_records: Counter,
+    pub lag_ms: Counter,
+}
+
+impl LinkCounters {
+    pub fn new(counters: &Counters) -> Self {
+        Self {
+            up: counters.counter(CounterId::PeersConnected),
+            refused: counters.counter(CounterId::PeerRejections),
+            standbys: StandbyCounters {
+                ready: counters.counter(CounterId::StandbysReady),
+                lag_records: counters.counter(CounterId::StandbyLagRecords),
+                lag_ms: counters.counter(CounterId::StandbyLagMs),
+            },
+        }
+    }
+}
+
+impl Peers {
+    fn last_error_of(&self, peer: &Peer) -> Option<HandshakeError> {
+        let is_present =
+            |(_, at_ns): &(_, u64)| self.now_ns.saturating_sub(*at_ns) < ERROR_VISIBLE_NS;
+        peer.last_error.filter(is_present).map(|(why, _)| why)
+    }
+
+    /// Whether a peer refuses this node. If none does, this node may still be disconnected.
+    pub fn is_refused(&self) -> bool {
+        let by_peer = |why| matches!(why, HandshakeError::ByPeer(_) | HandshakeError::Removed(_));
+        let mut members = self.peers.iter().filter(|peer| !peer.is_fenced);
+        members.any(|peer| self.last_error_of(peer).is_some_and(by_peer))
+    }
+
+    pub(super) fn record_error(&mut self, at: usize, why: HandshakeError) {
+        self.peers[at].last_error = Some((why, self.now_ns));
+    }
+
+    /// The connections, for `cluster status`.
+    pub fn links(&self) -> Vec<LinkStatus> {
+        let to_status = |peer: &Peer| LinkStatus {
+            node: peer.endpoint.node,
+            is_up: peer.is_up,
+            version: peer.version,
+            report: peer.report,
+            last_error: self.last_error_of(peer),
+            is_encrypted: peer.channel.as_ref().map(Channel::is_encrypted),
+            key: peer.keys.map(|keys| keys.used),
+            accepted_keys: peer.keys.and_then(|keys| keys.theirs).unwrap_or_default(),
+        };
+        self.peers.iter().map(to_status).collect()
+    }
+
+    /// Logs and counts why something was refused.
+    pub(super) fn log_refusal(&mut self, who: impl Display, why: impl Display) {
+        self.counters.refused.add(1);
+        self.warnings
+            .warn(self.now_ns, format_args!("cluster: {who}: {why}"));
+    }
+
+    /// Like [`Self::log_refusal`], for a connection that was accepted and is not authenticated.
+    pub(super) fn log_unauthenticated(&mut self, address: SocketAddr, why: impl Display) {
+        self.counters.refused.add(1);
+        // The source port differs in each attempt.
+        let ip = address.ip();
+        let warning = format_args!("cluster: unauthenticated connection from {ip}: {why}");
+        self.unauthenticated_warnings.warn(self.now_ns, warning);
+    }
+}

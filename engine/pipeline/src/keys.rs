@@ -1,0 +1,279 @@
+//! The cluster keys: the secrets with which nodes authenticate each other.
+//!
+//! A node accepts the key in `cluster.key_file` and, during a rotation, the one in a file of the same name with the suffix `.new`.
+//! [`KeyWatcher`] reads both again while the node runs.
+
+use lockstep_journal::seal::SealKey;
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::worker::{Wake, Worker};
+use std::fmt;
+use std::io::{self, ErrorKind, Read};
+use std::num::NonZeroU64;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use thiserror::Error;
+use zeroize::Zeroizing;
+
+/// The number of keys that a node accepts at one time.
+pub const KEYS_MAX: usize = 2;
+/// A recorded handshake lets an attacker test guesses of the key offline. That is infeasible with 32 random bytes.
+const KEY_LENGTH_MIN: usize = 32;
+const KEY_LENGTH_MAX: usize = 4096;
+const WATCH_PERIOD: Duration = Duration::from_millis(500);
+const HINT: &str = "create it once (`head -c 32 /dev/urandom > FILE`) and copy it to all nodes";
+
+/// Names a key without revealing it. It is printed like the first 16 digits of `sha256sum FILE`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fingerprint(pub NonZeroU64);
+
+/// The fingerprints of a [`Keyring`], in its order.
+pub type Fingerprints = [Option<Fingerprint>; KEYS_MAX];
+
+impl Fingerprint {
+    pub fn of(key: &SealKey) -> Self {
+        Self(NonZeroU64::new(key.id()).expect("no key has the id 0"))
+    }
+
+    /// Decodes a number from the wire, where 0 means no key.
+    pub fn decode(number: u64) -> Option<Self> {
+        NonZeroU64::new(number).map(Self)
+    }
+
+    pub fn encode(fingerprint: Option<Self>) -> u64 {
+        fingerprint.map_or(0, |fingerprint| fingerprint.0.get())
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0.get().swap_bytes())
+    }
+}
+
+/// The keys that a node accepts.
+#[derive(Clone, Debug)]
+pub struct Keyring {
+    pub current: SealKey,
+    /// The key that is about to replace `current`.
+    pub new: Option<SealKey>,
+}
+
+impl Keyring {
+    /// The keys, the preferred one first.
+    pub fn iter(&self) -> impl Iterator<Item = &SealKey> {
+        self.new.iter().chain([&self.current])
+    }
+
+    pub fn fingerprints(&self) -> Fingerprints {
+        let mut keys = self.iter().map(Fingerprint::of);
+        std::array::from_fn(|_| keys.next())
+    }
+
+    pub fn find(&self, fingerprint: Fingerprint) -> Option<&SealKey> {
+        self.iter().find(|key| Fingerprint::of(key) == fingerprint)
+    }
+
+    /// Replaces each key by one that is derived from it.
+    pub fn map(&self, derive: impl Fn(&SealKey) -> SealKey) -> Self {
+        Self {
+            current: derive(&self.current),
+            new: self.new.as_ref().map(derive),
+        }
+    }
+
+    fn read(path: &Path) -> Result<Self, KeyFileError> {
+        let mut new_path = path.as_os_str().to_owned();
+        new_path.push(".new");
+        // In this order, a rename of the new key between the two reads cannot hide it.
+        let new = match read_key(Path::new(&new_path)) {
+            Err(KeyFileError::Read { error, .. }) if error.kind() == ErrorKind::NotFound => None,
+            new => Some(new?),
+        };
+        let current = read_key(path)?;
+        let new = new.filter(|new| new.id() != current.id());
+        Ok(Self { current, new })
+    }
+}
+
+/// Why a key file cannot be used.
+#[derive(Debug, Error)]
+pub enum KeyFileError {
+    #[error("cluster.key_file: cannot read {}: {error}; {HINT}", path.display())]
+    Read { path: PathBuf, error: io::Error },
+    #[error(
+        "cluster.key_file: {} has {length} bytes, but a cluster key needs {KEY_LENGTH_MIN} random bytes: {HINT}",
+        path.display()
+    )]
+    Short { path: PathBuf, length: usize },
+    #[error("cluster.key_file: {} has more than {KEY_LENGTH_MAX} bytes: {HINT}", path.display())]
+    Long { path: PathBuf },
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the key file is not part of the node's data"
+)]
+fn read_key(path: &Path) -> Result<SealKey, KeyFileError> {
+    // Sized for the longest read, because a reallocation would leave a copy of the key.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(2 * KEY_LENGTH_MAX));
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(KEY_LENGTH_MAX as u64 + 1).read_to_end(&mut bytes));
+    let path = path.to_owned();
+    match read {
+        Err(error) => Err(KeyFileError::Read { path, error }),
+        Ok(length) if length < KEY_LENGTH_MIN => Err(KeyFileError::Short { path, length }),
+        Ok(length) if length > KEY_LENGTH_MAX => Err(KeyFileError::Long { path }),
+        Ok(_) => Ok(SealKey::new(&bytes).expect("the length was checked")),
+    }
+}
+
+/// A node's keyring, shared by its threads. Clones see the same keys.
+#[derive(Clone, Debug)]
+pub struct ClusterKeys(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    keyring: Mutex<Keyring>,
+    version: AtomicU64,
+    /// `None`: the keys change only by [`ClusterKeys::set`].
+    file: Option<PathBuf>,
+}
+
+impl ClusterKeys {
+    /// A key without a file, for tests and the simulator.
+    pub fn new(current: SealKey) -> Self {
+        Self::with(Keyring { current, new: None }, None)
+    }
+
+    /// Reads the keys of `cluster.key_file`.
+    pub fn read(path: &Path) -> Result<Self, KeyFileError> {
+        Ok(Self::with(Keyring::read(path)?, Some(path.to_owned())))
+    }
+
+    fn with(keyring: Keyring, file: Option<PathBuf>) -> Self {
+        Self(Arc::new(Shared {
+            keyring: Mutex::new(keyring),
+            version: AtomicU64::new(0),
+            file,
+        }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Keyring> {
+        let keyring = self.0.keyring.lock();
+        keyring.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn keyring(&self) -> Keyring {
+        self.lock().clone()
+    }
+
+    /// The key in `cluster.key_file`.
+    pub fn current(&self) -> SealKey {
+        self.lock().current.clone()
+    }
+
+    /// A number that rises when the keys change. Reading it takes no lock.
+    pub fn version(&self) -> u64 {
+        self.0.version.load(Ordering::Acquire)
+    }
+
+    pub fn set(&self, keyring: Keyring) {
+        let mut known = self.lock();
+        if known.fingerprints() == keyring.fingerprints() {
+            return;
+        }
+        *known = keyring.clone();
+        drop(known);
+        self.0.version.fetch_add(1, Ordering::Release);
+        let new = keyring.new.as_ref().map(Fingerprint::of);
+        tracing::info!(
+            key = %Fingerprint::of(&keyring.current),
+            new_key = new.map(tracing::field::display),
+            "cluster: the keys have changed"
+        );
+    }
+
+    /// Reads the files again. After an error the keys are unchanged.
+    pub fn reload(&self) -> Result<(), KeyFileError> {
+        if let Some(path) = &self.0.file {
+            self.set(Keyring::read(path)?);
+        }
+        Ok(())
+    }
+
+    /// The worker that calls [`Self::reload`]; `None` if there is no file.
+    pub fn watcher(&self) -> Option<KeyWatcher> {
+        self.0.file.is_some().then(|| KeyWatcher {
+            keys: self.clone(),
+            error: None,
+            due_ns: 0,
+        })
+    }
+}
+
+/// Reloads the key files periodically.
+#[derive(Debug)]
+pub struct KeyWatcher {
+    keys: ClusterKeys,
+    /// The last error, which is logged only once.
+    error: Option<String>,
+    due_ns: u64,
+}
+
+impl Worker for KeyWatcher {
+    fn name(&self) -> &'static str {
+        "keys"
+    }
+
+    fn do_work(&mut self, now: Now) -> Wake {
+        if now.monotonic_ns >= self.due_ns {
+            self.due_ns = now.monotonic_ns + WATCH_PERIOD.as_nanos() as u64;
+            let error = self.keys.reload().err().map(|error| error.to_string());
+            if let Some(error) = error.as_ref().filter(|_| error != self.error) {
+                tracing::warn!("{error}. The node keeps its present keys, but cannot restart");
+            }
+            self.error = error;
+        }
+        Wake::After(Duration::from_nanos(self.due_ns - now.monotonic_ns))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn follows_the_files_and_keeps_the_keys_if_one_is_invalid() {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, new] = ["key", "key.new"].map(|name| directory.path().join(name));
+        let missing = ClusterKeys::read(&path).unwrap_err().to_string();
+        assert!(missing.contains("/dev/urandom"), "{missing}");
+        std::fs::write(&path, [0; 32]).unwrap();
+        let keys = ClusterKeys::read(&path).unwrap();
+        let [old, none] = keys.keyring().fingerprints();
+        // `head -c 32 /dev/zero | sha256sum`
+        assert_eq!(old.unwrap().to_string(), "66687aadf862bd77");
+        assert_eq!(none, None);
+
+        for (length, why) in [(31, "has 31 bytes"), (4097, "more than 4096")] {
+            std::fs::write(&new, vec![1; length]).unwrap();
+            let error = keys.reload().unwrap_err().to_string();
+            assert!(error.contains("key.new") && error.contains(why), "{error}");
+        }
+        std::fs::write(&new, [0; 32]).unwrap();
+        keys.reload().unwrap();
+        assert_eq!(keys.version(), 0, "the same key twice is no change");
+
+        std::fs::write(&new, [1; 32]).unwrap();
+        keys.reload().unwrap();
+        let [preferred, second] = keys.keyring().fingerprints();
+        assert_eq!((second, keys.version()), (old, 1));
+        std::fs::rename(&new, &path).unwrap();
+        keys.reload().unwrap();
+        std::fs::remove_file(&path).unwrap();
+        assert!(keys.reload().is_err());
+        assert_eq!(keys.keyring().fingerprints(), [preferred, None]);
+    }
+}

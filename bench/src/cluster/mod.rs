@@ -4,7 +4,8 @@
 //! one batch at a time and measures the time until it is committed. Interleaved with that, the same
 //! threads echo the same number of bytes over the same kind of connection, and both issue raw
 //! synchronous writes simultaneously. (The nodes share one disk, on which two writes take longer
-//! than one. On two machines each would have its own.)
+//! than one. On two machines each would have its own.) Under `replicated` the same threads also run a second
+//! cluster without encryption, whose rounds alternate with those of the first.
 //!
 //! *Leader's cost* (`work.rs`): the time per record on the consensus thread of a three-node
 //! cluster's leader.
@@ -38,6 +39,7 @@ use node::{Node, config};
 use serde::Serialize;
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
@@ -81,6 +83,8 @@ pub struct CommitLatency {
     /// Bytes of a batch with its frame.
     pub bytes: usize,
     pub cluster: Summary,
+    /// Like `cluster`, with `cluster.encryption = false`. Only for `replicated`.
+    pub cleartext: Option<Summary>,
     pub echo: Summary,
     pub raw_write: Summary,
     /// The limits for `cluster`, derived from the two baselines.
@@ -131,6 +135,8 @@ const FOLLOW: u8 = 0;
 const ECHO: u8 = 1;
 const WRITE: u8 = 2;
 const END: u8 = 3;
+/// Like [`FOLLOW`], but only in one of the clusters.
+const FOLLOW_ONLY: [u8; 2] = [4, 5];
 
 /// State shared by both threads.
 struct Shared {
@@ -143,7 +149,8 @@ struct Shared {
 }
 
 struct Times {
-    cluster: Latency,
+    /// In the order of [`MeasuringSide::nodes`].
+    clusters: Vec<Latency>,
     echo: Latency,
     raw_write_ns: Vec<u64>,
 }
@@ -155,7 +162,8 @@ fn measure(
     rounds: u32,
     directory: &Path,
 ) -> Result<CommitLatency> {
-    let addresses: Vec<_> = free_addresses(2)?;
+    let cluster_count = if policy == "replicated" { 2 } else { 1 };
+    let addresses: Vec<_> = free_addresses(2 * cluster_count)?;
     let placements = Placement::two(&arguments.cores);
     // The longest batch of one record.
     let lengths =
@@ -170,17 +178,28 @@ fn measure(
     };
     let work = |at: usize| -> Result<Option<Times>> {
         placements[at].enter()?;
-        let directory = directory.join(format!("node-{}", at + 1));
-        let config = config(&directory, at + 1, &addresses, policy)?;
-        let disk = DirectStorage::create(&directory)?;
-        let sockets = Sockets::new(&config.network);
-        let driver = sockets.for_nodes().driver(&limits(1))?;
-        let node = Node::new(&config, &disk, sockets, ThisMachine::shared(), &directory)?;
+        let mut nodes = Vec::new();
+        for (cluster, addresses) in addresses.chunks(2).enumerate() {
+            let directory = directory.join(format!("node-{cluster}-{}", at + 1));
+            let mut config = config(&directory, at + 1, addresses, policy)?;
+            config.cluster.encryption = cluster == 0;
+            let disk = DirectStorage::create(&directory)?;
+            let sockets = Sockets::new(&config.network);
+            nodes.push(Node::new(
+                &config,
+                &disk,
+                sockets,
+                ThisMachine::shared(),
+                &directory,
+            )?);
+        }
+        let network = config(directory, at + 1, &addresses, policy)?.network;
+        let driver = Sockets::new(&network).for_nodes().driver(&limits(1))?;
         let echo = Echo::new(driver, bytes, HEAD_LENGTH)?;
-        let raw = Raw::create(&directory.join("raw"), 1 << 20)?;
+        let raw = Raw::create(&directory.join(format!("raw-{}", at + 1)), 1 << 20)?;
         let mut side = MeasuringSide {
             at,
-            node,
+            nodes,
             echo,
             raw,
             shared: &shared,
@@ -206,7 +225,8 @@ fn measure(
 
 struct MeasuringSide<'a, D> {
     at: usize,
-    node: Node<DirectStorage>,
+    /// A node of the encrypted cluster, and perhaps one of a cluster without encryption.
+    nodes: Vec<Node<DirectStorage>>,
     echo: Echo<D>,
     raw: Raw,
     shared: &'a Shared,
@@ -222,19 +242,24 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
         let mut workers_ran = begun;
         loop {
             match self.shared.mode.load(Ordering::Acquire) {
-                FOLLOW if self.node.leads() => return self.lead(stream, rounds).map(Some),
+                FOLLOW if self.nodes.iter().all(Node::leads) => {
+                    return self.lead(stream, rounds).map(Some);
+                }
                 FOLLOW => {
-                    if self.node.cycle()? == 0 {
-                        self.placement.wait();
+                    // One thread must lead both clusters.
+                    if let [first, second] = &mut self.nodes[..]
+                        && second.leads()
+                        && ![0, self.at as u64 + 1].contains(&first.ends.status.leader())
+                    {
+                        second.transfer_leadership();
                     }
-                    if workers_ran.elapsed() > WORKERS_EVERY {
-                        self.node.run_workers();
-                        workers_ran = Instant::now();
-                    }
-                    if self.node.ends.status.leader() == 0 && begun.elapsed() > TIMEOUT {
+                    self.follow(0..self.nodes.len(), &mut workers_ran)?;
+                    if begun.elapsed() > TIMEOUT {
                         bail!(NO_LEADER);
                     }
                 }
+                mode if mode == FOLLOW_ONLY[0] => self.follow(0..1, &mut workers_ran)?,
+                mode if mode == FOLLOW_ONLY[1] => self.follow(1..2, &mut workers_ran)?,
                 ECHO => self.echo.poll(),
                 WRITE => {
                     let done = self.shared.writes_done.load(Ordering::Relaxed);
@@ -248,14 +273,34 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
         }
     }
 
+    /// Runs one duty cycle of these nodes.
+    fn follow(&mut self, nodes: Range<usize>, workers_ran: &mut Instant) -> Result<()> {
+        let (nodes, mut work) = (&mut self.nodes[nodes], 0);
+        for node in nodes.iter_mut() {
+            work += node.cycle()?;
+        }
+        if work == 0 {
+            self.placement.wait();
+        }
+        if workers_ran.elapsed() > WORKERS_EVERY {
+            for node in nodes {
+                node.run_workers();
+            }
+            *workers_ran = Instant::now();
+        }
+        Ok(())
+    }
+
     fn lead(&mut self, stream: &Stream, rounds: u32) -> Result<Times> {
         let mut times = Times {
-            cluster: Latency::new(),
+            clusters: self.nodes.iter().map(|_| Latency::new()).collect(),
             echo: Latency::new(),
             raw_write_ns: Vec::new(),
         };
         for at in 0..stream.prefill {
-            self.store(stream.records.range(at, 1))?;
+            for cluster in 0..self.nodes.len() {
+                self.store(cluster, stream.records.range(at, 1))?;
+            }
         }
         let other = self.shared.echoes[1 - self.at].get();
         let other = *other.ok_or_else(|| anyhow!(NO_LEADER))?;
@@ -271,16 +316,19 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
         let mut next = stream.prefill;
         for round in 0..rounds {
             if round == WARM_UP {
-                times.cluster.clear();
+                times.clusters.iter_mut().for_each(Latency::clear);
                 times.echo.clear();
                 times.raw_write_ns.clear();
             }
-            self.shared.mode.store(FOLLOW, Ordering::Release);
-            for _ in 0..ROUND {
-                let took = self.store(stream.records.range(next, 1))?;
-                times.cluster.record(took.as_nanos() as u64);
-                next += 1;
+            // The clusters take turns to be first, because that one starts with cold caches.
+            for turn in 0..self.nodes.len() {
+                let cluster = (turn + round as usize) % self.nodes.len();
+                for at in next..next + ROUND as usize {
+                    let took = self.store(cluster, stream.records.range(at, 1))?;
+                    times.clusters[cluster].record(took.as_nanos() as u64);
+                }
             }
+            next += ROUND as usize;
             self.shared.mode.store(WRITE, Ordering::Release);
             for _ in 0..ROUND_WRITES {
                 times.raw_write_ns.push(self.write_with_follower()?);
@@ -316,8 +364,16 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
     }
 
     /// Appends one record as its own batch. Returns the commit latency.
-    fn store(&mut self, record: &[u8]) -> Result<Duration> {
-        let node = &mut self.node;
+    fn store(&mut self, cluster: usize, record: &[u8]) -> Result<Duration> {
+        match self.shared.mode.load(Ordering::Relaxed) {
+            END => bail!(LEADER_CHANGED),
+            mode if mode == FOLLOW_ONLY[cluster] => {}
+            _ => self
+                .shared
+                .mode
+                .store(FOLLOW_ONLY[cluster], Ordering::Release),
+        }
+        let node = &mut self.nodes[cluster];
         while !node.ends.push(record) {
             node.cycle()?;
         }
@@ -349,8 +405,11 @@ impl CommitLatency {
     fn new(policy: &'static str, bytes: usize, times: &Times) -> Self {
         let mut raw = Latency::new();
         times.raw_write_ns.iter().for_each(|ns| raw.record(*ns));
-        let (cluster, echo, raw_write) =
-            (times.cluster.summary(), times.echo.summary(), raw.summary());
+        let (cluster, echo, raw_write) = (
+            times.clusters[0].summary(),
+            times.echo.summary(),
+            raw.summary(),
+        );
         let (p50_target_ns, p99_target_ns) = match policy {
             "durable" => (raw_write.p50 * 115 / 100 + echo.p50 * 3 / 2, None),
             _ => (echo.p50 * 3 / 2, Some(echo.p99 * 2)),
@@ -361,6 +420,7 @@ impl CommitLatency {
             p50_target_ns,
             p99_target_ns,
             cluster,
+            cleartext: times.clusters.get(1).map(Latency::summary),
             echo,
             raw_write,
         }
@@ -391,6 +451,13 @@ impl Report for ClusterReport {
             if let Some(limit_ns) = it.p99_target_ns {
                 add("p99", it.cluster.p99, limit_ns);
             }
+            if let Some(cleartext) = &it.cleartext {
+                add(
+                    "p50 with encryption",
+                    it.cluster.p50,
+                    cleartext.p50 * 110 / 100,
+                );
+            }
         }
         targets.push(Target::at_most(
             "consensus, ns per record",
@@ -414,7 +481,8 @@ impl fmt::Display for ClusterReport {
                 ("echo", &it.echo),
                 ("raw write", &it.raw_write),
             ];
-            writeln!(f, "{}", Table::latencies(rows))?;
+            let cleartext = it.cleartext.iter().map(|summary| ("cleartext", summary));
+            writeln!(f, "{}", Table::latencies(rows.into_iter().chain(cleartext)))?;
         }
         writeln!(
             f,

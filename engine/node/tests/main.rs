@@ -6,6 +6,7 @@ mod backpressure;
 mod clocks;
 mod cluster;
 mod disks;
+mod encryption;
 mod failures;
 mod features;
 mod fencing;

@@ -6,6 +6,7 @@ use crate::random::Random;
 use crate::release::Installed;
 use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
 use lockstep_journal::directory::{
     self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta,
@@ -73,6 +74,9 @@ pub struct Machine {
     /// When the node was last started.
     pub since_ns: u64,
     pub config: Config,
+    /// Stands for the key files. See [`venue::cluster_keys`].
+    pub keys: ClusterKeys,
+    pub rotation_steps: u32,
     pub disk: FaultyStorage,
     pub binary: Installed,
     /// `None` while the node is down.
@@ -166,6 +170,8 @@ impl Machine {
             history: 0,
             since_ns: 0,
             config,
+            keys: ClusterKeys::new(venue::cluster_keys(0).current),
+            rotation_steps: 0,
             disk: FaultyStorage::with_plan(storage, plan.clone()),
             binary: Installed::default(),
             node: None,
@@ -294,7 +300,7 @@ impl Machine {
             report: |_| (),
             accept_clock: false,
             uses_one_thread: true,
-            cluster_key: self.config.cluster.is_enabled().then(venue::cluster_key),
+            cluster_key: self.config.cluster.is_enabled().then(|| self.keys.clone()),
         };
         let counters = Counters::create(&self.memory.path().join("counters"))
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;

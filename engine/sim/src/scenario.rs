@@ -54,6 +54,8 @@ const CLUSTER_FAULTS: &[FaultKind] = &[
     FullDisk,
     Clock,
     Network,
+    Tampering,
+    KeyRotation,
     Clients,
     Operator,
     Days,

@@ -1,7 +1,7 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
 use lockstep_api::config::{AcknowledgementPolicy, ClusterConfig, ClusterNode, Config};
-use lockstep_cluster::keys::ClusterKeys;
+use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
 use std::net::SocketAddr;
 
@@ -25,11 +25,15 @@ pub fn text(config: &Config) -> String {
     config.effective().replace("(withheld)", PASSWORD_HASH)
 }
 
-/// The key with which the nodes of a simulated cluster authenticate each other.
-pub fn cluster_key() -> ClusterKeys {
-    match SealKey::new(b"the simulator's cluster") {
-        Ok(key) => ClusterKeys::new(key),
-        Err(error) => unreachable!("a constant: {error}"),
+/// The cluster keys of a node that has taken this many steps of key rotations. An odd step adds a key, and an even one removes one.
+pub fn cluster_keys(steps: u32) -> Keyring {
+    let key = |number: u32| match SealKey::new(format!("the simulator's key {number}").as_bytes()) {
+        Ok(key) => key,
+        Err(error) => unreachable!("it is long enough: {error}"),
+    };
+    Keyring {
+        current: key(steps / 2),
+        new: (steps % 2 == 1).then(|| key(steps / 2 + 1)),
     }
 }
 

@@ -7,6 +7,7 @@ mod cluster;
 mod commands;
 pub mod faults;
 mod finish;
+mod links;
 mod poison;
 mod raft;
 mod releases;

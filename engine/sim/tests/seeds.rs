@@ -54,3 +54,20 @@ fn poison_record_is_skipped_on_every_node() {
         run(2, scenario, 20_000);
     }
 }
+
+/// The ephemeral keys of the handshakes follow from the seed too.
+#[test]
+fn cluster_survives_tampering_and_key_rotation_repeatably() {
+    use FaultKind::{KeyRotation, Tampering};
+    let wanted = [Tampering, KeyRotation];
+    let mut without = FaultKind::ALL.to_vec();
+    without.retain(|kind| !wanted.contains(kind));
+    let scenario = Scenario::named("cluster").unwrap();
+    let seed = (1..).find(|seed| scenario.choose(*seed, &without) == wanted);
+    let [first, second] = [(); 2].map(|()| run_without(seed.unwrap(), "cluster", 10_000, &without));
+    assert_eq!(first.digest, second.digest);
+    assert!(
+        first.fired[&Tampering] >= 2 && first.fired[&KeyRotation] >= 6,
+        "{first:?}"
+    );
+}

@@ -1,24 +1,83 @@
 //! Fuzz targets for the connections between the nodes of a cluster.
 
-/// A faulty or malicious peer sends arbitrary bytes. Whatever decodes as a handshake, a Raft
+/// A faulty or malicious peer sends arbitrary bytes. Whatever decodes as a Raft
 /// message or a control message survives a round trip, and frames are found however the input is
-/// fragmented.
+/// fragmented. An attacker on the path changes bytes, and no changed hello or frame is accepted.
 pub mod peer_link {
-    use lockstep_cluster::handshake::{HELLO_LENGTH, Hello};
+    use lockstep_cluster::handshake::{Identity, Initiator, Responder, Session};
+    use lockstep_cluster::keys::Keyring;
+    use lockstep_cluster::protocol::channel::Channel;
     use lockstep_cluster::protocol::control::ControlMessage;
     use lockstep_cluster::protocol::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
-    use lockstep_journal::Checksum;
-    use lockstep_raft::Message;
+    use lockstep_journal::seal::SealKey;
+    use lockstep_journal::{Checksum, ClusterId, JournalId};
     use lockstep_raft::message::MESSAGE_LENGTH;
+    use lockstep_raft::{Message, NodeId};
+    use lockstep_runtime::platform::{SharedPlatform, SimulatedMachine};
+    use std::ops::ControlFlow;
+    use std::path::Path;
+    use std::sync::Arc;
 
     const FRAME_LENGTH_MAX: u32 = 2048;
 
-    fn check_hello(bytes: &[u8]) {
-        if let Some(bytes) = bytes.first_chunk::<HELLO_LENGTH>()
-            && let Ok(hello) = Hello::decode(bytes)
-        {
-            assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
+    fn masked(bytes: &[u8], mask: &[u8]) -> Vec<u8> {
+        let mask = mask.iter().chain(std::iter::repeat(&0));
+        bytes.iter().zip(mask).map(|(a, b)| a ^ b).collect()
+    }
+
+    /// Runs a handshake whose opening and response are changed by these masks. Returns the channels if it succeeds.
+    fn handshake(masks: [&[u8]; 2]) -> Option<[Channel; 2]> {
+        let platform: SharedPlatform = Arc::new(SimulatedMachine::new(1, 0, Path::new("")));
+        let current = SealKey::new(&[7; 32]).unwrap();
+        let (keys, cluster_id) = (Keyring { current, new: None }, ClusterId([1; 16]));
+        let identity = Identity {
+            node: NodeId(1),
+            cluster_id,
+            journal_id: JournalId([2; 16]),
+            segment_data_length: 1 << 20,
+            ring_length: 0,
+            membership: Default::default(),
+            timeline_id: None,
+            records_log2: 0,
+            start: Default::default(),
+            allows_cleartext: false,
+        };
+        let hello = identity.hello(NodeId(2), Default::default(), Default::default());
+        let (mut initiator, opening) = Initiator::open(hello, &keys, &platform).unwrap();
+        let opening = masked(&opening, masks[0]);
+        let responder = Responder::read_opening(&opening, cluster_id, &keys, &platform).ok()??;
+        assert_eq!(responder.theirs, hello);
+        let (mut listening, response) = responder.respond(hello, Ok(())).unwrap();
+        let mut connecting = initiator
+            .read_response(&masked(&response, masks[1]))
+            .ok()??;
+        assert!(masks[1].iter().take(response.len()).all(|byte| *byte == 0));
+        listening
+            .read_confirmation(&connecting.confirm(Ok(())))
+            .unwrap();
+        Some([connecting, listening].map(Session::into_channel))
+    }
+
+    /// Sends three pings, changed by `mask`. Only those before the first change arrive.
+    fn check_channel(mask: &[u8]) {
+        let [mut sender, mut receiver] = handshake([&[], &[]]).unwrap();
+        let ping = |number: usize| Content::Control(ControlMessage::Ping(number as u64));
+        let mut wire = Vec::new();
+        for number in 0..3 {
+            sender.begin_frame(&ping(number), 0, |_| ());
+            sender.flush(|bytes| wire.extend_from_slice(bytes));
         }
+        let intact = mask
+            .iter()
+            .position(|byte| *byte != 0)
+            .unwrap_or(wire.len());
+        let mut count = 0;
+        let _ = receiver.receive(&masked(&wire, mask), |frame| {
+            assert_eq!(frame.content, ping(count));
+            count += 1;
+            ControlFlow::Continue(())
+        });
+        assert_eq!(count, (3 * intact / wire.len()).min(3));
     }
 
     /// Wraps the content in a valid frame header, so that the input gets past the checksum.
@@ -62,7 +121,13 @@ pub mod peer_link {
     }
 
     pub fn run(data: &[u8]) {
-        check_hello(data);
+        // A handshake is slow, so only inputs that are no valid message get one.
+        match data {
+            [0xFD, mask @ ..] => drop(handshake([mask, &[]])),
+            [0xFE, mask @ ..] => drop(handshake([&[], mask])),
+            [0xFF, mask @ ..] => check_channel(mask),
+            _ => {}
+        }
         // Any result is acceptable for the raw bytes, but a panic is not.
         let _ = frame::decode(data, 1, FRAME_LENGTH_MAX);
         check_frame(&framed(data));
@@ -82,10 +147,8 @@ pub mod peer_link {
             }
             content
         };
-        let mut hello = vec![0; HELLO_LENGTH];
-        hello[..8].copy_from_slice(b"LKSGROUP");
         let mut seeds: Vec<_> = (1..=10).chain(128..=134).map(numbered).collect();
-        seeds.push(hello);
+        seeds.extend([0xFD, 0xFE, 0xFF].map(|first| [vec![first], vec![0; 300]].concat()));
         seeds.push([numbered(5), b"batches".to_vec()].concat());
         seeds.push([numbered(134), b"a piece".to_vec()].concat());
         seeds

@@ -22,6 +22,7 @@ mod emergency;
 mod event_log;
 mod feature;
 mod full_disk;
+mod key_rotation;
 mod login_storm;
 mod logins;
 mod memory;

@@ -2,7 +2,7 @@
 
 use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, plan, wait_until};
+use crate::common::{TIMEOUT, assert_exit, assert_succeeds, binary, plan, segments, wait_until};
 use crate::raw::Raw;
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::snapshots::{fill, take};
@@ -11,8 +11,8 @@ use lockstep_testkit::child::WithDeadline;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Three nodes that have traded on two days, more than a segment on each, and have snapshots. Also
@@ -148,6 +148,72 @@ fn interrupted_state_sync_never_serves_a_partial_log() {
     cluster.start(new).expect("the node listens");
     assert_succeeds(adding);
     cluster.await_converged(TIMEOUT).expect("equal states");
+}
+
+/// A TCP proxy to `to` that records the bytes that come from there.
+fn recording_proxy(to: SocketAddr, recorded: &Arc<Mutex<Vec<u8>>>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let recorded = Arc::clone(recorded);
+    let serve = move |mut near: TcpStream| {
+        let (mut far, recorded) = (TcpStream::connect(to)?, Arc::clone(&recorded));
+        let (near_too, far_too) = (near.try_clone()?, far.try_clone()?);
+        std::thread::spawn(move || std::io::copy(&mut &near_too, &mut &far_too));
+        std::thread::spawn(move || {
+            let mut bytes = [0; 1 << 16];
+            while let Ok(length @ 1..) = far.read(&mut bytes) {
+                recorded.lock().expect("no panic").extend(&bytes[..length]);
+                let _ = near.write_all(&bytes[..length]);
+            }
+            near.shutdown(Shutdown::Both)
+        });
+        std::io::Result::Ok(())
+    };
+    std::thread::spawn(move || {
+        listener
+            .incoming()
+            .flatten()
+            .for_each(|near| drop(serve(near)))
+    });
+    address
+}
+
+#[test]
+fn state_sync_is_encrypted() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let (mut cluster, leader) = venue(temporary.path());
+    let adding = cluster_command(&cluster.nodes[leader].directory, &["add", "4"]).start();
+    let adding = adding.expect("the binary runs");
+    let new = cluster.create_additional(4).expect("a new node");
+    let directory = cluster.nodes[new].directory.clone();
+    let right = fs::read_to_string(directory.config()).expect("its file");
+    let (recorded, mut tapped) = (Arc::default(), right.clone());
+    let members = right
+        .lines()
+        .filter(|line| line.trim().starts_with("{ node = "));
+    for member in members.filter(|member| !member.contains("node = 4,")) {
+        let address = member.split('"').nth(1).expect("an address");
+        let proxy = recording_proxy(address.parse().expect("an address"), &recorded);
+        tapped = tapped.replace(address, &proxy.to_string());
+    }
+    fs::write(directory.config(), tapped).expect("its file");
+    cluster.start(new).expect("the node listens");
+    assert_succeeds(adding);
+    let process = cluster.nodes[new].process.as_ref().expect("a process");
+    assert!(has_printed(process, "state sync copied"));
+
+    // Every order has this price.
+    let price = 10_000u64.to_le_bytes();
+    let orders = |bytes: &[u8]| bytes.windows(8).filter(|found| *found == price).count();
+    let copied = segments(&directory).into_iter().map(fs::read);
+    let copied: usize = copied.map(|bytes| orders(&bytes.expect("a segment"))).sum();
+    let recorded = recorded.lock().expect("no panic");
+    assert!(
+        copied > 1_000 && recorded.len() > 2 << 20,
+        "{copied}, {}",
+        recorded.len()
+    );
+    assert_eq!(orders(&recorded), 0);
 }
 
 /// Regression: an operator started a new node before running `cluster add`. The node began with an empty

@@ -1,7 +1,7 @@
 //! Injects faults: what goes wrong, when, and how it heals.
 
 use super::World;
-use super::releases;
+use super::{links, releases};
 use crate::fault::FaultKind;
 use crate::invariant::{Invariant, Violation};
 use crate::operator::Operator;
@@ -212,6 +212,8 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
         FaultKind::FullDisk => fill_disk(world, at, random),
         FaultKind::Clock => move_clock(world, at, random),
         FaultKind::Network => change_network(world, random),
+        FaultKind::Tampering => links::tamper(world, at, random),
+        FaultKind::KeyRotation => links::rotate_key(world, at),
         FaultKind::Clients => {
             let client = random.below(world.clients.len() as u64) as usize;
             world.trace.note(format_args!(
@@ -402,6 +404,7 @@ fn change_network(world: &mut World, random: &mut Random) {
 /// Stops fault injection, and heals every fault.
 pub fn end(world: &mut World) {
     world.faults.clear();
+    world.network.intercept(|_, _, _| ());
     world.end_of_sites();
     world.end_cluster_commands();
     world.network.heal_all();

@@ -1,5 +1,6 @@
 //! Socket calls on the in-memory network, with the same results as a kernel's.
 
+use std::borrow::Cow;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -185,11 +186,16 @@ impl World {
         let space = (link.buffer_bytes as usize).saturating_sub(end.unacknowledged);
         let count = bytes.len().min(space);
         end.wants_space = count < bytes.len();
-        end.unacknowledged += count;
         if count == 0 && !bytes.is_empty() {
             return failed(libc::EAGAIN);
         }
-        let mut rest = &bytes[..count];
+        let mut sent = Cow::Borrowed(&bytes[..count]);
+        if let Some(interceptor) = &mut self.interceptor {
+            let [from, to] = [id, id.other()].map(|end| self.ends[&end].address);
+            (interceptor.0)(from, to, sent.to_mut());
+        }
+        self.end_mut(id).unacknowledged += sent.len();
+        let mut rest = &sent[..];
         while !rest.is_empty() {
             let (segment, after) = rest.split_at(link.segment(rest.len(), &mut self.random));
             self.send_segment(id, segment.len(), |pipe| pipe.push(segment));

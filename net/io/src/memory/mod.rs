@@ -27,8 +27,8 @@
 //! assert_eq!(server.read(&mut [0; 8]).unwrap(), 5);
 //! ```
 //!
-//! It must never lose, repeat or reorder a byte of a live connection, and it must depend only on its seed and the
-//! calls.
+//! It must never lose, repeat or reorder a byte of a live connection, except by [`MemoryNetwork::intercept`], and it must
+//! depend only on its seed and the calls.
 
 mod calls;
 mod link;
@@ -46,7 +46,7 @@ use std::time::Duration;
 pub use link::Link;
 pub use stream::{MemoryListener, MemoryStream};
 pub use transport::MemoryDriver;
-use world::World;
+use world::{Interceptor, World};
 
 /// Hosts, the links between them, and everything in flight. Clones are the same network.
 #[derive(Clone, Debug)]
@@ -154,6 +154,15 @@ impl MemoryNetwork {
     /// like a firewall that has dropped their state. New connections work.
     pub fn black_hole_connections(&self, one: IpAddr, other: IpAddr) {
         self.world().black_hole(one, other);
+    }
+
+    /// Puts an attacker on every path, in place of the previous one. It gets the sender, the receiver and the bytes of each write, and
+    /// may change the bytes. It must not use the network.
+    pub fn intercept(
+        &self,
+        attacker: impl FnMut(SocketAddr, SocketAddr, &mut Vec<u8>) + Send + 'static,
+    ) {
+        self.world().interceptor = Some(Interceptor(Box::new(attacker)));
     }
 
     /// Powers a host off. Its connections and listeners vanish without a FIN or RST. Drop its

@@ -122,6 +122,17 @@ pub(super) enum Arrival {
     AckTimeout(u64),
 }
 
+type Attacker = dyn FnMut(SocketAddr, SocketAddr, &mut Vec<u8>) + Send;
+
+/// See [`super::MemoryNetwork::intercept`].
+pub(super) struct Interceptor(pub(super) Box<Attacker>);
+
+impl std::fmt::Debug for Interceptor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Interceptor")
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct World {
     /// Nanoseconds.
@@ -145,6 +156,7 @@ pub(super) struct World {
     held: BTreeMap<EndId, Vec<Arrival>>,
     /// Client ends of black-holed connections.
     black_holed: BTreeSet<EndId>,
+    pub(super) interceptor: Option<Interceptor>,
     /// One queue for each driver.
     pub(super) queues: Vec<VecDeque<Source>>,
 }
@@ -168,6 +180,7 @@ impl World {
             scheduled: 0,
             held: BTreeMap::new(),
             black_holed: BTreeSet::new(),
+            interceptor: None,
             queues: Vec::new(),
         }
     }

@@ -135,6 +135,7 @@ impl Node {
         let booted = SimulatedMachine::new(seed, wall_ns, self.memory.path());
         booted.advance(Duration::from_nanos(self.machine.monotonic_ns()));
         booted.set_wall_ns(wall_ns);
+        booted.network().clone_from(&self.machine.network());
         self.machine = Arc::new(booted);
     }
 

@@ -11,6 +11,7 @@ mod failures;
 mod features;
 mod fencing;
 mod harness;
+mod health;
 mod identity;
 mod joint_consensus;
 mod links;

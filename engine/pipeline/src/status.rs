@@ -7,9 +7,9 @@ use crate::wakers::Wakers;
 use lockstep_api::config::AgentName;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::clock;
-use std::net::SocketAddr;
-use std::sync::OnceLock;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The engine's digest, and the batch to which it belongs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -61,6 +61,12 @@ pub struct Status {
     pub audit: PendingAudit,
     /// Cluster only: the disk is nearly full, so another node should lead.
     disk_is_full: AtomicBool,
+    /// Cluster only: the interface for clients is down.
+    client_interface_is_down: AtomicBool,
+    /// Cluster only: the IP addresses in this node's advertised address for clients.
+    client_ips: Mutex<Vec<IpAddr>>,
+    /// Changes at least every 100 ms, unless the stream agent hangs.
+    pub stream_progress: Arc<AtomicU64>,
     /// Cluster only: the term in which this node has taken over as leader, and
     /// accepts logins.
     serving_term: AtomicU64,
@@ -106,6 +112,9 @@ impl Status {
             addresses: Addresses::default(),
             audit: PendingAudit::default(),
             disk_is_full: AtomicBool::new(false),
+            client_interface_is_down: AtomicBool::new(false),
+            client_ips: Mutex::default(),
+            stream_progress: Arc::default(),
             serving_term: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),
             confirmed_index: AtomicU64::new(0),
@@ -239,6 +248,23 @@ impl Status {
     /// should lead.
     pub fn is_disk_full(&self) -> bool {
         self.disk_is_full.load(Ordering::Relaxed)
+    }
+
+    /// Only the control thread of a cluster node calls this. Returns the previous value.
+    pub fn set_client_interface_down(&self, is_down: bool) -> bool {
+        self.client_interface_is_down
+            .swap(is_down, Ordering::Relaxed)
+    }
+
+    pub fn is_client_interface_down(&self) -> bool {
+        self.client_interface_is_down.load(Ordering::Relaxed)
+    }
+
+    /// The IP addresses in this node's advertised address for clients. Consensus resolves them, and control watches them.
+    pub fn client_ips(&self) -> MutexGuard<'_, Vec<IpAddr>> {
+        self.client_ips
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Only the control thread of a cluster node calls this: the node accepts logins in `term`.

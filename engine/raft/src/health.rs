@@ -8,6 +8,8 @@ pub struct Health {
     pub engine_lags: bool,
     /// Writes to the disk hang, or the disk is full.
     pub disk_fails: bool,
+    /// The interface for clients has lost its address or its carrier.
+    pub client_interface_is_down: bool,
     /// The clock has stepped, or is skewed from that of a quorum.
     pub clock_is_wrong: bool,
     /// No peer confirms the node's clock. The node votes and counts towards a quorum, but never
@@ -30,24 +32,27 @@ impl Health {
         !self.is_catching_up && !self.is_bootstrapping
     }
 
-    pub(crate) fn to_bits(self) -> u8 {
-        u8::from(self.engine_lags)
-            | u8::from(self.disk_fails) << 1
-            | u8::from(self.clock_is_wrong) << 2
-            | u8::from(self.is_catching_up) << 3
-            | u8::from(self.is_bootstrapping) << 4
-            | u8::from(self.lacks_cluster_time) << 5
+    pub(crate) fn to_bits(self) -> u16 {
+        u16::from(self.engine_lags)
+            | u16::from(self.disk_fails) << 1
+            | u16::from(self.clock_is_wrong) << 2
+            | u16::from(self.is_catching_up) << 3
+            | u16::from(self.is_bootstrapping) << 4
+            | u16::from(self.lacks_cluster_time) << 5
+            | u16::from(self.client_interface_is_down) << 8
     }
 
-    pub(crate) fn from_bits(bits: u8) -> Option<Self> {
-        (bits < 64).then_some(Self {
+    pub(crate) fn from_bits(bits: u16) -> Option<Self> {
+        let health = Self {
             engine_lags: bits & 1 != 0,
             disk_fails: bits & 2 != 0,
             clock_is_wrong: bits & 4 != 0,
             is_catching_up: bits & 8 != 0,
             is_bootstrapping: bits & 16 != 0,
             lacks_cluster_time: bits & 32 != 0,
-        })
+            client_interface_is_down: bits & 256 != 0,
+        };
+        (health.to_bits() == bits).then_some(health)
     }
 }
 

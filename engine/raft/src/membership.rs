@@ -153,7 +153,9 @@ pub enum ChangeRefused {
         "node id {node} is taken or was removed, and ids are never reused: a new node needs an id above {highest}"
     )]
     Used { node: NodeId, highest: NodeId },
-    #[error("too few of the new voters respond, so quorum would be lost: start the nodes {0:?}")]
+    #[error(
+        "too few of the new voters respond and make progress, so quorum would be lost: start the nodes {0:?}, or repair them"
+    )]
     NoQuorum(NodeSet),
     #[error("node {0} is the leader: transfer leadership first (`lockstep cluster transfer`)")]
     Leads(NodeId),

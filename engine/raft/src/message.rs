@@ -191,7 +191,7 @@ const STATE_FLAGS: u8 = RECOVERING | ACKS_FROM_MEMORY | VOLATILE;
 struct Raw {
     kind: u8,
     flags: u8,
-    health: u8,
+    health: u16,
     numbers: [u64; 6],
 }
 
@@ -202,7 +202,7 @@ impl Message {
         bytes[..2].copy_from_slice(&MESSAGE_VERSION.to_le_bytes());
         bytes[2] = raw.kind;
         bytes[3] = raw.flags;
-        bytes[4] = raw.health;
+        bytes[4..6].copy_from_slice(&raw.health.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.term.0.to_le_bytes());
         for (slot, number) in bytes[16..].chunks_exact_mut(8).zip(raw.numbers) {
             slot.copy_from_slice(&number.to_le_bytes());
@@ -219,7 +219,7 @@ impl Message {
         if version != MESSAGE_VERSION {
             return Err(DecodeError::Version { found: version });
         }
-        if bytes[5..8] != [0; 3] {
+        if bytes[6..8] != [0; 2] {
             return Err(DecodeError::Reserved);
         }
         let number = |at: usize| {
@@ -229,7 +229,7 @@ impl Message {
         let raw = Raw {
             kind: bytes[2],
             flags: bytes[3],
-            health: bytes[4],
+            health: u16::from_le_bytes([bytes[4], bytes[5]]),
             numbers: std::array::from_fn(|i| number(16 + i * 8)),
         };
         let term = number(8);

@@ -45,11 +45,13 @@ pub struct PeerStatus {
     /// The peer needs batches that the leader no longer has. It must get them by state sync or from
     /// the archive.
     pub needs_state_sync: bool,
+    /// The peer responds, but lags and makes no progress. It is no redundancy.
+    pub is_stalled: bool,
 }
 
 impl Status {
     /// Whether the cluster would keep its quorum without `node`, counting only responsive,
-    /// unrestricted voters. `None` unless this node is the leader.
+    /// unrestricted voters that make progress. `None` unless this node is the leader.
     pub fn survives_loss_of(&self, node: NodeId, now_ns: u64, silence_ns: u64) -> Option<bool> {
         if self.role != Role::Leader {
             return None;
@@ -60,6 +62,7 @@ impl Status {
                     || self.peers.iter().any(|peer| {
                         peer.node == member
                             && !peer.is_recovering
+                            && !peer.is_stalled
                             && peer.health.counts()
                             && peer
                                 .last_contact_ns

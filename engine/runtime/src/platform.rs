@@ -1,4 +1,4 @@
-//! What a node needs from the machine besides storage and network: clocks, random numbers, host names, and the id of the boot.
+//! What a node needs from the machine besides storage and network: clocks, random numbers, host names, interfaces, and the id of the boot.
 //!
 //! Code of a node gets them only from here. So a test or the simulator can supply its own, and then every run can be
 //! repeated.
@@ -8,6 +8,7 @@ use crate::signals;
 use lockstep_core::Capacity;
 use lockstep_journal::{BootId, random_id};
 use lockstep_random::Random;
+pub use lockstep_xdp::Interface;
 use sha2::{Digest as _, Sha256};
 use std::fmt::Debug;
 use std::fs::File;
@@ -50,6 +51,12 @@ pub trait Platform: Send + Sync + Debug {
     /// # Errors
     /// If the name is unknown, or no name server responds.
     fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>>;
+
+    /// The network interfaces and their addresses. It may block briefly.
+    ///
+    /// # Errors
+    /// If the system does not report them.
+    fn interfaces(&self) -> io::Result<Vec<Interface>>;
 
     /// Whether a shutdown has been requested. A long recovery polls this.
     fn must_stop(&self) -> bool {
@@ -126,6 +133,10 @@ impl Platform for ThisMachine {
         lockstep_net::resolve(name)
     }
 
+    fn interfaces(&self) -> io::Result<Vec<Interface>> {
+        lockstep_xdp::interfaces()
+    }
+
     fn must_stop(&self) -> bool {
         signals::stop_requested()
     }
@@ -164,6 +175,7 @@ pub struct SimulatedMachine {
 pub struct SimulatedHost {
     /// The records that its name server has. A name may have several.
     pub names: Vec<(String, IpAddr)>,
+    pub interfaces: Vec<Interface>,
 }
 
 impl SimulatedMachine {
@@ -258,6 +270,10 @@ impl Platform for SimulatedMachine {
         let network = self.network();
         let records = network.names.iter().filter(|(known, _)| known == name);
         Ok(records.map(|(_, ip)| *ip).collect())
+    }
+
+    fn interfaces(&self) -> io::Result<Vec<Interface>> {
+        Ok(self.network().interfaces.clone())
     }
 
     fn must_stop(&self) -> bool {

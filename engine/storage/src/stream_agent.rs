@@ -12,7 +12,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::ring::Consumer;
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Most frames taken in one duty cycle.
 const FRAMES_MAX: usize = 1024;
@@ -42,6 +42,8 @@ pub struct StreamAgent<T> {
     store: T,
     flush_wanted: Arc<AtomicBool>,
     flush_due_ns: u64,
+    /// Changed before each flush, so that the health check detects a write that hangs.
+    progress: Arc<AtomicU64>,
     /// Set while a message waits for space on a full disk: since when, and when to try again.
     full: Option<(u64, u64)>,
     bytes: Counter,
@@ -60,9 +62,15 @@ impl<T: StreamStore> StreamAgent<T> {
             store,
             flush_wanted,
             flush_due_ns: 0,
+            progress: Arc::default(),
             full: None,
             bytes,
         }
+    }
+
+    /// Makes the agent change `progress` periodically, for as long as no write hangs.
+    pub fn reporting_to(self, progress: Arc<AtomicU64>) -> Self {
+        Self { progress, ..self }
     }
 
     /// Takes a frame. If the disk is full, the frame stays in the ring and is taken when there is space.
@@ -142,6 +150,7 @@ impl<T: StreamStore> Agent for StreamAgent<T> {
         let wanted = self.flush_wanted.load(Ordering::Relaxed);
         if wanted || now.monotonic_ns >= self.flush_due_ns {
             self.flush_due_ns = now.monotonic_ns + FLUSH_PERIOD_NS;
+            self.progress.store(now.monotonic_ns, Ordering::Relaxed);
             if wanted {
                 self.flush_wanted.store(false, Ordering::Release);
             }

@@ -61,7 +61,7 @@ pub use error::BypassError;
 pub use frame::FallbackReason;
 pub use host_driver::{BypassSetup, HostDriver};
 pub use loss::PacketLoss;
-pub use nic::{Nic, NicSettings, nic_of};
+pub use nic::{Interface, Nic, NicSettings, interfaces, nic_of};
 pub use preflight::{PreflightFinding, PreflightStatus, require_bypass, run_preflight};
 pub use repair::FallbackError;
 pub use requests::{BypassCommand, BypassRequests, BypassView};

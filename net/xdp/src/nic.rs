@@ -47,25 +47,49 @@ pub(crate) fn address_of(name: &str) -> Option<Ipv4Addr> {
     Some(address)
 }
 
-/// The first pair of a NIC's name and one of its addresses that `matches`.
+/// The first pair of a NIC's name and one of its IPv4 addresses that `matches`.
 fn find(matches: impl Fn(&str, Ipv4Addr) -> bool) -> io::Result<Option<(String, Ipv4Addr)>> {
+    Ok(interfaces()?.into_iter().find_map(|nic| match nic.address {
+        Some(IpAddr::V4(address)) if matches(&nic.name, address) => Some((nic.name, address)),
+        _ => None,
+    }))
+}
+
+/// A network interface with one of its addresses.
+#[derive(Clone, Eq, PartialEq, Debug)]
+pub struct Interface {
+    /// Its name, as in `ip link`.
+    pub name: String,
+    /// `None` in the entry for the interface itself.
+    pub address: Option<IpAddr>,
+    /// It is enabled and has a carrier.
+    pub is_up: bool,
+}
+
+/// Lists each interface of this host once, and once more for each of its addresses. It may block while the kernel changes one.
+///
+/// # Errors
+/// The error of `getifaddrs`.
+pub fn interfaces() -> io::Result<Vec<Interface>> {
+    const UP: u32 = (libc::IFF_UP | libc::IFF_RUNNING) as u32;
     let mut list = std::ptr::null_mut();
     // SAFETY: the result is stored in `list`, which is freed below.
     if unsafe { libc::getifaddrs(&raw mut list) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    let mut found = None;
+    let mut found = Vec::new();
     let mut next = list;
-    while !next.is_null() && found.is_none() {
+    while !next.is_null() {
         // SAFETY: an entry of the list, which is freed only below.
         let entry = unsafe { &*next };
-        if let Some(address) = ipv4_of(entry.ifa_addr) {
-            // SAFETY: a string of the same list.
-            let name = unsafe { CStr::from_ptr(entry.ifa_name) }.to_string_lossy();
+        // SAFETY: a string of the same list.
+        let name = unsafe { CStr::from_ptr(entry.ifa_name) }.to_string_lossy();
+        found.push(Interface {
             // A second address of a NIC may have a label, for example `eth0:1`.
-            let name = name.split(':').next().unwrap_or_default();
-            found = matches(name, address).then(|| (name.to_owned(), address));
-        }
+            name: name.split(':').next().unwrap_or_default().to_owned(),
+            address: ip_of(entry.ifa_addr),
+            is_up: entry.ifa_flags & UP == UP,
+        });
         next = entry.ifa_next;
     }
     // SAFETY: what `getifaddrs` gave, once.
@@ -73,15 +97,21 @@ fn find(matches: impl Fn(&str, Ipv4Addr) -> bool) -> io::Result<Option<(String, 
     Ok(found)
 }
 
-fn ipv4_of(address: *const libc::sockaddr) -> Option<Ipv4Addr> {
+fn ip_of(address: *const libc::sockaddr) -> Option<IpAddr> {
     // SAFETY: null, or an address as long as its family says, from `getifaddrs`.
-    let family = unsafe { address.as_ref() }?.sa_family;
-    if c_int::from(family) != libc::AF_INET {
-        return None;
+    match c_int::from(unsafe { address.as_ref() }?.sa_family) {
+        libc::AF_INET => {
+            // SAFETY: the family is `AF_INET`.
+            let address = unsafe { &*address.cast::<libc::sockaddr_in>() };
+            Some(address.sin_addr.s_addr.to_ne_bytes().into())
+        }
+        libc::AF_INET6 => {
+            // SAFETY: the family is `AF_INET6`.
+            let address = unsafe { &*address.cast::<libc::sockaddr_in6>() };
+            Some(address.sin6_addr.s6_addr.into())
+        }
+        _ => None,
     }
-    // SAFETY: the family is `AF_INET`.
-    let address = unsafe { &*address.cast::<libc::sockaddr_in>() };
-    Some(Ipv4Addr::from(u32::from_be(address.sin_addr.s_addr)))
 }
 
 impl Nic {

@@ -61,6 +61,16 @@ pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
         }
     };
     findings.push(quorum(&view));
+    let has_problems = |member: &&MemberView| !member.problems.is_empty();
+    // The leader reports standbys below.
+    let is_listed = |member: &&MemberView| !member.standby || member.node == view.node;
+    findings.extend(
+        view.members
+            .iter()
+            .filter(has_problems)
+            .filter(is_listed)
+            .map(unhealthy),
+    );
     if view.leader != Some(view.node) {
         return;
     }
@@ -113,9 +123,22 @@ fn quorum(view: &ClusterView) -> Finding {
                 "quorum is lost if one of these nodes fails: {}",
                 critical.join(", ")
             ),
-            "start the nodes that are down, or add nodes (`lockstep cluster add`)",
+            "start the nodes that are down, repair those that make no progress, or add nodes (`lockstep cluster add`)",
         )
     }
+}
+
+fn unhealthy(member: &MemberView) -> Finding {
+    let remedies: Vec<_> = member
+        .problems
+        .iter()
+        .map(|problem| site::remedy(problem))
+        .collect();
+    Finding::warn(
+        format!("node {}", member.node),
+        member.problems.join(", "),
+        remedies.join("; "),
+    )
 }
 
 fn standby(view: &ClusterView, member: &MemberView) -> Finding {

@@ -55,7 +55,8 @@ pub struct NetworkConfig {
     /// Kernel bypass for order entry ([bypass.md](bypass.md)).
     #[serde(default)]
     pub bypass: BypassChoice,
-    /// The NIC for kernel bypass, as named by `ip link`. By default, the one that has the address of `listen`.
+    /// The NIC of the clients, as named by `ip link`. Kernel bypass uses it, and a cluster node is unhealthy while it is down. By
+    /// default, the one that has the address of `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
     /// Maximum number of bypassed sessions. Further sessions use the kernel, which `lockstep admin show bypass` reports.

@@ -1,4 +1,4 @@
-//! The health check of engine, disk and clock. An unhealthy leader transfers leadership to a healthy node.
+//! The health check of engine, disks, client interface and clock. An unhealthy leader transfers leadership to a healthy node.
 
 use lockstep_raft::Health;
 
@@ -14,12 +14,18 @@ const ENGINE_TRAILING_TIMEOUTS: [u64; 2] = [1, 30];
 const DISK_STALL_TIMEOUTS: u64 = 3;
 /// The lower limit of that time, because the journal of a healthy node may defer writes.
 const DISK_STALL_NS_MIN: u64 = 300_000_000;
+/// The stream agent reports only every 100 ms, and syncs all its files at the end of a day. So its limit is this multiple of the
+/// journal's.
+const STREAM_STALL_FACTOR: u64 = 8;
+/// How long a leader's client interface may be down. It is sampled once a second, and a follower has no tolerance. So if all nodes
+/// lose theirs at once, each follower is unhealthy before the leader is.
+const INTERFACE_DOWN_NS_MAX: u64 = 1_500_000_000;
 /// At most this much of the time between two checks counts as a stall of the disk or the engine. If
 /// more time passed, the node itself was paused, and the journal with it if they share a thread.
 const STALL_STEP_NS_MAX: u64 = 25_000_000;
-/// A follower's disk is healthy again only after this time without another stall. Otherwise
+/// A follower's disk or client interface is healthy again only after this time without another failure. Otherwise
 /// leadership would flap.
-const DISK_HOLD_DOWN_NS: u64 = 10_000_000_000;
+const HOLD_DOWN_NS: u64 = 10_000_000_000;
 
 /// The inputs of a health check.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,6 +41,9 @@ pub struct Sample {
     /// Positions in the log.
     pub published: u64,
     pub durable: u64,
+    /// Changes periodically, unless a write to a stream file hangs.
+    pub stream_progress: u64,
+    pub client_interface_is_down: bool,
     /// The disk has too little free space for new orders.
     pub disk_is_full: bool,
     /// The clock has stepped, or is skewed from the peers' clocks.
@@ -65,9 +74,35 @@ pub struct HealthCheck {
     engine_stalled_ns: u64,
     durable: u64,
     checked_ns: u64,
-    /// How long the log has waited for the disk while the durable position did not move; `None`: nothing waits.
-    waited_ns: Option<u64>,
-    stalled_ns: Option<u64>,
+    journal: Outage,
+    stream_progress: u64,
+    streams: Outage,
+    client_interface: Outage,
+}
+
+/// Turns a condition that lasts too long into a failure, which outlasts it by a hold-down time.
+#[derive(Debug, Default)]
+struct Outage {
+    /// How long the condition has lasted; `None`: it is absent.
+    lasted_ns: Option<u64>,
+    /// When it was last beyond the limit.
+    failed_ns: Option<u64>,
+}
+
+impl Outage {
+    /// Returns whether there is a failure. `passed_ns`: the time since the last call.
+    fn update(&mut self, is_present: bool, limit_ns: u64, passed_ns: u64, sample: &Sample) -> bool {
+        let more = |lasted_ns| lasted_ns + passed_ns.min(STALL_STEP_NS_MAX);
+        self.lasted_ns = is_present.then(|| self.lasted_ns.map_or(0, more));
+        if self.lasted_ns > Some(limit_ns) {
+            self.failed_ns = Some(sample.now_ns);
+        }
+        // A failure that has expired stays expired when this node steps down.
+        let hold_down_ns = HOLD_DOWN_NS / if sample.leads { 2 } else { 1 };
+        self.failed_ns
+            .take_if(|at| sample.now_ns.saturating_sub(*at) >= hold_down_ns);
+        self.failed_ns.is_some()
+    }
 }
 
 impl HealthCheck {
@@ -82,8 +117,10 @@ impl HealthCheck {
             engine_stalled_ns: 0,
             durable: 0,
             checked_ns: now_ns,
-            waited_ns: None,
-            stalled_ns: None,
+            journal: Outage::default(),
+            stream_progress: 0,
+            streams: Outage::default(),
+            client_interface: Outage::default(),
         }
     }
 
@@ -115,28 +152,33 @@ impl HealthCheck {
     pub fn check(&mut self, sample: &Sample) -> Health {
         let passed_ns = sample.now_ns.saturating_sub(self.checked_ns);
         self.checked_ns = sample.now_ns;
-        let has_moved = sample.durable != self.durable;
-        self.durable = sample.durable;
-        self.waited_ns = match self.waited_ns {
-            _ if sample.durable >= sample.published => None,
-            Some(waited_ns) if !has_moved => Some(waited_ns + passed_ns.min(STALL_STEP_NS_MAX)),
-            _ => Some(0),
-        };
         let stall_ns = (DISK_STALL_TIMEOUTS * self.period_ns).max(DISK_STALL_NS_MIN);
-        let (stall_ns, hold_down_ns) = if sample.leads {
-            (stall_ns + stall_ns / 3, DISK_HOLD_DOWN_NS / 2)
+        let (stall_ns, down_ns) = if sample.leads {
+            (stall_ns + stall_ns / 3, INTERFACE_DOWN_NS_MAX)
         } else {
-            (stall_ns, DISK_HOLD_DOWN_NS)
+            (stall_ns, 0)
         };
-        if self.waited_ns.is_some_and(|waited_ns| waited_ns > stall_ns) {
-            self.stalled_ns = Some(sample.now_ns);
+        let has_moved = std::mem::replace(&mut self.durable, sample.durable) != sample.durable;
+        if has_moved {
+            self.journal.lasted_ns = None;
         }
-        // A stall that has expired stays expired when this node steps down.
-        self.stalled_ns
-            .take_if(|at| sample.now_ns.saturating_sub(*at) >= hold_down_ns);
+        let is_waiting = sample.durable < sample.published;
+        let journal_hangs = self.journal.update(is_waiting, stall_ns, passed_ns, sample);
+        let is_waiting = std::mem::replace(&mut self.stream_progress, sample.stream_progress)
+            == sample.stream_progress;
+        let streams_hang = self.streams.update(
+            is_waiting,
+            STREAM_STALL_FACTOR * stall_ns,
+            passed_ns,
+            sample,
+        );
+        let is_down = sample.client_interface_is_down;
         Health {
             engine_lags: self.engine_lags(sample, passed_ns),
-            disk_fails: sample.disk_is_full || self.stalled_ns.is_some(),
+            disk_fails: sample.disk_is_full || journal_hangs || streams_hang,
+            client_interface_is_down: self
+                .client_interface
+                .update(is_down, down_ns, passed_ns, sample),
             clock_is_wrong: sample.clock_is_wrong,
             lacks_cluster_time: sample.lacks_cluster_time,
             is_catching_up: sample.is_catching_up,
@@ -154,6 +196,7 @@ mod tests {
     fn at(ms: u64) -> Sample {
         Sample {
             now_ns: ms * MS,
+            stream_progress: ms,
             ..Sample::default()
         }
     }
@@ -210,7 +253,7 @@ mod tests {
         let mut fails = |ms, published, durable| {
             // The check runs every millisecond.
             for between in last.now_ns / MS + 1..ms {
-                last.now_ns = between * MS;
+                (last.now_ns, last.stream_progress) = (between * MS, between);
                 health_check.check(&last);
             }
             last = Sample {

@@ -18,6 +18,7 @@ use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 const MS: u64 = 1_000_000;
 /// The interval between health checks.
@@ -67,6 +68,8 @@ pub struct HealthMonitor {
     held_end: Option<u64>,
     /// The voters at the last check.
     voters: Vec<NodeId>,
+    /// The peers that were stalled at the last check.
+    stalled: Vec<NodeId>,
     /// The most advanced log that a peer has reported. The loss of a promotion is measured against
     /// it.
     pub furthest: Option<LogReport>,
@@ -112,6 +115,7 @@ impl HealthMonitor {
             warn_ns: 0,
             held_end: None,
             voters: Vec::new(),
+            stalled: Vec::new(),
             furthest: None,
             voter_report_ns: None,
         }
@@ -217,6 +221,9 @@ impl HealthMonitor {
             self.voters = voters.to_vec();
         }
         self.warn_if_leaderless(now, log, is_bootstrapping, is_refused);
+        if !log.raft.stalled_peers().eq(self.stalled.iter().copied()) {
+            self.log_stalled_peers(log);
+        }
         self.peer_reports.compare(&self.digests, applied);
         let confirmed = self.peer_reports.confirmed_index(voters, applied);
         self.status.set_confirmed_index(confirmed);
@@ -250,6 +257,8 @@ impl HealthMonitor {
             engine_progress: self.status.engine_progress(),
             published,
             durable,
+            stream_progress: self.status.stream_progress.load(Ordering::Relaxed),
+            client_interface_is_down: self.status.is_client_interface_down(),
             disk_is_full: self.status.is_disk_full(),
             // Until its incarnation is stored, the node does not count towards a quorum anyway.
             clock_is_wrong: is_start_stored && self.time.is_skewed(),
@@ -267,6 +276,28 @@ impl HealthMonitor {
             log.raft.set_health(health);
         }
         Ok(())
+    }
+
+    #[cold]
+    fn log_stalled_peers(&mut self, log: &ReplicatedLog) {
+        let before = std::mem::replace(&mut self.stalled, log.raft.stalled_peers().collect());
+        let status = log.raft.status();
+        for peer in &status.peers {
+            let (node, last, stored) = (peer.node, peer.buffered.0, peer.stored.0);
+            match (before.contains(&node), peer.is_stalled) {
+                (false, true) => tracing::error!(
+                    %node,
+                    last,
+                    stored,
+                    leader_last = status.last.0,
+                    "cluster: a replica lags and makes no progress, so it is no redundancy. Check its disk, and the event log there and here"
+                ),
+                (true, false) => {
+                    tracing::info!(%node, "cluster: resolved: a replica makes progress again")
+                }
+                _ => {}
+            }
+        }
     }
 
     fn check_divergence(&mut self, voters: &[NodeId]) -> Result<(), Fatal> {
@@ -485,6 +516,11 @@ fn log_health(before: Health, now: Health) {
             before.disk_fails,
             now.disk_fails,
             "the disk is stalled or nearly full",
+        ),
+        (
+            before.client_interface_is_down,
+            now.client_interface_is_down,
+            "the client interface is down",
         ),
         (
             before.clock_is_wrong,

@@ -125,6 +125,7 @@ pub fn check_lost(
         let is_recent = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
         peer.health.is_healthy()
             && !peer.is_recovering
+            && !peer.is_stalled
             && peer.last_contact_ns.is_some_and(is_recent)
     };
     let peer = status.peers.iter().find(|peer| peer.node == old);
@@ -282,5 +283,5 @@ fn sync_progress(
 
 pub fn is_healthy(peers: &[PeerStatus], node: NodeId) -> bool {
     let mut peers = peers.iter();
-    peers.any(|peer| peer.node == node && peer.health.is_healthy())
+    peers.any(|peer| peer.node == node && peer.health.is_healthy() && !peer.is_stalled)
 }

@@ -338,6 +338,7 @@ fn problem(refused: TransferRefused) -> Problem {
         TransferRefused::NotVoter(_) => ProblemCode::NotFound,
         TransferRefused::NoSuccessor
         | TransferRefused::Unresponsive(_)
+        | TransferRefused::Stalled(_)
         | TransferRefused::Recovering(_) => ProblemCode::Refused,
     };
     Problem::new(code, format!("{refused}; nothing was done"))
@@ -533,6 +534,9 @@ fn add_peer_status(view: &mut MemberView, peer: &PeerStatus, status: &ClusterSta
             view.problems.push(problem);
         }
     }
+    if peer.is_stalled {
+        view.problems.push(MemberView::NO_PROGRESS.to_owned());
+    }
     if peer.needs_state_sync {
         let what = MemberView::BEHIND_RETENTION;
         view.problems.push(what.to_owned());
@@ -543,6 +547,10 @@ fn problems(health: Health) -> Vec<String> {
     let all = [
         (health.engine_lags, MemberView::ENGINE_LAGGING),
         (health.disk_fails, MemberView::DISK_FAILING),
+        (
+            health.client_interface_is_down,
+            MemberView::CLIENT_INTERFACE_DOWN,
+        ),
         (health.clock_is_wrong, MemberView::CLOCK_SKEW),
         (health.lacks_cluster_time, MemberView::NO_CLUSTER_TIME),
         (health.is_catching_up, MemberView::CATCHING_UP),

@@ -1,4 +1,4 @@
-//! The periodic health check of a cluster node in any role: its disks, and whether clients are served.
+//! The periodic health check of a cluster node in any role: its disks, its client interface, and whether clients are served.
 
 use super::context::CommandContext;
 use lockstep_core::StateMachine;
@@ -32,9 +32,41 @@ impl CommandContext {
             self.status.leader_history.set_served(now_ns);
         }
         self.status.set_disk_full(self.space.is_nearly_full());
+        if is_due {
+            self.check_client_interface();
+        }
         if is_due && serves {
             // Reports that cannot be written now are retried at the next check.
             self.report_members().await;
+        }
+    }
+
+    /// If the interfaces cannot be listed, the last result stays.
+    fn check_client_interface(&mut self) {
+        let Some(monitor) = &mut self.monitor else {
+            return;
+        };
+        let listed = self.platform.interfaces();
+        let has_warned = std::mem::replace(&mut monitor.has_no_interfaces, listed.is_err());
+        let interfaces = match listed {
+            Ok(interfaces) => interfaces,
+            Err(_) if has_warned => return,
+            Err(error) => {
+                return tracing::warn!(%error, "cluster: cannot list the network interfaces, so a loss of the client interface is not detected");
+            }
+        };
+        let advertised = self.status.client_ips().clone();
+        let checked =
+            monitor
+                .client_interface
+                .check(&self.config.network, &advertised, &interfaces);
+        match (
+            self.status.set_client_interface_down(checked.is_err()),
+            checked,
+        ) {
+            (false, Err(why)) => tracing::warn!("cluster: clients cannot reach this node: {why}"),
+            (true, Ok(())) => tracing::info!("cluster: the client interface is up again"),
+            _ => {}
         }
     }
 

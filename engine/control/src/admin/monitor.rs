@@ -1,5 +1,6 @@
 //! The state of the periodic health check, which every node of a cluster runs.
 
+use super::client_interface::ClientInterface;
 use lockstep_record::command::ReportMember;
 
 /// Tracks whether the cluster serves clients, and which capability reports this leader has submitted.
@@ -9,6 +10,9 @@ pub struct ClusterMonitor {
     /// The last term in which clients were served, as of the last query.
     pub(super) served_term: u64,
     pub(super) next_ns: u64,
+    pub(super) client_interface: ClientInterface,
+    /// The last attempt to list the interfaces has failed.
+    pub(super) has_no_interfaces: bool,
     /// Reports submitted in this term. They may not be committed yet.
     reported: Vec<ReportMember>,
     has_submitted_membership: bool,
@@ -21,6 +25,8 @@ impl ClusterMonitor {
             report,
             served_term: 0,
             next_ns: 0,
+            client_interface: ClientInterface::default(),
+            has_no_interfaces: false,
             reported: Vec::new(),
             has_submitted_membership: false,
         }

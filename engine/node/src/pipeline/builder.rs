@@ -260,6 +260,7 @@ impl<'a> Builder<'a> {
             Arc::clone(&flush_wanted),
             self.counters,
         );
+        let store = store.reporting_to(Arc::clone(&self.status.stream_progress));
         self.add_agent(AgentName::Stream, store);
 
         let (verifier, cache_checker, hashers) = Verifier::new(sessions.verifier);

@@ -2,10 +2,11 @@ use super::*;
 use proptest::prelude::*;
 
 fn node_state() -> impl Strategy<Value = NodeState> {
-    (0u8..64, any::<[bool; 3]>()).prop_map(|(bits, flags)| {
+    let health = (0u16..512).prop_filter_map("an unknown bit", Health::from_bits);
+    (health, any::<[bool; 3]>()).prop_map(|(health, flags)| {
         let [is_recovering, acks_from_memory, is_volatile] = flags;
         NodeState {
-            health: Health::from_bits(bits).unwrap(),
+            health,
             is_recovering,
             acks_from_memory,
             is_volatile,
@@ -155,8 +156,8 @@ fn each_fault_has_its_error() {
     assert_eq!(with(0, 1), DecodeError::Version { found: 1 });
     assert_eq!(with(2, 13), DecodeError::Kind { found: 13 });
     assert_eq!(with(3, 8), DecodeError::Reserved, "an unknown flag");
-    assert_eq!(with(4, 64), DecodeError::Reserved, "an unknown health");
-    assert_eq!(with(5, 1), DecodeError::Reserved);
+    assert_eq!(with(5, 128), DecodeError::Reserved, "an unknown health");
+    assert_eq!(with(6, 1), DecodeError::Reserved);
     assert_eq!(with(63, 0x80), DecodeError::Number);
     assert_eq!(with(56, 1), DecodeError::Reserved, "an unused number");
     assert_eq!(

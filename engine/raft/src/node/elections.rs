@@ -93,6 +93,7 @@ impl RaftNode {
         self.early_vote
             .take_if(|early_vote| now_ns > early_vote.until_ns);
         if self.is_leader() {
+            self.track_progress(passed.min(enough) * TICK_NS);
             self.transfer_if_unhealthy();
             self.begin_handover();
             self.send_commit();

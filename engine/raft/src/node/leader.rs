@@ -24,6 +24,8 @@ const HANDOVER_LEAD_HEARTBEATS: u64 = 2;
 /// In election timeouts: a peer that needs longer for a catch-up round is not caught up. During a
 /// membership change, clients may have to wait that long.
 const ROUND_TIMEOUTS: u64 = 5;
+/// In election timeouts: a peer that responds and lags for this long without acknowledging another batch is stalled.
+const STALL_TIMEOUTS: u64 = 10;
 
 /// Why a leadership transfer is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -38,6 +40,10 @@ pub enum TransferRefused {
     Unresponsive(NodeId),
     #[error("node {0} cannot lead yet: it is still catching up")]
     Recovering(NodeId),
+    #[error(
+        "node {0} cannot lead: it lags and makes no progress. `lockstep cluster status` shows its state"
+    )]
+    Stalled(NodeId),
 }
 
 /// The leader's view of a peer. The next index and the match index are in the progress tracker of
@@ -53,6 +59,8 @@ pub(super) struct Peer {
     commit_sent: u64,
     needs_state_sync: bool,
     rounds: Rounds,
+    /// Its acknowledged index at the last tick, and how long it has responded and lagged since that last rose.
+    progress: (u64, u64),
     /// The peer has rejected an append on the current connection.
     has_refused: bool,
     /// The peer has stored its vote for the successor.
@@ -71,6 +79,7 @@ impl Peer {
             commit_sent: 0,
             needs_state_sync: false,
             rounds: Rounds::default(),
+            progress: (0, 0),
             has_refused: false,
             is_ready: false,
         }
@@ -82,8 +91,16 @@ impl Peer {
 
     /// The match index of this peer under `policy`.
     fn counted(&self, policy: AcknowledgePolicy) -> u64 {
+        if self.counts() {
+            self.acknowledged(policy)
+        } else {
+            0
+        }
+    }
+
+    /// The last batch that the peer holds as `policy` requires.
+    fn acknowledged(&self, policy: AcknowledgePolicy) -> u64 {
         match policy {
-            _ if !self.counts() => 0,
             AcknowledgePolicy::Replicated if self.state.acks_from_memory => self.buffered,
             _ => self.stored,
         }
@@ -469,6 +486,7 @@ impl RaftNode {
         match self.may_succeed(peer) {
             true => Ok(at),
             false if !peer.counts() => Err(TransferRefused::Recovering(node)),
+            false if self.is_stalled(peer) => Err(TransferRefused::Stalled(node)),
             false => Err(TransferRefused::Unresponsive(node)),
         }
     }
@@ -484,11 +502,41 @@ impl RaftNode {
         self.membership.voters.contains(peer.node) && self.is_responsive(peer)
     }
 
-    /// Whether a peer counts towards a quorum and has replied within an election timeout.
+    /// Whether a peer counts towards a quorum, has replied within an election timeout, and is not stalled.
     fn is_responsive(&self, peer: &Peer) -> bool {
+        peer.counts() && self.is_in_contact(peer) && !self.is_stalled(peer)
+    }
+
+    fn is_in_contact(&self, peer: &Peer) -> bool {
         let silence_max = self.config.election_timeout_ns;
         let is_recent = |at| self.now_ns.saturating_sub(at) <= silence_max;
-        peer.counts() && peer.last_contact_ns.is_some_and(is_recent)
+        peer.last_contact_ns.is_some_and(is_recent)
+    }
+
+    /// Measures how long each peer has lagged without progress. The time in which it is silent neither counts nor clears a stall.
+    pub(super) fn track_progress(&mut self, passed_ns: u64) {
+        let (policy, last) = (self.policy(), self.log().last());
+        for at in 0..self.peers.len() {
+            let peer = &self.peers[at];
+            let (acknowledged, (before, waited_ns)) = (peer.acknowledged(policy), peer.progress);
+            let waited_ns = if acknowledged > before || acknowledged >= last {
+                0
+            } else {
+                waited_ns + passed_ns * u64::from(self.is_in_contact(peer))
+            };
+            self.peers[at].progress = (acknowledged, waited_ns);
+        }
+    }
+
+    fn is_stalled(&self, peer: &Peer) -> bool {
+        let (_, waited_ns) = peer.progress;
+        waited_ns > STALL_TIMEOUTS * self.config.election_timeout_ns
+    }
+
+    /// The peers that lag and make no progress. Empty unless this node is the leader.
+    pub fn stalled_peers(&self) -> impl Iterator<Item = NodeId> {
+        let is_stalled = |peer: &&Peer| self.is_leader() && self.is_stalled(peer);
+        self.peers.iter().filter(is_stalled).map(|peer| peer.node)
     }
 
     /// The responsive voter with the longest log. Healthy voters come first.
@@ -532,6 +580,7 @@ impl RaftNode {
             is_recovering: peer.state.is_recovering,
             // The peer's log is unknown until it replies: it may have completed a state sync.
             needs_state_sync: peer.needs_state_sync && peer.has_refused,
+            is_stalled: self.is_stalled(peer),
         };
         let peers = match role {
             Role::Leader => self.peers.iter().map(to_status).collect(),
@@ -606,6 +655,7 @@ impl RaftNode {
         peer.is_some_and(|peer| {
             let is_at_end = peer.buffered + APPEND_BATCHES_MAX >= self.log().last();
             peer.counts()
+                && !self.is_stalled(peer)
                 && !peer.state.health.engine_lags
                 && (is_at_end || peer.rounds.are_short(self.now_ns, round_ns))
                 && peer.last_contact_ns.is_some()

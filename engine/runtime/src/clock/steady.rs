@@ -171,6 +171,10 @@ impl Platform for SteadyClock {
         self.platform.resolve(name)
     }
 
+    fn interfaces(&self) -> io::Result<Vec<crate::platform::Interface>> {
+        self.platform.interfaces()
+    }
+
     fn must_stop(&self) -> bool {
         self.platform.must_stop()
     }

@@ -130,11 +130,17 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
 }
 
 /// The remedy for an entry of [`MemberView::problems`].
-fn remedy(problem: &str) -> &'static str {
+pub fn remedy(problem: &str) -> &'static str {
     match problem {
         MemberView::ENGINE_LAGGING => "Its CPU is too slow or too busy: check its load",
         MemberView::DISK_FAILING => {
             "Its disk hangs or is nearly full: free up space, or replace the disk"
+        }
+        MemberView::CLIENT_INTERFACE_DOWN => {
+            "Restore the address and the link of its interface for clients (`ip address` there)"
+        }
+        MemberView::NO_PROGRESS => {
+            "Its log does not advance: check its disk, its event log and the leader's"
         }
         MemberView::CLOCK_SKEW | MemberView::NO_CLUSTER_TIME => {
             "Correct its time synchronisation (`chronyc tracking` there)"

@@ -367,7 +367,8 @@ pub struct MemberView {
     /// The time since the leader last received a message from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
-    /// Failed health checks, such as `engine lagging`, `disk failing`, `clock skew`, `no cluster time`, `catching up`,
+    /// Failed health checks, such as `engine lagging`, `disk failing`, `client interface down`, `no progress`, `clock skew`,
+    /// `no cluster time`, `catching up`,
     /// `bootstrapping`, `possible data loss`, `log tail truncated` or `behind the retained log`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
@@ -385,6 +386,9 @@ pub struct MemberView {
 impl MemberView {
     pub const ENGINE_LAGGING: &str = "engine lagging";
     pub const DISK_FAILING: &str = "disk failing";
+    pub const CLIENT_INTERFACE_DOWN: &str = "client interface down";
+    /// The node responds, but lags and its log does not advance. It does not count as redundancy.
+    pub const NO_PROGRESS: &str = "no progress";
     pub const CLOCK_SKEW: &str = "clock skew";
     pub const NO_CLUSTER_TIME: &str = "no cluster time";
     pub const CATCHING_UP: &str = "catching up";

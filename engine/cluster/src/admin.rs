@@ -66,6 +66,8 @@ pub struct ClusterStatus {
     pub links: Vec<LinkStatus>,
     /// The cluster keys that this node accepts.
     pub keys: Fingerprints,
+    /// The nodes whose host names did not resolve at the last lookup.
+    pub unresolved: Vec<NodeId>,
     /// This node's capabilities.
     pub report: ReportMember,
     /// Where this node's log ends.

@@ -13,15 +13,17 @@
 //! | `health` | health checks, state digests, cluster time |
 //! | `transport` | one connection to each peer |
 //! | `replication` | the log, the hard state, what is sent to each peer, catch-up reads |
+//! | `address` | the address table on disk and in gossip; host names |
 //! | `handshake` | mutual authentication of two nodes, by Noise |
 //! | `protocol` | frames and their encryption, control messages and memberships as bytes |
 //! | `fencing` | timelines, and the nodes that a forced promotion has fenced |
 //! | `mailbox` | one request at a time between two threads |
 //!
-//! The duty cycle never blocks: worker threads write the hard state and read old batches.
+//! The duty cycle never blocks: worker threads write the hard state, read old batches and resolve host names.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod address;
 mod admin;
 pub mod fencing;
 pub mod handshake;

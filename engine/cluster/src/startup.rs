@@ -1,5 +1,7 @@
 //! Derives the initial state of a replica from the configuration, the hard state and the recovered log.
 
+use crate::address::resolver::Names;
+use crate::address::{self, AddressBook};
 use crate::admin::AdminRequester;
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker;
@@ -12,7 +14,7 @@ use crate::protocol::members;
 use crate::replica::parts::{AdminLink, Fencing, Host, MembershipState, Persistence, ReplicaParts};
 use crate::replication::catch_up::CatchUpReader;
 use crate::replication::hard_state::{HardStateWriter, PersistentState};
-use crate::transport::{LinkCounters, LocalKeys, PeerEndpoint};
+use crate::transport::{LinkCounters, LocalKeys};
 use lockstep_api::config::{Config, HostPort};
 use lockstep_journal::directory::{
     AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN,
@@ -23,7 +25,6 @@ use lockstep_journal::state_sync::StateSyncSender;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
 use lockstep_journal::{ClusterId, LogBuffer, LogTail, TimelineId};
 use lockstep_net::Waker;
-use lockstep_pipeline::addresses::NodeAddress;
 use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::journal::{read_fatal, storage_code, storage_fatal};
 use lockstep_pipeline::logins::SharedLogins;
@@ -35,10 +36,11 @@ use lockstep_raft::{
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::platform::{Platform, SharedPlatform};
+use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::worker::Worker;
 use lockstep_storage::drill::Drill;
 use lockstep_storage::recovery::ReplicaLog;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 /// The window of recent batches is this fraction (1/n) of the log buffer's length.
@@ -148,8 +150,12 @@ pub fn prepare<S: Storage>(
     let state = log_state((changed_at, membership), &recovered, ends, log)?;
     recovered.follower.set_timeline(timeline_id);
     let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
-    let (writer, to_writer) =
-        HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced);
+    let (writer, to_writer) = HardStateWriter::new(
+        recovered.hard_state,
+        log.storage.clone(),
+        fenced,
+        Arc::clone(&status),
+    );
     let offer = StateSyncSender::new(
         log.storage.clone(),
         log.streams.clone(),
@@ -159,22 +165,13 @@ pub fn prepare<S: Storage>(
     let (reader, to_catch_up) =
         CatchUpReader::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
     let (requests, from_admin) = mailbox::create();
-    let resolve = |address: &HostPort| Some(address.resolve(&*platform).ok()?[0]);
-    let wildcard = (std::net::Ipv4Addr::UNSPECIFIED, this.address.port()).into();
-    let listen = config.cluster.listen.or(this.address.socket_addr());
-    for peer in &config.cluster.nodes {
-        let Some(link) = resolve(&peer.address) else {
-            continue;
-        };
-        status.addresses.learn(NodeAddress {
-            node: peer.node,
-            link,
-            clients: peer.clients.to_string(),
-        });
-    }
+    let known = address::file::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    let (names, resolver) = Names::new(Arc::clone(&platform));
+    let addresses = AddressBook::new(&config.cluster, &known, Arc::clone(&status), names);
     let current = members::to_stored(changed_at, &membership);
     let election_timeout_ns = config.cluster.election_timeout_ms * 1_000_000;
-    let mut workers: Vec<Box<dyn Worker>> = vec![Box::new(writer), Box::new(reader)];
+    let mut workers: Vec<Box<dyn Worker>> =
+        vec![Box::new(writer), Box::new(reader), Box::new(resolver)];
     workers.extend(keys.watcher().map(|watcher| Box::new(watcher) as _));
     let parts = ReplicaParts {
         config: lockstep_raft::Config {
@@ -195,8 +192,9 @@ pub fn prepare<S: Storage>(
             start,
             allows_cleartext: !config.cluster.encryption,
         },
-        listen: listen.unwrap_or(wildcard),
-        peers: peer_endpoints(config, &membership, &*platform),
+        listen: listen_address(config.cluster.listen, &this.address),
+        peers: peers(config, &membership),
+        addresses,
         is_drill: drill.is_some(),
         keys: LocalKeys::new(keys, drill),
         is_volatile: !config.acknowledge.allow_volatile
@@ -223,6 +221,7 @@ pub fn prepare<S: Storage>(
                 journals: stored.members,
                 membership: stored.membership,
                 fenced,
+                address_revision: 0,
             },
             clean_inputs: None,
         },
@@ -231,7 +230,6 @@ pub fn prepare<S: Storage>(
             current,
             may_bootstrap,
             is_member_in_log,
-            early_addresses: Vec::new(),
         },
         fencing: Fencing {
             nodes: fenced,
@@ -310,13 +308,6 @@ fn membership<S: Storage>(
             `lockstep cluster policy` changes the stored policy"
         );
     }
-    if configured.voters != membership.voters {
-        tracing::warn!(
-            voters = ?membership.voters,
-            "cluster: `cluster.nodes` differs from the stored voters, which take precedence; correct the file. \
-            `lockstep cluster replace` changes the voters"
-        );
-    }
     Ok((index, membership))
 }
 
@@ -360,11 +351,7 @@ fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, Re
 
 /// All members except this node. A joining node also uses the nodes of its configuration, until it
 /// has replicated the membership.
-fn peer_endpoints(
-    config: &Config,
-    membership: &Membership,
-    platform: &dyn Platform,
-) -> Vec<PeerEndpoint> {
+fn peers(config: &Config, membership: &Membership) -> Vec<NodeId> {
     let mut nodes = membership.nodes();
     let configured = &config.cluster.nodes;
     if !membership.is_member(NodeId(config.cluster.node)) {
@@ -373,15 +360,22 @@ fn peer_endpoints(
     nodes.sort_unstable();
     nodes.dedup();
     nodes.retain(|node| node.0 != config.cluster.node);
-    let address = |node: NodeId| {
-        let recovered = configured.iter().find(|peer| peer.node == node.0);
-        Some(recovered?.address.resolve(platform).ok()?[0])
-    };
-    let nodes = nodes.into_iter().map(|node| PeerEndpoint {
-        node,
-        address: address(node),
-    });
-    nodes.collect()
+    nodes
+}
+
+/// See [`ReplicaParts::listen`]. The IPv6 wildcard accepts IPv4 connections too.
+fn listen_address(
+    configured: Option<SocketAddr>,
+    advertised: &HostPort,
+) -> (SocketAddr, Option<SocketAddr>) {
+    let port = advertised.port();
+    match configured.or(advertised.socket_addr()) {
+        Some(address) => (address, None),
+        None => (
+            (Ipv6Addr::UNSPECIFIED, port).into(),
+            Some((Ipv4Addr::UNSPECIFIED, port).into()),
+        ),
+    }
 }
 
 fn membership_of(kind: u8, records: &[u8]) -> Result<Option<Membership>, Fatal> {

@@ -36,7 +36,7 @@ pub struct Node {
     pub config: Config,
     pub disk: MemoryStorage,
     pub machine: Arc<SimulatedMachine>,
-    host: MemoryHost,
+    pub host: MemoryHost,
     pub running: Option<SteppedNode<MemoryStorage>>,
     /// An agent that is not stepped, as if its disk or core had hung.
     pub hanging: Option<AgentName>,

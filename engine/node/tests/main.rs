@@ -1,6 +1,7 @@
 //! Integration tests of complete nodes and clusters, stepped on one thread.
 #![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
+mod addresses;
 mod audit;
 mod backpressure;
 mod clocks;

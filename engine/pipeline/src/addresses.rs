@@ -1,23 +1,64 @@
-//! Addresses of the cluster's nodes, from the configuration and from gossip. Two nodes can
-//! therefore connect even if a configuration file omits one of them.
+//! The advertised addresses of the cluster's nodes (decision 0074).
+//!
+//! **Invariant:** only a node itself raises the version of its entry, and the highest version wins. So all tables converge,
+//! whatever the order of the gossip.
 
-use std::net::SocketAddr;
+use lockstep_runtime::host_port::{HOST_PORT_LENGTH_MAX, HostPort};
+use std::fmt;
+use std::str::FromStr;
 use std::sync::{Mutex, MutexGuard};
 
-/// Longest client address that is gossiped. A longer one must be in the configuration file.
-pub const CLIENTS_LENGTH_MAX: usize = 24;
+/// The capacity of the table. All members and all fenced nodes fit.
+pub const ADDRESSES_MAX: usize = 64;
 
+/// Where a node is. As text, in gossip and on disk, it is the four fields with spaces between them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeAddress {
     pub node: u64,
-    /// Address for peer connections.
-    pub link: SocketAddr,
-    /// Client address, to which non-leaders redirect. Empty if unknown.
-    pub clients: String,
+    /// The node raises it whenever its addresses change. 0: from another node's configuration file.
+    pub version: u64,
+    /// For connections from peers.
+    pub peer: HostPort,
+    /// To which clients are redirected while the node is the leader.
+    pub clients: HostPort,
 }
 
-/// The address table, shared by consensus, order entry and the control thread. Not on the order
-/// path.
+impl NodeAddress {
+    /// The length of the longest text.
+    pub const LENGTH_MAX: usize = 2 * (20 + HOST_PORT_LENGTH_MAX) + 3;
+
+    /// Whether both have the same addresses, whatever their versions.
+    pub fn is_at(&self, other: &Self) -> bool {
+        self.peer == other.peer && self.clients == other.clients
+    }
+}
+
+impl fmt::Display for NodeAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (node, version) = (self.node, self.version);
+        write!(f, "{node} {version} {} {}", self.peer, self.clients)
+    }
+}
+
+impl FromStr for NodeAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = || format!("{text:?} is not NODE VERSION HOST:PORT HOST:PORT");
+        let [node, version, peer, clients] = text.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(invalid());
+        };
+        let node = node.parse().ok().filter(|node| *node != 0);
+        Ok(Self {
+            node: node.ok_or_else(invalid)?,
+            version: version.parse().map_err(|_| invalid())?,
+            peer: peer.parse()?,
+            clients: clients.parse()?,
+        })
+    }
+}
+
+/// The address table. Consensus writes it; order entry, control and the hard-state writer read it. It is not on the order path.
 #[derive(Debug, Default)]
 pub struct Addresses(Mutex<Vec<NodeAddress>>);
 
@@ -30,30 +71,35 @@ impl Addresses {
         self.lock().clone()
     }
 
-    /// The client address of a node, if known.
-    pub fn clients(&self, node: u64) -> Option<String> {
-        let known = self.lock();
-        let known = known.iter().find(|known| known.node == node);
-        known
-            .map(|known| known.clients.clone())
-            .filter(|clients| !clients.is_empty())
+    pub fn get(&self, node: u64) -> Option<NodeAddress> {
+        self.lock().iter().find(|known| known.node == node).cloned()
     }
 
-    /// Adds an unknown node, or the missing client address of a known one. Returns whether the
-    /// table changed.
-    pub fn learn(&self, address: NodeAddress) -> bool {
-        let mut known = self.lock();
-        match known.iter_mut().find(|known| known.node == address.node) {
-            Some(known) if known.clients.is_empty() && !address.clients.is_empty() => {
-                known.clients = address.clients;
-                true
+    /// The client address of a node, if known.
+    pub fn clients(&self, node: u64) -> Option<String> {
+        self.get(node).map(|known| known.clients.to_string())
+    }
+
+    /// Adds an unknown node, or replaces an entry with a lower version. Returns whether the table has changed. A full table
+    /// evicts the lowest id that is not `is_needed`, if the new id is needed or higher.
+    pub fn merge(&self, received: NodeAddress, is_needed: impl Fn(u64) -> bool) -> bool {
+        let mut all = self.lock();
+        if let Some(known) = all.iter_mut().find(|known| known.node == received.node) {
+            let is_newer = received.version > known.version;
+            if is_newer {
+                *known = received;
             }
-            Some(_) => false,
-            None => {
-                known.push(address);
-                true
-            }
+            return is_newer;
         }
+        let node = received.node;
+        all.push(received);
+        if all.len() <= ADDRESSES_MAX {
+            return true;
+        }
+        let nodes = all.iter().map(|known| known.node);
+        let evicted = nodes.min_by_key(|node| (is_needed(*node), *node));
+        all.retain(|known| Some(known.node) != evicted);
+        evicted != Some(node)
     }
 }
 
@@ -61,21 +107,35 @@ impl Addresses {
 mod tests {
     use super::*;
 
+    fn address(text: &str) -> NodeAddress {
+        let address: NodeAddress = text.parse().unwrap();
+        assert_eq!(address.to_string(), text);
+        address
+    }
+
     #[test]
-    fn gossip_completes_but_never_overrides_addresses() {
-        let address = |node, port, clients: &str| NodeAddress {
-            node,
-            link: SocketAddr::from(([10, 0, 0, 1], port)),
-            clients: clients.to_owned(),
-        };
-        let addresses = Addresses::default();
-        assert!(addresses.learn(address(1, 7, "a:1")));
-        assert!(!addresses.learn(address(1, 8, "b:1")));
-        assert!(addresses.learn(address(2, 7, "")));
-        assert_eq!(addresses.clients(2), None);
-        assert!(addresses.learn(address(2, 8, "b:2")));
-        assert_eq!(addresses.clients(2).as_deref(), Some("b:2"));
-        let expected = [address(1, 7, "a:1"), address(2, 7, "b:2")];
-        assert_eq!(addresses.all(), expected);
+    fn the_highest_version_wins_in_any_order() {
+        let updates = ["1 0 a:1 a:2", "1 1 b:1 b:2", "1 2 [::1]:1 c:2"].map(address);
+        for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0]] {
+            let table = Addresses::default();
+            for at in order {
+                table.merge(updates[at].clone(), |_| true);
+                assert!(!table.merge(updates[at].clone(), |_| true));
+            }
+            assert_eq!(table.all(), updates[2..]);
+        }
+        for text in ["", "0 1 a:1 a:2", "1 a:1 a:2", "1 1 a:1 a", "1 1 a:1 a:2 "] {
+            assert!(text.parse::<NodeAddress>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_full_table_evicts_the_oldest_former_member() {
+        let table = Addresses::default();
+        let merge = |node| table.merge(address(&format!("{node} 1 a:1 a:2")), |node| node == 1);
+        assert!((1..=ADDRESSES_MAX + 1).all(merge));
+        assert!(table.get(1).is_some() && table.get(2).is_none() && table.get(3).is_some());
+        assert!(!merge(2), "gossip about it must not circulate for ever");
+        assert_eq!(table.all().len(), ADDRESSES_MAX);
     }
 }

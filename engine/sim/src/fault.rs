@@ -32,6 +32,9 @@ pub enum FaultKind {
     AimedCrash,
     AimedPowerLoss,
     AimedPartition,
+    Moves,
+    Names,
+    ClientInterface,
 }
 
 impl FaultKind {
@@ -61,6 +64,9 @@ impl FaultKind {
         Self::AimedCrash,
         Self::AimedPowerLoss,
         Self::AimedPartition,
+        Self::Moves,
+        Self::Names,
+        Self::ClientInterface,
     ];
 
     pub fn name(self) -> &'static str {
@@ -90,6 +96,9 @@ impl FaultKind {
             Self::AimedCrash => "aimed-crash",
             Self::AimedPowerLoss => "aimed-power-loss",
             Self::AimedPartition => "aimed-partition",
+            Self::Moves => "moves",
+            Self::Names => "names",
+            Self::ClientInterface => "client-interface",
         }
     }
 
@@ -126,6 +135,13 @@ impl FaultKind {
             Self::AimedCrash => "processes are killed at a step of a cluster command",
             Self::AimedPowerLoss => "hosts lose power at a step of a cluster command",
             Self::AimedPartition => "the network is partitioned at a step of a cluster command",
+            Self::Moves => {
+                "a node moves to another address or host name; only its own file and DNS change"
+            }
+            Self::Names => "the name server of a host fails for a while",
+            Self::ClientInterface => {
+                "the leader's interface for clients loses its carrier for a while"
+            }
         }
     }
 
@@ -169,6 +185,9 @@ impl FaultKind {
             Self::Transfers => 4,
             Self::SlowHardState => 3,
             Self::Preemption => 9,
+            Self::Moves => 9,
+            Self::Names => 5,
+            Self::ClientInterface => 12,
             Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
             Self::Disk | Self::SlowDisk | Self::LyingDisk | Self::DamagedStreams => return None,
         };

@@ -6,6 +6,7 @@ use crate::random::Random;
 use crate::release::Installed;
 use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_cluster::address;
 use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
 use lockstep_journal::directory::{
@@ -19,15 +20,16 @@ use lockstep_net::MemoryNetwork;
 use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
+use lockstep_pipeline::addresses::NodeAddress;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_record::Term;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::platform::{Platform, SimulatedMachine};
+use lockstep_runtime::platform::{Platform, SimulatedHost, SimulatedMachine};
 use std::any::Any;
 use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -226,6 +228,19 @@ impl Machine {
         self.configure(|config| config.cluster.node = node)
     }
 
+    /// The host's names and interfaces.
+    pub fn network_configuration(&self) -> MutexGuard<'_, SimulatedHost> {
+        self.platform.network()
+    }
+
+    /// The address table on the node's disk.
+    pub fn stored_addresses(&self) -> Vec<NodeAddress> {
+        let journal = self.disk.inner().open_directory(JOURNAL_DIRECTORY);
+        journal
+            .and_then(|journal| address::file::read(&journal))
+            .unwrap_or_default()
+    }
+
     /// The membership in the node's hard state.
     fn membership(&self) -> StoredMembership {
         self.hard_state().membership
@@ -358,6 +373,7 @@ impl Machine {
         let wall_ns = self.platform.wall_ns();
         let platform = SimulatedMachine::new(self.seed.next(), wall_ns, self.memory.path());
         platform.install(self.binary.release);
+        platform.network().clone_from(&self.platform.network());
         self.platform = Arc::new(platform);
         Ok(())
     }

@@ -196,6 +196,15 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "addresses",
+        about: "three nodes move and change their names, while name servers and interfaces for clients fail",
+        faults: &[Kill, PowerCut, Moves, Names, ClientInterface],
+        essential: &[Moves, ClientInterface],
+        kill_interval: Some(Duration::from_secs(20)),
+        nodes: 3,
+        ..PLAIN
+    },
+    Scenario {
         name: "poison-sites",
         about: "poison records during a switchover or a site loss",
         faults: &[Kill, PowerCut, Stop, Clients, Operator, Poison, Sites],

@@ -3,6 +3,7 @@
 //! Each step advances the clock to the next moment at which something can happen, and runs every
 //! part once. Faults are injected between steps. A venue is a single node or a cluster.
 
+mod addresses;
 mod cluster;
 mod commands;
 pub mod faults;
@@ -72,6 +73,7 @@ pub struct World {
     has_poison: bool,
     has_sites: bool,
     pub(crate) sites: sites::Sites,
+    addresses: addresses::Addresses,
     has_lost_power: bool,
     meanings: Meanings,
     /// A power cut under `local` may have lost acknowledged batches, and the log has not grown
@@ -168,6 +170,7 @@ impl World {
             steps: 0,
             starts: 0,
             is_over: false,
+            addresses: addresses::Addresses::default(),
             has_lost_power: false,
             meanings: Meanings::default(),
             lost_after: None,
@@ -241,6 +244,7 @@ impl World {
         if self.now_ns >= self.audit_ns {
             self.audit_ns = self.now_ns + AUDIT_NS;
             self.audit()?;
+            self.check_addresses()?;
             self.power_cycle_hung_hosts()?;
             self.skip_poison_record();
         }

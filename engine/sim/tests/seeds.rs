@@ -71,3 +71,8 @@ fn cluster_survives_tampering_and_key_rotation_repeatably() {
         "{first:?}"
     );
 }
+
+#[test]
+fn nodes_move_and_lose_names_and_interfaces() {
+    run(1, "addresses", 40_000);
+}

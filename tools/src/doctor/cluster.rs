@@ -101,6 +101,9 @@ pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
 
 /// Checks that the cluster keeps its quorum after the loss of any one node.
 fn quorum(view: &ClusterView) -> Finding {
+    if view.is_isolated() {
+        return Finding::fail(CLUSTER, "no peer is connected", ClusterView::ISOLATED);
+    }
     let Some(leader) = view.leader else {
         let remedy = "`lockstep cluster status` shows which nodes are unreachable";
         return Finding::fail(CLUSTER, "no leader, so nothing is acknowledged", remedy);

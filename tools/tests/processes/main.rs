@@ -3,6 +3,7 @@
 //! Each test has its own directory, ephemeral ports, and child processes that are killed by process
 //! id even if the test fails. A test that cannot run on this host prints SKIP and the reason.
 
+mod addresses;
 mod admin;
 mod backup;
 mod benches;

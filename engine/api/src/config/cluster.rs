@@ -17,7 +17,7 @@ pub struct ClusterConfig {
     /// The id of this node, which must be listed in `nodes`; 0 for a standalone node.
     pub node: u64,
     /// This node and its peers; at most 7: `[{ node = 1, address = "node1:9100", clients = "10.1.0.1:9001" }]`. A new cluster
-    /// lists all its nodes. Later a node needs only its own entry: it learns and stores where its peers are.
+    /// lists all its nodes. After that only this node's own entry must be kept up to date: it learns and stores where its peers are.
     pub nodes: Vec<ClusterNode>,
     /// Listen address for peers, if it differs from this node's `address`, as behind NAT. By default that `address`; if it is a
     /// host name, its port on all interfaces.

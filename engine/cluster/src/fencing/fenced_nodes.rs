@@ -1,4 +1,4 @@
-//! The nodes that forced promotions have fenced, and their addresses.
+//! The nodes that forced promotions have fenced. Their addresses are in the address table.
 //!
 //! A fenced node cannot discover the new timeline by itself: it has only the addresses of its own
 //! members, and all of these may have been replaced since. When their power returned, a quorum of
@@ -13,14 +13,13 @@ use super::timeline;
 use lockstep_journal::storage::{Storage, StorageError, replace_file};
 use lockstep_raft::{Membership, NodeId};
 use std::fmt::Write;
-use std::net::{Ipv4Addr, SocketAddr};
 
 /// The file in the journal directory.
 pub const NAME: &str = "cut.off";
 /// The capacity of the list.
 pub const FENCED_NODES_MAX: usize = 32;
 
-const HEADING: &str = "# Fenced nodes: id, address, timeline, state, last record before that timeline (docs/disaster.md). `lockstep cluster status` shows them.\n";
+const HEADING: &str = "# Fenced nodes: id, timeline, state, last record before that timeline (docs/disaster.md). `lockstep cluster status` shows them.\n";
 
 /// How far the fencing of a node has progressed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -54,8 +53,6 @@ impl FenceState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FencedNode {
     pub node: NodeId,
-    /// Its peer address. Port 0: unknown.
-    pub address: SocketAddr,
     /// The timeline that began when it was fenced.
     pub timeline_id: u64,
     /// The last record before that timeline.
@@ -70,20 +67,16 @@ pub struct FencedNodes {
 }
 
 impl FencedNodes {
-    /// Adds all members except `this`, which is force-promoted after the record `since`. `address`
-    /// returns the address of a node.
+    /// Adds all members except `this`, which is force-promoted after the record `since`.
     pub fn add_membership(
         &mut self,
         membership: &Membership,
         this: NodeId,
         (timeline_id, since): (u64, u64),
-        address: impl Fn(NodeId) -> Option<SocketAddr>,
     ) {
         for node in membership.nodes().into_iter().filter(|node| *node != this) {
-            let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
             self.merge(FencedNode {
                 node,
-                address: address(node).unwrap_or(unknown),
                 timeline_id,
                 since,
                 state: FenceState::Pending,
@@ -126,17 +119,11 @@ impl FencedNodes {
         if let Some(known) = known.find(|known| known.node == received.node) {
             // A promotion may be repeated after a crash. The later one wins.
             let order = |known: &FencedNode| (known.timeline_id, known.state);
-            let mut next = if order(&received) > order(known) {
-                received
-            } else {
-                *known
-            };
-            if known.address.port() != 0 {
-                next.address = known.address;
-            } else if received.address.port() != 0 {
-                next.address = received.address;
+            let is_later = order(&received) > order(known);
+            if is_later {
+                *known = received;
             }
-            return std::mem::replace(known, next) != next;
+            return is_later;
         }
         let free = self.nodes.iter().position(Option::is_none);
         // If the list is full, a pending node evicts a settled or notified one.
@@ -171,13 +158,12 @@ impl FencedNodes {
         for known in self.iter() {
             let FencedNode {
                 node,
-                address,
                 timeline_id,
                 since,
                 state,
             } = known;
             let name = state.name();
-            let _ = writeln!(text, "{node} {address} {timeline_id:016x} {name} {since}");
+            let _ = writeln!(text, "{node} {timeline_id:016x} {name} {since}");
         }
         text
     }
@@ -185,7 +171,6 @@ impl FencedNodes {
     fn line(line: &str) -> Option<FencedNode> {
         let mut words = line.split_whitespace();
         let node = NodeId(words.next()?.parse().ok()?);
-        let address = words.next()?.parse().ok()?;
         let timeline_id = u64::from_str_radix(words.next()?, 16).ok()?;
         let name = words.next()?;
         let (state, _) = FenceState::ALL
@@ -194,7 +179,6 @@ impl FencedNodes {
         let since = words.next().map_or(Some(0), |word| word.parse().ok())?;
         Some(FencedNode {
             node,
-            address,
             timeline_id,
             since,
             state,
@@ -235,7 +219,6 @@ mod tests {
     fn fenced(node: u64, timeline_id: u64, state: FenceState) -> FencedNode {
         FencedNode {
             node: NodeId(node),
-            address: SocketAddr::from(([10, 0, 0, node as u8], 9100)),
             timeline_id,
             since: 5,
             state,

@@ -9,6 +9,7 @@ use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
 use crate::transport::{PeerEvent, Peers};
 use jiff::Timestamp;
+use lockstep_api::admin::protocol::ClusterView;
 use lockstep_journal::directory::{Acknowledged, NodeIds, PeerJournals};
 use lockstep_net::Connections;
 use lockstep_pipeline::digests::DigestHistory;
@@ -63,6 +64,9 @@ pub struct HealthMonitor {
     /// When this node last had a leader.
     led_ns: u64,
     warn_ns: u64,
+    /// When this node was last connected to a peer.
+    connected_ns: u64,
+    isolation_warning_ns: u64,
     /// Set while this node is held before a record that a quorum has applied or skipped: the last
     /// index of one of those peers.
     held_end: Option<u64>,
@@ -113,6 +117,8 @@ impl HealthMonitor {
             verdict: Verdict::Same,
             led_ns: now.monotonic_ns,
             warn_ns: 0,
+            connected_ns: now.monotonic_ns,
+            isolation_warning_ns: 0,
             held_end: None,
             voters: Vec::new(),
             stalled: Vec::new(),
@@ -406,6 +412,21 @@ impl HealthMonitor {
         (self.digest_sent_ns, self.digest_sent_index) = (now_ns, applied);
         let (peer_reports, digests) = (&mut self.peer_reports, &self.digests);
         peers.send_control(to, |node| peer_reports.state_for(node, digests, applied));
+    }
+
+    /// Warns periodically while this node has no leader and no connected peer. Returns whether it has just warned.
+    pub fn poll_isolation(&mut self, now: Now, log: &ReplicatedLog, peers: &Peers) -> bool {
+        let now_ns = now.monotonic_ns;
+        if peers.up_count() > 0 || log.raft.leader().is_some() || peers.is_drill {
+            (self.connected_ns, self.isolation_warning_ns) = (now_ns, 0);
+        }
+        let is_due = now_ns.saturating_sub(self.connected_ns) > LEADERLESS_NS
+            && now_ns >= self.isolation_warning_ns;
+        if is_due {
+            self.isolation_warning_ns = now_ns + WARNING_PERIOD_NS;
+            tracing::warn!("cluster: {}", ClusterView::ISOLATED);
+        }
+        is_due
     }
 
     /// Logs why there is no leader, and the remedy.

@@ -2,19 +2,18 @@
 //!
 //! The layout is normative in `docs/cluster-protocol.md`.
 
+use super::address::AddressFragment;
 use super::capabilities::CapabilitiesBody;
 use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline::TimelineRank;
 use crate::keys::{Fingerprint, Fingerprints};
 use lockstep_journal::directory::{Acknowledged, NodeIds};
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
-use lockstep_pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
 use lockstep_pipeline::audit::Fragment;
 use lockstep_pipeline::logins::LoginMac;
 use lockstep_raft::message::MESSAGE_LENGTH;
 use lockstep_raft::{NodeId, Restriction};
 use lockstep_record::command::ReportMember;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, TryFromBytes, transmute, try_transmute};
@@ -48,8 +47,8 @@ pub enum ControlMessage {
     ChunkRequest(ChunkPosition),
     /// The response to that request. The chunk's bytes follow the message.
     Chunk(ChunkHeader),
-    /// The addresses of a member.
-    Address(GossipAddress),
+    /// Part of an entry of the sender's address table.
+    Address(AddressFragment),
     /// The voters that the sender, which has no vote, has never reached. As a voter it would not
     /// count until it has.
     Unreached(NodeIds),
@@ -69,41 +68,6 @@ pub enum ControlMessage {
     Acknowledged(Acknowledged),
     /// The cluster keys that the sender accepts.
     Keys(Fingerprints),
-}
-
-/// A node's addresses, as gossiped.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct GossipAddress {
-    pub node: u64,
-    pub link: SocketAddr,
-    /// Text, then zeros.
-    pub clients: [u8; CLIENTS_LENGTH_MAX],
-}
-
-impl From<&NodeAddress> for GossipAddress {
-    fn from(known: &NodeAddress) -> Self {
-        let mut clients = [0; CLIENTS_LENGTH_MAX];
-        if let Some(prefix) = clients.get_mut(..known.clients.len()) {
-            prefix.copy_from_slice(known.clients.as_bytes());
-        }
-        Self {
-            node: known.node,
-            link: known.link,
-            clients,
-        }
-    }
-}
-
-impl From<GossipAddress> for NodeAddress {
-    fn from(gossip: GossipAddress) -> Self {
-        let clients = gossip.clients.split(|byte| *byte == 0).next();
-        let clients = String::from_utf8_lossy(clients.unwrap_or_default());
-        Self {
-            node: gossip.node,
-            link: gossip.link,
-            clients: clients.into_owned(),
-        }
-    }
 }
 
 /// The header that precedes the bytes of a chunk.
@@ -223,53 +187,6 @@ struct LoginBody {
     _reserved: U64,
 }
 
-#[derive(FromBytes, IntoBytes, Immutable)]
-#[repr(C)]
-struct AddressBody {
-    node: U64,
-    link: WireAddress,
-    clients: [u8; CLIENTS_LENGTH_MAX],
-}
-
-#[derive(FromBytes, IntoBytes, Immutable)]
-#[repr(C)]
-struct FencedBody {
-    node: U64,
-    address: WireAddress,
-    timeline: U64,
-    since: U64,
-    _reserved: U64,
-}
-
-#[derive(FromBytes, IntoBytes, Immutable)]
-#[repr(C)]
-struct WireAddress {
-    /// IPv6, or IPv4 mapped to IPv6.
-    ip: [u8; 16],
-    port: U16,
-    _reserved: [u8; 6],
-}
-
-impl From<SocketAddr> for WireAddress {
-    fn from(address: SocketAddr) -> Self {
-        let ip = match address.ip() {
-            IpAddr::V4(ip) => ip.to_ipv6_mapped(),
-            IpAddr::V6(ip) => ip,
-        };
-        Self {
-            ip: ip.octets(),
-            port: address.port().into(),
-            _reserved: [0; 6],
-        }
-    }
-}
-
-impl From<WireAddress> for SocketAddr {
-    fn from(wire: WireAddress) -> Self {
-        Self::new(Ipv6Addr::from(wire.ip).to_canonical(), wire.port.get())
-    }
-}
-
 impl Layout {
     fn new(kind: Kind, body: Body) -> Self {
         Self {
@@ -357,23 +274,12 @@ impl ControlMessage {
             Self::SyncProgress(TransferProgress { done, all }) => {
                 Layout::of_numbers(Kind::SyncProgress, &[done, all])
             }
-            Self::Address(address) => {
-                let body = AddressBody {
-                    node: address.node.into(),
-                    link: address.link.into(),
-                    clients: address.clients,
-                };
-                Layout::new(Kind::Address, transmute!(body))
+            Self::Address(fragment) => {
+                Layout::new(Kind::Address, fragment.bytes).with(fragment.index, 0)
             }
             Self::Fenced(fenced) => {
-                let body = FencedBody {
-                    node: fenced.node.0.into(),
-                    address: fenced.address.into(),
-                    timeline: fenced.timeline_id.into(),
-                    since: fenced.since.into(),
-                    _reserved: U64::ZERO,
-                };
-                Layout::new(Kind::Fenced, transmute!(body)).with(fenced.state as u8, 0)
+                let numbers = [fenced.node.0, fenced.timeline_id, fenced.since];
+                Layout::of_numbers(Kind::Fenced, &numbers).with(fenced.state as u8, 0)
             }
             Self::Audit(fragment) => {
                 Layout::new(Kind::Audit, fragment.bytes).with(fragment.index, fragment.last_term)
@@ -478,24 +384,16 @@ impl ControlMessage {
                 done: words[0],
                 all: words[1],
             }),
-            Kind::Address => {
-                let body: AddressBody = transmute!(body);
-                Self::Address(GossipAddress {
-                    node: body.node.get(),
-                    link: body.link.into(),
-                    clients: body.clients,
-                })
-            }
-            Kind::Fenced => {
-                let body: FencedBody = transmute!(body);
-                Self::Fenced(FencedNode {
-                    node: NodeId(body.node.get()),
-                    address: body.address.into(),
-                    timeline_id: body.timeline.get(),
-                    since: body.since.get(),
-                    state: FenceState::of_number(flags)?,
-                })
-            }
+            Kind::Address => Self::Address(AddressFragment {
+                index: flags,
+                bytes: body,
+            }),
+            Kind::Fenced => Self::Fenced(FencedNode {
+                node: NodeId(words[0]),
+                timeline_id: words[1],
+                since: words[2],
+                state: FenceState::of_number(flags)?,
+            }),
             Kind::Audit => Self::Audit(Fragment {
                 index: flags,
                 last_term: extra,
@@ -514,20 +412,13 @@ mod tests {
     use super::*;
 
     fn messages() -> [ControlMessage; 21] {
-        let address = |link: &str| {
-            let known = NodeAddress {
-                node: 4,
-                link: link.parse().unwrap(),
-                clients: "venue.example:9001".to_owned(),
-            };
-            let gossip = GossipAddress::from(&known);
-            assert_eq!(NodeAddress::from(gossip), known);
-            ControlMessage::Address(gossip)
+        let address = |index| {
+            let bytes = std::array::from_fn(|at| at as u8);
+            ControlMessage::Address(AddressFragment { index, bytes })
         };
-        let fenced = |address: &str, state| {
+        let fenced = |state| {
             ControlMessage::Fenced(FencedNode {
                 node: NodeId(1),
-                address: address.parse().unwrap(),
                 timeline_id: 2,
                 since: 3,
                 state,
@@ -581,10 +472,10 @@ mod tests {
             ControlMessage::OtherJournal,
             ControlMessage::AcceptLoss,
             ControlMessage::LossTerm(9),
-            address("10.0.0.4:9100"),
-            address("[2001:db8::4]:9100"),
-            fenced("10.0.0.4:9100", FenceState::Notified),
-            fenced("[2001:db8::4]:9100", FenceState::Pending),
+            address(0),
+            address(1),
+            fenced(FenceState::Notified),
+            fenced(FenceState::Pending),
             ControlMessage::Audit(Fragment {
                 index: 2,
                 last_term: 3,

@@ -1,5 +1,6 @@
 //! What nodes send each other and store about each other, as bytes. No I/O. `docs/cluster-protocol.md` is normative.
 
+pub mod address;
 pub mod capabilities;
 pub mod channel;
 pub mod control;

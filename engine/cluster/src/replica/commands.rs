@@ -80,17 +80,12 @@ impl<D: Driver> Replica<D> {
             timeline_id,
             "cluster: an operator force-promotes this node, in a new timeline"
         );
-        let known = self.host.status.addresses.all();
-        let address = |node: NodeId| {
-            let known = known.iter().find(|known| known.node == node.0);
-            known.map(|known| known.link)
-        };
         self.fencing.nodes.remove_invalid(cluster.timeline_id);
         let begins = (timeline_id, preview.sequence);
         if !self.peers.is_drill {
             self.fencing
                 .nodes
-                .add_membership(&cluster, self.node, begins, address);
+                .add_membership(&cluster, self.node, begins);
         }
         self.health.time.handle_promotion();
         self.peers.isolate(&mut self.driver);
@@ -109,23 +104,17 @@ impl<D: Driver> Replica<D> {
     }
 
     /// Probes every other member. A standby or learner counts too: it may have become a voter after this node's log ends. So does a
-    /// configured node whose id the log has not used yet: it may have joined since.
+    /// known node whose id the log has not used yet: it may have joined since.
     fn probe_members(&mut self, since_ns: u64) -> Vec<(NodeId, Contact)> {
         if self.peers.is_drill {
             return Vec::new();
         }
-        let membership = self.log.raft.membership();
-        let mut nodes = membership.nodes();
-        for known in self.host.status.addresses.all() {
-            let node = NodeId(known.node);
-            if node > membership.highest_node && node != self.node {
-                self.peers.set_address(node, known.link);
-                nodes.push(node);
-            }
-        }
+        self.dial_later_nodes();
+        let mut nodes = self.log.raft.membership().nodes();
+        nodes.extend(self.later_nodes());
         // A node in state sync runs no consensus yet, and responds to no ping.
         nodes.retain(|node| *node != self.node && self.health.peer_reports.copied(*node).is_none());
-        let probe = |node| (node, self.peers.probe(node, since_ns, &mut self.driver));
+        let probe = |node| (node, self.probe(node, since_ns));
         nodes.into_iter().map(probe).collect()
     }
 
@@ -234,6 +223,7 @@ impl<D: Driver> Replica<D> {
                 consensus: self.log.raft.status(),
                 links: self.peers.links(),
                 keys: self.peers.accepted_keys(),
+                unresolved: self.unresolved_nodes(),
                 report: self.host.capabilities,
                 position: self.health.position(&self.log),
                 peer_reports: self.health.peer_reports.iter().copied().collect(),

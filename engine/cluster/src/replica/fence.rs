@@ -4,7 +4,6 @@ use super::Replica;
 use crate::fencing::fenced_nodes::FencedNode;
 use crate::fencing::timeline::TimelineRank;
 use crate::protocol::control::ControlMessage;
-use crate::protocol::members;
 use crate::transport::PeerEvent;
 use lockstep_net::Driver;
 use lockstep_raft::NodeId;
@@ -49,25 +48,6 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Updates which fenced nodes the transport keeps contacting. An address that now belongs to a member is skipped.
-    pub(super) fn update_fenced_peers(&mut self) {
-        let timeline_id = self.log.raft.membership().timeline_id;
-        let known = self.host.status.addresses.all();
-        let members = known.iter().map(|known| (NodeId(known.node), known.link));
-        let members: Vec<_> = members
-            .filter(|(node, _)| members::is_member(&self.membership.current, *node))
-            .collect();
-        let has_moved_in =
-            |known: &FencedNode| members.iter().any(|(_, address)| *address == known.address);
-        // This includes nodes that an operator has removed, in case one returns after all.
-        let mut waiting = self.fencing.nodes.valid(timeline_id).collect::<Vec<_>>();
-        waiting.retain(|known| known.address.port() != 0 && !has_moved_in(known));
-        let waiting = waiting.iter().map(|known| (known.node, known.address));
-        let waiting: Vec<_> = waiting.collect();
-        self.peers.set_fenced(&waiting);
-        self.peers.set_member_addresses(members);
-    }
-
     /// Counts the records since the last promotion, as far as this node has them.
     pub(super) fn update_timeline_rank(&mut self) {
         let timeline_id = self.log.raft.membership().timeline_id;
@@ -91,7 +71,7 @@ impl<D: Driver> Replica<D> {
     /// Has a change to the list of fenced nodes stored, and sends it to all peers.
     pub(super) fn handle_fenced_node_changed(&mut self, update: &FencedNode) {
         self.persistence.clean_inputs = None;
-        self.update_fenced_peers();
+        self.update_routes();
         let connections = self.driver.connections();
         self.peers
             .send_control(connections, |_| Some(ControlMessage::Fenced(*update)));

@@ -1,9 +1,9 @@
-//! Control messages between peers: addresses, capabilities, the login cache, the loss term and the list of fenced nodes.
+//! Control messages between peers: capabilities, the login cache, the loss term and the list of fenced nodes.
 
 use super::Replica;
 use crate::fencing::fenced_nodes::FenceState;
-use crate::protocol::control::{ControlMessage, GossipAddress, LogReport};
-use crate::transport::{PEERS_MAX, PeerEvent};
+use crate::protocol::control::{ControlMessage, LogReport};
+use crate::transport::PeerEvent;
 use lockstep_net::Driver;
 use lockstep_raft::{NodeId, Restriction};
 use lockstep_record::command::ReportMember;
@@ -45,33 +45,6 @@ impl<D: Driver> Replica<D> {
             .send_control(self.driver.connections(), |_| control);
     }
 
-    /// Sends all known member addresses to one peer, or to all.
-    fn send_addresses(&mut self, to: Option<NodeId>) {
-        let connections = self.driver.connections();
-        for known in self.host.status.addresses.all() {
-            let control = ControlMessage::Address((&known).into());
-            self.peers.send_control(connections, |node| {
-                to.is_none_or(|to| to == node).then_some(control)
-            });
-        }
-    }
-
-    pub(super) fn learn_address(&mut self, received: GossipAddress) {
-        let node = NodeId(received.node);
-        if !self.log.raft.membership().is_member(node) {
-            self.membership
-                .early_addresses
-                .retain(|early| early.node != received.node);
-            if self.membership.early_addresses.len() < PEERS_MAX {
-                self.membership.early_addresses.push(received);
-            }
-        } else if node != self.node && self.host.status.addresses.learn(received.into()) {
-            self.peers.set_address(node, received.link);
-            self.update_fenced_peers();
-            self.send_addresses(None);
-        }
-    }
-
     /// Handles control messages, and connections that were established or lost.
     pub(super) fn handle_peer_events(&mut self) -> Result<(), Fatal> {
         for event in self.peers.take_events() {
@@ -102,13 +75,14 @@ impl<D: Driver> Replica<D> {
                     self.log.limit_uncommitted(self.peers.shortest_ring());
                     self.send_initial_gossip(node);
                     self.send_fenced_nodes(Some(node));
-                    self.send_addresses(Some(node));
+                    self.send_addresses(node);
+                    self.update_routes();
                 }
                 PeerEvent::Control(from, ControlMessage::Audit(fragment)) => {
                     self.host.status.audit.handle_fragment(from.0, &fragment);
                 }
-                PeerEvent::Control(_, ControlMessage::Address(received)) => {
-                    self.learn_address(received)
+                PeerEvent::Control(from, ControlMessage::Address(fragment)) => {
+                    self.handle_address(from, &fragment)
                 }
                 PeerEvent::Control(_, ControlMessage::Fenced(received)) => {
                     if self.fencing.nodes.merge(received) {

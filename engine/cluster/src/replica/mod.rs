@@ -1,5 +1,6 @@
 //! The duty cycle of a replica: it sends new batches, checks health, persists the hard state, and then handles the peers' messages.
 
+mod addresses;
 mod commands;
 mod fence;
 mod gossip;
@@ -7,6 +8,7 @@ pub mod parts;
 mod persist;
 mod site_switch;
 
+use crate::address::AddressBook;
 use crate::health::monitor::{HealthMonitor, MonitorParts};
 use crate::lifecycle::Lifecycle;
 use crate::protocol::control::ControlMessage;
@@ -43,6 +45,7 @@ pub struct Replica<D> {
     /// The log buffer has batches that were not sent to the peers yet.
     has_appended: bool,
     peers: Peers,
+    addresses: AddressBook,
     driver: D,
     /// The longest sleep, so that heartbeats and elections are on time.
     park_max: Duration,
@@ -62,11 +65,19 @@ impl<D: Driver> Replica<D> {
             Fatal::new(ExitCode::Setup, format!("cluster: {what}: {e}"))
         };
         let (config, host, stored) = (parts.config, parts.host, parts.persistence.stored);
-        let listening = driver.listen(parts.listen, SPARE_CONNECTIONS);
-        listening.map_err(|e| Fatal::new(ExitCode::Bind, format!("cluster.nodes: {e}")))?;
+        let (listen, alternative) = parts.listen;
+        let listening = match (driver.listen(listen, SPARE_CONNECTIONS), alternative) {
+            (Err(_), Some(alternative)) => driver.listen(alternative, SPARE_CONNECTIONS),
+            (listening, _) => listening,
+        };
+        listening.map_err(|e| {
+            let remedy = "if this node's address in `cluster.nodes` is not on this host, as behind NAT, set `cluster.listen`";
+            Fatal::new(ExitCode::Bind, format!("cluster: {e}; {remedy}"))
+        })?;
         if let Some(waker) = host.status.wakers.of(AgentName::Consensus) {
             parts.persistence.writer.set_waker(&waker);
             parts.catch_up.set_waker(&waker);
+            parts.addresses.names.set_waker(&waker);
         }
         let seed = host.platform.random_id();
         let seed = seed.map_err(|e| setup("random numbers", &e))?;
@@ -88,7 +99,7 @@ impl<D: Driver> Replica<D> {
         });
         let monitor = MonitorParts {
             node: config.node,
-            peer_reports: parts.peers.iter().map(|peer| peer.node).collect(),
+            peer_reports: parts.peers.clone(),
             start: parts.identity.start.id,
             election_timeout_ns: config.election_timeout_ns,
             time: parts.time,
@@ -126,6 +137,7 @@ impl<D: Driver> Replica<D> {
                 Arc::clone(&host.platform),
                 parts.counters,
             ),
+            addresses: parts.addresses,
             driver,
             park_max: Duration::from_nanos(config.heartbeat_ns / 4),
             persistence: parts.persistence,
@@ -135,10 +147,10 @@ impl<D: Driver> Replica<D> {
             admin: parts.admin,
             host,
         };
-        replica.update_fenced_peers();
         replica.peers.superseded_by = parts.superseded_by;
         replica.peers.is_drill = parts.is_drill;
         replica.peers.loss_term = stored.loss_term;
+        replica.update_routes();
         Ok(replica)
     }
 
@@ -165,6 +177,10 @@ impl<D: Driver> Replica<D> {
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {
         self.update_timeline_rank();
         self.peers.checkpoint_acknowledged_if_due();
+        self.poll_addresses(now.monotonic_ns);
+        if self.health.poll_isolation(now, &self.log, &self.peers) {
+            self.dial_later_nodes();
+        }
         let is_bootstrapping = self.is_bootstrapping();
         // A peer has a later membership, which this node has yet to replicate.
         let is_joining =

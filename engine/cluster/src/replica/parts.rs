@@ -1,5 +1,6 @@
 //! The state of a replica, divided by concern, and the parts from which it is built.
 
+use crate::address::AddressBook;
 use crate::admin::{AdminRequest, AdminResponse};
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker::Marker;
@@ -7,10 +8,9 @@ use crate::fencing::timeline::TimelineRank;
 use crate::handshake::Identity;
 use crate::health::cluster_time::ClusterTime;
 use crate::mailbox::{Requester, Responder};
-use crate::protocol::control::GossipAddress;
 use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
-use crate::transport::{self, LinkCounters, LocalKeys, PeerEndpoint, StandbyCounters};
+use crate::transport::{self, LinkCounters, LocalKeys, StandbyCounters};
 use lockstep_journal::directory::StoredMembership;
 use lockstep_journal::{Follower, LogTail, TimelineId};
 use lockstep_net::{Limits, Waker};
@@ -30,9 +30,10 @@ pub struct ReplicaParts {
     pub(crate) config: Config,
     pub(crate) identity: Identity,
     pub(crate) keys: LocalKeys,
-    /// The address to which peers connect.
-    pub(crate) listen: SocketAddr,
-    pub(crate) peers: Vec<PeerEndpoint>,
+    /// The listen address for peers. An alternative follows if the host may not support it.
+    pub(crate) listen: (SocketAddr, Option<SocketAddr>),
+    pub(crate) peers: Vec<NodeId>,
+    pub(crate) addresses: AddressBook,
     /// The journal was restored for a drill.
     pub(crate) is_drill: bool,
     /// A power loss erases this node's storage, and the configuration does not allow that.
@@ -78,6 +79,7 @@ pub(crate) struct Persistence {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PersistInputs {
     pub peer_set_version: u64,
+    pub address_revision: u64,
     pub membership_index: u64,
     /// The batch with the membership is on this node's disk.
     pub is_membership_synced: bool,
@@ -94,8 +96,6 @@ pub(crate) struct MembershipState {
     pub may_bootstrap: bool,
     /// The recovered log names this node as a member, even if the hard state does not: it was restored from a backup.
     pub is_member_in_log: bool,
-    /// Addresses that peers sent before this node's log named their nodes as members. They are not sent again.
-    pub early_addresses: Vec<GossipAddress>,
 }
 
 #[derive(Debug)]

@@ -31,6 +31,7 @@ impl<D: Driver> Replica<D> {
         let membership_index = self.membership.current.index;
         let inputs = PersistInputs {
             peer_set_version: self.peers.peer_set_version(),
+            address_revision: self.addresses.revision(),
             membership_index,
             is_membership_synced: raft.stored_index().0 >= membership_index,
             restriction: raft.restriction(),
@@ -58,6 +59,8 @@ impl<D: Driver> Replica<D> {
         if stored.journals != self.persistence.stored.journals {
             self.health.report_soon();
         }
+        let has_new_fences = stored.fenced != self.persistence.stored.fenced;
+        let has_new_members = stored.membership != self.persistence.stored.membership;
         (self.persistence.stored, self.persistence.clean_inputs) = (stored, None);
         let timeline = stored.membership.timeline_id;
         if self
@@ -77,7 +80,9 @@ impl<D: Driver> Replica<D> {
             "a node is isolated exactly while it is promoted"
         );
         self.log.raft.handle_hard_state_stored(stored.hard_state);
-        self.update_fenced_peers();
+        if has_new_fences || has_new_members {
+            self.update_routes();
+        }
     }
 
     /// Puts the membership into effect that Raft has committed in batch `index`.
@@ -85,12 +90,9 @@ impl<D: Driver> Replica<D> {
     fn adopt_membership(&mut self, index: u64) {
         self.membership.current = members::to_stored(index, self.log.raft.membership());
         self.peers.set_membership(self.membership.current);
-        self.update_fenced_peers();
+        self.update_routes();
         // A node that has just joined may have missed the list.
         self.send_fenced_nodes(None);
-        for address in std::mem::take(&mut self.membership.early_addresses) {
-            self.learn_address(address);
-        }
     }
 
     /// What the disk should have now. `next`: term and vote, if they have changed.
@@ -131,6 +133,7 @@ impl<D: Driver> Replica<D> {
             loss_term: inputs.loss_term,
             journals,
             fenced: self.fencing.nodes,
+            address_revision: inputs.address_revision,
             membership,
         }
     }

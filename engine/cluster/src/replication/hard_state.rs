@@ -1,14 +1,17 @@
 //! The worker that writes the hard state, so that a slow disk does not delay Raft messages.
 
+use crate::address;
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::directory::{
     self, AcknowledgementPolicy, HardStateFile, PeerJournals, StoredMembership,
 };
 use lockstep_journal::storage::{Storage, StorageError};
+use lockstep_pipeline::status::Status;
 use lockstep_raft::{HardState, Restriction};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
+use std::sync::Arc;
 
 /// The state that a node must keep across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +29,8 @@ pub struct PersistentState {
     pub membership: StoredMembership,
     /// The nodes that must be notified that they are fenced.
     pub fenced: FencedNodes,
+    /// See [`address::AddressBook::revision`]. The table is written as it is at the time of the write.
+    pub address_revision: u64,
 }
 
 /// What was stored, or why it was not.
@@ -38,6 +43,10 @@ pub struct HardStateWriter<S: Storage> {
     journal: S,
     /// The list as it is on disk.
     fenced: FencedNodes,
+    /// Has the address table.
+    status: Arc<Status>,
+    /// The revision of that table on disk.
+    address_revision: u64,
     requests: Responder<PersistentState, WriteResult>,
 }
 
@@ -47,20 +56,32 @@ impl<S: Storage> HardStateWriter<S> {
         file: HardStateFile<S>,
         journal: S,
         fenced: FencedNodes,
+        status: Arc<Status>,
     ) -> (Self, Requester<PersistentState, WriteResult>) {
         let (requester, requests) = mailbox::create();
         let worker = Self {
             file,
             journal,
             fenced,
+            status,
+            address_revision: 0,
             requests,
         };
         (worker, requester)
     }
 
     fn store(&mut self, state: PersistentState) -> WriteResult {
-        // The fenced nodes are written before the new timeline, so that a crash in between loses
-        // none of them.
+        // The fenced nodes and their addresses are written before the new timeline, so that a crash in between loses none of them.
+        if state.address_revision != self.address_revision {
+            match address::file::write(&self.journal, &self.status.addresses.all()) {
+                Ok(()) => self.address_revision = state.address_revision,
+                // The hard state itself needs no free space, and the next write tries again.
+                Err(error @ StorageError::NoSpace { .. }) if state.fenced == self.fenced => {
+                    tracing::warn!(%error, "cluster: the addresses of the peers are not stored");
+                }
+                Err(error) => return Err(error),
+            }
+        }
         if state.fenced != self.fenced {
             state.fenced.write(&self.journal)?;
             self.fenced = state.fenced;

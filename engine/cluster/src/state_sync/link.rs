@@ -1,18 +1,20 @@
 //! A blocking connection to a running peer. To that peer, this node is a replica that only requests files and reports its progress.
 
+use crate::address::resolver::RESULTS_MAX;
 use crate::handshake::{HandshakeError, Identity, Initiator, RESPONSE_LENGTH};
 use crate::keys::ClusterKeys;
 use crate::protocol::channel::Channel;
 use crate::protocol::control::{ChunkHeader, ControlMessage};
 use crate::protocol::frame::Content;
 use crate::replication::catch_up::checksum;
+use lockstep_api::config::HostPort;
 use lockstep_journal::directory::{Acknowledged, NodeStart};
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_raft::NodeId;
 use lockstep_runtime::platform::SharedPlatform;
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -175,9 +177,11 @@ impl Link {
     pub fn open(
         local: &LocalNode,
         to: NodeId,
-        address: SocketAddr,
+        address: &HostPort,
     ) -> Option<Result<Self, Refusal>> {
-        let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).ok()?;
+        let resolved = address.resolve(&*local.platform).ok()?;
+        let connect = |address| TcpStream::connect_timeout(address, CONNECT_TIMEOUT).ok();
+        let stream = resolved.iter().take(RESULTS_MAX).find_map(connect)?;
         Some(Self::handshake(stream, local, to))
     }
 

@@ -16,7 +16,7 @@ use crate::protocol::control::ChunkHeader;
 use crate::protocol::members;
 use crate::replication::outbox::CHUNKS_IN_FLIGHT_MAX;
 use link::{Link, LocalNode, Refusal, SharedProgress};
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_api::config::{Config, HostPort, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::{LOCK_NAME, NodeStart, read_meta};
 use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncReceiver, is_unfinished};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
@@ -25,7 +25,6 @@ use lockstep_raft::NodeId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_storage::drill::Drill;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -46,7 +45,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(5);
 const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 
 /// The peers in the configuration.
-type PeerAddresses = [(NodeId, SocketAddr)];
+type PeerAddresses = [(NodeId, HostPort)];
 
 /// Runs a state sync, if the journal is empty and a peer offers files.
 pub fn run(
@@ -60,12 +59,7 @@ pub fn run(
     let peers = config.cluster.nodes.iter();
     let peers = peers.filter(|member| member.node != node);
     let mut peers: Vec<_> = peers
-        .filter_map(|member| {
-            Some((
-                NodeId(member.node),
-                member.address.resolve(&**platform).ok()?[0],
-            ))
-        })
+        .map(|member| (NodeId(member.node), member.address.clone()))
         .collect();
     let journal = data.open_directory(JOURNAL_DIRECTORY).ok();
     // Recovery reports what is wrong with the directory.
@@ -234,7 +228,7 @@ fn sync_once(
     let (mut leader, mut chosen, mut refusal) = (None, None, None);
     let (mut has_no_peers, mut is_member) = (true, true);
     for (node, address) in peers {
-        let Some(opened) = Link::open(local, *node, *address) else {
+        let Some(opened) = Link::open(local, *node, address) else {
             continue; // The peer is down, or the cluster is bootstrapping.
         };
         has_no_peers = false;
@@ -283,7 +277,7 @@ fn sync_once(
     let is_over = &AtomicBool::new(false);
     std::thread::scope(|scope| {
         for other in peers.iter().filter(|(node, _)| *node != source.node) {
-            scope.spawn(move || report_progress(local, *other, is_over));
+            scope.spawn(move || report_progress(local, other, is_over));
         }
         let copied = copy(receiver, source, local, report);
         is_over.store(true, Ordering::Release);
@@ -294,11 +288,11 @@ fn sync_once(
 
 /// Reports the progress to a peer until the copy is over. So `cluster add` on the leader can show
 /// it, whichever peer is the source.
-fn report_progress(local: &LocalNode, (node, address): (NodeId, SocketAddr), is_over: &AtomicBool) {
+fn report_progress(local: &LocalNode, (node, address): &(NodeId, HostPort), is_over: &AtomicBool) {
     let is_over = || is_over.load(Ordering::Acquire) || local.platform.must_stop();
     while !is_over() {
         // The link's keepalive thread sends the reports.
-        if let Some(Ok(mut link)) = Link::open(local, node, address) {
+        if let Some(Ok(mut link)) = Link::open(local, *node, address) {
             while !is_over() && link.idle().is_ok() {}
         }
         if !is_over() {

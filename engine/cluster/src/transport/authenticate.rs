@@ -1,9 +1,9 @@
 //! Drives the handshake (`crate::handshake`) on a connection, and handles its failure.
 
+use super::probe::Contact;
 use super::rotation::LinkKeys;
 use super::{
-    Connection, FENCE_BACKOFF_NS, KEEPALIVE_NS, PEERS_MAX, Peer, PeerEndpoint, PeerEvent, Peers,
-    REFUSED_RETRY_NS, Stage,
+    Connection, FENCE_BACKOFF_NS, HANDSHAKE_NS_MAX, PeerEvent, Peers, REFUSED_RETRY_NS, Stage,
 };
 use crate::handshake::{
     self, CONFIRMATION_LENGTH, HandshakeError, Hello, Initiator, OPENING_LENGTH, RESPONSE_LENGTH,
@@ -15,14 +15,15 @@ use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox::Outbox;
 use crate::replication::wire::Wire;
 use lockstep_journal::JournalId;
-use lockstep_net::{Close, ConnectionId, Connections};
+use lockstep_net::{Close, ConnectionId, Connections, Driver};
 use lockstep_raft::{LogIndex, NodeId, Term};
 
 /// In the functions here, `slot` is an index in [`Peers::connections`], and `at` one in [`Peers::peers`].
 impl Peers {
     /// Sends the opening on a connection that this node has made.
     pub(super) fn begin_handshake(&mut self, id: ConnectionId, to: &mut Connections) {
-        let slot = self.connections.iter().position(|c| c.id == id);
+        let is_it = |c: &Connection| c.id == id && matches!(c.stage, Stage::Connecting);
+        let slot = self.connections.iter().position(is_it);
         let Some((slot, at)) = slot.and_then(|slot| Some((slot, self.connections[slot].peer?)))
         else {
             return to.close(id, Close::Now);
@@ -142,9 +143,7 @@ impl Peers {
         to: &mut Connections,
         log: &mut ReplicatedLog,
     ) -> Stage {
-        let Connection {
-            id, peer, is_probe, ..
-        } = self.connections[slot];
+        let Connection { id, peer, .. } = self.connections[slot];
         let at = peer.expect("this node connects only to its peers");
         let theirs = session.theirs;
         let mut verdict = match session.refusal() {
@@ -155,8 +154,8 @@ impl Peers {
         };
         if verdict.is_ok() {
             self.peers[at].probe.authenticated_ns = Some(self.now_ns);
-            if is_probe {
-                // The peer does not refuse this node, and will connect by itself.
+            if self.peers[at].is_fenced {
+                // This connection was only to notify it.
                 to.close(id, Close::AfterFlush);
                 return Stage::Closing;
             }
@@ -200,9 +199,23 @@ impl Peers {
             at.ok_or(HandshakeError::DuplicateNodeId(node))
         });
         match admitted {
+            // The peer closes it when it receives the confirmation of the other one.
+            Ok(at) if self.has_crossed(slot, at) => Stage::Closing,
             Ok(at) => self.establish(slot, at, session, to, log),
             Err(why) => self.fail(slot, Some(node), why, to),
         }
+    }
+
+    /// Whether both nodes have dialled at the same time, and this accepted connection is the one to drop. Without a rule, each node
+    /// would keep a different one.
+    fn has_crossed(&self, slot: usize, at: usize) -> bool {
+        let (peer, since_ns) = (&self.peers[at], self.connections[slot].since_ns);
+        let mut in_use = self
+            .connections
+            .iter()
+            .filter(|c| peer.is_up && Some(c.id) == peer.connection);
+        peer.node < self.identity.node
+            && in_use.any(|c| c.is_outgoing && c.since_ns + HANDSHAKE_NS_MAX > since_ns)
     }
 
     /// Ends a handshake that has failed. `claimed`: the id in the opening, if it could be read.
@@ -253,19 +266,18 @@ impl Peers {
         peer.is_some_and(|peer| peer.is_up && !(is_same_journal && peer.start == hello.start()))
     }
 
-    /// Refuses a contested connection once the connected process has sent something after it
-    /// arrived: only then do two processes have the same id. If that process has exited instead,
-    /// the node has restarted, and succeeds with its next attempt.
-    pub(super) fn resolve_contest(&mut self, slot: usize, node: NodeId, to: &mut Connections) {
+    /// Refuses a contested connection once the connected process has answered a ping that was sent after it arrived: only then do two
+    /// processes have the same id. Any other bytes may have waited in a buffer. If that process has exited instead, the node has
+    /// restarted, and succeeds with its next attempt.
+    pub(super) fn resolve_contest(&mut self, slot: usize, node: NodeId, driver: &mut impl Driver) {
         let Connection { id, since_ns, .. } = self.connections[slot];
-        let peer = self.index_of(node).map(|at| &self.peers[at]);
-        let received_ns = peer.filter(|peer| peer.is_up).map(|peer| peer.received_ns);
-        // Bytes that are read at about the same time may have waited in a buffer.
-        if received_ns.is_some_and(|received_ns| received_ns <= since_ns + KEEPALIVE_NS) {
+        let is_up = self.is_up(node);
+        if is_up && self.probe(node, since_ns, driver) == Contact::Pending {
             return;
         }
+        let to = driver.connections();
         match std::mem::replace(&mut self.connections[slot].stage, Stage::Closing) {
-            Stage::Contested(responder) if received_ns.is_some() => {
+            Stage::Contested(responder) if is_up => {
                 let verdict = Err(HandshakeError::DuplicateNodeId(node));
                 self.connections[slot].stage = self.respond(slot, *responder, verdict, to);
             }
@@ -275,13 +287,8 @@ impl Peers {
 
     /// The index of an authenticated peer. It is added if it has joined since this process started.
     fn index_of_authenticated(&mut self, node: NodeId) -> Option<usize> {
-        let known = self.index_of(node);
-        if known.is_none() && self.peers.len() < PEERS_MAX {
-            let address = None;
-            self.peers.push(Peer::new(PeerEndpoint { node, address }));
-            return Some(self.peers.len() - 1);
-        }
-        known
+        self.add(node);
+        self.index_of(node)
     }
 
     /// Puts the connection into use, because the peer is authenticated.
@@ -294,7 +301,8 @@ impl Peers {
         log: &mut ReplicatedLog,
     ) -> Stage {
         assert!(!self.is_isolated, "a peer connected during a promotion");
-        let is_initiator = self.connections[slot].peer.replace(at).is_some();
+        self.connections[slot].peer = Some(at);
+        let is_initiator = self.connections[slot].is_outgoing;
         let Connection { id, address, .. } = self.connections[slot];
         let (node, theirs, key) = (self.node(at), session.theirs, session.key);
         let (mut channel, membership_index) =
@@ -313,7 +321,7 @@ impl Peers {
             return Stage::Closing;
         }
         self.check_rollback(&theirs, log);
-        self.retire_connection(at, is_initiator, to);
+        self.retire_connection(at, id, is_initiator, to);
         let is_encrypted = channel.is_encrypted();
         let peer = &mut self.peers[at];
         (peer.connection, peer.is_up, peer.received_ns) = (Some(id), true, self.now_ns);
@@ -330,13 +338,19 @@ impl Peers {
         Stage::Up
     }
 
-    /// Stops using the peer's connection, if one is up, because a new one replaces it.
+    /// Stops using the peer's connection, or this node's attempt to make one, because `new` replaces it.
     ///
     /// The responder closes it, because it is the second to switch. If the initiator did, the close could overtake the confirmation,
     /// and a follower that loses the connection to its leader starts an election.
-    fn retire_connection(&mut self, at: usize, is_initiator: bool, to: &mut Connections) {
+    fn retire_connection(
+        &mut self,
+        at: usize,
+        new: ConnectionId,
+        is_initiator: bool,
+        to: &mut Connections,
+    ) {
         let (peer, now_ns) = (&self.peers[at], self.now_ns);
-        let old = peer.connection.filter(|_| peer.is_up);
+        let old = peer.connection.filter(|old| *old != new);
         if let Some(old) = old.and_then(|id| self.find(id)) {
             // If the responder fails to close it, the handshake timeout does.
             (old.stage, old.since_ns) = (Stage::Closing, now_ns);

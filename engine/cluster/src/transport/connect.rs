@@ -1,8 +1,8 @@
 //! Opens, supervises and closes connections, and receives the driver's callbacks.
 
 use super::{
-    Connection, FENCE_BACKOFF_NS, FENCE_RETRY_NS, HANDSHAKE_NS_MAX, PROBE_NS, PeerEvent, Peers,
-    RETRY_NS, SILENCE_NS_MAX, Stage, UNAUTHENTICATED_MAX,
+    Connection, FENCE_BACKOFF_NS, FENCE_RETRY_NS, HANDSHAKE_NS_MAX, PeerEvent, Peers, RETRY_NS,
+    REVERSE_RETRY_NS, SILENCE_NS_MAX, Stage, UNAUTHENTICATED_MAX,
 };
 use crate::replication::log::{BufferSpace, ReplicatedLog};
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
@@ -16,12 +16,11 @@ impl Peers {
         for at in 0..self.peers.len() {
             let peer = &mut self.peers[at];
             let Some(connection) = peer.connection else {
-                let is_probe = peer.is_fenced || peer.endpoint.node > self.identity.node;
-                if is_probe && !peer.is_fenced && peer.retry_ns == 0 {
-                    peer.retry_ns = now_ns + PROBE_NS;
+                if peer.retry_ns == 0 && !peer.is_fenced && peer.node > self.identity.node {
+                    peer.retry_ns = now_ns + REVERSE_RETRY_NS;
                 }
                 if now_ns >= peer.retry_ns {
-                    self.connect(at, is_probe, driver);
+                    self.connect(at, driver);
                 }
                 continue;
             };
@@ -41,9 +40,7 @@ impl Peers {
                 }
             }
             let is_silent = now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
-            let has_left = !self
-                .identity
-                .admits(peer.endpoint.node, peer.membership_index);
+            let has_left = !self.identity.admits(peer.node, peer.membership_index);
             if peer.is_up && (is_silent || has_left) {
                 driver.close(connection, Close::Now);
             }
@@ -51,7 +48,7 @@ impl Peers {
         self.rotate_keys(driver);
         for at in 0..self.connections.len() {
             if let Stage::Contested(responder) = &self.connections[at].stage {
-                self.resolve_contest(at, responder.theirs.sender(), driver.connections());
+                self.resolve_contest(at, responder.theirs.sender(), driver);
             }
         }
         let peers = &self.peers;
@@ -69,33 +66,27 @@ impl Peers {
         }
     }
 
-    /// `is_probe`: only to check whether the peer refuses this node. The peer may have dropped this
-    /// node's address, because this node was removed.
-    pub(super) fn connect(&mut self, at: usize, is_probe: bool, driver: &mut impl Driver) {
-        if self.is_address_reassigned(self.peers[at].endpoint) {
-            self.peers[at].retry_ns = self.now_ns + PROBE_NS;
-            return;
-        }
+    /// Dials the next address of a peer.
+    pub(super) fn connect(&mut self, at: usize, driver: &mut impl Driver) {
         let peer = &mut self.peers[at];
         peer.retry_ns = self.now_ns
-            + match is_probe {
-                _ if peer.is_fenced => FENCE_RETRY_NS,
-                true => PROBE_NS,
-                false => RETRY_NS,
+            + if peer.is_fenced {
+                FENCE_RETRY_NS
+            } else if peer.node > self.identity.node {
+                REVERSE_RETRY_NS
+            } else {
+                RETRY_NS
             };
-        // Without a timeline of its own, this node cannot fence another.
-        let may_connect =
-            !self.is_isolated && (!peer.is_fenced || self.identity.timeline_id.is_some());
-        let Some(address) = peer
-            .endpoint
-            .address
-            .filter(|_| may_connect && !self.is_drill)
-        else {
+        let Some(address) = peer.route.take_turn() else {
             return;
         };
-        // There is no free descriptor or slot: retry later.
-        let Ok(id) = driver.connect(address) else {
-            return;
+        // Without a timeline of its own, this node cannot fence another.
+        let may_connect = !self.is_isolated
+            && !self.is_drill
+            && (!peer.is_fenced || self.identity.timeline_id.is_some());
+        // An error: there is no route, or no free descriptor or slot.
+        let Some(Ok(id)) = may_connect.then(|| driver.connect(address)) else {
+            return peer.route.handle_ended(address, self.now_ns, false);
         };
         // After a key change, the old connection stays in use until this one replaces it.
         peer.connection.get_or_insert(id);
@@ -105,7 +96,7 @@ impl Peers {
             peer: Some(at),
             address,
             since_ns: self.now_ns,
-            is_probe,
+            is_outgoing: true,
         });
     }
 
@@ -118,11 +109,12 @@ impl Peers {
         }
         let priority = |c: &&Connection| {
             let is_same_host = |address: SocketAddr| address.ip() == c.address.ip();
-            let mut configured = self.peers.iter().filter_map(|peer| peer.endpoint.address);
             let same_host = unauthenticated().filter(|other| is_same_host(other.address));
             (
                 !matches!(c.stage, Stage::Closing),
-                configured.any(is_same_host),
+                self.peers
+                    .iter()
+                    .any(|peer| peer.route.has_host_of(c.address)),
                 Reverse(same_host.count()),
                 matches!(c.stage, Stage::AwaitingConfirmation(_)),
                 c.since_ns,
@@ -149,6 +141,11 @@ impl Peers {
         let Some(peer) = ended.peer.map(|at| &mut self.peers[at]) else {
             return;
         };
+        if ended.is_outgoing {
+            let has_worked = matches!(ended.stage, Stage::Up);
+            peer.route
+                .handle_ended(ended.address, ended.since_ns, has_worked);
+        }
         if peer.connection != Some(id) {
             return;
         }
@@ -164,14 +161,19 @@ impl Peers {
             peer.retry_ns = peer.retry_ns.max(retry_ns);
         }
         if std::mem::take(&mut peer.is_up) {
-            let node = peer.endpoint.node;
+            let node = peer.node;
             let is_silent = self.now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
             let is_truncated = peer.channel.take().is_some_and(|c| c.has_partial_input())
                 && (is_silent || why == CloseReason::PeerClosed);
             peer.keys = None;
             // The process may come back soon.
-            let is_probe = peer.endpoint.node > self.identity.node;
-            peer.retry_ns = self.now_ns + if is_probe { PROBE_NS } else { RETRY_NS / 4 };
+            let is_reverse = peer.node > self.identity.node;
+            peer.retry_ns = self.now_ns
+                + if is_reverse {
+                    REVERSE_RETRY_NS
+                } else {
+                    RETRY_NS / 4
+                };
             self.counters.up.set(self.up_count() as u64);
             tracing::info!(%node, "cluster: connection lost");
             if is_truncated {
@@ -207,7 +209,7 @@ impl Handler for Callbacks<'_> {
             peer: None,
             address,
             since_ns: self.peers.now_ns,
-            is_probe: false,
+            is_outgoing: false,
         });
         self.peers.evict_unauthenticated(id, to);
     }

@@ -26,7 +26,7 @@ impl Peers {
     /// Sends a Raft message. It is dropped if there is no connection or no buffer space, as on any
     /// network. [`Self::send_waiting`] must follow.
     pub fn send(&mut self, outgoing: &Outgoing, connections: &mut Connections) {
-        let to = |peer: &&mut Peer| peer.endpoint.node == outgoing.to;
+        let to = |peer: &&mut Peer| peer.node == outgoing.to;
         let peer = self.peers.iter_mut().find(to);
         if let Some((outbox, mut wire)) = peer.and_then(|peer| peer.wire(connections)) {
             outbox.send(&outgoing.message, &mut wire);
@@ -40,7 +40,7 @@ impl Peers {
         mut control: impl FnMut(NodeId) -> Option<ControlMessage>,
     ) {
         for peer in &mut self.peers {
-            let node = peer.endpoint.node;
+            let node = peer.node;
             if let Some((outbox, mut wire)) = peer.wire(to)
                 && let Some(control) = control(node)
             {
@@ -112,7 +112,7 @@ impl Peers {
             peer.received_ns = self.now_ns;
         }
         peer.channel = Some(channel);
-        let node = peer.endpoint.node;
+        let node = peer.node;
         received.unwrap_or_else(|why| {
             self.log_refusal(format_args!("node {node}"), why);
             to.close(id, Close::Now);
@@ -130,7 +130,7 @@ impl Peers {
         log: &mut ReplicatedLog,
     ) -> ControlFlow<()> {
         let (peer, now_ns) = (&mut self.peers[at], self.now_ns);
-        let node = peer.endpoint.node;
+        let node = peer.node;
         let outcome = match frame.content {
             Content::Keepalive => None,
             Content::Message(message) => {

@@ -1,8 +1,9 @@
-//! One connection to each peer. The node with the higher id connects.
+//! One connection to each peer. The node with the higher id connects; the other one does after a delay, because it may have moved.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `connect` | opens and closes connections, and receives the driver's callbacks |
+//! | `route` | the addresses at which a peer is dialled |
 //! | `authenticate` | drives the handshake on a connection |
 //! | `frames` | sends and receives: Raft messages go to the log, and everything else to the replica as an event |
 //! | `rotation` | moves connections to another cluster key |
@@ -27,6 +28,7 @@ use lockstep_record::command::ReportMember;
 use lockstep_runtime::event_log::Warnings;
 use lockstep_runtime::platform::SharedPlatform;
 use rotation::LinkKeys;
+use route::Route;
 use std::net::SocketAddr;
 
 mod authenticate;
@@ -34,6 +36,7 @@ mod connect;
 mod frames;
 pub mod probe;
 mod rotation;
+mod route;
 mod status;
 
 pub use connect::Callbacks;
@@ -45,9 +48,9 @@ const MS: u64 = 1_000_000;
 const RETRY_NS: u64 = 20 * MS;
 /// The retry interval after a refused handshake, which an operator must correct.
 const REFUSED_RETRY_NS: u64 = 200 * MS;
-/// After this time without a connection from a peer with a higher id, this node connects to it to
-/// check for a refusal.
-const PROBE_NS: u64 = 2_000 * MS;
+/// The interval between attempts to connect to a peer with a higher id. Normally that peer connects, but it may not have this node's
+/// address: this node has moved, or was removed.
+const REVERSE_RETRY_NS: u64 = 500 * MS;
 /// The interval between attempts to notify a fenced node. Its address may be permanently dead.
 const FENCE_RETRY_NS: u64 = 500 * MS;
 /// The interval while something other than a node of this cluster responds there: the address may have
@@ -74,14 +77,6 @@ pub const SPARE_CONNECTIONS: u32 = 4 * UNAUTHENTICATED_MAX as u32;
 const BUDGET_BYTES: u32 = 256 << 10;
 /// The maximum number of peers, including former members since this process started.
 pub const PEERS_MAX: usize = 64;
-
-/// A peer's id and address.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PeerEndpoint {
-    pub node: NodeId,
-    /// `None`: not in this node's configuration. Peers with higher ids connect by themselves.
-    pub address: Option<SocketAddr>,
-}
 
 #[derive(Debug)]
 enum Stage {
@@ -112,13 +107,14 @@ struct Connection {
     peer: Option<usize>,
     address: SocketAddr,
     since_ns: u64,
-    /// The connection only checks whether the peer refuses this node. Normally that peer connects.
-    is_probe: bool,
+    /// This node has dialled.
+    is_outgoing: bool,
 }
 
 #[derive(Debug)]
 struct Peer {
-    endpoint: PeerEndpoint,
+    node: NodeId,
+    route: Route,
     /// The connection in use, or the one that is being established.
     connection: Option<ConnectionId>,
     is_up: bool,
@@ -127,7 +123,7 @@ struct Peer {
     keys: Option<LinkKeys>,
     /// The peer is a former member that must be notified that it is fenced.
     is_fenced: bool,
-    /// When to connect or probe again; 0 = not scheduled.
+    /// When to connect again; 0 = not scheduled.
     retry_ns: u64,
     /// The membership index in its hello.
     membership_index: u64,
@@ -153,7 +149,6 @@ struct Probe {
     pinged_ns: Option<u64>,
     /// When the last ping was sent that has a response.
     responded_ns: Option<u64>,
-    dialed_ns: Option<u64>,
     redialed_ns: Option<u64>,
     /// When the last attempt began that was accepted, but ended before the peer had responded.
     abandoned_ns: Option<u64>,
@@ -212,8 +207,6 @@ pub struct Peers {
     warnings: Warnings,
     /// A separate limit for unauthenticated connections, so that a flood of them suppresses no warning about a peer.
     unauthenticated_warnings: Warnings,
-    /// The addresses of all members, including this node.
-    member_addresses: Vec<(NodeId, SocketAddr)>,
 }
 
 /// The limits of the driver for the connections to `peer_count` peers.
@@ -231,9 +224,10 @@ pub fn limits(peer_count: usize) -> Limits {
 }
 
 impl Peer {
-    fn new(endpoint: PeerEndpoint) -> Self {
+    fn new(node: NodeId) -> Self {
         Self {
-            endpoint,
+            node,
+            route: Route::default(),
             connection: None,
             is_up: false,
             channel: None,
@@ -260,7 +254,7 @@ impl Peers {
     pub fn new(
         identity: Identity,
         keys: LocalKeys,
-        members: &[PeerEndpoint],
+        members: &[NodeId],
         journals: PeerJournals,
         platform: SharedPlatform,
         counters: LinkCounters,
@@ -286,7 +280,6 @@ impl Peers {
             counters,
             warnings: Warnings::default(),
             unauthenticated_warnings: Warnings::default(),
-            member_addresses: Vec::new(),
         }
     }
 
@@ -312,7 +305,7 @@ impl Peers {
         let members = self
             .peers
             .iter()
-            .filter(|p| members::is_member(membership, p.endpoint.node));
+            .filter(|p| members::is_member(membership, p.node));
         let lengths = members.filter_map(|peer| peer.ring_length);
         lengths.fold(self.identity.ring_length, u64::min)
     }
@@ -325,38 +318,6 @@ impl Peers {
     /// The highest membership index of a peer that refused this node as a non-member; 0 = none did.
     pub fn removed_index(&self) -> u64 {
         self.removed_index
-    }
-
-    /// Sets a peer's address, unless it already has one.
-    pub fn set_address(&mut self, node: NodeId, address: SocketAddr) {
-        match self.index_of(node) {
-            Some(at) => {
-                let known = &mut self.peers[at].endpoint.address;
-                *known = known.or(Some(address));
-            }
-            None if self.peers.len() < PEERS_MAX => {
-                let address = Some(address);
-                self.peers.push(Peer::new(PeerEndpoint { node, address }));
-            }
-            None => {}
-        }
-    }
-
-    /// Sets the fenced nodes to notify, and their addresses.
-    pub fn set_fenced(&mut self, nodes: &[(NodeId, SocketAddr)]) {
-        for peer in &mut self.peers {
-            peer.is_fenced = false;
-        }
-        for (node, address) in nodes {
-            self.set_address(*node, *address);
-            if let Some(at) = self.index_of(*node) {
-                self.peers[at].is_fenced = true;
-            }
-        }
-    }
-
-    pub fn set_member_addresses(&mut self, addresses: Vec<(NodeId, SocketAddr)>) {
-        self.member_addresses = addresses;
     }
 
     /// Sets the membership that this node presents in handshakes.
@@ -413,17 +374,8 @@ impl Peers {
         self.index_of(node).is_some_and(|at| self.peers[at].is_up)
     }
 
-    /// Whether a former member's address belongs to a current one. Ids ascend, so a non-member with
-    /// a higher id than that one may be a new node that is not in this node's membership yet.
-    fn is_address_reassigned(&self, peer: PeerEndpoint) -> bool {
-        let has_taken_over =
-            |(node, address): &(_, _)| *node > peer.node && Some(*address) == peer.address;
-        !members::is_member(&self.identity.membership, peer.node)
-            && self.member_addresses.iter().any(has_taken_over)
-    }
-
     pub fn node(&self, at: usize) -> NodeId {
-        self.peers[at].endpoint.node
+        self.peers[at].node
     }
 
     fn find(&mut self, id: ConnectionId) -> Option<&mut Connection> {
@@ -431,9 +383,7 @@ impl Peers {
     }
 
     fn index_of(&self, node: NodeId) -> Option<usize> {
-        self.peers
-            .iter()
-            .position(|peer| peer.endpoint.node == node)
+        self.peers.iter().position(|peer| peer.node == node)
     }
 
     /// Records a peer's capabilities.
@@ -467,8 +417,7 @@ impl Peers {
         self.peer_set_version += 1;
         for peer in &self.peers {
             if let Some(acknowledged) = peer.acknowledged {
-                self.journals
-                    .set_acknowledged(peer.endpoint.node.0, acknowledged);
+                self.journals.set_acknowledged(peer.node.0, acknowledged);
             }
         }
     }

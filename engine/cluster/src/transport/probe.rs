@@ -3,7 +3,7 @@
 //! Only evidence from after the start of the command counts: the response to a ping, or the result of a new connection attempt. The
 //! caller polls until no result is pending.
 
-use super::{PeerEndpoint, Peers, RETRY_NS, Stage};
+use super::{Peers, RETRY_NS, Stage};
 use crate::handshake::HandshakeError;
 use crate::protocol::control::ControlMessage;
 use lockstep_net::{Close, Driver};
@@ -15,10 +15,11 @@ pub enum Contact {
     Pending,
     /// It has responded to a ping, after a report of its log and its leader.
     Responded,
-    /// It has completed a handshake, but has not connected to this node. So its state is unknown.
+    /// It has completed a handshake, but is not connected now. So its state is unknown.
     Alive,
     /// A node at its address refuses this one, or is refused by it.
     Refused(HandshakeError),
+    /// A new attempt at each of its addresses has failed.
     Unreachable,
     NoAddress,
 }
@@ -55,42 +56,34 @@ impl Peers {
     }
 
     fn dial(&mut self, at: usize, since_ns: u64, driver: &mut impl Driver) -> Contact {
-        let current = self.peers[at].connection;
-        let attempt = self.connections.iter().find(|c| Some(c.id) == current);
         let peer = &mut self.peers[at];
-        let PeerEndpoint { node, address } = peer.endpoint;
-        if address.is_none() {
-            return Contact::NoAddress;
-        }
-        if peer.probe.dialed_ns < Some(since_ns) {
-            match attempt {
-                Some(new) if new.since_ns >= since_ns => peer.probe.dialed_ns = Some(new.since_ns),
-                Some(old) if matches!(old.stage, Stage::Connecting) => {
-                    driver.close(old.id, Close::Now)
-                }
-                Some(_) => {}
-                None => {
-                    peer.probe.dialed_ns = Some(self.now_ns);
-                    self.connect(at, node > self.identity.node, driver);
-                }
-            }
-            return Contact::Pending;
-        }
         match peer.last_error {
-            Some((why, at_ns)) if at_ns >= since_ns && !is_foreign(why) => Contact::Refused(why),
-            _ if peer.probe.authenticated_ns >= Some(since_ns) => Contact::Alive,
-            _ if attempt.map(|attempt| attempt.since_ns) == peer.probe.dialed_ns => {
-                Contact::Pending
+            Some((why, at_ns)) if at_ns >= since_ns && !is_foreign(why) => {
+                return Contact::Refused(why);
+            }
+            _ if peer.probe.authenticated_ns >= Some(since_ns) => return Contact::Alive,
+            _ => {}
+        }
+        let redialed_ns = peer.probe.redialed_ns.filter(|at_ns| *at_ns >= since_ns);
+        if peer.route.is_exhausted(redialed_ns.unwrap_or(since_ns)) {
+            if redialed_ns.is_some() || peer.probe.abandoned_ns < Some(since_ns) {
+                return Contact::Unreachable;
             }
             // A live peer closes the connection without a response if it still has a dead one under this node's id.
-            _ if peer.probe.abandoned_ns >= Some(since_ns)
-                && peer.probe.redialed_ns < Some(since_ns) =>
-            {
-                (peer.probe.dialed_ns, peer.probe.redialed_ns) = (None, Some(self.now_ns));
-                Contact::Pending
-            }
-            _ => Contact::Unreachable,
+            peer.probe.redialed_ns = Some(self.now_ns);
         }
+        match self
+            .connections
+            .iter()
+            .find(|c| Some(c.id) == peer.connection)
+        {
+            Some(old) if old.since_ns < since_ns && matches!(old.stage, Stage::Connecting) => {
+                driver.close(old.id, Close::Now)
+            }
+            Some(_) => {}
+            None => self.connect(at, driver),
+        }
+        Contact::Pending
     }
 }
 

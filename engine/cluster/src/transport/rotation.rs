@@ -125,7 +125,7 @@ impl Peers {
                     .iter()
                     .any(|c| c.peer == Some(at) && c.id != id)
             {
-                self.connect(at, false, driver);
+                self.connect(at, driver);
             }
         }
     }

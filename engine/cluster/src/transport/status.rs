@@ -81,7 +81,7 @@ impl Peers {
     /// The connections, for `cluster status`.
     pub fn links(&self) -> Vec<LinkStatus> {
         let to_status = |peer: &Peer| LinkStatus {
-            node: peer.endpoint.node,
+            node: peer.node,
             is_up: peer.is_up,
             version: peer.version,
             report: peer.report,

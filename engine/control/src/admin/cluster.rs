@@ -15,6 +15,7 @@ use lockstep_cluster::{
     LogReport, PromotionPreview, PromotionRequest, SwitchProgress, SwitchRequest,
 };
 use lockstep_journal::state_sync::TransferProgress;
+use lockstep_pipeline::addresses::Addresses;
 use lockstep_pipeline::status::AppliedDigest;
 use lockstep_raft::{
     AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Restriction, Role,
@@ -26,8 +27,11 @@ use std::time::Duration;
 const TRANSFER_PAUSE: Duration = Duration::from_millis(1);
 /// How long to wait for a new leader, in election timeouts.
 const TRANSFER_TIMEOUTS: u64 = 10;
-/// Limit for probing other nodes. A dead connection, a pending attempt and two new attempts can take a second each.
+/// Limit for probing connected nodes.
 const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
+/// Limit for probing lost nodes. A dead connection, a pending attempt, and a new attempt at each of up to eight addresses can take a
+/// second each.
+const DIAL_TIMEOUT_NS: u64 = 12_000_000_000;
 
 impl CommandContext {
     pub(super) async fn cluster_status(&mut self) -> Result<ClusterStatus, Problem> {
@@ -47,7 +51,7 @@ impl CommandContext {
         let consensus = &status.consensus;
         let members = consensus.membership.nodes();
         let wall_ns = self.platform.wall_ns();
-        let clients = |node: NodeId| self.status.addresses.clients(node.0).unwrap_or_default();
+        let addresses = &self.status.addresses;
         let mut view = ClusterView {
             node: consensus.node.0,
             role: role(consensus.role),
@@ -65,9 +69,9 @@ impl CommandContext {
             switch_refused: status.switch_refused.map(|why| why.to_string()),
             members: members
                 .into_iter()
-                .map(|node| member_view(node, clients(node), &status, applied, wall_ns))
+                .map(|node| member_view(node, addresses, &status, applied, wall_ns))
                 .collect(),
-            fenced: fenced_views(&status),
+            fenced: fenced_views(&status, addresses),
         };
         let own = |member: &&mut MemberView| member.node == consensus.node.0;
         if let Some(sequence) = self.status.held()
@@ -191,7 +195,7 @@ impl CommandContext {
             since_ns: status.now_ns,
             dry_run: requested.dry_run,
         };
-        let until_ns = cluster.steps().now_ns() + PROBE_TIMEOUT_NS;
+        let until_ns = cluster.steps().now_ns() + DIAL_TIMEOUT_NS;
         loop {
             let refused = match cluster.ask(AdminRequest::Promote(request.clone())).await {
                 Some(AdminResponse::Promote(Ok(preview))) => return Ok(promotion_view(&preview)),
@@ -396,13 +400,15 @@ fn role(role: Role) -> NodeRole {
     }
 }
 
-fn fenced_views(status: &ClusterStatus) -> Vec<FencedView> {
+fn fenced_views(status: &ClusterStatus, addresses: &Addresses) -> Vec<FencedView> {
     let view = |known: &FencedNode| {
         let link = status.links.iter().find(|link| link.node == known.node);
         let last_error = link.and_then(|link| link.last_error);
         FencedView {
             node: known.node.0,
-            address: (known.address.port() != 0).then(|| known.address.to_string()),
+            address: addresses
+                .get(known.node.0)
+                .map(|known| known.peer.to_string()),
             notified: known.state == FenceState::Notified,
             error: last_error.map(|why| why.to_string()),
         }
@@ -429,7 +435,7 @@ fn promotion_view(preview: &PromotionPreview) -> PromotionView {
 
 fn member_view(
     node: NodeId,
-    clients: String,
+    addresses: &Addresses,
     status: &ClusterStatus,
     applied: AppliedDigest,
     wall_ns: u64,
@@ -437,7 +443,11 @@ fn member_view(
     let consensus = &status.consensus;
     let mut view = MemberView {
         node: node.0,
-        clients,
+        address: addresses
+            .get(node.0)
+            .map(|known| known.peer.to_string())
+            .unwrap_or_default(),
+        clients: addresses.clients(node.0).unwrap_or_default(),
         voter: consensus.membership.is_voter(node),
         standby: consensus.membership.standbys.contains(node),
         connected: true,
@@ -482,6 +492,9 @@ fn member_view(
         view.accepted_keys = names(link.accepted_keys);
         view.error = link.last_error.map(|why| why.to_string());
         view.version = link.version.map(|version| version.to_string());
+    }
+    if !view.connected && status.unresolved.contains(&node) {
+        view.problems.push(MemberView::UNRESOLVED.to_owned());
     }
     if let Some(other) = status.peer_reports.iter().find(|other| other.node == node) {
         if let Some(position) = &other.position {

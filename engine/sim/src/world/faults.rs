@@ -251,6 +251,9 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
                 .note(format_args!("hard-state writes of host {at} stall"));
             world.machines[at].stall_hard_state(random.around(mean));
         }
+        FaultKind::Moves => world.move_node(at, random)?,
+        FaultKind::Names => world.fail_name_server(at, random),
+        FaultKind::ClientInterface => world.fail_client_interface(random),
         FaultKind::Preemption => preempt_order_entry(world),
         FaultKind::Transfers => {
             let command = Command::TransferLeadership(TransferLeadership::default());
@@ -405,6 +408,7 @@ fn change_network(world: &mut World, random: &mut Random) {
 pub fn end(world: &mut World) {
     world.faults.clear();
     world.network.intercept(|_, _, _| ());
+    world.end_address_faults();
     world.end_of_sites();
     world.end_cluster_commands();
     world.network.heal_all();

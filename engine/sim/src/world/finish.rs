@@ -37,6 +37,8 @@ impl World {
         if self.is_cluster() {
             let what = "all nodes and clients have the whole log";
             self.step_until(until_ns, what, Self::has_settled)?;
+            let what = "every node has stored the addresses of all";
+            self.step_until(until_ns, what, Self::have_moves_spread)?;
             return self.compare_final_state();
         }
         self.trace.note("the node stops cleanly");

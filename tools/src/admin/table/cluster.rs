@@ -293,12 +293,19 @@ fn hint(view: &ClusterView) -> String {
             };
             match member.error {
                 Some(_) => format!("Node {node}: fix the error above, then restart it."),
+                None if member.problems.iter().any(|p| p == MemberView::UNRESOLVED) => format!(
+                    "Node {node}: the host in {} does not resolve here: correct DNS or /etc/hosts.",
+                    member.address
+                ),
                 None if view.leader.is_none() => start,
                 None => format!("{start} If its disk is lost: {remedy} on the leader."),
             }
         })
         .collect();
     hints.extend(restriction_hints(view));
+    if view.is_isolated() {
+        hints.push(format!("Node {}: {}.", view.node, ClusterView::ISOLATED));
+    }
     match view.leader {
         Some(leader) if leader != view.node => {
             hints.push(format!(
@@ -308,8 +315,7 @@ fn hint(view: &ClusterView) -> String {
         Some(_) => {}
         None => hints.push(
             "If a majority of the voters is permanently lost, run `lockstep cluster promote --force` on the node with the most records \
-             (docs/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/cluster.md. If the other nodes are \
-             trading, this node may have been removed: `lockstep cluster status` there shows the members."
+             (docs/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/cluster.md."
                 .to_owned(),
         ),
     }
@@ -327,6 +333,7 @@ mod tests {
             encrypted: None,
             key: None,
             accepted_keys: Vec::new(),
+            address: format!("10.0.0.{node}:9100"),
             clients: format!("10.0.0.{node}:9001"),
             voter: true,
             standby: false,

@@ -107,13 +107,6 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
     for problem in &standby.problems {
         add(problem.clone(), remedy(problem));
     }
-    if standby.clients.is_empty() {
-        let remedy = "Add it to `cluster.nodes` in this node's configuration, with `clients`";
-        add(
-            "its address is not advertised to clients".to_owned(),
-            remedy,
-        );
-    }
     let mut members = view.members.iter();
     let this = members.find(|member| member.node == view.node);
     if let (Some(theirs), Some(ours)) = (&standby.version, this.and_then(|m| m.version.as_ref()))

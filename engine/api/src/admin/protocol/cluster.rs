@@ -273,6 +273,25 @@ pub struct ClusterView {
     pub fenced: Vec<FencedView>,
 }
 
+impl ClusterView {
+    /// What [`Self::is_isolated`] means, and the remedy.
+    pub const ISOLATED: &str = "this node is isolated: it reaches no peer. Either they are down, the network has failed, or this \
+        node was removed while it was away. Run `lockstep cluster status` on another node. If that lists this one, add the address of \
+        a running member to `cluster.nodes` here and restart; if not, stop this node";
+
+    /// Whether the responding node has no leader, and is connected to none of its peers.
+    pub fn is_isolated(&self) -> bool {
+        let mut peers = self
+            .members
+            .iter()
+            .filter(|member| member.node != self.node);
+        self.leader.is_none()
+            && !self.drill
+            && peers.clone().count() > 0
+            && peers.all(|member| !member.connected)
+    }
+}
+
 /// The Raft role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -319,7 +338,10 @@ pub struct FencedView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberView {
     pub node: u64,
-    /// The address for clients. Empty if the responding node's configuration does not list this node.
+    /// Its advertised address for peers. Empty if the responding node does not know it.
+    #[serde(default)]
+    pub address: String,
+    /// Its advertised address for clients. Empty if the responding node does not know it.
     pub clients: String,
     /// False for a learner.
     pub voter: bool,
@@ -398,6 +420,8 @@ impl MemberView {
     pub const DATA_LOSS: &str = "possible data loss";
     /// Recovery has truncated the node's log.
     pub const TRUNCATED_TAIL: &str = "log tail truncated";
+    /// The responding node's last lookup of the host in [`Self::address`] has failed.
+    pub const UNRESOLVED: &str = "host name does not resolve";
     /// The node needs batches that no journal retains.
     pub const BEHIND_RETENTION: &str = "behind the retained log";
 }

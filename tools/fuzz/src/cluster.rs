@@ -120,6 +120,23 @@ pub mod peer_link {
         }
     }
 
+    /// The input as a line of the address file, and as a series of control messages.
+    fn check_addresses(data: &[u8]) {
+        use lockstep_cluster::protocol::address::{Reassembly, fragments};
+        use lockstep_pipeline::addresses::NodeAddress;
+        let mut reassembly = Reassembly::default();
+        let received = data.as_chunks().0.iter().filter_map(|bytes| match ControlMessage::decode(bytes) {
+            Ok(ControlMessage::Address(fragment)) => reassembly.push(&fragment),
+            _ => None,
+        });
+        let line = String::from_utf8_lossy(data).parse::<NodeAddress>();
+        for address in received.chain(line) {
+            let mut again = Reassembly::default();
+            let whole = fragments(&address).iter().find_map(|fragment| again.push(fragment));
+            assert_eq!(whole, Some(address));
+        }
+    }
+
     pub fn run(data: &[u8]) {
         // A handshake is slow, so only inputs that are no valid message get one.
         match data {
@@ -131,6 +148,7 @@ pub mod peer_link {
         // Any result is acceptable for the raw bytes, but a panic is not.
         let _ = frame::decode(data, 1, FRAME_LENGTH_MAX);
         check_frame(&framed(data));
+        check_addresses(data);
         if let Some(bytes) = data.first_chunk::<MESSAGE_LENGTH>()
             && let Ok(control) = ControlMessage::decode(bytes)
         {
@@ -149,6 +167,10 @@ pub mod peer_link {
         };
         let mut seeds: Vec<_> = (1..=10).chain(128..=134).map(numbered).collect();
         seeds.extend([0xFD, 0xFE, 0xFF].map(|first| [vec![first], vec![0; 300]].concat()));
+        let address = b"4 1 node4.example:9100 [2001:db8::4]:9001";
+        let mut message = [&[0, 0, 136, 0, 0, 0, 0, 0], &address[..]].concat();
+        message.resize(MESSAGE_LENGTH, 0);
+        seeds.extend([address.to_vec(), message]);
         seeds.push([numbered(5), b"batches".to_vec()].concat());
         seeds.push([numbered(134), b"a piece".to_vec()].concat());
         seeds

@@ -117,7 +117,7 @@ impl Harness {
     /// snapshot is due every `every_records` records.
     pub fn create(directory: &Path, every_records: u64) -> Result<(Self, SnapshotParts)> {
         let config = config(directory)?;
-        format_journal(&config, None)?;
+        format_journal(&config)?;
         let Recovered {
             machine,
             log,

@@ -77,9 +77,11 @@ class Venue:
         """Starts the venue and waits until it listens. `close_at` is in seconds after the venue's midnight."""
         path = self.directory / "venue.toml"
         path.write_text(self._configuration(driver, policy, close_at))
+        if not (self.directory / "data" / "journal").exists():
+            subprocess.run([self.binary, "format", "--config", path], check=True, capture_output=True)
         errors = open(self.directory / "serve.log", "a")
         self.output = []
-        self.process = subprocess.Popen([self.binary, "serve", "--config", path, "--create-journal"],
+        self.process = subprocess.Popen([self.binary, "serve", "--config", path],
                                         stdout=subprocess.PIPE, stderr=errors, text=True)
         errors.close()
         listening = threading.Event()

@@ -24,6 +24,11 @@ pub struct ConfigFile {
 }
 
 impl ConfigFile {
+    /// As if `--config` named this file.
+    pub fn at(path: PathBuf) -> Self {
+        Self { config: Some(path) }
+    }
+
     /// The file that `--config` or the variable names, whether or not it exists.
     pub fn named(&self) -> Option<PathBuf> {
         let variable = || std::env::var_os(VARIABLE).filter(|value| !value.is_empty());

@@ -1,6 +1,8 @@
-//! `lockstep init`: writes a complete first configuration with new passwords.
+//! `lockstep init`: writes a complete first configuration with new passwords, for a single node or a cluster.
 
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
+use crate::setup::bootstrap::{self, ClusterArguments};
+use crate::setup::node_file::NodeFile;
 use clap::Args;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_journal::random_id;
@@ -10,6 +12,7 @@ use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use toml_edit::DocumentMut;
 
 /// The documented example. All its users have the password `test-only`.
@@ -18,6 +21,9 @@ const EXAMPLE: &str = include_str!("../../docs/venue.toml");
 const PASSWORD_COMMENT: &str = "\n# Only password hashes are stored here. `lockstep admin hash-password` reads a password and prints its hash.\n";
 /// Replaces the example's comment on its calendar, which is disabled so that the venue can be tried at any hour.
 const CALENDAR_COMMENT: &str = "\n# Trading hours. Without these keys, the venue trades every day from midnight to midnight UTC.\n";
+/// Replaces the example's introduction.
+const CLUSTER_COMMENT: &str = "# A node of a cluster, written by `lockstep init`. Start it with `lockstep serve` in this directory.\n\
+    # docs/configuration.md lists all settings.\n\n";
 /// Characters that are hard to confuse. Passwords are case-insensitive.
 const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz23456789x";
 const PASSWORD_LENGTH: usize = 10;
@@ -26,9 +32,14 @@ const PASSWORD_LENGTH: usize = 10;
 pub struct InitArguments {
     #[command(flatten)]
     config: ConfigFile,
+    #[command(flatten)]
+    cluster: ClusterArguments,
 }
 
 pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
+    if !arguments.cluster.hosts.is_empty() {
+        return run_for_cluster(arguments);
+    }
     let (text, passwords) = configuration()?;
     let path = arguments.config.named().unwrap_or(DEFAULT_PATHS[0].into());
     // Only the owner may read the hashes.
@@ -44,19 +55,44 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         let message = format!("{}: {e}; {advice}", path.display());
         Fatal::new(ExitCode::Usage, message)
     })?;
-    let mut summary = format!(
-        "wrote {}\n\nusers and passwords (shown only once):\n",
-        path.display()
-    );
-    for (user, password) in passwords {
-        let _ = writeln!(summary, "  {user}  {password}");
-    }
+    let mut summary = format!("wrote {}\n\n{}", path.display(), password_list(&passwords));
     let file = path.display();
     let _ = write!(
         summary,
         "\nnext:\n  lockstep format --config {file}    # creates the journal, once\n  lockstep serve --config {file}     # runs the venue\n"
     );
     crate::output::print(&summary)
+}
+
+fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
+    if let Some(path) = arguments.config.named() {
+        let what = format!(
+            "`init --hosts` writes its directories into the current one, so --config or LOCKSTEP_CONFIG must not be set. To start \
+             from that file, use --template {}",
+            path.display()
+        );
+        return Err(Fatal::new(ExitCode::Usage, what));
+    }
+    let (template, passwords) = match &arguments.cluster.template {
+        Some(path) => (NodeFile::read(path)?, String::new()),
+        None => {
+            let (text, passwords) = configuration()?;
+            let sample = text.find("[data]").map_or(&*text, |at| &text[at..]);
+            let file = NodeFile::parse(&format!("{CLUSTER_COMMENT}{sample}"));
+            let file = file.map_err(|why| Fatal::new(ExitCode::Setup, why))?;
+            (file, password_list(&passwords) + "\n")
+        }
+    };
+    let next = bootstrap::write(&arguments.cluster, &template, Path::new("."))?;
+    crate::output::print(&(passwords + &next))
+}
+
+fn password_list(passwords: &[(String, String)]) -> String {
+    let mut list = "users and passwords (shown only once):\n".to_owned();
+    for (user, password) in passwords {
+        let _ = writeln!(list, "  {user}  {password}");
+    }
+    list
 }
 
 /// Returns the example with a new password for each user, and those passwords.

@@ -17,6 +17,7 @@ mod journal;
 mod output;
 mod reference;
 mod serve;
+mod setup;
 mod snapshotter;
 mod table;
 
@@ -42,11 +43,13 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Write a sample configuration with two firms, two instruments and new passwords, by default to ./venue.toml
+    /// Write a sample configuration with new passwords to ./venue.toml, or with --hosts the files of a whole cluster
     Init(init::InitArguments),
+    /// Make this machine a new node of a cluster, and run it; `cluster add`, `replace` and `rejoin` print the arguments
+    Join(setup::join::JoinArguments),
     /// Run a node; SIGTERM stops it cleanly
     Serve(serve::ServeArguments),
-    /// Create a node's journal; required once, before the first start
+    /// Create a node's journal before its first start; not needed after `init --hosts` or `join`
     Format(serve::FormatArguments),
     /// Measure: load generator, order book, journal, market replay
     Bench(Box<lockstep_bench::cli::BenchArgs>),
@@ -86,6 +89,7 @@ fn main() -> std::process::ExitCode {
             Err(Fatal::new(ExitCode::Usage, message))
         }
         Command::Init(a) => init::run(&a),
+        Command::Join(a) => setup::join::run(&a),
         Command::Serve(a) => serve::serve(&a),
         Command::Format(a) => serve::format(&a),
         Command::Bench(c) => bench(&c),

@@ -23,16 +23,13 @@ const STARTUP_POLL: Duration = Duration::from_millis(1);
 /// Poll interval afterwards. A signal or the node's exit wakes the main thread earlier.
 const IDLE_POLL: Duration = Duration::from_secs(60);
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct ServeArguments {
     #[command(flatten)]
     config: ConfigFile,
     /// Validate the configuration, print it with all defaults, and exit
     #[arg(long)]
     check_config: bool,
-    /// Create the journal if its directory does not exist; an existing directory is never modified
-    #[arg(long)]
-    create_journal: bool,
     /// Start although the clock is far from the time of the last batch; use it once, after verifying the clock
     #[arg(long)]
     accept_clock: bool,
@@ -41,13 +38,20 @@ pub struct ServeArguments {
     end_with_parent: bool,
 }
 
+impl ServeArguments {
+    /// A plain `lockstep serve --config FILE`.
+    pub fn of_file(path: PathBuf) -> Self {
+        Self {
+            config: ConfigFile::at(path),
+            ..Self::default()
+        }
+    }
+}
+
 #[derive(Args)]
 pub struct FormatArguments {
     #[command(flatten)]
     config: ConfigFile,
-    /// `journal.meta` of an existing node; required to join a cluster that began as a single node
-    #[arg(long, value_name = "FILE")]
-    like: Option<PathBuf>,
 }
 
 /// Prints a line. A broken pipe must not stop a venue.
@@ -106,7 +110,7 @@ fn abort_on_panic() {
 
 pub fn format(arguments: &FormatArguments) -> Result<(), Fatal> {
     let config = arguments.config.load()?;
-    let directory = lockstep_node::format_journal(&config, arguments.like.as_deref())?;
+    let directory = lockstep_node::format_journal(&config)?;
     print_line(&format!("created the journal {}", directory.display()));
     Ok(())
 }
@@ -155,9 +159,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
             "warning: if this process is killed, its peers will detect that with a delay: {error}"
         ));
     }
-    if arguments.create_journal && !config::journal_directory(&config).exists() {
-        lockstep_node::format_journal(&config, None)?;
-    }
+    crate::setup::first_start::create_journal(&config)?;
     let options = NodeOptions {
         allocation_count: Some(crate::allocation::count),
         accept_clock: arguments.accept_clock,

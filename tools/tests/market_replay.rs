@@ -58,8 +58,11 @@ impl Venue {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("venue.toml");
         std::fs::write(&file, configuration(instruments)).unwrap();
+        let mut format = Command::new(LOCKSTEP);
+        let formatted = format.args(["format", "--config"]).arg(&file);
+        assert!(formatted.output_in_time().unwrap().status.success());
         let mut child = Command::new(LOCKSTEP)
-            .args(["serve", "--create-journal", "--config"])
+            .args(["serve", "--config"])
             .arg(&file)
             .start()
             .unwrap();

@@ -60,13 +60,12 @@ class Cluster:
         for node in self.nodes.values():
             node.config.write_text(self._configuration(node))
 
-    def provision(self, like):
-        """Formats an additional node for the cluster of node `like`, and adds it to all configurations. Returns its id."""
+    def provision(self):
+        """Formats an additional node, and adds it to all configurations. Returns its id."""
         node = self._create(len(self.addresses) + 1)
         self.network.add(node.number)
         self._configure()
-        meta = self.nodes[like].directory / "data" / "journal" / "journal.meta"
-        self._command(node, "format", "--like", meta).check_returncode()
+        self._command(node, "format").check_returncode()
         return node.number
 
     def decommission(self, number):

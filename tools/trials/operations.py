@@ -33,7 +33,7 @@ class Operator:
         assert self.cluster.view(self.cluster.leader())["policy"] == policy
 
     def add(self, *flags):
-        new = self.cluster.provision(like=self.cluster.leader())
+        new = self.cluster.provision()
         self.cluster.start(new)
         (self.standbys if flags else self.voters).add(new)
         self.run("add", new, *flags)
@@ -56,7 +56,7 @@ class Operator:
     def replace(self):
         """The old node is only partitioned, and returns when the fault heals: it must not form a quorum of the old membership."""
         old = self.any(self.voters)
-        new = self.cluster.provision(like=old)
+        new = self.cluster.provision()
         self.cluster.start(new)
         self.voters ^= {old, new}
         self.run("replace", old, "--by", new, isolated=old)

@@ -11,6 +11,7 @@ use crate::protocol::control::LogReport;
 use crate::replication::log::Lag;
 use crate::transport::LinkStatus;
 use lockstep_api::admin::protocol::AcceptedLoss;
+use lockstep_api::config::ClusterIds;
 use lockstep_raft::{AcknowledgePolicy, ChangeRefused, NodeId, Status, TransferRefused};
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::task::Steps;
@@ -82,6 +83,9 @@ pub struct ClusterStatus {
     pub fenced: Vec<FencedNode>,
     /// Why a site switch would be refused now.
     pub switch_refused: Option<ChangeRefused>,
+    /// What the journal of a new node must share with this one.
+    pub ids: ClusterIds,
+    pub segment_bytes: u64,
     /// The journal was restored for a drill.
     pub is_drill: bool,
     /// The clock of `consensus.peers[].last_contact_ns`.

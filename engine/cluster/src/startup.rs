@@ -9,7 +9,7 @@ use crate::handshake::Identity;
 use crate::health::cluster_time::ClusterTime;
 use crate::keys::{ClusterKeys, KeyFileError};
 use crate::mailbox;
-use crate::membership::bootstrap::{configured_membership, may_bootstrap, previous_node_id};
+use crate::membership::bootstrap::configured_membership;
 use crate::protocol::members;
 use crate::replica::parts::{AdminLink, Fencing, Host, MembershipState, Persistence, ReplicaParts};
 use crate::replication::catch_up::CatchUpReader;
@@ -137,8 +137,6 @@ pub fn prepare<S: Storage>(
     } else {
         None
     };
-    let previous_id = previous_node_id(config);
-    let may_bootstrap = may_bootstrap(config, previous_id, stored.membership.is_cluster())?;
     let superseded_by = marker::read(&log.storage)?;
     // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
     let was_single = !stored.membership.is_cluster()
@@ -228,14 +226,14 @@ pub fn prepare<S: Storage>(
         log: state,
         membership: MembershipState {
             current,
-            may_bootstrap,
+            may_bootstrap: config.cluster.join.is_none(),
             is_member_in_log,
+            meta: log.meta,
         },
         fencing: Fencing {
             nodes: fenced,
             marker: marker::Marker::new(&log.storage),
-            previous_id,
-            first_timeline: log.meta.timeline_id,
+            previous_id: config.cluster.previous_node.map(NodeId),
         },
         admin: AdminLink {
             requests: from_admin,

@@ -16,7 +16,7 @@ use lockstep_api::config::{
     AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory,
 };
 use lockstep_control::admin::AdminServer;
-use lockstep_journal::directory::{self, FormatOptions, JournalMeta};
+use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_order_entry::{Network, Sockets};
 use lockstep_pipeline::journal;
@@ -40,7 +40,7 @@ use lockstep_storage::recovery::Finish;
 use lockstep_storage::snapshot::SnapshotRequest;
 use lockstep_xdp::BypassRequests;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -75,10 +75,9 @@ pub struct Node {
     finish: Finish,
 }
 
-/// Formats the journal directory, which must be empty. `like` is the `journal.meta` of another node
-/// with the same log.
+/// Formats the journal directory, which must be empty.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
-pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, Fatal> {
+pub fn format_journal(config: &Config) -> Result<PathBuf, Fatal> {
     let path = journal_directory(config);
     let storage = DirectStorage::create(&path)
         .map_err(|e| Fatal::new(journal::storage_code(&e), e.to_string()))?;
@@ -88,17 +87,8 @@ pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, F
         (options.cluster_id, options.timeline_id) = lockstep_cluster::startup::ids(&key.current());
     }
     options.segment_data_length = config.journal.segment_bytes;
-    if let Some(like) = like {
-        let bytes = std::fs::read(like).map_err(|e| {
-            let error = StorageError::from_io("read", like, &e);
-            Fatal::new(journal::storage_code(&error), error.to_string())
-        })?;
-        let meta = JournalMeta::decode(&bytes).map_err(|e| {
-            let what = format!("{}: {e}; expected a `journal.meta` file", like.display());
-            Fatal::new(ExitCode::JournalMissing, what)
-        })?;
-        (options.cluster_id, options.timeline_id) = (meta.cluster_id, meta.timeline_id);
-        options.segment_data_length = meta.segment_data_length;
+    if let Some(ids) = config.cluster.join {
+        (options.cluster_id, options.timeline_id) = (ids.cluster_id, ids.timeline_id);
     }
     directory::format(&storage, &options).map_err(|e| journal::directory_fatal(&e))?;
     Ok(path)

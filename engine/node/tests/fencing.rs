@@ -8,7 +8,14 @@ use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, FencedView, Outcome, PromoteNode, RemoveNode,
     ReplaceNode, TransferLeadership,
 };
+use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_cluster::fencing::marker::Marker;
+use lockstep_cluster::fencing::timeline::{TimelineRank, next_timeline};
+use lockstep_journal::directory::read_meta;
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::storage::Storage;
 use lockstep_pipeline::status::Status;
+use lockstep_raft::NodeId;
 use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -294,4 +301,35 @@ fn a_replacement_at_the_same_address_is_not_contacted_under_the_old_id() {
     cluster.add_at(4, 1, &[2, 3, 4]);
     repeat_until(&mut cluster, leader, &replace, ChangeState::Done);
     assert_no_refusals(&mut cluster);
+}
+
+/// Regression: a fenced node kept accepting batches until it exited, although nothing would have carried out a truncation.
+#[test]
+fn a_fenced_node_accepts_no_batches() {
+    let mut venue = Venue::with_standby();
+    let fenced = (venue.cluster.await_leader() + 1) % STANDBY;
+    venue.cluster.stop(fenced);
+    venue.trade();
+    let cluster = &mut venue.cluster;
+    let node = &mut cluster.nodes[fenced];
+    let journal = node.disk.open_directory(JOURNAL_DIRECTORY).unwrap();
+    let end = || {
+        let meta = read_meta(&journal).unwrap();
+        let mut reader = JournalReader::new(journal.clone(), &meta, ReadOptions::ALL);
+        while reader.next_batch().unwrap().is_some() {}
+        reader.tail().index
+    };
+    let before = end();
+    let by = TimelineRank::new(next_timeline(0, 1 << 60, 1), 1);
+    drop(Marker::new(&journal).end(NodeId(node.id.into()), by));
+    node.start();
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.may_exit = true);
+    // Only a connection to this node can fence its peers.
+    cluster.run("all to exit", |cluster| {
+        cluster.nodes.iter().all(|node| node.exit.is_some())
+    });
+    assert_eq!(end(), before);
 }

@@ -4,6 +4,7 @@
 mod addresses;
 mod audit;
 mod backpressure;
+mod bootstrap;
 mod clocks;
 mod cluster;
 mod disks;

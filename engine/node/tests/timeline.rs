@@ -14,6 +14,7 @@ use lockstep_journal::directory::{HardState, HardStateLoad, read_meta};
 use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
 use lockstep_record::SessionName;
 use lockstep_runtime::counters::CounterId;
+use lockstep_runtime::fatal::ExitCode;
 use lockstep_wire::ouch::Outbound;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -610,4 +611,32 @@ fn a_login_to_an_earlier_day_waits_for_a_reader() {
         both.iter().all(|client| client.has_ended)
     });
     assert_eq!(both.each_mut().map(kinds), ["SAES", "SAES"]);
+}
+
+/// Regression: the only voter was restored from a backup and recovered. Its standby returned with a longer log, and exited with
+/// the request to report a bug.
+#[test]
+fn a_standby_ahead_of_a_recovered_voter_exits_and_names_the_loss() {
+    let mut cluster = Cluster::of(&[1, 2], |config| config.cluster.standbys = vec![2]);
+    cluster.await_leader();
+    trade(&mut cluster, 1);
+    cluster.run_for(LONG);
+    let backup = restored(&cluster.nodes[0].disk);
+    (2..6).for_each(|user_ref| drop(trade(&mut cluster, user_ref)));
+    cluster.await_convergence();
+    cluster.stop(1);
+    cluster.nodes[0].lose_power();
+    cluster.nodes[0].disk = backup;
+    cluster.nodes[0].start();
+    cluster.run_for(2 * LONG);
+    let accepted = cluster.command(0, ACCEPT_ANY_LOSS);
+    assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
+    let new = session(&mut cluster);
+    cluster.nodes[1].may_exit = true;
+    cluster.nodes[1].start();
+    cluster.run("its exit", |cluster| cluster.nodes[1].exit.is_some());
+    let exit = cluster.nodes[1].exit.take().unwrap();
+    assert_eq!(exit.code, ExitCode::Removed, "{exit}");
+    assert!(exit.message.contains("cluster loss"), "{exit}");
+    assert_eq!(session(&mut cluster), new);
 }

@@ -8,7 +8,6 @@ use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_cluster::keys::ClusterKeys;
-use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
 use lockstep_journal::directory::{
     self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta,
 };
@@ -210,13 +209,8 @@ impl Machine {
         self.write_configuration()
     }
 
-    /// Gives the host an empty journal and a new node id. If it had a node, this is what `cluster
-    /// rejoin` does.
+    /// Gives the host an empty journal and a new node id, as `lockstep join` does.
     pub fn reformat(&mut self, node: u64) -> std::io::Result<()> {
-        if self.config.cluster.node != 0 {
-            let marker = self.directory.path().join(REJOINED_NAME);
-            std::fs::write(marker, self.config.cluster.node.to_string())?;
-        }
         // A log buffer identifies its journal by inode number, and the new disk reuses those.
         self.cut_power()?;
         self.plan.seed = self.seed.next();
@@ -225,7 +219,18 @@ impl Machine {
         self.disk = FaultyStorage::with_plan(storage, self.plan.clone());
         (self.ended_hangs, self.repaired_corruptions, self.seen) = (0, 0, (0, 0));
         self.role = Role::Node;
-        self.configure(|config| config.cluster.node = node)
+        let journal = self.disk.inner().open_directory(JOURNAL_DIRECTORY);
+        let journal = journal.map_err(std::io::Error::other)?;
+        let meta = read_meta(&journal).map_err(std::io::Error::other)?;
+        self.configure(|config| {
+            let cluster = &mut config.cluster;
+            let previous = std::mem::replace(&mut cluster.node, node);
+            cluster.previous_node = Some(previous).filter(|it| ![0, node].contains(it));
+            cluster.join = Some(lockstep_api::config::ClusterIds {
+                cluster_id: meta.cluster_id,
+                timeline_id: meta.timeline_id,
+            });
+        })
     }
 
     /// The host's names and interfaces.

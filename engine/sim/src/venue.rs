@@ -67,6 +67,7 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Co
         // Longer than in production, so that a simulated second needs fewer steps.
         heartbeat_ms: 20,
         election_timeout_ms: 200,
+        ..ClusterConfig::default()
     };
     config
 }

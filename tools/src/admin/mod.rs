@@ -13,9 +13,9 @@ mod connection;
 mod counters;
 mod define;
 mod feature;
+mod membership;
 mod pages;
 mod password;
-mod rejoin;
 mod site;
 mod socket;
 

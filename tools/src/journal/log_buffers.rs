@@ -6,6 +6,7 @@
 //! login caches, one per data directory.
 
 use super::output::Failure;
+use crate::setup::set_aside::ASIDE;
 use clap::Args;
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::log_buffer::{DEFAULT_DIRECTORY, ObservedLogBuffer, PreviousLogBuffer, list};
@@ -37,6 +38,8 @@ enum Use {
     Needed,
     /// Its journal no longer references it.
     Unneeded,
+    /// `lockstep join` has set its journal aside, and it may have that journal's last batches.
+    SetAside,
     /// The directory was moved or deleted, or is not visible from here.
     Orphaned,
 }
@@ -48,7 +51,11 @@ impl Use {
             return Self::Running;
         }
         if !buffer.owner().exists() {
-            return Self::Orphaned;
+            return if is_set_aside(buffer) {
+                Self::SetAside
+            } else {
+                Self::Orphaned
+            };
         }
         match named_by(buffer) {
             Some(named) if named != buffer.identity.log_buffer_id => Self::Unneeded,
@@ -61,6 +68,7 @@ impl Use {
             Self::Running => "running",
             Self::Needed => "needed",
             Self::Unneeded => "unneeded",
+            Self::SetAside => "set_aside",
             Self::Orphaned => "orphaned",
         }
     }
@@ -70,11 +78,26 @@ impl Use {
             Self::Running => "a node is using it",
             Self::Needed => "its node was killed; the next start recovers it",
             Self::Unneeded => "its journal no longer needs it; use --remove-unneeded",
+            Self::SetAside => {
+                "its journal was set aside; `lockstep cluster loss` reads it, so remove it only after that"
+            }
             Self::Orphaned => {
                 "its journal was deleted (remove this file) or moved (start the node to recover it)"
             }
         }
     }
+}
+
+/// Whether the owner was renamed to `journal.aside-N`.
+fn is_set_aside(buffer: &ObservedLogBuffer) -> bool {
+    let siblings = buffer.directory.parent().map(std::fs::read_dir);
+    let siblings = siblings.into_iter().flatten().flatten().flatten();
+    let mut aside = siblings.filter(|entry| entry.file_name().to_string_lossy().contains(ASIDE));
+    aside.any(|entry| {
+        let mut owner = buffer.owner();
+        owner.directory = entry.path();
+        owner.exists()
+    })
 }
 
 /// The log buffer that the owner's hard state references; zero after a clean stop. `None` if this cannot be read.

@@ -1,5 +1,5 @@
 //! `lockstep cluster loss`: lists what an old site acknowledged and the cluster lost in a forced
-//! promotion.
+//! promotion or recovery.
 //!
 //! Both logs are identical up to the point of divergence. The rest of the old log is replayed, and
 //! every message that it produced is listed: these acknowledgements are void. Commands from
@@ -17,7 +17,7 @@ use super::record_line::fields_text;
 use super::replay::{Extent, LogSink, replay};
 use clap::Args;
 use lockstep_core::StateMachine;
-use lockstep_journal::BatchHeader;
+use lockstep_journal::{BatchHeader, BatchView};
 use lockstep_record::command::DefineSession;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Kind, PartTag, Record, Sequence};
@@ -55,7 +55,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
             .is_some_and(|h| h.state.policy.is_none())
     {
         let message = format!(
-            "{}: no node has ever run with this journal. After `cluster rejoin`, the old one is in `journal.aside-N` next to it",
+            "{}: no node has ever run with this journal. After `lockstep join`, the old one is in `journal.aside-N` next to it",
             old.directory.display()
         );
         return Err(Failure::new(ExitCode::CheckFailed, message));
@@ -179,21 +179,23 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
     loop {
         let common = left.tail().next_sequence - 1;
         let (a, b) = (left.next_batch()?, right.next_batch()?);
-        let (a, b) = (a.map(|batch| batch.header), b.map(|batch| batch.header));
+        let (a, b) = (a.map(Compared::of), b.map(Compared::of));
         if let (Some(a), Some(b)) = (&a, &b)
-            && a.header_checksum == b.header_checksum
+            && a.header.header_checksum == b.header.header_checksum
         {
-            timeline_id = Some(a.timeline_id);
+            timeline_id = Some(a.header.timeline_id);
             continue;
         }
-        // The promoted site started a new timeline here, or later if its log was longer than this
+        // The surviving site started a new timeline here, or later if its log was longer than this
         // old node's.
-        let begins = |mut header: Option<BatchHeader>, cursor: &mut Cursor<'_>| {
-            while let Some(next) = header {
-                if timeline_id.is_some_and(|before| before != next.timeline_id) {
+        let begins = |mut batch: Option<Compared>, cursor: &mut Cursor<'_>| {
+            while let Some(next) = batch {
+                let is_promoted =
+                    timeline_id.is_some_and(|before| before != next.header.timeline_id);
+                if is_promoted || next.starts_timeline {
                     return Ok::<_, Failure>(true);
                 }
-                header = cursor.next_batch()?.map(|batch| batch.header);
+                batch = cursor.next_batch()?.map(Compared::of);
             }
             Ok(false)
         };
@@ -209,11 +211,31 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
                 "both directories contain the same journal: specify one from the old site and one from the promoted node"
             }
             false => {
-                "neither journal shows a forced promotion after they diverge: --new must be the promoted node, or a node that joined \
+                "neither journal shows a forced promotion or recovery after they diverge: --new must be the promoted node, or a node that joined \
                  it later"
             }
         };
         return Err(Failure::new(ExitCode::CheckFailed, message));
+    }
+}
+
+/// What the comparison needs of a batch.
+struct Compared {
+    header: BatchHeader,
+    /// After `cluster recover` or a restore, only a record marks the new timeline; the headers do not.
+    starts_timeline: bool,
+}
+
+impl Compared {
+    fn of(batch: BatchView<'_>) -> Self {
+        let mut records = std::iter::successors(Record::parse(batch.body()).ok(), |(_, rest)| {
+            Record::parse(rest).ok()
+        });
+        Self {
+            starts_timeline: records
+                .any(|(record, _)| record.header().kind == Kind::START_TIMELINE),
+            header: batch.header,
+        }
     }
 }
 

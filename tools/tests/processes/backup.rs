@@ -4,13 +4,14 @@
 use crate::admin::good;
 use crate::cluster::{Cluster, ClusterNode};
 use crate::common::{
-    Fixture, LAYOUT, Page, TIMEOUT, binary, plan, run_page, stop_cleanly, succeed, wait_until,
+    Fixture, LAYOUT, Page, TIMEOUT, assert_exit, binary, plan, run_page, shell, stop_cleanly,
+    succeed, wait_until,
 };
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::snapshots::take;
-use crate::venue::VenueOptions;
+use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
@@ -249,4 +250,48 @@ fn restore_cluster(has_snapshot: bool) {
         members.iter().any(|member| member.node > NODES as u64)
     });
     assert!(!add.has_ended().expect("a child"), "it waits for the node");
+}
+
+/// Regression: after the only voter was restored and recovered, its standby had the only copy of later orders. It exited as if it
+/// had a bug, and `cluster loss` refused its journal because no node was promoted.
+#[test]
+fn loss_lists_the_orders_of_a_standby_that_is_ahead_of_a_restored_voter() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let plan = VenueOptions {
+        more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
+        ..plan()
+    };
+    let section = format!("{CLUSTER}\nstandbys = [2]");
+    let cluster = Cluster::create(binary(), temporary.path(), 2, &plan, &section);
+    let mut cluster = cluster.expect("two nodes");
+    (0..2).for_each(|at| cluster.start(at).expect("a node listens"));
+    let voter = cluster.nodes[0].directory.clone();
+    let run = |script: &str| succeed(&mut shell(script, &voter.path));
+    wait_until("a leader", || status(&voter).serving);
+    trade_and_back_up(&cluster.nodes[0]);
+    let process = cluster.nodes[0].process.as_ref().expect("a process");
+    process.freeze().expect("a signal");
+    run("cp -r copy older");
+    process.thaw().expect("a signal");
+    let mut client = Raw::logged_in(cluster.nodes[0].clients, &voter, 2, 0);
+    for user_ref in 1..=7 {
+        client.message(&bid(user_ref));
+        client.receive_for(b'A', user_ref);
+    }
+    cluster.await_converged(TIMEOUT).expect("equal states");
+    cluster.stop(1).expect("an exit");
+    cluster.kill(0).expect("an exit");
+    run(
+        "rm -r data log-buffer copy; mv older copy; lockstep journal restore data --archive copy --rebuild",
+    );
+    cluster.start(0).expect("the node listens");
+    run("lockstep cluster recover --yes --accept-loss unknown");
+    wait_until("a leader", || status(&voter).serving);
+
+    let standby = VenueProcess::spawn(binary(), &cluster.nodes[1].directory, &[]);
+    let ended = standby.expect("a process").ended(TIMEOUT).expect("an exit");
+    assert_exit(&ended, 29, &["records that its cluster has lost"]);
+    run("cp -r ../node-2/data old-data");
+    let listed = run_page("A node is ahead of a recovered cluster", &voter.path);
+    assert!(listed.contains("7 accepted orders"), "{listed}");
 }

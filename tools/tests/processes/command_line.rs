@@ -205,14 +205,13 @@ fn destructive_commands_print_their_directory_and_need_a_valid_file() {
     );
 }
 
-/// Regression: each of these took a destructive default. `rejoin` ignored `--socket` and reformatted the configured node, the drill
-/// marked the production directory, and a list flag without its value erased the list.
+/// Regression: each of these took a destructive default. The drill marked the production directory, and a list flag
+/// without its value erased the list.
 #[test]
 fn an_omitted_argument_selects_nothing_destructive() {
     let fixture = Fixture::formatted(plan());
     let config = fixture.directory.config();
     for (line, remedy) in [
-        ("cluster --socket other.sock rejoin --yes", "--config"),
         ("journal restore --archive archive --drill", "<DIR>"),
         (
             "admin define instrument --id 1 --tick-bands",

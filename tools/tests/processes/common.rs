@@ -146,7 +146,7 @@ pub fn run(arguments: &[&str]) -> Output {
         .expect("the binary runs")
 }
 
-/// A page of docs/disaster.md, whose blocks of commands are run exactly as they are written.
+/// A page of docs/cluster.md or docs/disaster.md, whose blocks of commands are run exactly as they are written.
 pub struct Page {
     heading: &'static str,
     blocks: VecDeque<String>,
@@ -155,8 +155,13 @@ pub struct Page {
 impl Page {
     #[track_caller]
     pub fn open(heading: &'static str) -> Self {
-        let document = include_str!("../../../docs/disaster.md");
-        let mut pages = document.split("\n## ");
+        let documents = [
+            include_str!("../../../docs/cluster.md"),
+            include_str!("../../../docs/disaster.md"),
+        ];
+        let mut pages = documents
+            .iter()
+            .flat_map(|document| document.split("\n## "));
         let page = pages.find(|page| page.lines().next() == Some(heading));
         let page = page.unwrap_or_else(|| panic!("no page {heading:?}"));
         let mut blocks = VecDeque::new();
@@ -169,15 +174,33 @@ impl Page {
         Self { heading, blocks }
     }
 
-    /// Returns the next block as a command in a node's directory. `node` must match the block's
-    /// first line, `# on NODE`.
+    /// Replaces a text in all blocks, such as an address.
+    pub fn replacing(mut self, from: &str, to: &str) -> Self {
+        for block in &mut self.blocks {
+            *block = block.replace(from, to);
+        }
+        self
+    }
+
+    /// Returns the next block as a command in a node's directory.
     #[track_caller]
     pub fn next(&mut self, node: &str, directory: &VenueDir) -> Command {
+        self.next_in(node, &directory.path)
+    }
+
+    #[track_caller]
+    pub fn next_in(&mut self, node: &str, directory: &Path) -> Command {
+        shell(&self.next_text(node), directory)
+    }
+
+    /// Returns the next block. `node` must match its first line, `# on NODE`.
+    #[track_caller]
+    pub fn next_text(&mut self, node: &str) -> String {
         let block = self.blocks.pop_front();
         let block = block.unwrap_or_else(|| panic!("{:?} has no further commands", self.heading));
         let first = block.lines().next();
         assert_eq!(first, Some(&*format!("# on {node}")), "{block}");
-        Self::command(&block, &directory.path)
+        block
     }
 
     /// Checks that every block was run.
@@ -189,24 +212,25 @@ impl Page {
             self.blocks
         );
     }
+}
 
-    fn command(block: &str, directory: &Path) -> Command {
-        let bin = binary().parent().expect("a directory").display();
-        let path = std::env::var("PATH").unwrap_or_default();
-        let mut command = Command::new("bash");
-        command
-            .args(["-e", "-c", block])
-            .current_dir(directory)
-            .env("PATH", format!("{bin}:{path}"));
-        command
-    }
+/// A shell script in `directory`, with the binary in its path.
+pub fn shell(script: &str, directory: &Path) -> Command {
+    let bin = binary().parent().expect("a directory").display();
+    let path = std::env::var("PATH").unwrap_or_default();
+    let mut command = Command::new("bash");
+    command
+        .args(["-e", "-c", script])
+        .current_dir(directory)
+        .env("PATH", format!("{bin}:{path}"));
+    command
 }
 
 /// Runs all blocks of a page in a venue's directory. Returns what they printed.
 #[track_caller]
 pub fn run_page(heading: &'static str, directory: &Path) -> String {
     let blocks = Page::open(heading).blocks;
-    let run = |block: &String| succeed(&mut Page::command(block, directory));
+    let run = |block: &String| succeed(&mut shell(block, directory));
     blocks.iter().map(run).collect()
 }
 

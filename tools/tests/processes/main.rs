@@ -36,6 +36,7 @@ mod reload;
 mod replace;
 mod reset_watcher;
 mod resources;
+mod setup;
 mod site;
 mod slow;
 mod snapshots;

@@ -3,10 +3,11 @@
 use crate::admin;
 use crate::cluster::Cluster;
 use crate::common::{
-    Page, TIMEOUT, assert_exit, assert_succeeds, binary, plan, succeed, wait_until,
+    Page, TIMEOUT, assert_exit, assert_succeeds, binary, plan, shell, succeed, wait_until,
 };
 use crate::flow::Flow;
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
+use crate::setup::join_command;
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
@@ -111,14 +112,9 @@ impl Sites {
         wait_until("the standby is added", || {
             status(&leading).members.iter().any(|member| member.standby)
         });
-        // An operator copies the files, and changes the configuration in an editor.
+        // `setup.rs` runs the printed command. This node needs the small tables of the others.
         let at = self.cluster.create_additional(4).expect("a new node");
         assert_eq!(at, STANDBY);
-        let new = self.directory(at);
-        fs::remove_dir_all(new.data()).expect("no journal yet");
-        let meta = self.directory(0).journal().join("journal.meta");
-        fs::copy(meta, new.path.join("journal.meta")).expect("a copy");
-        succeed(&mut page.next("node 4", &new));
         self.cluster.start(at).expect("the node listens");
         assert_succeeds(adding);
         self.await_converged();
@@ -180,31 +176,6 @@ impl Sites {
         let process = node.process.as_ref().expect("a running process");
         process.thaw().expect("a signal");
         lost
-    }
-
-    /// Gives a node of site A a new id in its own configuration, with node 4 as the only other
-    /// member.
-    fn renumber(&self, at: usize, number: usize) {
-        let (this, other) = (self.directory(at), self.directory(STANDBY));
-        let read = |directory: &VenueDir| fs::read_to_string(directory.config()).expect("a file");
-        let line = |text: &str, node: usize| {
-            let begin = format!("{{ node = {node},");
-            let line = text.lines().find(|line| line.trim().starts_with(&begin));
-            let line = line.expect("a member").trim().trim_end_matches(',');
-            line.to_owned()
-        };
-        let (own, old) = (read(&this), at + 1);
-        let renamed =
-            line(&own, old).replace(&format!("node = {old},"), &format!("node = {number},"));
-        let (head, rest) = own.split_once("nodes = [").expect("the members");
-        let (_, rest) = rest.split_once("\n]").expect("their end");
-        let head = head.replace(
-            &format!("\nnode = {old}\n"),
-            &format!("\nnode = {number}\n"),
-        );
-        let others = line(&read(&other), 4);
-        let text = format!("{head}nodes = [\n  {others},\n  {renamed},\n]{rest}");
-        fs::write(this.config(), text).expect("the file");
     }
 }
 
@@ -270,62 +241,36 @@ fn two_site_runbooks_work_as_written() {
     sites.cluster.start(STANDBY).expect("the node listens");
     wait_until("the only node to lead", || status(&promoted).serving);
 
-    // Regression: after a power failure of a healthy cluster, an operator ran `rejoin` on two of its
-    // nodes.
-    let error = fail(&mut cluster_command(&old, &["rejoin"]));
-    assert!(
-        error.contains("start its nodes: nothing is lost"),
-        "{error}"
-    );
-
-    // A node of the old site rejoins under a new id.
-    end(&old);
-    let printed = succeed(&mut page.next("a node of site A", &old));
-    assert!(printed.contains("journal.aside-1"), "{printed}");
-    let again = succeed(&mut cluster_command(&old, &["rejoin"]));
-    assert!(
-        again.contains("journal.aside-1"),
-        "it was repeated: {again}"
-    );
-    let error = fail(loss(&old.data()).arg("--new").arg(promoted.data()));
-    assert!(error.contains("journal.aside-N"), "{error}");
-    let error = fail(&mut cluster_command(&promoted, &["rejoin"]));
-    assert!(error.contains("already running"), "{error}");
-    let refused = sites.cluster.start(sites.leader);
-    assert!(
-        refused.is_err(),
-        "three such nodes would begin a second, empty venue"
-    );
-    let mut adding = page.next("node 4", &promoted);
-    let adding = adding.start().expect("bash");
-    wait_until("the node is added", || status(&promoted).members.len() == 2);
-    sites.renumber(sites.leader, 5);
-    sites.cluster.start(sites.leader).expect("the node listens");
-    assert_succeeds(adding);
-    assert_eq!(status(&promoted).members.len(), 2, "one standby was added");
-    succeed(&mut page.next("node 4", &promoted));
+    // Nodes 1 to 3 become 5 to 7, whether or not they were notified.
+    let mut rejoining = page.next("node 4", &promoted).start().expect("bash");
     page.close();
-    let notified: Vec<_> = status(&old)
-        .fenced
-        .iter()
-        .map(|known| known.notified)
-        .collect();
-    assert_eq!(notified.len(), NODES - 1, "one of them is back");
+    let commands = [5, 6, 7].map(|node| join_command(&mut rejoining, node) + " --no-start");
+    let error = fail(&mut shell(&commands[0], &promoted.path));
+    assert!(error.contains("already running"), "{error}");
+    let error = fail(&mut shell(&commands[0], &sites.directory(1).path));
+    assert!(error.contains("belongs to node 2"), "{error}");
+    for (at, command) in commands.iter().enumerate() {
+        let printed = succeed(&mut shell(command, &sites.directory(at).path));
+        let kept = format!("journal.aside-{}", at + 1);
+        assert!(printed.contains(&kept), "{printed}");
+        sites.cluster.start(at).expect("the node listens");
+    }
+    let output = rejoining.finish().expect("an exit");
+    assert!(output.status.success(), "{output:?}");
+    // Regression: the command advised formatting a node whose journal was ready.
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(!printed.contains("format"), "{printed}");
     wait_until("the old site to lead", || {
-        let view = status(&old);
-        view.leader == Some(5) && view.serving
+        (0..NODES).any(|at| status(&sites.directory(at)).serving)
     });
+    wait_until("no fenced node", || status(&promoted).fenced.is_empty());
 
     // The journal that was set aside gives the same report as the copy.
-    let aside = old.data().join("journal.aside-1");
+    let aside = old
+        .data()
+        .join(format!("journal.aside-{}", sites.leader + 1));
     assert_eq!(
         succeed(loss(&aside).arg("--new").arg(promoted.data())),
         listed
     );
-
-    // The only journal of the surviving timeline cannot be set aside by mistake.
-    sites.cluster.kill(STANDBY).expect("an exit");
-    let error = fail(&mut cluster_command(&promoted, &["rejoin"]));
-    assert!(error.contains("may be the only valid one"), "{error}");
-    assert!(promoted.journal().join("journal.meta").exists());
 }

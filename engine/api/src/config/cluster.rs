@@ -1,5 +1,6 @@
 //! The `[cluster]` section.
 
+use super::cluster_ids::ClusterIds;
 use super::units::{Milliseconds, Unit};
 use super::validate;
 use lockstep_journal::directory::AcknowledgementPolicy;
@@ -16,9 +17,16 @@ use std::path::PathBuf;
 pub struct ClusterConfig {
     /// The id of this node, which must be listed in `nodes`; 0 for a standalone node.
     pub node: u64,
-    /// This node and its peers; at most 7: `[{ node = 1, address = "node1:9100", clients = "10.1.0.1:9001" }]`. A new cluster
+    /// This node and its peers; at most 7 voters: `[{ node = 1, address = "node1:9100", clients = "10.1.0.1:9001" }]`. A new cluster
     /// lists all its nodes. After that only this node's own entry must be kept up to date: it learns and stores where its peers are.
     pub nodes: Vec<ClusterNode>,
+    /// The entries of `nodes` that begin as standbys; at most 7. Used only at bootstrap.
+    pub standbys: Vec<u64>,
+    /// Set by `lockstep join`: the identity of the cluster that this node joins. Such a node never bootstraps a cluster.
+    #[schemars(with = "Option<String>")]
+    pub join: Option<ClusterIds>,
+    /// Set by `lockstep join`: the node that this one succeeds. If that node is fenced, `cluster status` stops listing it.
+    pub previous_node: Option<u64>,
     /// Listen address for peers, if it differs from this node's `address`, as behind NAT. By default that `address`; if it is a
     /// host name, its port on all interfaces.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -54,6 +62,9 @@ impl Default for ClusterConfig {
         Self {
             node: 0,
             nodes: Vec::new(),
+            standbys: Vec::new(),
+            join: None,
+            previous_node: None,
             listen: None,
             key_file: None,
             encryption: true,
@@ -74,6 +85,35 @@ impl ClusterConfig {
         self.nodes.iter().find(|entry| entry.node == self.node)
     }
 
+    /// The entries of `nodes` that vote at bootstrap.
+    pub fn voters(&self) -> impl Iterator<Item = u64> {
+        let nodes = self.nodes.iter().map(|entry| entry.node);
+        nodes.filter(|node| !self.standbys.contains(node))
+    }
+
+    fn check_roles(&self) -> Result<(), String> {
+        validate::unique("cluster.standbys: node", self.standbys.iter())?;
+        let is_listed = |node: u64| self.nodes.iter().any(|entry| entry.node == node);
+        if let Some(node) = self.standbys.iter().find(|node| !is_listed(**node)) {
+            return Err(format!(
+                "cluster.standbys: node {node} must be one of cluster.nodes"
+            ));
+        }
+        let (voters, standbys) = (self.voters().count(), self.standbys.len());
+        if !(1..=VOTERS_MAX).contains(&voters) || standbys > VOTERS_MAX {
+            return Err(format!(
+                "cluster.nodes has {voters} voters and {standbys} standbys: must have a voter, and at most {VOTERS_MAX} of each"
+            ));
+        }
+        if self.previous_node == Some(self.node) {
+            return Err(format!(
+                "cluster.previous_node = {}: must differ from cluster.node, because ids are never reused",
+                self.node
+            ));
+        }
+        Ok(())
+    }
+
     pub(super) fn check(&self, policy: AcknowledgementPolicy) -> Result<(), String> {
         if !self.is_enabled() {
             return match (self.node, policy) {
@@ -89,12 +129,7 @@ impl ClusterConfig {
                 "acknowledge.policy = \"local\" is for a standalone node; in a cluster, use \"replicated\"".into(),
             );
         }
-        if self.nodes.len() > VOTERS_MAX {
-            let count = self.nodes.len();
-            return Err(format!(
-                "cluster.nodes has {count} entries: must have at most {VOTERS_MAX}"
-            ));
-        }
+        self.check_roles()?;
         if self.nodes.iter().any(|entry| entry.node == 0) {
             return Err("cluster.nodes: node = 0: ids start at 1".into());
         }
@@ -185,6 +220,18 @@ mod tests {
                 with("node = 1\nheartbeat = \"50ms\""),
                 "durable",
                 "three times",
+            ),
+            (
+                with("node = 1\nstandbys = [3]"),
+                "durable",
+                "node 3 must be",
+            ),
+            (with("node = 1\nstandbys = [1, 2]"), "durable", "0 voters"),
+            (with("node = 1\njoin = \"1f\""), "durable", "64 hexadecimal"),
+            (
+                with("node = 1\nprevious_node = 1"),
+                "durable",
+                "never reused",
             ),
             (format!("node = 1\n{NODES}"), "durable", "key_file"),
             (

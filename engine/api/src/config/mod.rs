@@ -8,6 +8,7 @@
 mod admin;
 mod check;
 mod cluster;
+mod cluster_ids;
 mod day;
 pub mod definition;
 mod instrument;
@@ -24,6 +25,7 @@ mod validate;
 
 pub use admin::{AdminConfig, Peer, Role, SOCKET_PATH_MAX};
 pub use cluster::{ClusterConfig, ClusterNode};
+pub use cluster_ids::ClusterIds;
 pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName};
 use definition::{InstrumentFields, SessionFields};
 pub use instrument::InstrumentConfig;
@@ -111,20 +113,25 @@ impl Config {
             );
             Fatal::new(ExitCode::Configuration, what)
         })?;
-        let mut config = Self::parse(&text).map_err(|e| {
+        let config = Self::parse(&text).map_err(|e| {
             let what = format!("configuration {}: {e}", path.display());
             Fatal::new(ExitCode::Configuration, what)
         })?;
+        Ok(config.located(path))
+    }
+
+    /// Resolves the relative paths, for a configuration in the file `path`.
+    pub fn located(mut self, path: &Path) -> Self {
         let base = path.parent().unwrap_or(Path::new("."));
-        config.data.directory = base.join(&config.data.directory);
-        config.data.log_buffer = config.data.log_buffer.map(|p| base.join(p));
-        config.seal.key_file = config.seal.key_file.map(|p| base.join(p));
-        config.archive.directory = config.archive.directory.map(|p| base.join(p));
-        config.cluster.key_file = config.cluster.key_file.map(|p| base.join(p));
-        config.log.file = config.log.file.map(|p| base.join(p));
-        config.admin.socket = config.admin.socket.map(|p| base.join(p));
-        config.file = Some(path.to_owned());
-        Ok(config)
+        self.data.directory = base.join(&self.data.directory);
+        self.data.log_buffer = self.data.log_buffer.map(|p| base.join(p));
+        self.seal.key_file = self.seal.key_file.map(|p| base.join(p));
+        self.archive.directory = self.archive.directory.map(|p| base.join(p));
+        self.cluster.key_file = self.cluster.key_file.map(|p| base.join(p));
+        self.log.file = self.log.file.map(|p| base.join(p));
+        self.admin.socket = self.admin.socket.map(|p| base.join(p));
+        self.file = Some(path.to_owned());
+        self
     }
 
     /// Parses and checks TOML text. The error names the key or entry and the allowed values.

@@ -2,7 +2,7 @@
 //!
 //! A fenced node is notified only once, and exits. If no node of the new timeline were up at its next start,
 //! the nodes of a lost site would trade again, and the orders of one site would be lost. So a file
-//! in the journal directory records the fencing. `cluster rejoin` sets that directory aside.
+//! in the journal directory records the fencing. `lockstep join` sets that directory aside.
 //!
 //! A node with this file starts only to notify the other nodes of its site. Then it exits again.
 
@@ -40,7 +40,7 @@ impl Marker {
     pub fn end(&self, node: NodeId, by: TimelineRank) -> Fatal {
         let what = format!(
             "node {node} is fenced: an operator has force-promoted another node. Records that only this node has are not lost: \
-            `lockstep cluster loss` lists them. Then `lockstep cluster rejoin` brings this machine back (docs/disaster.md, \"Site A is \
+            `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster rejoin {node}` on the new site (docs/disaster.md, \"Site A is \
             lost\"). Only if every node of the new timeline is permanently lost: remove the file `{NAME}` from the journal directory, on \
             each node of this site"
         );
@@ -49,7 +49,7 @@ impl Marker {
             records_log2,
         } = by;
         if let Err(error) = (self.0)(&format!("{what}\n{timeline_id} {records_log2}\n")) {
-            tracing::error!(%error, "cluster: cannot write the fencing marker: do not start this node before `lockstep cluster rejoin`");
+            tracing::error!(%error, "cluster: cannot write the fencing marker: do not start this node again; `lockstep cluster rejoin` on the new site replaces it");
         }
         Fatal::new(ExitCode::Removed, what)
     }

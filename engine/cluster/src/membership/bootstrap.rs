@@ -1,20 +1,22 @@
-//! The membership of a new cluster, and the checks that keep a node from bootstrapping a second cluster.
+//! The membership of a new cluster, and the check that keeps a cluster's journal from starting as a single node.
 
 use crate::protocol::members;
 use lockstep_api::config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
-use lockstep_raft::{Membership, NodeId};
+use lockstep_raft::{Membership, MembershipChange, NodeId};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-
-/// The file in the data directory in which `cluster rejoin` records the node's previous id.
-pub const REJOINED_NAME: &str = "rejoined";
 
 /// The membership of a new cluster, from the configuration.
 pub fn configured_membership(config: &Config) -> Membership {
-    let members = config.cluster.nodes.iter();
-    let members: Vec<_> = members.map(|member| NodeId(member.node)).collect();
-    let Some(membership) = Membership::with_voters(&members) else {
+    let voters: Vec<_> = config.cluster.voters().map(NodeId).collect();
+    let add_standby = |membership: Membership, node: &u64| {
+        let change = MembershipChange::AddStandby(NodeId(*node));
+        membership.with(change).ok()
+    };
+    let mut standbys = config.cluster.standbys.iter();
+    let membership = Membership::with_voters(&voters);
+    let Some(membership) = membership.and_then(|it| standbys.try_fold(it, add_standby)) else {
         unreachable!("the configuration was validated");
     };
     membership.with_policy(match config.acknowledge.policy {
@@ -43,42 +45,5 @@ pub fn refuse_single_node_start<S: Storage>(data: &S) -> Result<(), Fatal> {
             Err(Fatal::new(ExitCode::Configuration, what))
         }
         None => Ok(()),
-    }
-}
-
-/// The id that this machine had before `cluster rejoin`.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "`cluster rejoin` writes this marker while the node is stopped"
-)]
-pub fn previous_node_id(config: &Config) -> Option<NodeId> {
-    let old = std::fs::read_to_string(config.data.directory.join(REJOINED_NAME)).ok()?;
-    // Whatever the file contains, the machine was a node of a lost site.
-    Some(NodeId(old.trim().parse().unwrap_or_default()))
-}
-
-/// Refuses a state sync for a node that still has its id from a lost site.
-pub fn refuse_previous_node_id(config: &Config) -> Result<(), Fatal> {
-    may_bootstrap(config, previous_node_id(config), false).map(drop)
-}
-
-/// Whether this node may bootstrap a new cluster. A node of a lost site may only join the promoted
-/// cluster, under a new id: otherwise the nodes of that site would start a second, empty venue.
-pub fn may_bootstrap(
-    config: &Config,
-    was: Option<NodeId>,
-    knows_membership: bool,
-) -> Result<bool, Fatal> {
-    let node = config.cluster.node;
-    match was {
-        None => Ok(true),
-        Some(was) if was.0 != node || knows_membership => Ok(false),
-        Some(_) => {
-            let what = format!(
-                "cluster.node = {node}: this machine comes from a site that was lost, and needs a new id. `lockstep cluster add` on the \
-                leader proposes one (docs/disaster.md)"
-            );
-            Err(Fatal::new(ExitCode::Configuration, what))
-        }
     }
 }

@@ -12,6 +12,7 @@ use crate::protocol::members;
 use crate::replication::log::Lag;
 use crate::transport::probe::Contact;
 use lockstep_api::admin::protocol::AcceptedLoss;
+use lockstep_api::config::ClusterIds;
 use lockstep_net::Driver;
 use lockstep_raft::{ChangeRefused, MembershipChange, NodeId, PeerStatus, Term};
 use lockstep_runtime::agent::Now;
@@ -89,7 +90,7 @@ impl<D: Driver> Replica<D> {
         }
         self.health.time.handle_promotion();
         self.peers.isolate(&mut self.driver);
-        let id = self.fencing.first_timeline.numbered(timeline_id);
+        let id = self.membership.meta.timeline_id.numbered(timeline_id);
         // In a term below the loss term, the next leader would start another timeline for the same loss.
         let term_min = Term(self.peers.loss_term);
         self.log.force_promote(timeline_id, id, term_min);
@@ -231,6 +232,11 @@ impl<D: Driver> Replica<D> {
                 lags: self.lags(),
                 fenced: self.fenced_nodes(),
                 switch_refused: self.switch_refused(),
+                ids: ClusterIds {
+                    cluster_id: self.membership.meta.cluster_id,
+                    timeline_id: self.membership.meta.timeline_id,
+                },
+                segment_bytes: self.membership.meta.segment_data_length,
                 is_drill: self.peers.is_drill,
                 now_ns: now.monotonic_ns,
                 silence_ns: self.admin.silence_ns,

@@ -21,6 +21,8 @@ impl<D: Driver> Replica<D> {
             // The marker is on disk before any peer is informed, because the process may be killed at any time.
             let _ = self.fencing.marker.end(self.node, by);
             self.lifecycle.fence(now.monotonic_ns);
+            // Nothing drives a truncation from here on, and the log is evidence for `cluster loss`.
+            self.log.stop_accepting_batches();
         }
         if self.lifecycle.has_timed_out(now.monotonic_ns) {
             return Err(self.fencing.marker.end(self.node, by));

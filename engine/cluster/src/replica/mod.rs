@@ -190,6 +190,22 @@ impl<D: Driver> Replica<D> {
             .check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)
     }
 
+    /// A node that was absent during `cluster recover` may have applied batches that the cluster has given up. Its state
+    /// then differs, but not because of a bug, and no restart helps.
+    #[cold]
+    fn explain_exit(&self, why: Fatal) -> Fatal {
+        if why.code != ExitCode::Diverged || self.log.last_tail().term >= self.peers.loss_term {
+            return why;
+        }
+        let node = self.node;
+        let what = format!(
+            "node {node} has applied records that its cluster has lost: an operator ran `lockstep cluster recover` while this node was \
+            absent. `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster replace {node}` on the cluster \
+            (docs/disaster.md, \"A node is ahead of a recovered cluster\")"
+        );
+        Fatal::new(ExitCode::Removed, what)
+    }
+
     /// Stops this node if the cluster has removed it. It learns this from the log, or from a peer
     /// that refuses it and has a later membership. A joining node is refused for the same reason,
     /// but was never a member and keeps running.
@@ -272,7 +288,9 @@ impl<D: Driver> Consensus for Replica<D> {
             return self.do_fenced_work(by, now);
         }
         assert!(!self.lifecycle.is_fenced(), "fencing is final");
-        self.log.truncate_undone_promotion();
+        if !self.log.truncate_undone_promotion() {
+            return Ok(1);
+        }
         // Clients wait for new batches to reach the peers, and for the acknowledgements. So batches are sent first, and the network is
         // read last: nothing stands between an acknowledgement and the commit.
         if std::mem::take(&mut self.has_appended) {
@@ -280,7 +298,8 @@ impl<D: Driver> Consensus for Replica<D> {
         }
         self.handle_peer_events()?;
         if self.health.is_due(now) {
-            self.check_health(now)?;
+            self.check_health(now)
+                .map_err(|why| self.explain_exit(why))?;
         }
         let has_standbys = !self.log.raft.membership().standbys.is_empty();
         if (has_standbys || self.standbys.had_standbys)
@@ -430,8 +449,8 @@ impl<D: Driver> Consensus for Replica<D> {
 fn removed(node: NodeId) -> Fatal {
     let what = format!(
         "node {node} was removed from its cluster, permanently, by `cluster remove` or `cluster replace`. If the cluster has accepted a \
-        loss, keep this journal: it may have the lost orders. To use this machine again, format a new journal in another directory, \
-        and add it under a new id with `lockstep cluster add` on the leader (docs/cluster.md, \"A node was removed\")"
+        loss, keep this journal: it may have the lost orders. To use this machine again, run `lockstep cluster add`, \
+        and then here the command that it prints, with `--previous-node {node}` (docs/cluster.md, \"A node was removed\")"
     );
     Fatal::new(ExitCode::Removed, what)
 }

@@ -11,8 +11,8 @@ use crate::mailbox::{Requester, Responder};
 use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
 use crate::transport::{self, LinkCounters, LocalKeys, StandbyCounters};
-use lockstep_journal::directory::StoredMembership;
-use lockstep_journal::{Follower, LogTail, TimelineId};
+use lockstep_journal::directory::{JournalMeta, StoredMembership};
+use lockstep_journal::{Follower, LogTail};
 use lockstep_net::{Limits, Waker};
 use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::logins::SharedLogins;
@@ -92,8 +92,10 @@ pub(crate) struct PersistInputs {
 pub(crate) struct MembershipState {
     /// The membership in effect. The hard state may still have an earlier one.
     pub current: StoredMembership,
-    /// Whether this node may bootstrap a new cluster. One that comes from a fenced site may only join.
+    /// Whether this node may bootstrap a new cluster. One that `lockstep join` has set up may not.
     pub may_bootstrap: bool,
+    /// What all journals of the cluster share. The ids of later timelines are derived from that of the first one.
+    pub meta: JournalMeta,
     /// The recovered log names this node as a member, even if the hard state does not: it was restored from a backup.
     pub is_member_in_log: bool,
 }
@@ -106,8 +108,6 @@ pub(crate) struct Fencing {
     pub marker: Marker,
     /// The id that this machine had in a fenced site, if it has rejoined from there.
     pub previous_id: Option<NodeId>,
-    /// The timeline of the log's first batch, from which the ids of later ones are derived.
-    pub first_timeline: TimelineId,
 }
 
 /// The link to the admin server's thread.

@@ -79,7 +79,7 @@ pub struct ReplicatedLog {
     is_truncating: bool,
     /// Batches after this one belong to a forced promotion that a crash has undone, and are still to be truncated.
     truncate_after: Option<LogIndex>,
-    /// Whether the node stops, so that the journal writes no new batches.
+    /// Whether the node stops or is fenced, so that the journal writes no new batches.
     is_stopping: bool,
     buffer: Arc<LogBuffer>,
     /// The last batch that did not fit.
@@ -162,15 +162,18 @@ impl ReplicatedLog {
         }
     }
 
-    /// Truncates the batches of an undone promotion, as soon as all recovered batches were handled.
+    /// Truncates the batches of an undone promotion, as soon as all recovered batches were handled. Returns false until
+    /// then: no peer may see this log, and Raft must not campaign with it.
     #[inline]
-    pub fn truncate_undone_promotion(&mut self) {
+    #[must_use]
+    pub fn truncate_undone_promotion(&mut self) -> bool {
         if let Some(after) = self.truncate_after
             && self.last_tail().index >= self.raft.last_index().0
         {
             self.truncate_after = None;
             self.raft.truncate(after);
         }
+        self.truncate_after.is_none()
     }
 
     /// The membership after a change, if it could begin now.

@@ -11,7 +11,7 @@ mod link;
 
 use crate::handshake::Identity;
 use crate::keys::ClusterKeys;
-use crate::membership::bootstrap::{configured_membership, refuse_previous_node_id};
+use crate::membership::bootstrap::configured_membership;
 use crate::protocol::control::ChunkHeader;
 use crate::protocol::members;
 use crate::replication::outbox::CHUNKS_IN_FLIGHT_MAX;
@@ -110,7 +110,6 @@ pub fn run(
                 return Ok(());
             }
         };
-        refuse_previous_node_id(config)?;
         let outcome = sync_once(&mut receiver, &local, &peers, report);
         let done = receiver.copied().done;
         let has_files = receiver.is_resumed() || done > 0;

@@ -112,7 +112,7 @@ impl CommandContext {
         new: Option<u64>,
         is_standby: bool,
     ) -> Result<MembershipChange, Problem> {
-        self.cluster_status().await?;
+        let status = self.cluster_status().await?;
         let cluster = self.cluster.as_mut().ok_or_else(timed_out)?;
         let request = AdminRequest::Join(JoinRequest {
             old: old.map(NodeId),
@@ -124,7 +124,11 @@ impl CommandContext {
             Some(AdminResponse::Join(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
-        Ok(join_view(node.0, old, progress))
+        let mut view = join_view(node.0, old, progress);
+        if progress == ChangeProgress::AwaitingNode {
+            view.join = Some(self.join_arguments(&status, node.0, old));
+        }
+        Ok(view)
     }
 
     /// Takes the next step to remove a node from the cluster.
@@ -380,6 +384,7 @@ fn join_view(node: u64, replaces: Option<u64>, progress: ChangeProgress) -> Memb
         state,
         lag_batches,
         copied,
+        join: None,
     }
 }
 

@@ -43,7 +43,7 @@ impl RepeatFilter {
             Outcome::Ok(Reply::Membership(change)) => Some(
                 MembershipChange {
                     lag_batches: None,
-                    ..*change
+                    ..change.clone()
                 }
                 .into(),
             ),
@@ -155,6 +155,7 @@ mod tests {
                 state,
                 lag_batches,
                 copied: None,
+                join: None,
             };
             !repeats.is_repetition(&Outcome::Ok(change.into()))
         };

@@ -18,6 +18,7 @@ mod dispatch;
 mod engine_state;
 mod feature;
 mod health;
+mod join;
 mod members;
 mod monitor;
 pub mod os;

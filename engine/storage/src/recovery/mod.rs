@@ -216,7 +216,7 @@ pub fn recover_in<S: Storage>(
         let fatal = storage_fatal(&e);
         let hint = if config.cluster.is_enabled() {
             "restore the old journal, or run `lockstep cluster replace NODE` on the leader: a node that has lost its journal \
-             cannot rejoin under its old id. A new node needs `lockstep format --config FILE` once"
+             cannot rejoin under its old id. Only a node that has never run may use `lockstep format --config FILE`"
         } else { "`lockstep format --config FILE` creates a new journal" };
         Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
     })?;

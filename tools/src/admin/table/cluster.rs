@@ -263,12 +263,23 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
     if hints.is_empty() || view.leader.is_some() {
         return Vec::new();
     }
+    if !site::reaches_quorum(view) {
+        // `recover` would be refused.
+        return hints;
+    }
     let recovery =
         "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log";
-    hints.push(if voters().all(|member| member.connected) { format!("All voters are connected. If they elect no leader, a quorum may have lost data: {recovery}.") } else { format!(
-        "A missing voter may have the only copy, so the cluster waits until all voters are present. If one never returns, {recovery}; \
-         orders that only the missing voter has are then lost."
-    ) });
+    let is_absent = |member: &MemberView| member.standby && !member.connected;
+    hints.push(if !voters().all(|member| member.connected) {
+        format!(
+            "A missing voter may have the only copy, so the cluster waits until all voters are present. If one never returns, {recovery}; \
+            orders that only the missing voter has are then lost."
+        )
+    } else if view.members.iter().any(is_absent) {
+        format!("All voters are connected, but a missing standby may have a longer log: start it first. If it never returns, {recovery}.")
+    } else {
+        format!("All voters are connected. If they elect no leader, a quorum may have lost data: {recovery}.")
+    });
     hints
 }
 
@@ -283,10 +294,7 @@ fn hint(view: &ClusterView) -> String {
             let node = member.node;
             let start = format!("Node {node}: start it (`lockstep serve`), or repair the network.");
             let remedy = match (member.voter, member.standby) {
-                (true, _) => format!("`lockstep cluster replace {node}`"),
-                (false, true) => format!(
-                    "`lockstep cluster remove {node}`, then `lockstep cluster add --standby`"
-                ),
+                (true, _) | (_, true) => format!("`lockstep cluster replace {node}`"),
                 (false, false) => {
                     format!("`lockstep cluster remove {node}`, then `lockstep cluster add`")
                 }
@@ -313,6 +321,10 @@ fn hint(view: &ClusterView) -> String {
             ));
         }
         Some(_) => {}
+        // A promotion would be refused.
+        None if site::reaches_quorum(view) => hints.push(
+            "Each node's event log shows why there is no leader; see \"Alarms\" in docs/cluster.md.".to_owned(),
+        ),
         None => hints.push(
             "If a majority of the voters is permanently lost, run `lockstep cluster promote --force` on the node with the most records \
              (docs/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/cluster.md."
@@ -415,12 +427,9 @@ mod tests {
         }
         assert!(text.contains("REFUSED NOW: it is Sunday"), "{text}");
 
-        // Regression: the hint for a dead standby was `cluster replace`, which is refused for a
-        // non-voting node.
         with_standby.members[1].connected = false;
         let text = status(&with_standby);
-        let advice = "`lockstep cluster remove 2`, then `lockstep cluster add --standby`";
-        assert!(text.contains(advice) && !text.contains("replace"), "{text}");
+        assert!(text.contains("`lockstep cluster replace 2`"), "{text}");
 
         // Regression: a lost site regained power and resumed trading. The status had not shown that
         // its nodes were not yet notified.
@@ -460,10 +469,7 @@ mod tests {
         partitioned.members[2].error = None;
         let text = status(&partitioned);
         assert!(text.starts_with("NO LEADER"), "{text}");
-        assert!(
-            text.contains("cluster promote --force") && text.contains("Alarms"),
-            "{text}"
-        );
+        assert!(text.contains("Alarms"), "{text}");
         assert!(check_leader(&partitioned).is_err());
 
         // Two of three nodes are connected, and still there is no leader.
@@ -476,6 +482,15 @@ mod tests {
         ] {
             assert!(text.contains(part), "{text}");
         }
+
+        // Regression: a restored node advised both `recover` and `promote`, and one of them was refused.
+        assert!(!text.contains("promote"), "{text}");
+        partitioned.members[0].connected = false;
+        partitioned.members[1].problems = vec![MemberView::DATA_LOSS.to_owned()];
+        let text = status(&partitioned);
+        assert!(text.contains("Node 2 is restricted"), "{text}");
+        assert!(text.contains("cluster promote --force"), "{text}");
+        assert!(!text.contains("recover"), "{text}");
     }
 
     /// Regression: a node with the wrong key advised fixing and restarting each of its healthy

@@ -31,7 +31,7 @@ pub fn lines(view: &ClusterView) -> String {
     if let Some(why) = &view.switch_refused {
         text += &format!("`lockstep cluster switch-site` WOULD BE REFUSED NOW: {why}.\n");
     }
-    if !is_leader && view.leader.is_none() && text.is_empty() {
+    if !is_leader && view.leader.is_none() && text.is_empty() && !reaches_quorum(view) {
         text = view
             .promotion
             .as_ref()
@@ -44,12 +44,19 @@ pub fn lines(view: &ClusterView) -> String {
     text
 }
 
+/// Whether the responding node is connected to a quorum. Without a leader, the remedy is then `recover`, and otherwise
+/// `promote`.
+pub fn reaches_quorum(view: &ClusterView) -> bool {
+    let voters = || view.members.iter().filter(|member| member.voter);
+    voters().filter(|member| member.connected).count() > voters().count() / 2
+}
+
 /// The state of a fenced node, and the operator's next step.
 fn fenced_node(view: &FencedView) -> String {
     let FencedView { node, notified, .. } = view;
     if *notified {
         return format!(
-            "Node {node} is fenced and has been notified. To bring it back, run `lockstep cluster rejoin` on it. If it never \
+            "Node {node} is fenced and has been notified. To bring it back, run `lockstep cluster rejoin {node}` here. If it never \
              returns: `lockstep cluster remove {node}`.\n"
         );
     }

@@ -135,7 +135,7 @@ pub struct TransferView {
 }
 
 /// The progress of adding, replacing or removing a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MembershipChange {
     /// The node that joins or leaves.
     pub node: u64,
@@ -149,6 +149,32 @@ pub struct MembershipChange {
     /// While `copying`: the progress of the state sync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copied: Option<SyncProgress>,
+    /// While `awaiting_node`: the arguments of `lockstep join` on the new machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join: Option<JoinView>,
+}
+
+/// What a new node needs in addition to its id and the cluster key. None of it is secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JoinView {
+    /// The identity of the cluster, in hexadecimal.
+    pub cluster: String,
+    /// The current timeline; 0 before the first forced promotion.
+    pub timeline: u64,
+    /// The other members whose addresses are known, voters first, without the node that is replaced.
+    pub peers: Vec<JoinPeer>,
+    /// `KEY=VALUE` for each setting that all nodes should share and that does not have its default.
+    pub settings: Vec<String>,
+}
+
+/// The advertised addresses of a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JoinPeer {
+    pub node: u64,
+    /// For peers.
+    pub address: String,
+    /// For clients.
+    pub clients: String,
 }
 
 /// A step of a membership change.

@@ -1,0 +1,285 @@
+//! `lockstep cluster add`, `replace` and `rejoin`: add nodes, print the command for each new machine, and wait for it.
+
+use super::cluster::POLL_INTERVAL;
+use super::connection::NodeConnection;
+use super::{ClientOptions, print, site, table};
+use crate::setup::join::command_line;
+use clap::Args;
+use lockstep_api::admin::protocol::{
+    AddNode, ChangeState, ClusterView, Command, MembershipChange, RemoveNode, ReplaceNode,
+};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::time::{Duration, Instant};
+
+/// Interval between progress lines during state sync.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Args)]
+pub struct RejoinArguments {
+    /// The fenced nodes
+    #[arg(value_name = "NODE", required = true)]
+    nodes: Vec<u64>,
+    /// Once they have caught up, switch over to their site, as `switch-site` does
+    #[arg(long)]
+    switch_site: bool,
+    /// To resume an interrupted command: the new id of the first node
+    #[arg(long, value_name = "NODE")]
+    by: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Voter,
+    /// Takes the vote of this node.
+    Replacement(u64),
+    Standby,
+}
+
+/// One joining node.
+struct Joining {
+    node: u64,
+    role: Role,
+    /// The node whose machine it may take over.
+    previous: Option<u64>,
+    printed: Option<(ChangeState, Instant)>,
+    /// A node is briefly silent after state sync, so only the first wait prints the command.
+    needs_command: bool,
+}
+
+pub struct Membership<'a, 'b> {
+    pub options: &'a ClientOptions,
+    pub connection: &'a mut NodeConnection<'b>,
+}
+
+impl Membership<'_, '_> {
+    pub fn add(&mut self, AddNode { node, standby }: AddNode) -> Result<(), Fatal> {
+        let role = if standby { Role::Standby } else { Role::Voter };
+        self.join_one(role, node, None)
+    }
+
+    pub fn replace(&mut self, ReplaceNode { node, by }: ReplaceNode) -> Result<(), Fatal> {
+        let view: ClusterView = self.connection.view(Command::ShowCluster)?;
+        let mut standbys = view.members.iter().filter(|member| member.standby);
+        let Some(standby) = standbys.find(|member| member.node == node) else {
+            return self.join_one(Role::Replacement(node), by, Some(node));
+        };
+        if standby.connected && standby.problems.is_empty() {
+            return Err(refused(&format!(
+                "standby {node} is alive: stop it first, or use `lockstep cluster add --standby`, then `lockstep cluster remove {node}`"
+            )));
+        }
+        // No quorum depends on a standby, so it can leave first.
+        let remove = Command::RemoveNode(RemoveNode { node });
+        while self.request(remove.clone())?.state != ChangeState::Done {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        self.join_one(Role::Standby, by, Some(node))
+    }
+
+    /// Adds a standby for each fenced node, with consecutive ids.
+    pub fn rejoin(&mut self, arguments: &RejoinArguments) -> Result<(), Fatal> {
+        let first = match arguments.by {
+            Some(first) => first,
+            None => self.propose_successors(arguments)?,
+        };
+        let successor = |(offset, old): (u64, &u64)| {
+            Joining::new(first.saturating_add(offset), Role::Standby, Some(*old))
+        };
+        let mut all: Vec<_> = (0..).zip(&arguments.nodes).map(successor).collect();
+        self.complete(&mut all)?;
+        if arguments.switch_site {
+            site::switch(self.options, self.connection, first)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the request, and returns the first new id.
+    fn propose_successors(&mut self, arguments: &RejoinArguments) -> Result<u64, Fatal> {
+        let view: ClusterView = self.connection.view(Command::ShowCluster)?;
+        let mut fenced: Vec<_> = view.fenced.iter().map(|it| it.node).collect();
+        for node in &arguments.nodes {
+            let Some(at) = fenced.iter().position(|it| it == node) else {
+                return Err(refused(&format!(
+                    "node {node} is named twice, or `lockstep cluster status` does not list it as fenced. Run this command on the \
+                     promoted site; to resume it, add --by"
+                )));
+            };
+            fenced.swap_remove(at);
+        }
+        let proposed = self.propose(Role::Standby)?;
+        let first = proposed.node;
+        if view.members.iter().any(|member| member.node == first) {
+            return Err(refused(&format!(
+                "standby {first} has not caught up. Resume the command that added it (with --by), start it, or remove it"
+            )));
+        }
+        let nodes: Vec<_> = arguments.nodes.iter().map(u64::to_string).collect();
+        let switch = if arguments.switch_site {
+            " --switch-site"
+        } else {
+            ""
+        };
+        let resume = format!("rejoin {}{switch} --by {first}", nodes.join(" "));
+        print(self.options, &proposed, || resume_hint(first, &resume))?;
+        Ok(first)
+    }
+
+    fn join_one(
+        &mut self,
+        role: Role,
+        node: Option<u64>,
+        previous: Option<u64>,
+    ) -> Result<(), Fatal> {
+        let node = match node {
+            Some(node) => node,
+            None => {
+                let proposed = self.propose(role)?;
+                let node = proposed.node;
+                if role == Role::Replacement(node) {
+                    return print(self.options, &proposed, || {
+                        format!(
+                            "node {node} was already replaced or removed. `lockstep cluster status` shows the members.\n"
+                        )
+                    });
+                }
+                let resume = match role {
+                    Role::Voter => format!("add {node}"),
+                    Role::Replacement(old) => format!("replace {old} --by {node}"),
+                    Role::Standby => format!("add --standby {node}"),
+                };
+                print(self.options, &proposed, || resume_hint(node, &resume))?;
+                node
+            }
+        };
+        self.complete(&mut [Joining::new(node, role, previous)])
+    }
+
+    /// A request without an id changes nothing. All later requests carry the proposed id, so at most one node is added.
+    fn propose(&mut self, role: Role) -> Result<MembershipChange, Fatal> {
+        loop {
+            let view = self.request(role.command(None))?;
+            if view.state != ChangeState::Reconfiguring {
+                return Ok(view);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Adds all nodes before it waits for any, so that their machines can join at the same time. The cluster accepts
+    /// new ids only in ascending order.
+    fn complete(&mut self, all: &mut [Joining]) -> Result<(), Fatal> {
+        for joining in all.iter_mut() {
+            self.poll_until(joining, |state| state != ChangeState::Reconfiguring)?;
+        }
+        for joining in all {
+            self.poll_until(joining, |state| state == ChangeState::Done)?;
+        }
+        Ok(())
+    }
+
+    /// Advances the change, and prints each new state.
+    fn poll_until(
+        &mut self,
+        joining: &mut Joining,
+        is_reached: fn(ChangeState) -> bool,
+    ) -> Result<(), Fatal> {
+        loop {
+            let view = self.request(joining.role.command(Some(joining.node)))?;
+            let is_current = |(state, at): (ChangeState, Instant)| {
+                state == view.state && (view.copied.is_none() || at.elapsed() < PROGRESS_INTERVAL)
+            };
+            if !joining.printed.is_some_and(is_current) {
+                print(self.options, &view, || joining.progress(&view))?;
+                joining.printed = Some((view.state, Instant::now()));
+                joining.needs_command &= view.state == ChangeState::Reconfiguring;
+            }
+            if view.state == ChangeState::Stuck {
+                let what = "cluster: the new node needs older batches than the leader's journal has (docs/cluster.md)";
+                return Err(Fatal::new(ExitCode::CheckFailed, what));
+            }
+            if is_reached(view.state) {
+                return Ok(());
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn request(&mut self, command: Command) -> Result<MembershipChange, Fatal> {
+        self.connection.view(command)
+    }
+}
+
+impl Role {
+    fn command(self, new: Option<u64>) -> Command {
+        match self {
+            Self::Replacement(node) => Command::ReplaceNode(ReplaceNode { node, by: new }),
+            Self::Voter | Self::Standby => Command::AddNode(AddNode {
+                node: new,
+                standby: self == Self::Standby,
+            }),
+        }
+    }
+}
+
+impl Joining {
+    fn new(node: u64, role: Role, previous: Option<u64>) -> Self {
+        Self {
+            node,
+            role,
+            previous,
+            printed: None,
+            needs_command: true,
+        }
+    }
+
+    fn progress(&self, view: &MembershipChange) -> String {
+        let node = self.node;
+        if let Some(join) = view.join.as_ref().filter(|_| self.needs_command) {
+            let new_machine = "a new machine, in a directory with a copy of the cluster key";
+            let place = match self.previous {
+                Some(old) => format!("in the directory of node {old}, or on {new_machine}"),
+                None => format!("on {new_machine}"),
+            };
+            let line = command_line(node, self.previous, join);
+            return format!("Start node {node} now. Run this {place}:\n\n{line}\n\n");
+        }
+        match view.state {
+            ChangeState::AwaitingNode => format!("waiting for node {node} to respond\n"),
+            ChangeState::Copying => {
+                let copied = view.copied.map(table::cluster::mebibytes);
+                format!(
+                    "node {node} is copying the recent log from a peer (state sync): {}\n",
+                    copied.unwrap_or_default()
+                )
+            }
+            ChangeState::CatchingUp => {
+                let lag = view.lag_batches.unwrap_or(0);
+                format!("node {node} is catching up: {lag} batches behind\n")
+            }
+            ChangeState::Connecting => format!(
+                "node {node} has caught up but is not connected to all peers yet: see its event log, or `lockstep cluster status` on it\n"
+            ),
+            ChangeState::Proposed | ChangeState::Reconfiguring => {
+                "committing the membership change\n".to_owned()
+            }
+            ChangeState::Done if self.role == Role::Standby => format!(
+                "node {node} is a standby: caught up and non-voting. `lockstep cluster status` shows its replication lag.\n"
+            ),
+            ChangeState::Done => format!("node {node} is now a voter.\n"),
+            ChangeState::Stuck => format!("node {node} cannot catch up\n"),
+        }
+    }
+}
+
+fn resume_hint(node: u64, arguments: &str) -> String {
+    format!(
+        "the new node is node {node}. If this command is interrupted, resume with `lockstep cluster {arguments}`\n"
+    )
+}
+
+fn refused(why: &str) -> Fatal {
+    Fatal::new(
+        ExitCode::CheckFailed,
+        format!("cluster: {why}; nothing was done"),
+    )
+}

@@ -1,0 +1,51 @@
+//! Writes the files of a cluster's nodes: `lockstep init --hosts` for a new cluster, and `lockstep join` for one more node
+//! (decision 0073).
+
+pub mod bootstrap;
+pub mod first_start;
+pub mod host;
+pub mod join;
+pub mod node_file;
+pub mod set_aside;
+
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::fmt::Display;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// Writes a file that only its owner may read, and syncs it and its directory.
+fn write_private(path: &Path, content: &[u8]) -> Result<(), Fatal> {
+    let write = || {
+        let mut options = OpenOptions::new();
+        let options = options.write(true).create(true).truncate(true).mode(0o600);
+        let mut file = options.open(path)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        sync_parent(path)
+    };
+    write().map_err(io_fatal("write", path))
+}
+
+/// Renames durably within one directory.
+fn rename(from: &Path, to: &Path) -> Result<(), Fatal> {
+    let renamed = std::fs::rename(from, to).and_then(|()| sync_parent(to));
+    renamed.map_err(io_fatal("rename", from))
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+fn io_fatal(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Fatal {
+    move |error| {
+        let what = format!("cannot {action} {}: {error}", path.display());
+        Fatal::new(crate::output::write_code(&error), what)
+    }
+}
+
+fn refused(why: impl Display) -> Fatal {
+    Fatal::new(ExitCode::Usage, format!("{why}; nothing was done"))
+}

@@ -1,0 +1,133 @@
+//! Edits a configuration file, and keeps its comments and all other settings.
+
+use super::host::{CLIENT_PORT, bound};
+use super::{io_fatal, refused};
+use lockstep_api::config::{ClusterNode, Config};
+use lockstep_runtime::fatal::Fatal;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::str::FromStr;
+use toml_edit::{Array, DocumentMut, InlineTable, Value};
+
+/// The default of `cluster.key_file`, beside the configuration.
+pub const KEY_NAME: &str = "cluster.key";
+
+/// The argument of `--set`.
+#[derive(Clone, Debug)]
+pub struct Setting {
+    section: String,
+    key: String,
+    value: Value,
+}
+
+impl FromStr for Setting {
+    type Err = &'static str;
+
+    /// A value that is not TOML is a string, so `8MiB` needs no quotes.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let expected = "expected SECTION.KEY=VALUE, such as data.directory=/var/lib/lockstep";
+        let (name, value) = text.split_once('=').ok_or(expected)?;
+        let (section, key) = name.split_once('.').ok_or(expected)?;
+        Ok(Self {
+            section: section.to_owned(),
+            key: key.to_owned(),
+            value: value.parse().unwrap_or_else(|_| value.into()),
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct NodeFile(DocumentMut);
+
+impl NodeFile {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let document = text.parse::<DocumentMut>();
+        document.map(Self).map_err(|error| error.to_string())
+    }
+
+    pub fn read(path: &Path) -> Result<Self, Fatal> {
+        let text = std::fs::read_to_string(path).map_err(io_fatal("read", path))?;
+        Self::parse(&text).map_err(|why| refused(format_args!("{}: {why}", path.display())))
+    }
+
+    /// Validates the file. Its paths stay relative.
+    pub fn config(&self) -> Result<Config, Fatal> {
+        Config::parse(&self.to_string())
+            .map_err(|why| refused(format_args!("the configuration would be invalid: {why}")))
+    }
+
+    /// The port of `network.listen`, or the default.
+    pub fn client_port(&self) -> u16 {
+        let listen = self.0.get("network").and_then(|it| it.get("listen"));
+        let listen = listen.and_then(|it| it.as_str()?.parse::<SocketAddr>().ok());
+        let port = listen.map(|address| address.port());
+        port.filter(|port| *port != 0).unwrap_or(CLIENT_PORT)
+    }
+
+    pub fn set(&mut self, section: &str, key: &str, value: impl Into<Value>) {
+        let section = self.0.entry(section).or_insert_with(toml_edit::table);
+        // Anything but a table is invalid here, and `config` reports a key that is not known.
+        if !section.is_table_like() {
+            *section = toml_edit::table();
+        }
+        section[key] = toml_edit::value(value);
+    }
+
+    pub fn apply(&mut self, settings: &[Setting]) {
+        for setting in settings {
+            self.set(&setting.section, &setting.key, setting.value.clone());
+        }
+    }
+
+    /// Makes this the file of node `this`, and removes what described another node's place in a cluster.
+    pub fn set_cluster(&mut self, this: u64, nodes: &[ClusterNode]) {
+        for key in ["standbys", "join", "previous_node"] {
+            self.remove_from_cluster(key);
+        }
+        self.set("cluster", "node", integer(this));
+        if self.0["cluster"].get("key_file").is_none() {
+            self.set("cluster", "key_file", KEY_NAME);
+        }
+        let mut entries = Array::new();
+        for node in nodes {
+            let entry = InlineTable::from_iter([
+                ("node", integer(node.node)),
+                ("address", node.address.to_string().into()),
+                ("clients", node.clients.to_string().into()),
+            ]);
+            entries.push_formatted(Value::from(entry).decorated("\n  ", ""));
+        }
+        entries.set_trailing_comma(true);
+        entries.set_trailing("\n");
+        self.set("cluster", "nodes", entries);
+    }
+
+    /// Sets the bound addresses from the advertised ones.
+    pub fn listen_at(&mut self, this: &ClusterNode) {
+        self.set("network", "listen", bound(&this.clients).to_string());
+        self.remove_from_cluster("listen");
+        if this.address.socket_addr().is_none() && bound(&this.address).ip().is_loopback() {
+            self.set("cluster", "listen", bound(&this.address).to_string());
+        }
+    }
+
+    fn remove_from_cluster(&mut self, key: &str) {
+        if self.0.contains_key("cluster")
+            && let Some(cluster) = self.0["cluster"].as_table_like_mut()
+        {
+            cluster.remove(key);
+        }
+    }
+}
+
+impl fmt::Display for NodeFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A node id in TOML. One that does not fit becomes negative, which the validation rejects.
+pub fn integer(node: u64) -> Value {
+    node.cast_signed().into()
+}

@@ -1,0 +1,56 @@
+//! Sets the data of a machine's previous node aside, so that the machine can join under a new id.
+//!
+//! That node's log may have diverged, so it cannot be continued. Nothing is deleted: `cluster loss` and auditors read it.
+
+use lockstep_api::config::{ClusterIds, Config, journal_directory, stream_directory};
+use lockstep_cluster::fencing::{marker, timeline};
+use lockstep_journal::directory::{HardStateLoad, read_meta};
+use lockstep_journal::storage::DirectStorage;
+use std::path::{Path, PathBuf};
+
+/// Comes between the name of what was set aside and the id of its node.
+pub const ASIDE: &str = ".aside-";
+
+/// Where `path` is kept after node `node` was succeeded.
+pub fn aside(path: &Path, node: u64) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!("{ASIDE}{node}"));
+    name.into()
+}
+
+/// What an earlier node has left where the new one needs space. The journal is last, so that a repeated command checks
+/// it again. Without a configured name, each journal has a log buffer of its own.
+pub fn leftovers(config: &Config) -> Vec<PathBuf> {
+    let paths = config.data.log_buffer.iter().cloned();
+    let paths = paths.chain([stream_directory(config), journal_directory(config)]);
+    paths.filter(|path| path.exists()).collect()
+}
+
+/// Why the journal may still be needed, although the cluster in timeline `timeline_id` has replaced its node.
+pub fn objection(config: &Config, ids: ClusterIds, timeline_id: u64) -> Option<&'static str> {
+    // A node cannot start with a journal whose metadata is unreadable.
+    let directory = journal_directory(config);
+    let storage = DirectStorage::open(&directory).ok()?;
+    let meta = read_meta(&storage).ok()?;
+    if meta.cluster_id != ids.cluster_id {
+        return Some("it belongs to another cluster. Run the command in another directory");
+    }
+    let own = HardStateLoad::read(&storage, &meta).ok()?;
+    let own = own.state.membership.timeline_id;
+    let is_superseded = own == timeline_id
+        || timeline::generation(own) < timeline::generation(timeline_id)
+        || directory.join(marker::NAME).exists();
+    (!is_superseded).then_some(
+        "it has run since another forced promotion, so it may be the only valid one. Start this node once: if it exits \
+         because it is fenced, repeat the command",
+    )
+}
+
+/// An empty archive for node `node`, on the file system of `archive`.
+pub fn next_archive(archive: &Path, (previous, node): (u64, u64)) -> PathBuf {
+    let mut next = archive.to_owned();
+    if next.ends_with(format!("node-{previous}")) {
+        next.pop();
+    }
+    next.join(format!("node-{node}"))
+}

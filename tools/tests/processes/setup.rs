@@ -1,0 +1,316 @@
+//! Runs the pages on set-up, replacement and fail-back as they are written, with default settings and no edit of any file.
+//! Only the addresses differ: each test has loopback addresses of its own.
+
+use crate::cluster::free_addresses;
+use crate::common::{Page, assert_succeeds, shell, succeed, wait_until};
+use crate::raw::{Packet, Raw, bid, login_packet};
+use lockstep_api::admin::protocol::ClusterView;
+use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_wire::soup::Login;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use tempfile::TempDir;
+
+/// Returns the `lockstep join` command for `node`, once `adding` has printed it.
+#[track_caller]
+pub fn join_command(adding: &mut Running, node: u64) -> String {
+    let prefix = format!("lockstep join {node} ");
+    prefix.clone() + &adding.wait_for_line(&prefix).expect("the command")
+}
+
+/// Machines are named by their directories.
+struct Machines {
+    root: TempDir,
+    /// The first three bytes of all addresses.
+    network: String,
+    running: BTreeMap<&'static str, Running>,
+    password: String,
+    orders: u32,
+}
+
+const BOOTSTRAPPED: [&str; 4] = ["node-1", "node-2", "node-3", "node-4"];
+
+impl Machines {
+    fn new() -> Self {
+        let host = free_addresses(1).expect("an address")[0].ip().to_string();
+        Self {
+            // The default policy refuses a memory file system, which the usual temporary directory may be.
+            root: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory"),
+            network: host.rsplit_once('.').expect("IPv4").0.to_owned(),
+            running: BTreeMap::new(),
+            password: String::new(),
+            orders: 0,
+        }
+    }
+
+    fn bootstrap() -> Self {
+        let mut this = Self::new();
+        let mut page = this.page("Bootstrap a cluster");
+        let printed = succeed(&mut page.next_in("any machine", &this.at("")));
+        this.read_password(&printed);
+        let serve = page.next_text("each node");
+        BOOTSTRAPPED
+            .iter()
+            .for_each(|name| this.start(name, &serve));
+        this.trade("node-1");
+        let status = page.next_text("any node");
+        page.close();
+        wait_until("a ready standby", || {
+            let ready = |name: &&str| {
+                this.output(name, &status)
+                    .contains("standby 4 were promoted")
+            };
+            BOOTSTRAPPED.iter().any(ready)
+        });
+        this
+    }
+
+    fn page(&self, heading: &'static str) -> Page {
+        Page::open(heading)
+            .replacing("10.0.0.", &format!("{}.", self.network))
+            .replacing("10.0.1.", &format!("{}.1", self.network))
+    }
+
+    fn at(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn read_password(&mut self, printed: &str) {
+        let line = printed
+            .lines()
+            .find_map(|it| it.trim().strip_prefix("ALFA01"));
+        self.password = line.expect("a password").trim().to_owned();
+    }
+
+    /// Runs a command that does not return.
+    fn start(&mut self, name: &'static str, line: &str) {
+        let log = File::create(self.at(name).join("errors")).expect("a log");
+        let mut command = shell(line, &self.at(name));
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(log);
+        let mut running = Running::spawn(&mut command).expect("bash");
+        let started = running.wait_for_line("listening on ");
+        started.unwrap_or_else(|error| panic!("{error}\n{}", self.log(name)));
+        self.running.insert(name, running);
+    }
+
+    fn kill(&mut self, name: &str) {
+        drop(self.running.remove(name).expect("a running node"));
+    }
+
+    fn log(&self, name: &str) -> String {
+        fs::read_to_string(self.at(name).join("errors")).expect("a log")
+    }
+
+    /// The standard output of a command that may fail.
+    fn output(&self, name: &str, line: &str) -> String {
+        let output = shell(line, &self.at(name)).output_in_time().expect("bash");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn status(&self, name: &str) -> ClusterView {
+        let text = self.output(name, "lockstep cluster status --json");
+        serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}\n{}", self.log(name)))
+    }
+
+    /// The voters and the standbys, once the node has applied a membership with `newest`.
+    fn roles(&self, name: &str, newest: u64) -> [Vec<u64>; 2] {
+        let mut roles = [Vec::new(), Vec::new()];
+        wait_until("a complete membership change", || {
+            let members = self.status(name).members;
+            let with = |is_standby: bool| {
+                let members = members.iter().filter(|it| it.standby == is_standby);
+                members.map(|it| it.node).collect::<Vec<_>>()
+            };
+            roles = [with(false), with(true)];
+            let is_settled = members
+                .iter()
+                .all(|it| it.connected && it.voter != it.standby);
+            is_settled && members.iter().any(|it| it.node == newest)
+        });
+        roles
+    }
+
+    /// Enters an order at the leader that node `name` reports.
+    fn trade(&mut self, name: &str) {
+        wait_until("an accepted order", || {
+            let view = self.status(name);
+            let mut members = view.members.iter();
+            let leader = members.find(|it| Some(it.node) == view.leader);
+            let Some(address) = leader.and_then(|it| it.clients.parse().ok()) else {
+                return false;
+            };
+            let mut client = Raw::connect(address);
+            let login = Login::new("ALFA01", &self.password, 0).expect("a login");
+            self.orders += 1;
+            client.try_send(&login_packet(&login));
+            loop {
+                match client.next_packet() {
+                    Packet::Accepted(_) => client.message(&bid(self.orders)),
+                    Packet::Message(_, message) if message[0] == b'A' => return true,
+                    Packet::Message(..) | Packet::Debug(_) => {}
+                    Packet::Rejected(_) | Packet::EndOfSession | Packet::Closed => return false,
+                }
+            }
+        });
+    }
+
+    /// Runs the command that `adding` prints on a machine that has only the key.
+    fn join_new(&mut self, name: &'static str, node: u64, key_from: &str, adding: &mut Command) {
+        let mut adding = adding.start().expect("bash");
+        fs::create_dir(self.at(name)).expect("a machine");
+        let [from, to] = [key_from, name].map(|it| self.at(it).join("cluster.key"));
+        fs::copy(from, to).expect("the key");
+        self.start(name, &join_command(&mut adding, node));
+        assert_succeeds(adding);
+    }
+
+    /// The log buffers and login caches of these machines in shared memory.
+    fn shared_memory(&self) -> Vec<Value> {
+        let listed = self.output("", "lockstep journal buffers --json");
+        let listed: Value = serde_json::from_str(&listed).unwrap_or_default();
+        let root = self.root.path().file_name().unwrap_or_default();
+        let is_ours = |file: &Value| {
+            let directory = file["directory"].as_str().unwrap_or_default();
+            directory.contains(&*root.to_string_lossy())
+        };
+        let files = ["log_buffers", "logins"].map(|list| listed[list].as_array().cloned());
+        files
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(is_ours)
+            .collect()
+    }
+}
+
+impl Drop for Machines {
+    fn drop(&mut self) {
+        self.running.clear();
+        for file in self.shared_memory() {
+            let _ = fs::remove_file(file["path"].as_str().unwrap_or_default());
+        }
+    }
+}
+
+#[test]
+fn a_failed_voter_and_a_failed_standby_are_replaced() {
+    let mut machines = Machines::bootstrap();
+    machines.kill("node-3");
+    fs::remove_dir_all(machines.at("node-3/data")).expect("a lost disk");
+    let wiped = shell("lockstep serve", &machines.at("node-3")).output_in_time();
+    let error = String::from_utf8(wiped.expect("bash").stderr).expect("UTF-8");
+    assert!(error.contains("cluster replace"), "{error}");
+    assert!(!machines.at("node-3/data/journal").exists());
+    machines.trade("node-1");
+
+    let mut page = machines.page("Replace a failed node");
+    let replacing = page.next_in("any node", &machines.at("node-1")).start();
+    let mut replacing = replacing.expect("bash");
+    page.close();
+    machines.start("node-3", &join_command(&mut replacing, 5));
+    assert_succeeds(replacing);
+    assert_eq!(machines.roles("node-3", 5), [vec![1, 2, 5], vec![4]]);
+
+    // Nobody has edited the file of node 2, and its quorum now needs node 5.
+    machines.kill("node-1");
+    machines.kill("node-2");
+    machines.start("node-2", "lockstep serve");
+    wait_until("a new leader", || {
+        machines.status("node-2").leader.is_some_and(|it| it != 1)
+    });
+    machines.trade("node-2");
+    machines.start("node-1", "lockstep serve");
+
+    machines.kill("node-4");
+    let standby_is_down = |name: &&str| {
+        let members = machines.status(name).members;
+        members.iter().any(|it| it.node == 4 && !it.connected)
+    };
+    wait_until("its disconnection", || {
+        BOOTSTRAPPED[..3].iter().all(standby_is_down)
+    });
+    let mut replace = shell("lockstep cluster replace 4 --yes", &machines.at("node-2"));
+    machines.join_new("spare", 6, "node-2", &mut replace);
+    assert_eq!(machines.roles("spare", 6), [vec![1, 2, 5], vec![6]]);
+
+    // Regression: a standby warned that its `cluster.nodes`, which has to list it, differed from the voters.
+    machines.kill("spare");
+    machines.start("spare", "lockstep serve");
+    assert_eq!(machines.roles("spare", 6), [vec![1, 2, 5], vec![6]]);
+    for name in ["spare", "node-1"] {
+        let log = machines.log(name);
+        assert!(!log.contains("`cluster.nodes` differs"), "{log}");
+    }
+}
+
+#[test]
+fn a_lost_site_takes_over_again() {
+    let mut machines = Machines::bootstrap();
+    let (site_a, site_b) = (&BOOTSTRAPPED[..3], machines.at("node-4"));
+    // `cluster loss` needs a journal that is at least as long as the standby's.
+    let ends = || BOOTSTRAPPED.map(|name| machines.status(name).applied);
+    wait_until("equal logs", || {
+        ends().windows(2).all(|pair| pair[0] == pair[1])
+    });
+    site_a.iter().for_each(|name| machines.kill(name));
+    wait_until("the standby loses its leader", || {
+        machines.status("node-4").leader.is_none()
+    });
+    let mut page = machines.page("Site A is lost");
+    succeed(&mut page.next_in("node 4", &site_b));
+    machines.trade("node-4");
+    succeed(&mut shell("cp -r ../node-1/data old-data", &site_b));
+    succeed(&mut page.next_in("node 4", &site_b));
+
+    let mut rejoining = page.next_in("node 4", &site_b).start().expect("bash");
+    page.close();
+    for (name, node) in site_a.iter().zip(5..) {
+        machines.start(name, &join_command(&mut rejoining, node));
+    }
+    assert_succeeds(rejoining);
+    assert_eq!(machines.roles("node-1", 7), [vec![5, 6, 7], vec![4]]);
+    machines.trade("node-1");
+    wait_until("no fenced node", || {
+        machines.status("node-4").fenced.is_empty()
+    });
+
+    // Regression: the log buffers of the old journals were listed as orphaned, with the advice to remove them.
+    let files = machines.shared_memory();
+    let count = |state: &str| files.iter().filter(|it| it["state"] == state).count();
+    assert_eq!((count("set_aside"), count("orphaned")), (3, 0), "{files:?}");
+}
+
+/// The ids of such a cluster are not derived from its key.
+#[test]
+fn a_single_node_grows_into_a_cluster() {
+    let mut machines = Machines::new();
+    fs::create_dir(machines.at("first")).expect("a machine");
+    let first = machines.at("first");
+    let printed = succeed(&mut shell("lockstep init && lockstep format", &first));
+    machines.read_password(&printed);
+    let mut page = machines.page("From one node to a cluster");
+    succeed(&mut page.next_in("the node", &first));
+    page.close();
+    machines.start("first", "lockstep serve");
+    machines.trade("first");
+
+    let mut page = machines.page("Add a node");
+    machines.join_new("second", 2, "first", &mut page.next_in("any node", &first));
+    page.close();
+    let mut page = machines.page("Set up a standby site");
+    machines.join_new("third", 3, "first", &mut page.next_in("the leader", &first));
+    assert_eq!(machines.roles("third", 3), [vec![1, 2], vec![3]]);
+
+    // The file of node 2 defines no user and no instrument.
+    wait_until("node 2 leads", || {
+        machines.output("first", "lockstep cluster transfer 2");
+        machines.status("second").serving
+    });
+    machines.trade("second");
+}

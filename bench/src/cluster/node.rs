@@ -125,7 +125,7 @@ impl<S: Storage> Node<S> {
             logged_members: Vec::new(),
             digests,
             time: ClusterTime::new(Arc::new(SteadyClock::new(Arc::clone(&platform))), true),
-            logins: Arc::new(SharedLogins::new(0)),
+            logins: Arc::new(SharedLogins::default()),
             report: capabilities::of_this_binary(config.cluster.node, &*platform),
             operator: Waker::new()?,
             counters: LinkCounters::new(&counters),

@@ -4,6 +4,7 @@
 //! requests are rejected with events and counted. After an error the state must not be used, and
 //! the node stops.
 
+use crate::state::bounds::TooSmall;
 use core::fmt;
 use lockstep_record::{
     InstrumentId, Kind, LogIndex, Partition, RecordError, Sequence, Term, Timestamp,
@@ -95,14 +96,10 @@ pub enum ApplyError {
         name: ShortText,
         release: ShortText,
     },
-    #[error(
-        "record {sequence} sets {bound} to {wanted}, above this node's capacity of {held}: raise its capacity"
-    )]
+    #[error("record {sequence}: {source}")]
     BoundsExceedNode {
         sequence: Sequence,
-        bound: &'static str,
-        wanted: u32,
-        held: u32,
+        source: TooSmall,
     },
     #[error("record {sequence} of kind {} version {version} is unknown and marked halt: run a newer binary", kind.0)]
     HaltPolicy {

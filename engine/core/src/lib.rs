@@ -49,7 +49,7 @@ pub use rules::revert::UNDO_TIME;
 pub use state::active::{
     AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,
 };
-pub use state::bounds::{Bounds, Capacity};
+pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, TooSmall, state_bytes};
 pub use state::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
 pub use state::confirmation::UnconfirmedChange;
 pub use state::credential::{Credential, PASSWORD_HASH_MAX, PasswordHash};

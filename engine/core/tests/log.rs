@@ -9,7 +9,7 @@ use lockstep_record::*;
 #[test]
 fn limits_above_node_capacity_stop_the_node() {
     let capacity = Capacity {
-        open_orders_max: 63,
+        state_bytes_max: 10_000,
         ..Capacity::default()
     };
     let mut driver = Driver {
@@ -19,13 +19,10 @@ fn limits_above_node_capacity_stop_the_node() {
     let mut records = Records::default();
     bounds(64, 32).write(&mut records);
     let error = driver.try_apply(BatchKind::Commands, &records).unwrap_err();
-    let wanted = ApplyError::BoundsExceedNode {
-        sequence: Sequence(1),
-        bound: "open_orders_max",
-        wanted: 64,
-        held: 63,
+    let ApplyError::BoundsExceedNode { sequence, source } = error else {
+        panic!("{error}");
     };
-    assert_eq!(error, wanted);
+    assert_eq!((sequence, source.held_bytes), (Sequence(1), 10_000));
     // The state must not be used after the error.
     let again = driver.try_apply(BatchKind::Commands, &Records::default());
     assert_eq!(again.unwrap_err(), ApplyError::Stopped);

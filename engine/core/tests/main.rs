@@ -4,6 +4,7 @@
 //! `cargo test --workspace --test machine -- auctions::` runs the tests of one file. `scale.rs` and
 //! `work.rs` are separate binaries, because they measure their whole process.
 
+mod capacity;
 mod common;
 
 mod attribution;

@@ -8,11 +8,12 @@ use lockstep_record::command::ReportMember;
 use lockstep_record::event::*;
 use lockstep_record::*;
 
-fn report(node: u64, features: [u8; 256]) -> Command {
+fn report(node: u64, features: [u8; 248]) -> Command {
     operator(ReportMember {
         node,
         binary_hash: [node as u8; 16],
         features,
+        state_bytes_max: 0,
         release: [0, 1, 0],
         image_version: 8,
     })
@@ -27,7 +28,7 @@ fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
 }
 
 /// The features that this binary supports.
-fn known() -> [u8; 256] {
+fn known() -> [u8; 248] {
     supported_features(&Capacity::default())
 }
 
@@ -56,7 +57,7 @@ fn activation_requires_every_node_up_or_down() {
     let limit = || activate("quantity_max", 100);
     assert_eq!(refusal(&mut driver, limit()), lacks);
     // It supports only the first feature.
-    let mut features = [0; 256];
+    let mut features = [0; 248];
     features[0] = known()[0];
     assert_eq!(refusal(&mut driver, report(3, features)), None);
     assert_eq!(refusal(&mut driver, limit()), None);

@@ -213,6 +213,7 @@ fn rare() -> Log {
             node,
             binary_hash: [node as u8; 16],
             features: supported_features(&Capacity::default()),
+            state_bytes_max: 0,
             release: [0, 1, 0],
             image_version: lockstep_core::image::IMAGE_VERSION as u16,
         };

@@ -27,10 +27,10 @@ pub struct Requirement {
     pub files: u64,
     /// Descriptors for `network.connections_max` connections, plus a few that are being rejected.
     pub connections: u64,
-    /// Descriptors to keep every session's stream files open. With fewer, files are closed and
+    /// Descriptors to keep the stream files of every connected session open. With fewer, files are closed and
     /// reopened on demand.
     pub streams: u64,
-    /// The number of sessions, which is the minimum number of connections.
+    /// The number of sessions in the file, which is the minimum number of connections.
     pub sessions: u64,
 }
 
@@ -41,10 +41,12 @@ impl Requirement {
 
     pub fn new(connections_max: u32, sessions: usize) -> Self {
         let sessions = sessions as u64;
+        // Sessions are added while the node runs. Those that are connected are sent most of the messages.
+        let writers = sessions.max(u64::from(connections_max));
         Self {
             files: BASE + FILES_PER_SESSION * (OPEN_READERS_MAX as u64 + OPEN_WRITERS_MIN),
             connections: u64::from(connections_max + SPARE_CONNECTIONS),
-            streams: FILES_PER_SESSION * sessions.saturating_sub(OPEN_WRITERS_MIN),
+            streams: FILES_PER_SESSION * writers.saturating_sub(OPEN_WRITERS_MIN),
             sessions,
         }
     }

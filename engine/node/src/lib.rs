@@ -171,7 +171,8 @@ impl Node {
     /// address. The calling thread drops its kernel bypass capabilities.
     #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
-        let (platform, report) = (ThisMachine::shared(), options.report);
+        let platform = ThisMachine::holding(config.memory.state_bytes_max());
+        let report = options.report;
         let descriptors = descriptors::prepare(config, report)?;
         let network = Sockets::new(&config.network);
         // This forks, so it comes before the large allocations, the journal's lock and the listeners.

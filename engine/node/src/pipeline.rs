@@ -15,6 +15,7 @@ use builder::{Builder, ClusterEnds, ControlEnds, OrderEntryEnds};
 use lockstep_api::config::{AgentName, Config};
 use lockstep_cluster::ClusterTime;
 use lockstep_control::run::{Commands, Skips};
+use lockstep_core::{Bounds, Capacity, StateMachine};
 use lockstep_journal::archive::{ArchiveError, set_archive_location};
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_net::Waker;
@@ -26,7 +27,7 @@ use lockstep_pipeline::wakers::Wakers;
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
-use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::worker::Worker;
 use lockstep_storage::recovery::{Finish, Recovered};
@@ -67,6 +68,7 @@ impl<S: Storage> Pipeline<S> {
         worker_parts: WorkerParts<S>,
         counters: &Counters,
     ) -> Result<Self, Fatal> {
+        check_initial_capacity(config, &recovered.machine, &parts.platform.capacity())?;
         let time = cluster_time(config, &mut parts);
         let platform = Arc::clone(&parts.platform);
         let wakers = Wakers::new(&config.threads).map_err(setup_fatal("eventfd of a thread"))?;
@@ -146,6 +148,22 @@ impl<S: Storage> Pipeline<S> {
             finish,
         })
     }
+}
+
+/// Refuses to create a venue that this node cannot hold, because its capacities could never be lowered again.
+fn check_initial_capacity(
+    config: &Config,
+    machine: &StateMachine,
+    capacity: &Capacity,
+) -> Result<(), Fatal> {
+    if machine.bounds() != Bounds::default() {
+        return Ok(());
+    }
+    let (bounds, risk) = config.capacity.bounds();
+    capacity.check(&bounds, &risk).map_err(|error| {
+        let what = format!("[capacity]: {error}; or lower the capacities in the file");
+        Fatal::new(ExitCode::BoundsExceedNode, what)
+    })
 }
 
 /// In a cluster, replaces the node's clock by one that follows cluster time, and returns its controller.

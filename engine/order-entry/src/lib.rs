@@ -144,7 +144,7 @@ struct PendingLogin {
 struct SessionEntry {
     /// Slot of the logged-in connection.
     slot: Option<u32>,
-    /// Number after the newest message on the egress ring.
+    /// Number after the newest message on the egress ring. Each login sets it.
     next_number: u64,
 }
 
@@ -240,6 +240,7 @@ pub struct OrderEntry<S> {
     proxies: Vec<AddressRange>,
     /// Keyed hash that groups networks for eviction.
     hash: KeyedHash,
+    /// By session id. It includes every session that has logged in here.
     sessions: Vec<SessionEntry>,
     ingress: ring::Producer,
     egress: ring::Consumer,
@@ -285,8 +286,8 @@ pub struct OrderEntryParts<S> {
     pub requests_max: u32,
     /// Trusted proxies, whose connections begin with a header of the PROXY protocol.
     pub proxies: Vec<AddressRange>,
-    /// Next number of each session's stream by session id, as recovered. Index 0 is not used.
-    pub next_numbers: Vec<u64>,
+    /// The highest session id for which tables are allocated in advance. They grow when a higher one logs in.
+    pub sessions_max: u32,
     /// True if no day is open. The last day's streams can still be read.
     pub day_over: bool,
     pub ingress: ring::Producer,
@@ -315,11 +316,7 @@ fn gateway_id(term_tag: u32) -> GatewayId {
 
 impl<S: StreamSource> OrderEntry<S> {
     pub fn new(parts: OrderEntryParts<S>, counters: &Counters) -> Self {
-        let entry = |&next_number: &u64| SessionEntry {
-            slot: None,
-            next_number,
-        };
-        let users_max = parts.next_numbers.len();
+        let users_max = parts.sessions_max as usize + 1;
         let slots = parts.connections_max + SPARE_CONNECTIONS as usize;
         Self {
             id: gateway_id(0),
@@ -334,7 +331,7 @@ impl<S: StreamSource> OrderEntry<S> {
             accepted: 0,
             proxies: parts.proxies,
             hash: parts.hash,
-            sessions: parts.next_numbers.iter().map(entry).collect(),
+            sessions: vec![SessionEntry::default(); users_max],
             ingress: parts.ingress,
             egress: parts.egress,
             verifier: parts.verifier,

@@ -3,7 +3,9 @@
 
 use super::login_limits::Allowance;
 use super::redirect::LoginTarget;
-use super::{Connection, OrderEntry, Out, PendingLogin, StreamSource, Waiting, reason};
+use super::{
+    Connection, OrderEntry, Out, PendingLogin, SessionEntry, StreamSource, Waiting, reason,
+};
 use crate::passwords;
 use crate::passwords::{Finding, Verdict};
 use lockstep_net::ConnectionId;
@@ -177,9 +179,12 @@ impl<S: StreamSource> OrderEntry<S> {
             next,
             ref session_name,
         } = *accepted;
-        if let Some(entry) = self.sessions.get_mut(session.0 as usize) {
-            entry.next_number = next.0;
+        let at = session.0 as usize;
+        if at >= self.sessions.len() {
+            // `sessions_max` was raised after this node had started.
+            self.sessions.resize(at + 1, SessionEntry::default());
         }
+        self.sessions[at].next_number = next.0;
         let now_ns = self.now_ns;
         let Some(connection) = self.connection(id) else {
             // The connection closed while its login was in flight, so the state machine still
@@ -213,9 +218,7 @@ impl<S: StreamSource> OrderEntry<S> {
             self.read_closed_day(id, lagging, &response, out);
             return;
         }
-        if let Some(entry) = self.sessions.get_mut(session.0 as usize) {
-            entry.slot = Some(id.slot());
-        }
+        self.sessions[at].slot = Some(id.slot());
         self.counters.logins_accepted.add(1);
         out.send_all(id, &response);
         self.resume(id, out);

@@ -87,7 +87,7 @@ fn reached(tally: Tally, max: u32) -> bool {
 }
 
 impl LoginLimits {
-    /// `users_max` is the maximum number of users.
+    /// `users_max` is the number of users for which memory is allocated in advance.
     pub fn new(config: LoginsConfig, users_max: usize, hash: KeyedHash) -> Self {
         const MS: u64 = 1_000_000;
         let sets = (config.addresses_max as usize).div_ceil(WAYS).max(1);

@@ -166,7 +166,7 @@ impl Harness {
         let other_reads = Arc::clone(&streams.reads);
         let verifier = VerifierParts {
             passwords: Passwords::new(vec![credential]),
-            cache: LoginCache::ephemeral(8, ThisMachine::shared()).unwrap(),
+            cache: LoginCache::ephemeral(ThisMachine::shared()).unwrap(),
             connections_max: 24,
             hash_threads: 1,
             waker: None,
@@ -181,7 +181,7 @@ impl Harness {
             connections_max: 8,
             requests_max,
             proxies: vec!["10.9.0.0/16".parse().unwrap()],
-            next_numbers: vec![1; 8],
+            sessions_max: 7,
             day_over: false,
             ingress,
             egress: egress.pop().unwrap(),

@@ -4,6 +4,8 @@
 //! has not yet verified any password. The leader therefore replicates each verified password to its
 //! peers, as an HMAC under the cluster key. This cache is never written to disk.
 
+use lockstep_core::SESSIONS_MAX;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -19,41 +21,26 @@ pub struct LoginMac {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// Indexed by session.
-    entries: Vec<Option<LoginMac>>,
+    /// By session id.
+    entries: BTreeMap<u32, LoginMac>,
     /// Sessions whose entry has not yet been sent to the peers.
     unsent: Vec<u32>,
 }
 
 /// The shared login cache. The password workers write to it, and consensus replicates it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SharedLogins {
     table: Mutex<Table>,
     has_unsent: AtomicBool,
 }
 
 impl SharedLogins {
-    pub fn new(sessions_max: u32) -> Self {
-        let table = Table {
-            entries: vec![None; sessions_max as usize + 1],
-            unsent: Vec::new(),
-        };
-        Self {
-            table: Mutex::new(table),
-            has_unsent: AtomicBool::new(false),
-        }
-    }
-
     fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn get(&self, session: u32) -> Option<LoginMac> {
-        self.table()
-            .entries
-            .get(session as usize)
-            .copied()
-            .flatten()
+        self.table().entries.get(&session).copied()
     }
 
     /// Records a login verified on this node, and queues it for the peers.
@@ -72,12 +59,11 @@ impl SharedLogins {
 
     /// Returns whether the entry changed.
     fn put(&self, table: &mut Table, entry: LoginMac) -> bool {
-        let Some(slot) = table.entries.get_mut(entry.session as usize) else {
+        if entry.session > SESSIONS_MAX {
             return false;
-        };
-        let is_new = slot.is_none_or(|slot| slot.mac != entry.mac || slot.network != entry.network);
-        *slot = Some(entry);
-        is_new
+        }
+        let before = table.entries.insert(entry.session, entry);
+        before.is_none_or(|before| before.mac != entry.mac || before.network != entry.network)
     }
 
     /// Takes the entries not yet sent to the peers. Takes no lock if there are none.
@@ -89,13 +75,15 @@ impl SharedLogins {
         self.has_unsent.store(false, Ordering::Relaxed);
         let mut table = self.table();
         let unsent = std::mem::take(&mut table.unsent);
-        let entries = unsent.iter().filter_map(|at| table.entries[*at as usize]);
-        entries.collect()
+        let entries = unsent
+            .iter()
+            .filter_map(|session| table.entries.get(session));
+        entries.copied().collect()
     }
 
     /// All entries, for a peer that has just connected.
     pub fn all(&self) -> Vec<LoginMac> {
-        self.table().entries.iter().flatten().copied().collect()
+        self.table().entries.values().copied().collect()
     }
 }
 
@@ -105,7 +93,7 @@ mod tests {
 
     #[test]
     fn verified_login_is_replicated_once() {
-        let (one, two) = (SharedLogins::new(3), SharedLogins::new(3));
+        let (one, two) = (SharedLogins::default(), SharedLogins::default());
         let entry = |session, mac| LoginMac {
             session,
             mac: [mac; 32],
@@ -114,7 +102,7 @@ mod tests {
         };
         one.record(entry(2, 9));
         one.record(entry(2, 9));
-        one.record(entry(4, 9));
+        one.record(entry(SESSIONS_MAX + 1, 9));
         let unsent = one.take_unsent();
         assert_eq!(
             (unsent.as_slice(), one.take_unsent().len()),
@@ -123,7 +111,11 @@ mod tests {
         unsent.into_iter().for_each(|entry| two.handle(entry));
         assert_eq!(two.get(2), Some(entry(2, 9)));
         assert_eq!(
-            (two.get(3), two.get(4), two.take_unsent().len()),
+            (
+                two.get(3),
+                one.get(SESSIONS_MAX + 1),
+                two.take_unsent().len()
+            ),
             (None, None, 0)
         );
         one.record(entry(2, 8));

@@ -34,7 +34,7 @@ pub enum ExitCode {
     JournalDamaged = 18,
     /// Replay disagrees with a digest in the log.
     Diverged = 19,
-    /// The capacities in the log exceed what this node supports.
+    /// The capacities in the log need more memory than this node has for its state (`memory.state_bytes_max`).
     BoundsExceedNode = 20,
     /// The driver, a ring or memory could not be set up.
     Setup = 21,

@@ -9,6 +9,7 @@ pub mod clock;
 pub mod counters;
 pub mod event_log;
 pub mod fatal;
+pub mod host_memory;
 pub mod host_port;
 pub mod housekeeping;
 pub mod keyed_hash;

@@ -63,8 +63,7 @@ pub trait Platform: Send + Sync + Debug {
         false
     }
 
-    /// The capacities and features that this binary supports. Only the simulator changes it, for
-    /// nodes of different releases.
+    /// The memory that the state may take, and the features that this binary supports.
     fn capacity(&self) -> Capacity {
         Capacity::default()
     }
@@ -87,14 +86,21 @@ pub fn system_time_ns() -> u64 {
 #[derive(Clone, Copy, Debug)]
 pub struct ThisMachine {
     begun: Instant,
+    state_bytes_max: u64,
 }
 
 impl ThisMachine {
-    /// Creates the platform. Its monotonic time begins now.
-    #[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
+    /// Creates the platform, without a limit on the state's memory. Its monotonic time begins now.
     pub fn shared() -> SharedPlatform {
+        Self::holding(u64::MAX)
+    }
+
+    /// Creates the platform of a node whose state may take this much memory.
+    #[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
+    pub fn holding(state_bytes_max: u64) -> SharedPlatform {
         Arc::new(Self {
             begun: Instant::now(),
+            state_bytes_max,
         })
     }
 }
@@ -140,6 +146,13 @@ impl Platform for ThisMachine {
     fn must_stop(&self) -> bool {
         signals::stop_requested()
     }
+
+    fn capacity(&self) -> Capacity {
+        Capacity {
+            state_bytes_max: self.state_bytes_max,
+            ..Capacity::default()
+        }
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
@@ -167,6 +180,7 @@ pub struct SimulatedMachine {
     memory_directory: PathBuf,
     must_stop: AtomicBool,
     features_max: AtomicU32,
+    state_bytes_max: AtomicU64,
     network: Mutex<SimulatedHost>,
 }
 
@@ -190,6 +204,7 @@ impl SimulatedMachine {
             memory_directory: memory_directory.to_owned(),
             must_stop: AtomicBool::new(false),
             features_max: AtomicU32::new(Capacity::default().features_max),
+            state_bytes_max: AtomicU64::new(u64::MAX),
             network: Mutex::default(),
         };
         machine.boot_id = BootId(machine.random_bytes());
@@ -206,6 +221,11 @@ impl SimulatedMachine {
     /// Installs a release whose last feature has this number. The next start runs it.
     pub fn install(&self, features_max: u32) {
         self.features_max.store(features_max, Ordering::Relaxed);
+    }
+
+    /// Sets the memory that the state may take from the next start on.
+    pub fn set_state_bytes_max(&self, bytes: u64) {
+        self.state_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     /// The network configuration, to read or change. Drop the guard before the node takes a step.
@@ -283,7 +303,7 @@ impl Platform for SimulatedMachine {
     fn capacity(&self) -> Capacity {
         Capacity {
             features_max: self.features_max.load(Ordering::Relaxed),
-            ..Capacity::default()
+            state_bytes_max: self.state_bytes_max.load(Ordering::Relaxed),
         }
     }
 }

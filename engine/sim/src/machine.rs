@@ -162,6 +162,7 @@ impl Machine {
         let storage = formatted(number, seed.next());
         let memory = memory_directory()?;
         let platform = SimulatedMachine::new(seed.next(), venue::BEGIN_NS, memory.path());
+        platform.set_state_bytes_max(venue::STATE_BYTES_MAX);
         let directory = tempfile::tempdir()?;
         config.data.directory = directory.path().to_owned();
         config.file = Some(directory.path().join("venue.toml"));
@@ -379,6 +380,7 @@ impl Machine {
         let platform = SimulatedMachine::new(self.seed.next(), wall_ns, self.memory.path());
         platform.install(self.binary.release);
         platform.network().clone_from(&self.platform.network());
+        platform.set_state_bytes_max(venue::STATE_BYTES_MAX);
         self.platform = Arc::new(platform);
         Ok(())
     }

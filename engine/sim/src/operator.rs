@@ -6,8 +6,8 @@ use crate::random::Random;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_api::admin::protocol::{
-    Auction, Command, MassCancel, Outcome, Scope, SetGrace, SetLimits, SetPosition, SetState,
-    SetThrottle, StartAuction, State,
+    Auction, Command, MassCancel, Outcome, Scope, SetCapacity, SetGrace, SetLimits, SetPosition,
+    SetState, SetThrottle, StartAuction, State,
 };
 use lockstep_api::config::Config;
 use lockstep_api::config::definition::{AllocationMethod, CollarAction};
@@ -20,6 +20,8 @@ pub struct Operator {
     random: Random,
     waiting: Vec<(String, Option<FaultKind>, Receiver<Outcome>)>,
     pub completed: u64,
+    /// How often capacities were raised.
+    raises: u32,
 }
 
 impl Operator {
@@ -28,6 +30,7 @@ impl Operator {
             random,
             waiting: Vec::new(),
             completed: 0,
+            raises: 0,
         }
     }
 
@@ -80,7 +83,7 @@ impl Operator {
         let random = &mut self.random;
         let session = 1 + random.below(u64::from(venue::CLIENTS)) as u32;
         let symbol = (*random.pick(&venue::SYMBOLS)).to_owned();
-        match random.below(12) {
+        match random.below(13) {
             0 => set_state(Some(symbol), State::Halted),
             1..=2 => set_state(None, State::Trading),
             3 => Command::Kill(Scope::session(session)),
@@ -103,6 +106,24 @@ impl Operator {
                 symbol,
                 position: random.below(2_000) as i64 - 1_000,
             }),
+            11 => {
+                self.raises += 1;
+                let mut raised = |first: u32| {
+                    random
+                        .happens(60)
+                        .then_some(first + first * self.raises / 2)
+                };
+                Command::SetCapacity(SetCapacity {
+                    open_orders_max: raised(2_000),
+                    instruments_max: raised(4),
+                    sessions_max: raised(8),
+                    firms_max: raised(4),
+                    price_levels_max: raised(200),
+                    positions_max: raised(16),
+                    trades_max: raised(64),
+                    protections_max: raised(8),
+                })
+            }
             _ if random.happens(50) => Command::SetLimits(SetLimits {
                 session: Some(session.into()),
                 order_quantity_max: Some(100 * (5 + random.below(10) as u32)),

@@ -628,7 +628,9 @@ bodies! {
         8 binary_hash: [u8; 16] => hex,
         /// Indexed by feature number, from 1: 0 if the binary lacks the feature, else a checksum of
         /// its name, type and range.
-        24 features: [u8; 256] => hex,
+        24 features: [u8; 248] => hex,
+        /// The memory that the node has for the tables of the state. The leader raises no capacity beyond it.
+        272 state_bytes_max: u64,
         /// Major, minor and patch version.
         280 release: [u16; 3] => release,
         /// The newest state image version that the binary can read.

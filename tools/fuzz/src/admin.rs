@@ -115,6 +115,7 @@ pub mod admin_request {
             r#"{"set_position":{"firm":1,"symbol":"ACME","position":-5}}"#,
             r#"{"retire_instrument":{"symbol":"ACME"}}"#,
             r#"{"set_grace":{"grace_ns":5}}"#,
+            r#"{"set_capacity":{"sessions_max":70000}}"#,
             r#"{"activate_feature":{"name":"quantity_max","value":"50"}}"#,
             r#"{"revert_feature":{"name":"quantity_max"}}"#,
             r#"{"reload":{"apply":true}}"#,

@@ -2,7 +2,7 @@
 //! client requests, which it must always apply.
 
 use crate::bytes::{Aligned, Script};
-use lockstep_core::{ApplyError, Capacity, StateMachine};
+use lockstep_core::{ApplyError, Bounds, Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
@@ -15,15 +15,16 @@ const SESSIONS: u32 = 3;
 const SYMBOLS: [[u8; 8]; 2] = [*b"ACME    ", *b"ZINC    "];
 const TICK: u32 = 100;
 /// Small limits, so that the inputs reach all of them.
-pub const CAPACITY: Capacity = Capacity {
+const BOUNDS: Bounds = Bounds {
     open_orders_max: 48,
     instruments_max: 4,
     sessions_max: 4,
     firms_max: 4,
     price_levels_max: 24,
-    positions_max: 6,
-    trades_max: 8,
-    protections_max: 4,
+};
+/// Little memory, so that no input allocates much.
+pub const CAPACITY: Capacity = Capacity {
+    state_bytes_max: 256 << 10,
     features_max: u32::MAX,
 };
 
@@ -74,11 +75,11 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
     let operator = Source::default();
     let mut all = vec![record(
         &SetBounds {
-            open_orders_max: CAPACITY.open_orders_max,
-            instruments_max: CAPACITY.instruments_max,
-            sessions_max: CAPACITY.sessions_max,
-            firms_max: CAPACITY.firms_max,
-            price_levels_max: CAPACITY.price_levels_max,
+            open_orders_max: BOUNDS.open_orders_max,
+            instruments_max: BOUNDS.instruments_max,
+            sessions_max: BOUNDS.sessions_max,
+            firms_max: BOUNDS.firms_max,
+            price_levels_max: BOUNDS.price_levels_max,
             _reserved: [0; 12],
         },
         operator,
@@ -121,9 +122,9 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
         all.push(out);
     }
     let bounds = SetRiskBounds {
-        positions_max: CAPACITY.positions_max,
-        trades_max: CAPACITY.trades_max,
-        protections_max: CAPACITY.protections_max,
+        positions_max: 6,
+        trades_max: 8,
+        protections_max: 4,
         _reserved: [0; 4],
     };
     all.push(record(&bounds, operator));

@@ -3,10 +3,10 @@
 
 use super::units::{Bytes, Seconds, Unit};
 use super::validate;
+use lockstep_core::{Bounds, RiskBounds};
 use lockstep_journal::BATCH_LENGTH_MAX;
 use lockstep_journal::directory::AcknowledgementPolicy;
 use lockstep_journal::storage::LANE_DEPTH_MAX;
-use lockstep_journal::stream::STREAM_SESSIONS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -192,8 +192,8 @@ pub struct ArchiveConfig {
     pub continuous: bool,
 }
 
-/// Sizes of the state's tables. An order that would exceed one is rejected. The values are stored in the log; they can
-/// only be raised, and only at startup.
+/// Sizes of the state's tables. An order that would exceed one is rejected. The values are stored in the log. They can
+/// be raised while the venue trades, but never lowered ([operations.md](operations.md#capacities)).
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct CapacityConfig {
@@ -201,7 +201,7 @@ pub struct CapacityConfig {
     pub open_orders_max: u32,
     /// Highest instrument id.
     pub instruments_max: u32,
-    /// Highest session id; below 4096.
+    /// Highest session id; at most 16,777,215.
     pub sessions_max: u32,
     /// Highest firm id.
     pub firms_max: u32,
@@ -284,9 +284,30 @@ impl CapacityConfig {
         self.positions_max.unwrap_or(pairs.min(1 << 20))
     }
 
+    /// The limits as the state machine has them.
+    pub fn bounds(&self) -> (Bounds, RiskBounds) {
+        let bounds = Bounds {
+            open_orders_max: self.open_orders_max,
+            instruments_max: self.instruments_max,
+            sessions_max: self.sessions_max,
+            firms_max: self.firms_max,
+            price_levels_max: self.price_levels_max,
+        };
+        let risk = RiskBounds {
+            positions_max: self.positions_max(),
+            trades_max: self.trades_max,
+            protections_max: self.protections_max,
+        };
+        (bounds, risk)
+    }
+
     pub(super) fn check(&self) -> Result<(), String> {
-        // Each session has a stream file, and id 0 is unused.
-        let max = STREAM_SESSIONS_MAX as u32 - 1;
-        validate::range("capacity.sessions_max", self.sessions_max, 0..=max)
+        let (bounds, risk) = self.bounds();
+        let required = bounds.rows().map(|row| (row, 1));
+        let optional = risk.rows().map(|row| (row, 0));
+        let mut rows = required.into_iter().chain(optional);
+        rows.try_for_each(|((key, value, max), min)| {
+            validate::range(&format!("capacity.{key}"), value, min..=max)
+        })
     }
 }

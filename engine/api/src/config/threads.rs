@@ -1,6 +1,8 @@
 //! The `[[thread]]` entries, which assign agents to threads, and the `[memory]` section.
 
+use super::units::{Bytes, Unit};
 use super::validate;
+use lockstep_runtime::host_memory;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -60,13 +62,27 @@ pub struct ThreadConfig {
     pub agents: Vec<AgentName>,
 }
 
-/// Memory locking.
+/// Memory of this node.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct MemoryConfig {
     /// Lock each page in memory on first use, so that it is never swapped out. The node does not start unless it has an
     /// unlimited `ulimit -l` or CAP_IPC_LOCK.
     pub lock: bool,
+    /// The memory that the tables of the state may take. No capacity is raised beyond it, and the node stops if the log
+    /// needs more. 0 means 40% of the host's memory or of the cgroup's limit: snapshots need a second copy of the state.
+    #[serde(with = "Bytes")]
+    pub state_bytes_max: u64,
+}
+
+impl MemoryConfig {
+    /// The configured limit, or the default for this host.
+    pub fn state_bytes_max(&self) -> u64 {
+        match self.state_bytes_max {
+            0 => host_memory::limit_bytes().map_or(u64::MAX, |bytes| bytes / 5 * 2),
+            bytes => bytes,
+        }
+    }
 }
 
 /// Adds the default threads: one for all mandatory agents, and one for the snapshot agent if it is needed.

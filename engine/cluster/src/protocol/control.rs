@@ -455,7 +455,8 @@ mod tests {
             ControlMessage::Report(ReportMember {
                 node: 0,
                 binary_hash: std::array::from_fn(|i| i as u8),
-                features: std::array::from_fn(|i| if i < 32 { 8 } else { 0 }),
+                features: std::array::from_fn(|i| if i < 28 { 8 } else { 0 }),
+                state_bytes_max: 5 << 30,
                 release: [1, 2, 3],
                 image_version: 4,
             }),

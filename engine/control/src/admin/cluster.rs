@@ -73,6 +73,11 @@ impl CommandContext {
                 .collect(),
             fenced: fenced_views(&status, addresses),
         };
+        for member in &mut view.members {
+            member
+                .problems
+                .extend(self.memory_problem(&status, member.node));
+        }
         let own = |member: &&mut MemberView| member.node == consensus.node.0;
         if let Some(sequence) = self.status.held()
             && let Some(member) = view.members.iter_mut().find(own)

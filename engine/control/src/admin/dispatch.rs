@@ -77,7 +77,7 @@ impl CommandContext {
             Command::ShowDay => views::day(queries, self.schedule.calendar(), &self.schedule)
                 .await?
                 .into(),
-            Command::ShowCapacity => views::capacity(queries).await?.into(),
+            Command::ShowCapacity => self.show_capacity().await?.into(),
             Command::ShowCounters => self.counters()?.into(),
             Command::ShowBook(show) => views::book(queries, show).await?.into(),
             Command::ShowOrders(show) => views::orders(queries, show).await?.into(),
@@ -103,6 +103,7 @@ impl CommandContext {
             Command::CloseDayIn(close) => self.close_day_in(close, identity).await?.into(),
             Command::KeepDay => self.keep_day(identity).await?.into(),
             Command::Reload(reload) => self.reload(reload.apply, identity).await?.bounded().into(),
+            Command::SetCapacity(set) => self.set_capacity(set, identity).await?.into(),
             Command::TakeSnapshot => {
                 let ticket = self.snapshots()?.ask();
                 tracing::info!(ticket, identity, "snapshot requested");

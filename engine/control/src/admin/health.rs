@@ -1,7 +1,7 @@
 //! The periodic health check of a cluster node in any role: its disks, its client interface, and whether clients are served.
 
 use super::context::CommandContext;
-use lockstep_core::StateMachine;
+use lockstep_core::{StateMachine, state_bytes};
 use lockstep_runtime::agent::Now;
 use std::time::Duration;
 
@@ -21,10 +21,11 @@ impl CommandContext {
         if is_due {
             monitor.next_ns = now_ns + PERIOD.as_nanos() as u64;
             let query = self.queries.ask(None, |machine: &StateMachine, result| {
-                *result = Some(machine.handover().term);
+                let bytes = state_bytes(&machine.bounds(), &machine.risk_bounds());
+                *result = Some((machine.handover().term, bytes));
             });
-            if let Some(served) = query.await.flatten() {
-                monitor.served_term = served.0;
+            if let Some((served, bytes)) = query.await.flatten() {
+                (monitor.served_term, monitor.state_bytes) = (served.0, bytes);
             }
         }
         let leader_term = self.status.leader_history.leader_term();

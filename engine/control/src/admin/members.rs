@@ -58,7 +58,7 @@ impl CommandContext {
 }
 
 /// The nodes as recorded in the log.
-async fn known(queries: &EngineQueries) -> Result<Vec<Member>, Problem> {
+pub(super) async fn known(queries: &EngineQueries) -> Result<Vec<Member>, Problem> {
     let all = Vec::with_capacity(MEMBERS_MAX);
     let query = queries.ask(all, |machine: &StateMachine, all: &mut Vec<Member>| {
         all.extend_from_slice(machine.members());

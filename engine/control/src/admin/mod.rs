@@ -8,6 +8,7 @@
 mod audit;
 mod bypass;
 mod bypass_control;
+mod capacity;
 mod client_interface;
 mod cluster;
 pub mod command_log;

@@ -9,6 +9,8 @@ pub struct ClusterMonitor {
     pub(super) report: ReportMember,
     /// The last term in which clients were served, as of the last query.
     pub(super) served_term: u64,
+    /// The memory that the capacities need, as of the last query.
+    pub(super) state_bytes: u64,
     pub(super) next_ns: u64,
     pub(super) client_interface: ClientInterface,
     /// The last attempt to list the interfaces has failed.
@@ -24,6 +26,7 @@ impl ClusterMonitor {
         Self {
             report,
             served_term: 0,
+            state_bytes: 0,
             next_ns: 0,
             client_interface: ClientInterface::default(),
             has_no_interfaces: false,

@@ -153,8 +153,9 @@ impl StateMachine {
             }
             Kind::SET_RISK_BOUNDS => {
                 let mut beyond = None;
-                self.operator::<SetRiskBounds, S>(record, out, |machine, _, body, _| {
-                    machine.set_risk_bounds(body).unwrap_or_else(|error| {
+                self.operator::<SetRiskBounds, S>(record, out, |machine, _, body, out| {
+                    let result = machine.set_risk_bounds(body, &mut || out.sink.progress());
+                    result.unwrap_or_else(|error| {
                         beyond = Some(error);
                         Ok(())
                     })
@@ -494,16 +495,8 @@ impl StateMachine {
             None
         };
         if refusal.is_none() {
-            if let Some((bound, wanted, held)) = bounds.beyond(&self.capacity) {
-                let sequence = self.position.sequence;
-                return Err(ApplyError::BoundsExceedNode {
-                    sequence,
-                    bound,
-                    wanted,
-                    held,
-                });
-            }
-            self.grow(&bounds);
+            self.check_capacity(&bounds, &self.risk.bounds)?;
+            self.grow(&bounds, &mut || out.sink.progress());
         }
         self.report_operator_result(record, refusal, out);
         Ok(())

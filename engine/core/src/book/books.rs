@@ -48,7 +48,7 @@ impl OrderBooks {
             "the number of books must be between 1 and 2^30, got {books}"
         );
         let mut pool = OrderPool::new();
-        pool.grow(bounds.orders_max, bounds.levels_max, 0);
+        pool.grow(bounds.orders_max, bounds.levels_max, 0, &mut || ());
         Self {
             pool,
             books: (0..books).map(Book::new).map(Lines).collect(),

@@ -22,7 +22,7 @@
 mod check;
 mod trie;
 
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
@@ -191,26 +191,28 @@ impl LevelPool {
 
     /// Grows the capacity to `levels_max` occupied levels. Allocates and pre-faults the memory, so
     /// it must not run on the hot path.
-    pub fn grow(&mut self, levels_max: u32) {
+    pub fn grow(&mut self, levels_max: u32, progress: Progress<'_>) {
         assert!(levels_max >= self.levels_max && levels_max <= LEVELS_MAX);
         let from = self.levels_max;
         self.levels_max = levels_max;
-        grow_table(
+        grow_in_steps(
             &mut self.levels,
             levels_max as usize * LEAF_LEVELS as usize,
             EMPTY_LEVEL,
+            progress,
         );
-        grow_table(
+        grow_in_steps(
             &mut self.leaves,
             levels_max as usize,
             Leaf {
                 base: NONE,
                 bits: 0,
             },
+            progress,
         );
-        grow_table(&mut self.nodes, levels_max as usize, FREE_NODE);
+        grow_in_steps(&mut self.nodes, levels_max as usize, FREE_NODE, progress);
         // Free leaves and nodes with the lowest index are used first.
-        for index in (from..levels_max).rev() {
+        for index in in_steps((from..levels_max).rev(), progress) {
             self.leaves[index as usize].base = self.free_leaf;
             self.free_leaf = index;
             self.nodes[index as usize].prefix = self.free_node;

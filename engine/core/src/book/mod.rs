@@ -145,7 +145,7 @@ impl OrderBook {
     /// If a capacity exceeds [`ORDERS_MAX`] or [`LEVELS_MAX`].
     pub fn new(bounds: BookCapacity) -> Self {
         let mut pool = OrderPool::new();
-        pool.grow(bounds.orders_max, bounds.levels_max, 0);
+        pool.grow(bounds.orders_max, bounds.levels_max, 0, &mut || ());
         Self {
             pool,
             book: Book::new(0),

@@ -10,7 +10,7 @@ mod sizes;
 use super::LiveOrder;
 use super::index::{Bucket, OrderIndex};
 use super::ladder::{Best, Key, Ladder, Level, LevelPool, TICK_MAX};
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::work;
@@ -195,27 +195,29 @@ impl OrderPool {
 
     /// Grows the capacity for orders and levels, and sets the hash seed of the index. Allocates and
     /// pre-faults the memory, so it must not run on the hot path.
-    pub fn grow(&mut self, orders_max: u32, levels_max: u32, seed: u64) {
+    pub fn grow(&mut self, orders_max: u32, levels_max: u32, seed: u64, progress: Progress<'_>) {
         assert!(orders_max >= self.orders_max && orders_max <= ORDERS_MAX);
         let from = self.orders_max;
         self.orders_max = orders_max;
-        grow_table(&mut self.orders, orders_max as usize + 1, FREE_ORDER);
-        for slot in (from..orders_max).rev() {
+        grow_in_steps(
+            &mut self.orders,
+            orders_max as usize + 1,
+            FREE_ORDER,
+            progress,
+        );
+        for slot in in_steps((from..orders_max).rev(), progress) {
             self.orders[slot as usize].next = self.free;
             self.free = slot;
         }
-        let live = self
-            .orders
-            .iter()
-            .zip(0..)
-            .filter(|(order, _)| order.open != 0);
-        self.index.grow(
-            orders_max,
-            seed,
-            live.map(|(order, slot)| (order.owner, order.number, slot)),
-        );
-        self.levels.grow(levels_max);
-        self.sizes.grow(orders_max, seed);
+        if orders_max != from {
+            let slots = self.orders.iter().zip(0..);
+            let slots = slots.map(|(order, slot)| {
+                (order.open != 0).then_some((order.owner, order.number, slot))
+            });
+            self.index.grow(orders_max, seed, slots, progress);
+        }
+        self.levels.grow(levels_max, progress);
+        self.sizes.grow(orders_max, seed, progress);
     }
 
     #[inline(always)]

@@ -8,7 +8,7 @@
 //! and the owner of a ranking stores the index of its root. This module does not allocate after
 //! `grow`, and the shape of a tree never influences an outcome.
 
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use lockstep_prefetch::work;
 
@@ -54,11 +54,11 @@ impl Rankings {
     }
 
     /// Grows the capacity to `length` nodes. Later calls keep the first seed.
-    pub fn grow(&mut self, length: u32, seed: u64) {
+    pub fn grow(&mut self, length: u32, seed: u64, progress: Progress<'_>) {
         if self.nodes.is_empty() {
             self.seed = (seed ^ (seed >> 32)) as u32;
         }
-        grow_table(&mut self.nodes, length as usize, FREE);
+        grow_in_steps(&mut self.nodes, length as usize, FREE, progress);
     }
 
     pub fn rank(&self, index: u32) -> i32 {
@@ -284,7 +284,7 @@ mod tests {
         #[test]
         fn search_matches_linear_scan(steps in proptest::collection::vec((0..6i32, 0..20i32, any::<u16>()), 1..300)) {
             let mut rankings = Rankings::new();
-            rankings.grow(300, 7);
+            rankings.grow(300, 7, &mut || ());
             let mut root = NONE;
             // (rank, index, value), in order.
             let mut list: Vec<(i32, u32, i32)> = Vec::new();

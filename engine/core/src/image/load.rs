@@ -123,14 +123,8 @@ impl StateMachine {
         if !bounds.may_follow(&Bounds::default()) {
             return Err(reader.invalid("a capacity limit is 0 or above its maximum"));
         }
-        if let Some((bound, wanted, held)) = bounds.beyond(&self.capacity) {
-            return Err(LoadError::Capacity {
-                bound,
-                wanted,
-                held,
-            });
-        }
-        self.grow(bounds);
+        self.capacity.check(bounds, &self.risk.bounds)?;
+        self.grow(bounds, &mut || ());
         Ok(())
     }
 

@@ -92,6 +92,7 @@ fn walk_member(walk: &mut impl Walk, member: &mut Member) {
                 node,
                 binary_hash,
                 features,
+                state_bytes_max,
                 release,
                 image_version,
             },
@@ -101,6 +102,7 @@ fn walk_member(walk: &mut impl Walk, member: &mut Member) {
     walk.u64(node);
     walk.bytes(binary_hash);
     walk.bytes(features);
+    walk.u64(state_bytes_max);
     release.iter_mut().for_each(|part| walk.u16(part));
     walk.u16(image_version);
     walk_since(walk, since);

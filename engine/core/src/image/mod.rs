@@ -140,14 +140,8 @@ pub enum LoadError {
         section: Section,
         what: &'static str,
     },
-    #[error(
-        "the state has {bound} {wanted}, above this node's capacity of {held}: raise its capacity"
-    )]
-    Capacity {
-        bound: &'static str,
-        wanted: u32,
-        held: u32,
-    },
+    #[error(transparent)]
+    Capacity(#[from] crate::TooSmall),
     #[error(
         "the feature {name} (number {number}) is active since record {since}, and this binary does not have it: run \
          release {release} or a newer one"

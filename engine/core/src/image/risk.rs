@@ -1,7 +1,6 @@
 //! The part of the image for limits, positions and protections. Totals over live orders are not stored; loading
 //! calculates them again.
 
-use super::LoadError;
 use super::load::Loaded;
 use super::walk::{Reader, Walk, Writer};
 use crate::state::machine::StateMachine;
@@ -101,16 +100,11 @@ impl StateMachine {
         if !bounds.may_follow(&RiskBounds::default()) {
             return Err(reader.invalid("a risk table capacity is above its maximum"));
         }
-        if let Some((bound, wanted, held)) = bounds.beyond(&self.capacity) {
-            return Err(LoadError::Capacity {
-                bound,
-                wanted,
-                held,
-            });
-        }
-        self.risk.positions.grow(bounds.positions_max);
-        self.risk.trades.grow(bounds.trades_max);
-        self.risk.protections.grow(bounds.protections_max);
+        self.capacity.check(&self.bounds, bounds)?;
+        let progress = &mut || ();
+        self.risk.positions.grow(bounds.positions_max, progress);
+        self.risk.trades.grow(bounds.trades_max, progress);
+        self.risk.protections.grow(bounds.protections_max, progress);
         self.risk.bounds = *bounds;
         Ok(())
     }

@@ -3,9 +3,10 @@
 
 use crate::error::ApplyError;
 use crate::rules::staging::Pending;
+use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use crate::state::risk::RiskBounds;
-use crate::table::NONE;
+use crate::table::{NONE, Progress};
 use alloc::collections::BTreeSet;
 use lockstep_record::SessionId;
 use lockstep_record::command::ArchivedSetRiskBounds;
@@ -17,21 +18,25 @@ impl StateMachine {
     pub(crate) fn set_risk_bounds(
         &mut self,
         body: &ArchivedSetRiskBounds,
+        progress: Progress<'_>,
     ) -> Result<Result<(), Refusal>, ApplyError> {
         let bounds = RiskBounds::of(body);
         if let Err(refusal) = self.check_risk_bounds(&bounds, &self.nothing_pending()) {
             return Ok(Err(refusal));
         }
-        if let Some((bound, wanted, held)) = bounds.beyond(&self.capacity) {
-            let sequence = self.position.sequence;
-            return Err(ApplyError::BoundsExceedNode {
-                sequence,
-                bound,
-                wanted,
-                held,
-            });
-        }
-        Ok(self.grow_risk(&bounds))
+        self.check_capacity(&self.bounds, &bounds)?;
+        Ok(self.grow_risk(&bounds, progress))
+    }
+
+    /// Fails if this node cannot hold the tables for these limits.
+    pub(crate) fn check_capacity(
+        &self,
+        bounds: &Bounds,
+        risk: &RiskBounds,
+    ) -> Result<(), ApplyError> {
+        let sequence = self.position.sequence;
+        let checked = self.capacity.check(bounds, risk);
+        checked.map_err(|source| ApplyError::BoundsExceedNode { sequence, source })
     }
 
     pub(crate) fn check_risk_bounds(
@@ -65,18 +70,20 @@ impl StateMachine {
 
     /// Allocates the tables, and creates positions for the firms that have live orders. Refused if
     /// those exceed `positions_max`.
-    pub(crate) fn grow_risk(&mut self, bounds: &RiskBounds) -> Result<(), Refusal> {
+    fn grow_risk(&mut self, bounds: &RiskBounds, progress: Progress<'_>) -> Result<(), Refusal> {
         if bounds.positions_max != 0 {
             let began = !self.risk.positions.are_kept();
-            self.risk.positions.grow(bounds.positions_max);
+            self.risk.positions.grow(bounds.positions_max, progress);
             if began && !self.live_orders_have_positions() {
                 self.risk.positions.clear();
                 return Err(Refusal::PositionCapacity);
             }
-            self.track();
+            if began {
+                self.track();
+            }
         }
-        self.risk.trades.grow(bounds.trades_max);
-        self.risk.protections.grow(bounds.protections_max);
+        self.risk.trades.grow(bounds.trades_max, progress);
+        self.risk.protections.grow(bounds.protections_max, progress);
         self.risk.bounds = *bounds;
         Ok(())
     }

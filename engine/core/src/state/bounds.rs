@@ -3,7 +3,9 @@
 
 use crate::book::{LEVELS_MAX, ORDERS_MAX};
 use crate::state::registry::{Feature, REGISTRY};
+use crate::state::risk::RiskBounds;
 use lockstep_record::command::ArchivedSetBounds;
+use thiserror::Error;
 
 /// Highest instrument id: the ITCH stock locate is a u16.
 pub const INSTRUMENTS_MAX: u32 = 65_535;
@@ -14,46 +16,71 @@ pub const SESSIONS_MAX: u32 = (1 << 24) - 1;
 /// Highest firm id: an order stores it in 16 bits.
 pub const FIRMS_MAX: u32 = 65_535;
 
-/// The maximum table sizes of this process, and the features of its binary. The node refuses a log
-/// that needs more.
+/// What this process can hold, and the features of its binary. The node stops at a record or
+/// snapshot that needs more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Capacity {
-    /// Live orders in all books.
-    pub open_orders_max: u32,
-    pub instruments_max: u32,
-    pub sessions_max: u32,
-    pub firms_max: u32,
-    /// Occupied price levels in all books.
-    pub price_levels_max: u32,
-    /// Positions of firms in instruments.
-    pub positions_max: u32,
-    /// Trades that can be broken.
-    pub trades_max: u32,
-    /// Market-maker protections over all sessions.
-    pub protections_max: u32,
+    /// The highest [`state_bytes`] for which tables are allocated.
+    pub state_bytes_max: u64,
     /// Number of the last feature that the binary supports. Only the simulator lowers it, to model
     /// earlier releases.
     pub features_max: u32,
 }
 
 impl Default for Capacity {
-    /// The capacity itself allocates nothing: memory is allocated for the log's [`Bounds`].
+    /// No memory limit. The capacity itself allocates nothing: memory is allocated for the log's [`Bounds`].
     fn default() -> Self {
         Self {
-            open_orders_max: 1 << 26,
-            instruments_max: INSTRUMENTS_MAX,
-            sessions_max: 1 << 17,
-            firms_max: FIRMS_MAX,
-            price_levels_max: 1 << 22,
-            positions_max: 1 << 22,
-            trades_max: 1 << 24,
-            protections_max: 1 << 17,
+            state_bytes_max: u64::MAX,
             features_max: REGISTRY.len() as u32,
         }
     }
 }
 
+/// The venue's capacities need more memory than a node has for its state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error(
+    "the capacities need {} MiB, but the node can hold {} MiB: restart it with more memory, or with a higher \
+     memory.state_bytes_max",
+    needed_bytes.div_ceil(1 << 20),
+    held_bytes >> 20
+)]
+pub struct TooSmall {
+    pub needed_bytes: u64,
+    pub held_bytes: u64,
+}
+
+/// An upper estimate of the bytes in the tables of one state machine with these limits. `tests/capacity.rs` compares
+/// it with the real allocations.
+pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
+    // The position table has a power of two of entries, and is at most half full.
+    let position_slots = (2 * u64::from(risk.positions_max)).next_power_of_two();
+    let tables = [
+        (bounds.open_orders_max, 190),
+        (bounds.price_levels_max, 540),
+        (bounds.instruments_max, 1_500),
+        (bounds.sessions_max, 1_600),
+        (bounds.firms_max, 136),
+        (risk.trades_max, 80),
+        (risk.protections_max, 64),
+    ];
+    let tables = tables.map(|(entries, entry_bytes)| u64::from(entries) * entry_bytes);
+    tables.iter().sum::<u64>() + 64 * position_slots
+}
+
 impl Capacity {
+    /// Checks that the tables for these limits fit.
+    pub fn check(&self, bounds: &Bounds, risk: &RiskBounds) -> Result<(), TooSmall> {
+        let (needed_bytes, held_bytes) = (state_bytes(bounds, risk), self.state_bytes_max);
+        if needed_bytes > held_bytes {
+            return Err(TooSmall {
+                needed_bytes,
+                held_bytes,
+            });
+        }
+        Ok(())
+    }
+
     /// The feature with this number and name, if the binary supports it.
     pub(crate) fn feature(&self, number: u32, name: &[u8]) -> Option<&'static Feature> {
         let feature = Feature::of_number(number).filter(|_| number <= self.features_max);
@@ -82,51 +109,21 @@ impl Bounds {
         }
     }
 
-    /// Each limit as (name, value, hard maximum, capacity of the process).
-    fn rows(&self, capacity: &Capacity) -> [(&'static str, u32, u32, u32); 5] {
+    /// Each limit as (name, value, hard maximum).
+    pub fn rows(&self) -> [(&'static str, u32, u32); 5] {
         [
-            (
-                "open_orders_max",
-                self.open_orders_max,
-                ORDERS_MAX,
-                capacity.open_orders_max,
-            ),
-            (
-                "instruments_max",
-                self.instruments_max,
-                INSTRUMENTS_MAX,
-                capacity.instruments_max,
-            ),
-            (
-                "sessions_max",
-                self.sessions_max,
-                SESSIONS_MAX,
-                capacity.sessions_max,
-            ),
-            ("firms_max", self.firms_max, FIRMS_MAX, capacity.firms_max),
-            (
-                "price_levels_max",
-                self.price_levels_max,
-                LEVELS_MAX,
-                capacity.price_levels_max,
-            ),
+            ("open_orders_max", self.open_orders_max, ORDERS_MAX),
+            ("instruments_max", self.instruments_max, INSTRUMENTS_MAX),
+            ("sessions_max", self.sessions_max, SESSIONS_MAX),
+            ("firms_max", self.firms_max, FIRMS_MAX),
+            ("price_levels_max", self.price_levels_max, LEVELS_MAX),
         ]
     }
 
     /// Returns whether these limits may replace `before`: none may be 0, above its hard maximum, or
     /// lower than before.
     pub(crate) fn may_follow(&self, before: &Self) -> bool {
-        let any = Capacity::default();
-        let now = self.rows(&any);
-        let then = before.rows(&any);
-        now.iter()
-            .zip(&then)
-            .all(|(now, then)| (1..=now.2).contains(&now.1) && now.1 >= then.1)
-    }
-
-    /// The first limit that exceeds the capacity of the process, as (name, value, capacity).
-    pub(crate) fn beyond(&self, capacity: &Capacity) -> Option<(&'static str, u32, u32)> {
-        let row = self.rows(capacity).into_iter().find(|row| row.1 > row.3)?;
-        Some((row.0, row.1, row.3))
+        let mut rows = self.rows().into_iter().zip(before.rows());
+        rows.all(|((_, now, max), (_, then, _))| (then.max(1)..=max).contains(&now))
     }
 }

@@ -4,7 +4,7 @@
 //! a quarter of `open_orders_max`. This module does not allocate after `grow`.
 
 use crate::state::initial_quantity::InitialQuantities;
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_random::{mix, scale};
 use lockstep_record::{InstrumentId, Timestamp};
@@ -144,22 +144,26 @@ impl Extensions {
         open_orders_max.div_ceil(4)
     }
 
-    pub fn grow(&mut self, open_orders_max: u32, instruments_max: u32) {
-        grow_table(
+    pub fn grow(&mut self, open_orders_max: u32, instruments_max: u32, progress: Progress<'_>) {
+        grow_in_steps(
             &mut self.reserves,
             instruments_max as usize + 1,
             (NONE, NONE),
+            progress,
         );
         self.first.grow(open_orders_max);
         let from = self.table.len() as u32;
         let slots_max = Self::slots_max(open_orders_max);
-        grow_table(&mut self.table, slots_max as usize, Extension::NONE);
-        for index in (from..slots_max).rev() {
+        grow_in_steps(
+            &mut self.table,
+            slots_max as usize,
+            Extension::NONE,
+            progress,
+        );
+        for index in in_steps((from..slots_max).rev(), progress) {
             self.table[index as usize].at = self.free;
             self.free = index;
         }
-        self.deadlines
-            .reserve_exact(slots_max as usize - self.deadlines.len());
         // Pre-fault the memory, so that no later push takes a page fault.
         let length = self.deadlines.len();
         let unused = Deadline {
@@ -168,7 +172,7 @@ impl Extensions {
             slot: NONE,
             extension: NONE,
         };
-        self.deadlines.resize(slots_max as usize, unused);
+        grow_in_steps(&mut self.deadlines, slots_max as usize, unused, progress);
         self.deadlines.truncate(length);
     }
 
@@ -388,7 +392,7 @@ mod tests {
         #[test]
         fn the_earliest_deadline_is_first(steps in proptest::collection::vec((0..40u64, any::<u16>()), 1..200)) {
             let mut extensions = Extensions::new();
-            extensions.grow(1_000, 1);
+            extensions.grow(1_000, 1, &mut || ());
             let mut sorted: Vec<(u64, u64, u32)> = Vec::new();
             for (reference, (deadline, pick)) in (1..).zip(steps) {
                 if pick % 3 == 0 && !sorted.is_empty() {

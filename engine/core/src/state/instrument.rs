@@ -6,7 +6,7 @@ use crate::state::book_kind::BookKind;
 use crate::state::schedule::Phase;
 use crate::state::statistics::Statistics;
 use crate::state::trading_state::TradingState;
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::mem::offset_of;
 use lockstep_prefetch::prefetch;
@@ -89,13 +89,19 @@ impl Instruments {
         }
     }
 
-    pub fn grow(&mut self, instruments_max: u32) {
+    pub fn grow(&mut self, instruments_max: u32, progress: Progress<'_>) {
         let from = self.table.len();
-        grow_table(&mut self.table, instruments_max as usize + 1, UNDEFINED);
-        grow_table(
+        grow_in_steps(
+            &mut self.table,
+            instruments_max as usize + 1,
+            UNDEFINED,
+            progress,
+        );
+        grow_in_steps(
             &mut self.phases,
             instruments_max as usize + 1,
             Phase::new(0),
+            progress,
         );
         for id in from..self.table.len() {
             self.table[id].book = Book::new(id as u32);
@@ -103,13 +109,14 @@ impl Instruments {
         }
         let slots = (instruments_max as usize * 2 + 2).next_power_of_two();
         self.symbols.clear();
-        grow_table(
+        grow_in_steps(
             &mut self.symbols,
             slots,
             SymbolEntry {
                 symbol: 0,
                 instrument: NONE,
             },
+            progress,
         );
         for id in 1..self.table.len() {
             if self.table[id].is_defined() {

@@ -24,50 +24,55 @@ use crate::state::tick::TickTables;
 use crate::state::timers::Timers;
 use crate::state::touched::Touched;
 use crate::state::work::Work;
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use lockstep_random::Random;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 
 impl StateMachine {
     /// Allocates and pre-faults the memory for new capacity limits. No other function allocates.
-    pub(crate) fn grow(&mut self, bounds: &Bounds) {
-        self.bounds = *bounds;
-        self.firms.grow(bounds.firms_max);
-        self.sessions.grow(bounds.sessions_max);
+    pub(crate) fn grow(&mut self, bounds: &Bounds, progress: Progress<'_>) {
+        let before = core::mem::replace(&mut self.bounds, *bounds);
+        let Bounds {
+            open_orders_max: orders_max,
+            instruments_max,
+            sessions_max,
+            firms_max,
+            price_levels_max,
+        } = *bounds;
+        self.firms.grow(firms_max);
+        self.sessions.grow(sessions_max, progress);
         self.sessions.sweeps.grow(&self.features);
-        self.instruments.grow(bounds.instruments_max);
-        self.ticks.grow(bounds.instruments_max);
-        self.risk.grow(bounds.sessions_max, bounds.firms_max);
+        self.instruments.grow(instruments_max, progress);
+        self.ticks.grow(instruments_max, progress);
+        self.risk.grow(sessions_max, firms_max, progress);
         // The hash seed is the same on every node, and a client can neither know nor choose it.
         let seed = self.position.timestamp.0;
-        self.pool
-            .grow(bounds.open_orders_max, bounds.price_levels_max, seed);
-        self.extensions
-            .grow(bounds.open_orders_max, bounds.instruments_max);
-        self.timers.grow(bounds.instruments_max);
-        let slots_max = Extensions::slots_max(bounds.open_orders_max);
-        self.stops.grow(slots_max, bounds.instruments_max, seed);
-        self.pegs.grow(slots_max, bounds.instruments_max, seed);
-        self.touched.grow(bounds.instruments_max);
-        grow_table(
-            &mut self.details,
-            bounds.open_orders_max as usize + 1,
-            FREE_DETAIL,
-        );
-        self.sessions.order_counts = self.order_counts();
+        self.pool.grow(orders_max, price_levels_max, seed, progress);
+        self.extensions.grow(orders_max, instruments_max, progress);
+        self.timers.grow(instruments_max);
+        let slots_max = Extensions::slots_max(orders_max);
+        self.stops.grow(slots_max, instruments_max, seed, progress);
+        self.pegs.grow(slots_max, instruments_max, seed, progress);
+        self.touched.grow(instruments_max);
+        let details = orders_max as usize + 1;
+        grow_in_steps(&mut self.details, details, FREE_DETAIL, progress);
+        if orders_max != before.open_orders_max {
+            self.sessions.order_counts = self.order_counts(progress);
+        }
     }
 
     /// Counts the live orders of all sessions again.
-    pub(crate) fn order_counts(&self) -> OrderCounts {
+    pub(crate) fn order_counts(&self, progress: Progress<'_>) -> OrderCounts {
         let mut order_counts = OrderCounts::new();
-        order_counts.grow(self.bounds.open_orders_max);
+        order_counts.grow(self.bounds.open_orders_max, progress);
         for id in self.sessions.defined() {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
                 let detail = &self.details[slot as usize];
                 order_counts.enter(id, self.pool.order(slot).instrument(), detail);
                 slot = detail.next;
+                progress();
             }
         }
         order_counts

@@ -12,7 +12,7 @@ use lockstep_record::command::{ActivateFeature, ReportMember, SetMembers};
 /// Maximum number of nodes: voters, outgoing voters and learners.
 pub const MEMBERS_MAX: usize = 21;
 /// Maximum number of features in a report.
-pub const FEATURES_MAX: usize = 256;
+pub const FEATURES_MAX: usize = 248;
 
 const _: () = assert!(REGISTRY.len() <= FEATURES_MAX);
 
@@ -25,7 +25,7 @@ pub struct Member {
     pub since: Since,
     /// Features from whose activation check an operator has exempted this node, as a bit set by
     /// feature number.
-    pub without: [u32; FEATURES_MAX / 32],
+    pub without: [u32; FEATURES_MAX.div_ceil(32)],
 }
 
 impl Member {
@@ -34,6 +34,7 @@ impl Member {
             node,
             binary_hash: [0; 16],
             features: [0; FEATURES_MAX],
+            state_bytes_max: 0,
             release: [0; 3],
             image_version: 0,
         })
@@ -47,7 +48,7 @@ impl Member {
                 sequence: lockstep_record::Sequence(0),
                 timestamp: lockstep_record::Timestamp(0),
             },
-            without: [0; FEATURES_MAX / 32],
+            without: [0; FEATURES_MAX.div_ceil(32)],
         }
     }
 

@@ -7,6 +7,7 @@
 
 use crate::state::order::Detail;
 use crate::state::sweep::OrderFilter;
+use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use lockstep_record::{FirmId, InstrumentId, SessionId};
 
@@ -63,7 +64,7 @@ impl OrderCounts {
 
     /// Resizes the table for `orders_max` orders and clears it. The caller must count all live
     /// orders again.
-    pub fn grow(&mut self, orders_max: u32) {
+    pub fn grow(&mut self, orders_max: u32, progress: Progress<'_>) {
         if orders_max == 0 {
             return;
         }
@@ -71,7 +72,7 @@ impl OrderCounts {
         let bits = length.ilog2();
         self.shift = u64::BITS - bits;
         self.table.clear();
-        crate::table::grow_table(&mut self.table, 1 << bits, [0; 4]);
+        grow_in_steps(&mut self.table, 1 << bits, [0; 4], progress);
     }
 
     #[inline(always)]

@@ -7,7 +7,7 @@
 
 use crate::book::ladder::TICK_MAX;
 use crate::book::ranking::Rankings;
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use lockstep_record::Side;
@@ -233,11 +233,22 @@ impl Pegs {
     }
 
     /// Grows the capacity to one pegged order per extension.
-    pub fn grow(&mut self, extensions: u32, instruments_max: u32, seed: u64) {
-        grow_table(&mut self.nodes, extensions as usize, FREE);
-        self.by_offset.grow(extensions, seed);
-        self.by_limit.grow(extensions, seed);
-        grow_table(&mut self.trees, instruments_max as usize + 1, EMPTY);
+    pub fn grow(
+        &mut self,
+        extensions: u32,
+        instruments_max: u32,
+        seed: u64,
+        progress: Progress<'_>,
+    ) {
+        grow_in_steps(&mut self.nodes, extensions as usize, FREE, progress);
+        self.by_offset.grow(extensions, seed, progress);
+        self.by_limit.grow(extensions, seed, progress);
+        grow_in_steps(
+            &mut self.trees,
+            instruments_max as usize + 1,
+            EMPTY,
+            progress,
+        );
     }
 
     #[inline(always)]

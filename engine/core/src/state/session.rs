@@ -7,7 +7,7 @@ use crate::state::order::Detail;
 use crate::state::order_counts::OrderCounts;
 use crate::state::risk::EntryState;
 use crate::state::sweep::Sweeps;
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
@@ -211,10 +211,10 @@ impl Sessions {
         self.with_level = 0;
     }
 
-    pub fn grow(&mut self, sessions_max: u32) {
+    pub fn grow(&mut self, sessions_max: u32, progress: Progress<'_>) {
         let length = sessions_max as usize + 1;
-        grow_table(&mut self.table, length, UNDEFINED);
-        grow_table(&mut self.numbers, length * CHANNELS, 0);
+        grow_in_steps(&mut self.table, length, UNDEFINED, progress);
+        grow_in_steps(&mut self.numbers, length * CHANNELS, 0, progress);
     }
 
     /// Prefetches a session's first cache line; see `apply/look_ahead.rs`.

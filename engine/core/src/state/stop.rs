@@ -11,7 +11,7 @@
 //! all with one lazy update of a subtree, which later visits push down.
 
 use crate::book::ladder::TICK_MAX;
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use lockstep_record::Side;
 
@@ -190,14 +190,25 @@ impl Stops {
     }
 
     /// Grows the capacity to one stop per extension. `seed` influences only the shape of the trees.
-    pub fn grow(&mut self, extensions: u32, instruments_max: u32, seed: u64) {
-        grow_table(&mut self.nodes, extensions as usize, FREE);
+    pub fn grow(
+        &mut self,
+        extensions: u32,
+        instruments_max: u32,
+        seed: u64,
+        progress: Progress<'_>,
+    ) {
+        grow_in_steps(&mut self.nodes, extensions as usize, FREE, progress);
         let none = Trees {
             roots: [NONE; 2],
             first: NONE,
             last: NONE,
         };
-        grow_table(&mut self.trees, instruments_max as usize + 1, none);
+        grow_in_steps(
+            &mut self.trees,
+            instruments_max as usize + 1,
+            none,
+            progress,
+        );
         self.seed = seed;
     }
 

@@ -4,7 +4,7 @@
 //! band, and is the unit of the order book. A price that does not fit its band is rejected at entry, so the book needs
 //! no bands. A new table does not affect resting orders.
 
-use crate::table::grow_table;
+use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use lockstep_record::{InstrumentId, PartTag, Record};
 
@@ -99,9 +99,9 @@ impl TickTables {
         Self { tables: Vec::new() }
     }
 
-    pub fn grow(&mut self, instruments_max: u32) {
+    pub fn grow(&mut self, instruments_max: u32, progress: Progress<'_>) {
         let length = instruments_max as usize + 1;
-        grow_table(&mut self.tables, length, TickTable::default());
+        grow_in_steps(&mut self.tables, length, TickTable::default(), progress);
     }
 
     pub fn get(&self, id: InstrumentId) -> &TickTable {

@@ -280,7 +280,7 @@ impl<'a> Builder<'a> {
             connections_max: parts.connections_max as usize,
             requests_max: config.network.requests_per_second_max,
             proxies: config.network.proxies.clone(),
-            next_numbers: sessions.next_numbers,
+            sessions_max: sessions.sessions_max,
             day_over: sessions.is_day_over,
             ingress: ends.ingress,
             egress,

@@ -32,7 +32,7 @@ pub(super) struct Sessions {
     pub verifier: VerifierParts,
     /// The last recovered record. The node listens once the engine has reported it as applied.
     pub ready: Sequence,
-    pub next_numbers: Vec<u64>,
+    pub sessions_max: u32,
     pub is_day_over: bool,
 }
 
@@ -59,9 +59,8 @@ impl Venue {
         if machine.is_seeded() {
             at_once(warn_if_file_differs(config, machine));
         }
-        let sessions_max = sessions_max(config, machine);
-        let logins = Arc::new(SharedLogins::new(sessions_max));
-        let cache = cache(config, recovered, parts, sessions_max)?;
+        let logins = Arc::new(SharedLogins::default());
+        let cache = cache(config, recovered, parts)?;
         let verifier = VerifierParts {
             passwords: passwords.clone(),
             cache: match &parts.cluster_key {
@@ -91,7 +90,7 @@ impl Venue {
             sessions: Sessions {
                 verifier,
                 ready: machine.last_sequence(),
-                next_numbers: next_numbers(config, machine),
+                sessions_max: machine.bounds().sessions_max,
                 is_day_over: !day.open,
             },
             control: Control {
@@ -112,17 +111,15 @@ fn cache<S: Storage, N>(
     config: &Config,
     recovered: &Recovered<S>,
     parts: &Parts<N>,
-    sessions_max: u32,
 ) -> Result<LoginCache, Fatal> {
     let journal = recovered.log.meta.journal_id.to_string();
     let platform = || Arc::clone(&parts.platform);
-    let persistent =
-        LoginCache::open_for_directory(&config.data.directory, &journal, sessions_max, platform());
+    let persistent = LoginCache::open_for_directory(&config.data.directory, &journal, platform());
     persistent.or_else(|error| {
         (parts.report)(&format!(
             "logins: the login cache will not survive a restart: {error}"
         ));
-        let ephemeral = LoginCache::ephemeral(sessions_max, platform());
+        let ephemeral = LoginCache::ephemeral(platform());
         ephemeral.map_err(setup_fatal("login cache key"))
     })
 }
@@ -138,20 +135,4 @@ fn name_instruments(config: &Config, machine: &StateMachine) {
     let configured = config.instruments.iter().filter(|_| is_new);
     let configured = configured.map(|i| (i.id, i.symbol.clone()));
     event_log::name_instruments(configured.chain(defined).collect());
-}
-
-/// Returns the highest possible session id: the larger of the logged and the configured capacity.
-fn sessions_max(config: &Config, machine: &StateMachine) -> u32 {
-    let logged = machine.bounds().sessions_max;
-    logged.max(config.capacity.sessions_max)
-}
-
-/// Returns each session's next outbound sequence number, indexed by id. Index 0 is unused.
-fn next_numbers(config: &Config, machine: &StateMachine) -> Vec<u64> {
-    let highest = sessions_max(config, machine);
-    let mut numbers = vec![1; highest as usize + 1];
-    for session in machine.sessions() {
-        numbers[session.session.0 as usize] = session.next_outbound.0;
-    }
-    numbers
 }

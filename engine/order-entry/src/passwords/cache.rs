@@ -20,10 +20,12 @@
 use super::{Credential, network_of};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Volatility;
+use lockstep_journal::stream::STREAM_SESSIONS_MAX;
 use lockstep_pipeline::keys::ClusterKeys;
 use lockstep_pipeline::logins::{self, SharedLogins};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_wire::soup::Password;
+use std::collections::BTreeMap;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -57,7 +59,6 @@ struct CachedLogin {
 pub struct LoginCache {
     platform: SharedPlatform,
     key: SealKey,
-    /// Indexed by session.
     table: Mutex<Table>,
     cluster: Option<ClusterCache>,
 }
@@ -79,7 +80,8 @@ impl ClusterCache {
 
 #[derive(Debug, Default)]
 struct Table {
-    entries: Vec<Option<CachedLogin>>,
+    /// By session id.
+    entries: BTreeMap<u32, CachedLogin>,
     file: Option<File>,
 }
 
@@ -95,13 +97,8 @@ pub(super) enum Lookup {
 
 impl LoginCache {
     /// Creates a cache that ends with the process.
-    pub fn ephemeral(sessions_max: u32, platform: SharedPlatform) -> io::Result<Self> {
-        Ok(Self::new(
-            &*new_key(&platform)?,
-            sessions_max,
-            None,
-            platform,
-        ))
+    pub fn ephemeral(platform: SharedPlatform) -> io::Result<Self> {
+        Ok(Self::new(&*new_key(&platform)?, None, platform))
     }
 
     /// Opens the cache of the data directory `directory`, as the previous process in this boot left
@@ -111,41 +108,34 @@ impl LoginCache {
     pub fn open_for_directory(
         directory: &Path,
         journal: &str,
-        sessions_max: u32,
         platform: SharedPlatform,
     ) -> io::Result<Self> {
         let memory = platform.memory_directory().to_owned();
         remove_orphans(&memory);
         let directory = directory.canonicalize()?;
         let name = format!("lockstep-{journal}{}", file_suffix(&directory.metadata()?));
-        Self::in_file(&memory.join(name), &directory, sessions_max, platform)
+        Self::in_file(&memory.join(name), &directory, platform)
     }
 
-    fn in_file(
-        path: &Path,
-        directory: &Path,
-        sessions_max: u32,
-        platform: SharedPlatform,
-    ) -> io::Result<Self> {
+    fn in_file(path: &Path, directory: &Path, platform: SharedPlatform) -> io::Result<Self> {
         let file = open_private(path)?;
-        let mut bytes = Zeroizing::new(vec![0; HEADER + (sessions_max as usize + 1) * ENTRY]);
-        let length = read_up_to(&file, &mut bytes)?;
+        let mut bytes = Zeroizing::new(vec![0; HEADER]);
+        let length = read_up_to(&file, 0, &mut bytes)?;
         if length >= HEADER && bytes.starts_with(MAGIC) && bytes[8..KEY_AT] == [0; 8] {
             let key = &bytes[KEY_AT..KEY_AT + KEY];
-            let cache = Self::new(key, sessions_max, Some(file), platform);
-            for (session, entry) in bytes[HEADER..length].chunks_exact(ENTRY).enumerate() {
-                cache.table().entries[session] = decode(entry);
-            }
+            let entries = read_entries(&file)?;
+            let cache = Self::new(key, Some(file), platform);
+            cache.table().entries = entries;
             return Ok(cache);
         }
         let key = new_key(&platform)?;
         file.set_len(0)?;
         file.write_all_at(&header(&key, directory), 0)?;
-        Ok(Self::new(&*key, sessions_max, Some(file), platform))
+        Ok(Self::new(&*key, Some(file), platform))
     }
 
-    fn new(key: &[u8], sessions_max: u32, file: Option<File>, platform: SharedPlatform) -> Self {
-        let entries = vec![None; sessions_max as usize + 1];
+    fn new(key: &[u8], file: Option<File>, platform: SharedPlatform) -> Self {
+        let entries = BTreeMap::new();
         Self {
             platform,
             key: SealKey::new(key).unwrap_or_else(|e| unreachable!("32 bytes are enough: {e}")),
@@ -202,12 +192,8 @@ impl LoginCache {
         address: IpAddr,
     ) -> Lookup {
         let (mac, now_s) = (self.mac(credential, password), self.now_s());
-        let cached = self
-            .table()
-            .entries
-            .get(credential.session as usize)
-            .copied();
-        match cached.flatten() {
+        let cached = self.table().entries.get(&credential.session).copied();
+        match cached {
             Some(cached)
                 if equal(&cached.mac, &mac) && now_s.abs_diff(cached.used_s) < AGE_MAX_S =>
             {
@@ -238,12 +224,8 @@ impl LoginCache {
         }
         let mut table = self.table();
         let Table { entries, file } = &mut *table;
-        let session = credential.session as usize;
-        let Some(kept) = entries.get_mut(session) else {
-            return;
-        };
-        *kept = Some(cached);
-        let at = (HEADER + session * ENTRY) as u64;
+        entries.insert(credential.session, cached);
+        let at = (HEADER + credential.session as usize * ENTRY) as u64;
         let written = file
             .as_ref()
             .map(|file| file.write_all_at(&encode(&cached), at));
@@ -334,10 +316,26 @@ fn open_private(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-fn read_up_to(file: &File, target: &mut [u8]) -> io::Result<usize> {
+/// Reads the entries after the header, by session id.
+fn read_entries(file: &File) -> io::Result<BTreeMap<u32, CachedLogin>> {
+    const SESSIONS_PER_READ: usize = 1_024;
+    let mut bytes = Zeroizing::new(vec![0; SESSIONS_PER_READ * ENTRY]);
+    let mut entries = BTreeMap::new();
+    for first in (0..STREAM_SESSIONS_MAX as u32).step_by(SESSIONS_PER_READ) {
+        let length = read_up_to(file, HEADER + first as usize * ENTRY, &mut bytes)?;
+        let read = (first..).zip(bytes[..length].chunks_exact(ENTRY));
+        entries.extend(read.filter_map(|(session, entry)| Some((session, decode(entry)?))));
+        if length < bytes.len() {
+            break;
+        }
+    }
+    Ok(entries)
+}
+
+fn read_up_to(file: &File, offset: usize, target: &mut [u8]) -> io::Result<usize> {
     let mut length = 0;
     while length < target.len() {
-        match file.read_at(&mut target[length..], length as u64) {
+        match file.read_at(&mut target[length..], (offset + length) as u64) {
             Ok(0) => break,
             Ok(count) => length += count,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -440,7 +438,7 @@ mod tests {
 
     #[test]
     fn entry_matches_only_its_user_password_and_hash() {
-        let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
+        let cache = LoginCache::ephemeral(ThisMachine::shared()).unwrap();
         let alice = credential("ALICE", 3, "hash 1");
         assert_eq!(cache.check(&alice, &password("secret"), HOME), Lookup::Miss);
         cache.insert(&alice, &password("secret"), HOME);
@@ -456,10 +454,6 @@ mod tests {
             check(&credential("BOB", 3, "hash 1"), "secret", HOME),
             Lookup::Miss
         );
-        // A session beyond the table is never cached.
-        let beyond = credential("ZOE", 11, "hash");
-        cache.insert(&beyond, &password("secret"), HOME);
-        assert_eq!(check(&beyond, "secret", HOME), Lookup::Miss);
     }
 
     /// Regression: after a failover, a thousand participants logged in to a node with a cold cache,
@@ -467,9 +461,9 @@ mod tests {
     #[test]
     fn peer_verified_password_is_a_cache_hit() {
         let key = SealKey::new(b"the key of the cluster").unwrap();
-        let logins = [(); 2].map(|()| Arc::new(SharedLogins::new(10)));
+        let logins = [(); 2].map(|()| Arc::new(SharedLogins::default()));
         let [one, two] = logins.each_ref().map(|logins| {
-            let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
+            let cache = LoginCache::ephemeral(ThisMachine::shared()).unwrap();
             cache.share(&ClusterKeys::new(key.clone()), Arc::clone(logins))
         });
         let alice = credential("ALICE", 3, "hash");
@@ -484,7 +478,7 @@ mod tests {
         assert_eq!(check("wrong", HOME), Lookup::Miss);
         // A replicated entry is useless without the cluster key.
         let other = SealKey::new(b"the key of another cluster").unwrap();
-        let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
+        let cache = LoginCache::ephemeral(ThisMachine::shared()).unwrap();
         let other = cache.share(&ClusterKeys::new(other), Arc::clone(&logins[1]));
         assert_eq!(other.check(&alice, &password("secret"), HOME), Lookup::Miss);
     }
@@ -495,9 +489,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
         let journal = format!("test-{}", std::process::id());
-        let alice = credential("ALICE", 3, "hash");
+        let alice = credential("ALICE", 70_000, "hash");
         let of = |directory: &Path| {
-            LoginCache::open_for_directory(directory, &journal, 10, ThisMachine::shared()).unwrap()
+            LoginCache::open_for_directory(directory, &journal, ThisMachine::shared()).unwrap()
         };
         of(directory.path()).insert(&alice, &password("secret"), HOME);
         let again = of(directory.path());
@@ -526,17 +520,17 @@ mod tests {
         std::fs::write(&path, "").unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
         let refused =
-            LoginCache::in_file(&path, Path::new("/"), 10, ThisMachine::shared()).unwrap_err();
+            LoginCache::in_file(&path, Path::new("/"), ThisMachine::shared()).unwrap_err();
         std::fs::remove_file(&path).unwrap();
         assert!(refused.to_string().contains("mode 0600"), "{refused}");
     }
 
     #[test]
     fn unused_entry_expires() {
-        let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
+        let cache = LoginCache::ephemeral(ThisMachine::shared()).unwrap();
         let alice = credential("ALICE", 3, "hash");
         cache.insert(&alice, &password("secret"), HOME);
-        if let Some(cached) = &mut cache.table().entries[3] {
+        if let Some(cached) = cache.table().entries.get_mut(&3) {
             cached.used_s -= AGE_MAX_S;
         }
         assert_eq!(cache.check(&alice, &password("secret"), HOME), Lookup::Miss);

@@ -372,7 +372,7 @@ mod tests {
     fn start(passwords: &Passwords) -> Verifier {
         let parts = VerifierParts {
             passwords: passwords.clone(),
-            cache: LoginCache::ephemeral(100, ThisMachine::shared()).unwrap(),
+            cache: LoginCache::ephemeral(ThisMachine::shared()).unwrap(),
             connections_max: 100,
             hash_threads: 1,
             waker: None,
@@ -480,7 +480,7 @@ mod tests {
     fn hash_worker_stops_with_cache_worker() {
         let parts = VerifierParts {
             passwords: Passwords::new(Vec::new()),
-            cache: LoginCache::ephemeral(1, ThisMachine::shared()).unwrap(),
+            cache: LoginCache::ephemeral(ThisMachine::shared()).unwrap(),
             connections_max: 1,
             hash_threads: 1,
             waker: None,

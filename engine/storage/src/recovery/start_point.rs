@@ -139,7 +139,7 @@ fn choose_at_most<S: Storage>(
         match resumed {
             Ok(Ok(Ok(loaded))) => return Ok(after_snapshot(loaded, witness_index, report)),
             Ok(Ok(Err(unusable))) | Err(unusable) => {
-                check_features(&unusable)?;
+                check_supported(&unusable)?;
                 cause = cause.or(non_damage_cause(&unusable));
                 report(&format!("recovery: {unusable}; trying an older one"));
             }
@@ -190,14 +190,18 @@ fn from_log_start(
     })
 }
 
-/// An error if the snapshot's state has a feature that this binary lacks. An older snapshot would not help: the log after
-/// it activates the feature, and the state machine would stop there.
-fn check_features(unusable: &Unusable) -> Result<(), Fatal> {
+/// An error if the snapshot's state has a feature that this binary lacks, or is too large. An older snapshot would not
+/// help: the log after it has the same change, and the state machine would stop there.
+fn check_supported(unusable: &Unusable) -> Result<(), Fatal> {
     match unusable {
         Unusable::Image {
             source: LoadError::Feature { .. },
             ..
         } => Err(Fatal::new(ExitCode::NewerFormat, unusable.to_string())),
+        Unusable::Image {
+            source: LoadError::Capacity(_),
+            ..
+        } => Err(Fatal::new(ExitCode::BoundsExceedNode, unusable.to_string())),
         _ => Ok(()),
     }
 }
@@ -302,12 +306,12 @@ mod tests {
             release: ShortText::new(b"7.1"),
             since: Sequence(1234),
         });
-        let fatal = check_features(&incomplete).expect_err("refused");
+        let fatal = check_supported(&incomplete).expect_err("refused");
         assert_eq!(fatal.code, ExitCode::NewerFormat);
         for part in ["speed_bump", "release 7.1", "record 1234"] {
             assert!(fatal.message.contains(part), "{fatal}");
         }
         let other = unusable(LoadError::Version { found: 1 });
-        assert!(check_features(&other).is_ok());
+        assert!(check_supported(&other).is_ok());
     }
 }

@@ -150,7 +150,7 @@ fn day(d: &DayView) -> String {
 }
 
 fn capacity(b: &CapacityView) -> String {
-    pairs(&[
+    let limits = pairs(&[
         ("open_orders_max", b.open_orders_max.to_string()),
         ("instruments_max", b.instruments_max.to_string()),
         ("sessions_max", b.sessions_max.to_string()),
@@ -159,7 +159,26 @@ fn capacity(b: &CapacityView) -> String {
         ("positions_max", b.positions_max.to_string()),
         ("trades_max", b.trades_max.to_string()),
         ("protections_max", b.protections_max.to_string()),
-    ])
+        (
+            "memory needed",
+            format!("{} MiB", b.state_bytes.div_ceil(1 << 20)),
+        ),
+    ]);
+    let smallest = b.nodes.iter().map(|node| node.state_bytes_max).min();
+    let is_uneven = b.nodes.iter().any(|n| Some(n.state_bytes_max) != smallest);
+    let mut nodes = Table::new(["node", "can hold", "note"]);
+    nodes.extend(b.nodes.iter().map(|node| {
+        let note = match node.state_bytes_max {
+            0 => "has not reported: no capacity can be raised until it does",
+            bytes if bytes < b.state_bytes => "too small: raise its memory.state_bytes_max",
+            bytes if is_uneven && Some(bytes) == smallest => "limits the capacities",
+            _ => "",
+        };
+        let id = (node.node != 0).then(|| node.node.to_string());
+        let held = format!("{} MiB", node.state_bytes_max >> 20);
+        vec![id.unwrap_or("this".to_owned()), held, note.to_owned()]
+    }));
+    format!("{limits}\n{nodes}")
 }
 
 fn counters(values: &[CounterView]) -> String {

@@ -12,6 +12,7 @@ static PROCESS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static THREAD: Cell<u64> = const { Cell::new(0) };
+    static THREAD_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
 /// Allocations and reallocations by all threads so far, including those of the test harness.
@@ -24,6 +25,11 @@ pub fn thread_allocations() -> u64 {
     THREAD.get()
 }
 
+/// Bytes that the calling thread has allocated so far, less those that it has freed.
+pub fn thread_bytes() -> i64 {
+    THREAD_BYTES.get()
+}
+
 struct CountingAllocator;
 
 #[global_allocator]
@@ -34,11 +40,13 @@ unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         PROCESS.fetch_add(1, Ordering::Relaxed);
         THREAD.set(THREAD.get() + 1);
+        THREAD_BYTES.set(THREAD_BYTES.get() + layout.size() as i64);
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        THREAD_BYTES.set(THREAD_BYTES.get() - layout.size() as i64);
         // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, and `System` allocated the block.
         unsafe { System.dealloc(pointer, layout) }
     }

@@ -133,6 +133,13 @@ commands! {
         #[command(name = "set-grace")]
         SetGrace(SetGrace) -> CommandResult, OPERATE;
 
+        /// Raise capacities while the venue trades; omitted ones are unchanged.
+        ///
+        /// Refused unless every node has the memory. Matching pauses while the tables grow; clients stay connected.
+        #[command(name = "set-capacity")]
+        SetCapacity(SetCapacity) -> CommandResult,
+            OPERATE.confirm("a capacity cannot be lowered again").verify("admin show capacity");
+
         /// Set which optional fields a session receives; requires the feature `attribution`.
         #[command(name = "set-protocol-level")]
         SetProtocolLevel(SetProtocolLevel) -> CommandResult, OPERATE;
@@ -169,7 +176,7 @@ commands! {
         #[command(name = "day")]
         ShowDay -> DayView, VIEW;
 
-        /// The current capacities: orders, instruments, sessions and so on.
+        /// The capacities (orders, instruments, sessions and so on), the memory that they need, and what each node can hold.
         #[command(name = "capacity")]
         ShowCapacity -> CapacityView, VIEW;
 
@@ -715,6 +722,44 @@ pub struct SetGrace {
     /// The grace period; zero means until the next day opens.
     #[arg(value_name = "DURATION", value_parser = parse_duration)]
     pub grace_ns: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+#[group(required = true, multiple = true)]
+pub struct SetCapacity {
+    /// Open orders of all sessions.
+    #[arg(long, value_name = "COUNT")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_orders_max: Option<u32>,
+    /// Highest instrument id.
+    #[arg(long, value_name = "COUNT")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instruments_max: Option<u32>,
+    /// Highest session id.
+    #[arg(long, value_name = "COUNT")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions_max: Option<u32>,
+    /// Highest firm id.
+    #[arg(long, value_name = "COUNT")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firms_max: Option<u32>,
+    /// Price levels of all order books.
+    #[arg(long, value_name = "COUNT")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub price_levels_max: Option<u32>,
+    /// Tracked positions (pairs of firm and instrument).
+    #[arg(long, value_name = "COUNT")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub positions_max: Option<u32>,
+    /// The day's most recent trades that can be broken.
+    #[arg(long, value_name = "COUNT")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trades_max: Option<u32>,
+    /// Market-maker protections of all sessions.
+    #[arg(long, value_name = "COUNT")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protections_max: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]

@@ -98,6 +98,19 @@ pub struct CapacityView {
     pub positions_max: u32,
     pub trades_max: u32,
     pub protections_max: u32,
+    /// The memory that the tables for these capacities need on each node.
+    pub state_bytes: u64,
+    /// What each node can hold. The smallest one limits the capacities.
+    pub nodes: Vec<NodeMemory>,
+}
+
+/// The memory that a node has for the tables of the state.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+pub struct NodeMemory {
+    /// The node's id; 0 for a standalone node.
+    pub node: u64,
+    /// Its `memory.state_bytes_max`, as last reported; 0 if it has never reported.
+    pub state_bytes_max: u64,
 }
 
 /// A counter of the node.

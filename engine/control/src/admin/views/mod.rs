@@ -9,12 +9,10 @@ mod session;
 use crate::schedule::Schedule;
 pub use book::book;
 pub use instrument::{instrument, instruments, statistics, symbols};
-use lockstep_api::admin::protocol::{
-    CapacityView, DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode,
-};
+use lockstep_api::admin::protocol::{DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::padded;
-use lockstep_core::{StateMachine, inspect};
+use lockstep_core::{Bounds, RiskBounds, StateMachine, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, SessionId};
@@ -203,23 +201,18 @@ async fn id_named<const N: usize>(
     Ok(None)
 }
 
-pub async fn capacity(queries: &EngineQueries) -> Result<CapacityView, Problem> {
+/// The capacities in force.
+pub async fn all_bounds(queries: &EngineQueries) -> Result<(Bounds, RiskBounds), Problem> {
     let bounds = queries
         .ask(None, |machine: &StateMachine, result| {
             *result = Some((machine.bounds(), machine.risk_bounds()));
         })
         .await;
-    let (bounds, risk) = bounds.flatten().ok_or_else(timed_out)?;
-    Ok(CapacityView {
-        open_orders_max: bounds.open_orders_max,
-        instruments_max: bounds.instruments_max,
-        sessions_max: bounds.sessions_max,
-        firms_max: bounds.firms_max,
-        price_levels_max: bounds.price_levels_max,
-        positions_max: risk.positions_max,
-        trades_max: risk.trades_max,
-        protections_max: risk.protections_max,
-    })
+    bounds.flatten().ok_or_else(timed_out)
+}
+
+pub async fn capacity(queries: &EngineQueries) -> Result<Bounds, Problem> {
+    Ok(all_bounds(queries).await?.0)
 }
 
 pub fn day_view(day: &inspect::DayView, config: &DayConfig, schedule: &Schedule) -> DayView {
@@ -248,27 +241,27 @@ pub async fn open_order_count(queries: &EngineQueries) -> Result<u32, Problem> {
 /// value and the remedy.
 pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
     let text = why.text();
-    let value: fn(CapacityView) -> u32 = match why {
-        Refusal::FirmCapacity => |capacity| capacity.firms_max,
-        Refusal::SessionCapacity => |capacity| capacity.sessions_max,
-        Refusal::InstrumentCapacity => |capacity| capacity.instruments_max,
-        Refusal::PositionCapacity => |capacity| capacity.positions_max,
-        Refusal::ProtectionCapacity => |capacity| capacity.protections_max,
-        Refusal::TradeCapacity => |capacity| capacity.trades_max,
+    let value: fn((Bounds, RiskBounds)) -> u32 = match why {
+        Refusal::FirmCapacity => |(bounds, _)| bounds.firms_max,
+        Refusal::SessionCapacity => |(bounds, _)| bounds.sessions_max,
+        Refusal::InstrumentCapacity => |(bounds, _)| bounds.instruments_max,
+        Refusal::PositionCapacity => |(_, risk)| risk.positions_max,
+        Refusal::ProtectionCapacity => |(_, risk)| risk.protections_max,
+        Refusal::TradeCapacity => |(_, risk)| risk.trades_max,
         _ => return text.to_owned(),
     };
     let remedy = match why {
         Refusal::TradeCapacity => {
-            "If `lockstep journal export` lists the trade, settle it outside the venue. To store more, raise the key"
+            "If `lockstep journal export` lists the trade, settle it outside the venue. To store more, raise it"
         }
-        _ => "Raise the key",
+        _ => "Raise it",
     };
-    let value = capacity(queries).await.map(value);
+    let value = all_bounds(queries).await.map(value);
     let value = value.map_or_else(
         |_| "see `show capacity`".to_owned(),
         |value| value.to_string(),
     );
-    format!("{text} ({value}). {remedy} in the configuration file of every node and restart")
+    format!("{text} ({value}). {remedy} with `lockstep admin set-capacity`")
 }
 
 /// The open day, or the last one.

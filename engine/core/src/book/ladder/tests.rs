@@ -43,7 +43,7 @@ proptest! {
     #[test]
     fn agrees_with_an_ordered_set(keys in proptest::collection::vec(key(), 1..300)) {
         let mut pool = LevelPool::new();
-        pool.grow(300);
+        pool.grow(300, &mut || ());
         let mut lane = EMPTY;
         let mut set = BTreeSet::new();
         for key in keys {
@@ -92,7 +92,7 @@ proptest! {
 fn best_is_the_highest_bid_and_the_lowest_ask() {
     for (side, best) in [(Side::Buy, 9), (Side::Sell, 3)] {
         let mut pool = LevelPool::new();
-        pool.grow(4);
+        pool.grow(4, &mut || ());
         let mut lane = EMPTY;
         for tick in [7, 3, 9] {
             occupy(&mut pool, &mut lane, Key::of(side, tick).0);
@@ -107,7 +107,7 @@ fn best_is_the_highest_bid_and_the_lowest_ask() {
 fn isolated_price_moves_no_other_leaf() {
     for ahead in (1..500).chain([1_000, 10_000, 99_999]) {
         let mut pool = LevelPool::new();
-        pool.grow(201);
+        pool.grow(201, &mut || ());
         let mut lane = EMPTY;
         for level in 0..200 {
             occupy(&mut pool, &mut lane, 100_000 + 16 * level);

@@ -7,7 +7,7 @@
 use super::{LANES, Order};
 use crate::book::ladder::Key;
 use crate::book::ranking::Rankings;
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_table};
 use alloc::vec::Vec;
 
 /// The rankings of one book: displayed bids, displayed asks.
@@ -44,10 +44,10 @@ impl Sizes {
         }
     }
 
-    pub fn grow(&mut self, orders_max: u32, seed: u64) {
+    pub fn grow(&mut self, orders_max: u32, seed: u64, progress: Progress<'_>) {
         (self.orders_max, self.seed) = (orders_max, seed);
         if self.any {
-            self.rankings.grow(orders_max, seed);
+            self.rankings.grow(orders_max, seed, progress);
         }
     }
 
@@ -56,7 +56,7 @@ impl Sizes {
     pub fn set_ranked(&mut self, book: u32, books_max: u32, ranked: bool) {
         if ranked && !self.any {
             self.any = true;
-            self.rankings.grow(self.orders_max, self.seed);
+            self.rankings.grow(self.orders_max, self.seed, &mut || ());
         }
         if self.any {
             let length = self.books.len().max(books_max as usize + 1);

@@ -153,6 +153,7 @@ fn optional_fields_are_validated() {
         node: 2,
         binary_hash: [7; 16],
         features: crate::supported_features(&Capacity::default()),
+        state_bytes_max: 0,
         release: [1, 2, 3],
         image_version: 8,
     };
@@ -219,13 +220,14 @@ fn rejects_excess_capacity_and_misordered_sections() {
     let image = Captured::of(&varied());
     let mut huge = image.clone();
     huge.sections[1][..4].copy_from_slice(&(1u32 << 26).to_le_bytes());
-    huge.sections[1][3] = 5;
-    let capacity = LoadError::Capacity {
-        bound: "open_orders_max",
-        wanted: 5 << 24,
-        held: 1 << 26,
+    let sections = huge.tags.iter().zip(&huge.sections);
+    let sections: Vec<_> = sections.map(|(tag, bytes)| (*tag, &bytes[..])).collect();
+    let capacity = Capacity {
+        state_bytes_max: 1 << 30,
+        ..Capacity::default()
     };
-    assert_eq!(huge.load().unwrap_err(), capacity);
+    let refused = StateMachine::load_image(capacity, &sections).unwrap_err();
+    assert!(matches!(refused, LoadError::Capacity(_)), "{refused}");
     let mut newer = image.clone();
     newer.sections[0][0] += 1;
     let found = IMAGE_VERSION + 1;

@@ -10,7 +10,7 @@ pub(crate) mod protection;
 pub(crate) mod throttle;
 pub(crate) mod trade;
 
-use crate::table::grow_table;
+use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
@@ -180,10 +180,15 @@ impl Risk {
         }
     }
 
-    pub fn grow(&mut self, sessions_max: u32, firms_max: u32) {
+    pub fn grow(&mut self, sessions_max: u32, firms_max: u32, progress: Progress<'_>) {
         let (sessions, firms) = (sessions_max as usize + 1, firms_max as usize + 1);
-        grow_table(&mut self.sessions, sessions, SessionAccount::default());
-        grow_table(&mut self.firms, firms, Firm::default());
+        grow_in_steps(
+            &mut self.sessions,
+            sessions,
+            SessionAccount::default(),
+            progress,
+        );
+        grow_in_steps(&mut self.firms, firms, Firm::default(), progress);
     }
 
     /// Prefetches a session's limits and totals; see `apply/look_ahead.rs`.

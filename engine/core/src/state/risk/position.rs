@@ -3,7 +3,7 @@
 //! A hash table with open addressing, at most half full, stores only pairs of firm and instrument that were used. Each
 //! entry has its own cache line. Nothing here allocates after `grow`.
 
-use crate::table::grow_table;
+use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
@@ -118,15 +118,15 @@ impl Positions {
     }
 
     /// Grows the capacity to `positions_max` pairs. Existing positions stay.
-    pub fn grow(&mut self, positions_max: u32) {
+    pub fn grow(&mut self, positions_max: u32, progress: Progress<'_>) {
         if positions_max == self.positions_max {
             return;
         }
         let slots = (positions_max as usize * 2).next_power_of_two();
         let before = core::mem::take(&mut self.table);
-        grow_table(&mut self.table, slots, FREE_POSITION);
+        grow_in_steps(&mut self.table, slots, FREE_POSITION, progress);
         self.positions_max = positions_max;
-        for position in before.iter().filter(|position| position.firm != 0) {
+        for position in in_steps(before.iter(), progress).filter(|position| position.firm != 0) {
             let at = self.free_from(self.home(position.firm, position.instrument));
             self.table[at] = *position;
         }
@@ -309,7 +309,7 @@ mod tests {
             positions_max in 1..24u32,
         ) {
             let mut positions = Positions::new();
-            positions.grow(positions_max);
+            positions.grow(positions_max, &mut || ());
             let mut wanted: BTreeMap<(u32, u32), u64> = BTreeMap::new();
             for (count, (firm, instrument, what)) in (1..).zip(steps) {
                 let (id, other) = (FirmId(firm), InstrumentId(instrument));
@@ -335,7 +335,7 @@ mod tests {
                     prop_assert_eq!(found.map(|found| found.bought), Some(*bought));
                 }
             }
-            positions.grow(positions_max + 40);
+            positions.grow(positions_max + 40, &mut || ());
             prop_assert_eq!(positions.sorted().len(), wanted.len());
             for (firm, instrument) in wanted.keys() {
                 prop_assert!(positions.find(FirmId(*firm), InstrumentId(*instrument)).is_some());

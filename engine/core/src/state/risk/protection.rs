@@ -4,7 +4,7 @@
 //! Executions are counted as they happen. When a protection trips, its orders are cancelled after the current record,
 //! and new ones are rejected until it is reset. Nothing here allocates after `grow`.
 
-use crate::table::{NONE, grow_table};
+use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_record::{SessionId, Timestamp};
 
@@ -100,10 +100,15 @@ impl Protections {
         }
     }
 
-    pub fn grow(&mut self, protections_max: u32) {
+    pub fn grow(&mut self, protections_max: u32, progress: Progress<'_>) {
         let from = self.table.len() as u32;
-        grow_table(&mut self.table, protections_max as usize, FREE_PROTECTION);
-        for index in (from..protections_max).rev() {
+        grow_in_steps(
+            &mut self.table,
+            protections_max as usize,
+            FREE_PROTECTION,
+            progress,
+        );
+        for index in in_steps((from..protections_max).rev(), progress) {
             self.table[index as usize].next = self.free;
             self.free = index;
         }

@@ -3,7 +3,7 @@
 //! A ring finds a trade by its match number. When it is full, each trade overwrites the oldest. Trades of earlier days
 //! are ignored. No command allocates here after `grow`.
 
-use crate::table::grow_table;
+use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, InstrumentId, Side};
@@ -70,15 +70,15 @@ impl Trades {
     }
 
     /// Grows the capacity to `trades_max` trades. Existing ones stay.
-    pub fn grow(&mut self, trades_max: u32) {
+    pub fn grow(&mut self, trades_max: u32, progress: Progress<'_>) {
         if trades_max as usize == self.ring.len() {
             return;
         }
         let before = core::mem::take(&mut self.ring);
-        grow_table(&mut self.ring, trades_max as usize, NO_TRADE);
+        grow_in_steps(&mut self.ring, trades_max as usize, NO_TRADE, progress);
         // Match numbers jump when a timeline starts, so two trades may map to the same slot. The
         // later one wins.
-        for trade in before.iter().filter(|trade| trade.match_number != 0) {
+        for trade in in_steps(before.iter(), progress).filter(|trade| trade.match_number != 0) {
             if self.overwritten_by(trade.match_number) < trade.match_number {
                 self.keep(trade);
             }

@@ -77,7 +77,7 @@ proptest! {
     #[test]
     fn triggers_match_linear_scan(steps in proptest::collection::vec(step(), 1..300)) {
         let mut stops = Stops::new();
-        stops.grow(400, 2, 77);
+        stops.grow(400, 2, 77, &mut || ());
         let (mut list, mut last) = (Vec::new(), 1_100u32);
         for (reference, step) in (1..).zip(steps) {
             let index = reference as u32;
@@ -127,7 +127,7 @@ proptest! {
 fn a_trade_does_not_visit_every_stop() {
     let count = 100_000;
     let mut stops = Stops::new();
-    stops.grow(count, 1, 5);
+    stops.grow(count, 1, 5, &mut || ());
     for index in 0..count {
         let side = Side::Sell;
         let trigger = Trigger::trailing(side, 500_000 + index % 1_000, 0, 1_000_000);

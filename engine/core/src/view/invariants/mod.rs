@@ -32,7 +32,11 @@ impl StateMachine {
     /// must not run on the hot path.
     pub fn check_invariants(&self) -> Result<(), InvariantError> {
         self.check_counts(self.check_books()?, self.check_sessions()?)?;
-        if self.sessions.order_counts.agrees(&self.order_counts()) {
+        if self
+            .sessions
+            .order_counts
+            .agrees(&self.order_counts(&mut || ()))
+        {
             Ok(())
         } else {
             Err(state("the order counts do not match the live orders"))

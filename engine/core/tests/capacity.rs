@@ -1,0 +1,58 @@
+//! The memory that capacities need.
+
+use crate::common::*;
+use lockstep_core::state_bytes;
+use lockstep_record::command::{SetBounds, SetRiskBounds};
+use lockstep_testkit_alloc::thread_bytes;
+
+/// The estimate and the real allocation for the eight limits, in the order of their records.
+fn estimated_and_allocated(limits: [u32; 8]) -> (i64, i64) {
+    let [
+        orders,
+        instruments,
+        sessions,
+        firms,
+        levels,
+        positions,
+        trades,
+        protections,
+    ] = limits;
+    let mut driver = Driver::default();
+    let before = thread_bytes();
+    driver.send(&[
+        operator(SetBounds {
+            open_orders_max: orders,
+            instruments_max: instruments,
+            sessions_max: sessions,
+            firms_max: firms,
+            price_levels_max: levels,
+            _reserved: [0; 12],
+        }),
+        operator(SetRiskBounds {
+            positions_max: positions,
+            trades_max: trades,
+            protections_max: protections,
+            _reserved: [0; 4],
+        }),
+    ]);
+    let machine = &driver.machine;
+    let estimated = state_bytes(&machine.bounds(), &machine.risk_bounds());
+    (estimated as i64, thread_bytes() - before)
+}
+
+/// The leader raises a capacity if the estimate fits every node. If it were too low, all nodes could run out of memory
+/// at the same record. It is somewhat higher, because pro-rata books and features allocate tables later.
+#[test]
+fn the_estimate_covers_each_table_and_is_close() {
+    const MORE: u32 = 1 << 14;
+    let base = estimated_and_allocated([1_024; 8]);
+    let per_entry = (0..8).map(|limit| {
+        let mut limits = [1_024; 8];
+        limits[limit] += MORE;
+        let (estimated, allocated) = estimated_and_allocated(limits);
+        [estimated - base.0, allocated - base.1].map(|bytes| bytes as f64 / f64::from(MORE))
+    });
+    let per_entry: Vec<_> = per_entry.collect();
+    let is_close = |[estimated, real]: &[f64; 2]| (*real..=real * 1.3).contains(estimated);
+    assert!(per_entry.iter().all(is_close), "{per_entry:?}");
+}

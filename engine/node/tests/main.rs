@@ -5,6 +5,7 @@ mod addresses;
 mod audit;
 mod backpressure;
 mod bootstrap;
+mod capacity;
 mod clocks;
 mod cluster;
 mod disks;

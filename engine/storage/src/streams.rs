@@ -24,7 +24,6 @@ use lockstep_record::SessionId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Reads a session's stored messages for retransmission.
 pub trait StreamSource {
@@ -69,8 +68,7 @@ fn stream_fatal(error: &StreamError) -> Fatal {
     Fatal::new(code, format!("stream files: {error}"))
 }
 
-/// Each session's slot in the writer's table, plus 1; 0 = none.
-type Slots = Arc<[AtomicU32]>;
+const _: () = assert!((lockstep_core::SESSIONS_MAX as usize) < STREAM_SESSIONS_MAX);
 
 /// Writes the streams.
 #[derive(Debug)]
@@ -80,9 +78,8 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     /// The current boot. Until they are sealed, files are reliable only within this boot.
     boot_id: BootId,
     writer: StreamWriter<S>,
-    /// By session id.
+    /// By session id, up to the highest id that has a stream.
     own_slots: Vec<Option<StreamSlot>>,
-    slots: Slots,
     directory: Option<S>,
     /// The trading session that is being written.
     session_name: [u8; 10],
@@ -101,20 +98,13 @@ pub struct DayStreams<S: Storage = DirectStorage> {
 }
 
 impl<S: Storage> DayStreams<S> {
-    /// Uses the directory `root`, for as many sessions as stream files can hold.
+    /// Uses the directory `root`.
     pub fn new(root: S, boot_id: BootId) -> Result<Self, Fatal> {
-        let options = StreamOptions {
-            sessions_max: STREAM_SESSIONS_MAX,
-            ..StreamOptions::default()
-        };
         Ok(Self {
             root,
             boot_id,
-            writer: StreamWriter::new(options),
-            own_slots: vec![None; STREAM_SESSIONS_MAX],
-            slots: (0..STREAM_SESSIONS_MAX)
-                .map(|_| AtomicU32::new(0))
-                .collect(),
+            writer: StreamWriter::new(StreamOptions::default()),
+            own_slots: Vec::new(),
             directory: None,
             session_name: [b' '; 10],
             keep: None,
@@ -252,7 +242,7 @@ impl<S: Storage> DayStreams<S> {
                 directory.delete(&name).map_err(|e| storage_fatal(&e))?;
             }
         }
-        let unsent = (0..STREAM_SESSIONS_MAX as u32)
+        let unsent = (0..self.own_slots.len() as u32)
             .filter(|session| self.slot(*session).is_some() && !sent.contains_key(session));
         let unsent: Vec<_> = unsent.map(|session| (session, 0)).collect();
         unsent
@@ -289,7 +279,7 @@ impl<S: Storage> DayStreams<S> {
             let Some((session, "stream" | "index")) = name.split_once('.') else {
                 continue;
             };
-            let marked = |session: u32| marks.iter().any(|(id, _)| id == session);
+            let marked = |session: u32| marks.get(session).packets != 0;
             if !session.parse().is_ok_and(marked) {
                 directory.delete(&name).map_err(|e| storage_fatal(&e))?;
             }
@@ -298,9 +288,6 @@ impl<S: Storage> DayStreams<S> {
     }
 
     fn clear_sessions(&mut self) {
-        self.slots
-            .iter()
-            .for_each(|slot| slot.store(0, Ordering::Release));
         self.own_slots.fill(None);
     }
 
@@ -312,9 +299,7 @@ impl<S: Storage> DayStreams<S> {
             day: None,
             directory: self.directory.clone(),
             expected_day: progress.day(),
-            readers: (0..STREAM_SESSIONS_MAX).map(|_| None).collect(),
             open: Vec::with_capacity(OPEN_READERS_MAX),
-            slots: Arc::clone(&self.slots),
             progress,
         }
     }
@@ -325,8 +310,10 @@ impl<S: Storage> DayStreams<S> {
             .writer
             .add_session(session.0)
             .map_err(|e| stream_fatal(&e))?;
-        self.own_slots[session.0 as usize] = Some(slot);
-        self.slots[session.0 as usize].store(slot.index() as u32 + 1, Ordering::Release);
+        let at = session.0 as usize;
+        let length = self.own_slots.len().max(at + 1);
+        self.own_slots.resize(length, None);
+        self.own_slots[at] = Some(slot);
         Ok(slot)
     }
 }
@@ -360,8 +347,6 @@ impl<S: Storage> StreamStore for DayStreams<S> {
         let slot = match self.slot(session.0) {
             Some(slot) => slot,
             None if self.is_abandoned => return Ok(true),
-            // `append` reports sessions beyond what the files can hold.
-            None if session.0 as usize >= STREAM_SESSIONS_MAX => return Ok(false),
             None => self.add_session(session)?,
         };
         Ok(number < self.writer.next_number(slot))
@@ -369,16 +354,10 @@ impl<S: Storage> StreamStore for DayStreams<S> {
 
     #[inline]
     fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal> {
-        let slot = match self.own_slots.get(session.0 as usize) {
-            Some(Some(slot)) => *slot,
-            Some(None) if self.is_abandoned => return Ok(()),
-            Some(None) => self.add_session(session)?,
-            None => {
-                let error = StreamError::TooManySessions {
-                    max: STREAM_SESSIONS_MAX,
-                };
-                return Err(stream_fatal(&error));
-            }
+        let slot = match self.slot(session.0) {
+            Some(slot) => slot,
+            None if self.is_abandoned => return Ok(()),
+            None => self.add_session(session)?,
         };
         self.unwritten = true;
         self.writer
@@ -410,10 +389,8 @@ pub struct DayReaders<S: Storage = DirectStorage> {
     /// The writer's day counter that this reader expects. Nothing is read while only one side has
     /// begun a day, so that a number of one day never returns a message of another.
     expected_day: u64,
-    readers: Vec<Option<Box<StreamReader<S>>>>,
-    /// Sessions with an open file, oldest first.
-    open: Vec<u32>,
-    slots: Slots,
+    /// The open files with their sessions, oldest first.
+    open: Vec<(SessionId, StreamReader<S>)>,
     progress: Arc<StreamProgress>,
 }
 
@@ -433,27 +410,22 @@ impl<S: Storage> DayReaders<S> {
 
     fn close_oldest(&mut self) {
         if !self.open.is_empty() {
-            let oldest = self.open.remove(0);
-            self.readers[oldest as usize] = None;
+            self.open.remove(0);
         }
     }
 
     fn open_reader(&mut self, session: SessionId) -> Result<bool, StreamError> {
-        let (Some(directory), Some(slot)) = (&self.directory, self.slots.get(session.0 as usize))
-        else {
+        let written = self.progress.written(session.0, self.expected_day);
+        let has_packets = written.is_some_and(|written| written.count != 0);
+        let Some(directory) = self.directory.as_ref().filter(|_| has_packets) else {
             return Ok(false);
         };
-        let Some(slot) = slot.load(Ordering::Acquire).checked_sub(1) else {
-            return Ok(false);
-        };
-        let slot = StreamSlot::from_index(slot as usize);
         let progress = Arc::clone(&self.progress);
-        let reader = StreamReader::live(directory, session.0, slot, progress)?;
+        let reader = StreamReader::live(directory, session.0, progress)?;
         if self.open.len() == OPEN_READERS_MAX {
             self.close_oldest();
         }
-        self.open.push(session.0);
-        self.readers[session.0 as usize] = Some(Box::new(reader));
+        self.open.push((session, reader));
         Ok(true)
     }
 }
@@ -463,7 +435,6 @@ impl<S: Storage> StreamSource for DayReaders<S> {
         self.day = Some(day_directory(session_name));
         self.directory = None;
         self.expected_day += DAY_STEP;
-        self.readers.iter_mut().for_each(|reader| *reader = None);
         self.open.clear();
     }
 
@@ -477,11 +448,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
             return Ok((0, 0));
         }
         self.open_directory()?;
-        let known = self
-            .readers
-            .get(session.0 as usize)
-            .is_some_and(Option::is_some);
-        if !known {
+        if !self.open.iter().any(|(id, _)| *id == session) {
             match self.open_reader(session) {
                 Ok(true) => {}
                 Ok(false) => return Ok((0, 0)),
@@ -493,7 +460,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
                 Err(error) => return Err(stream_fatal(&error)),
             }
         }
-        let Some(reader) = &mut self.readers[session.0 as usize] else {
+        let Some((_, reader)) = self.open.iter_mut().find(|(id, _)| *id == session) else {
             return Ok((0, 0));
         };
         match reader.read(from, out) {
@@ -558,6 +525,30 @@ mod tests {
         streams.flush().unwrap();
         assert_eq!(readers.read(session, 1, &mut out).unwrap(), (63, 1));
         assert_eq!(&out[..63], packet(77));
+    }
+
+    /// Regression: the tables had 4,096 entries, and the file that ends a day had room for 5,459 sessions. A longer one
+    /// counted as damaged.
+    #[test]
+    fn holds_thousands_of_sessions_and_the_highest_id() {
+        let root = MemoryStorage::new();
+        let mut streams = DayStreams::new(root.clone(), BootId::ZERO).unwrap();
+        let mut readers = streams.readers();
+        streams.begin_day(b"  20261121").unwrap();
+        readers.begin_day(b"  20261121");
+        let ids = || (1..=6_000).chain([70_000, lockstep_core::SESSIONS_MAX]);
+        let mut out = vec![0; 4096];
+        for id in ids() {
+            let packet = packet(u64::from(id));
+            streams.append(SessionId(id), 1, &packet).unwrap();
+            streams.flush().unwrap();
+            assert_eq!(readers.read(SessionId(id), 1, &mut out).unwrap(), (63, 1));
+            assert_eq!(&out[..63], packet);
+        }
+        streams.begin_day(b"  20261122").unwrap();
+        let day = root.open_directory(&day_directory(b"  20261121")).unwrap();
+        let end = DayEnd::read(&day).unwrap().expect("the day's end");
+        assert!(ids().all(|id| end.of(id).packets == 1));
     }
 
     /// If more sessions read than files may be open, each still gets its own messages.

@@ -37,7 +37,6 @@ impl EventSink for StreamMarkSink {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let mut packet = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut packet);
-        // If there are more sessions than stream files can hold, another check stops the node.
         if let Some(mark) = self.marks.of(to.session.0) {
             mark.append(&packet[..length]);
         }

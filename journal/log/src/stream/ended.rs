@@ -33,7 +33,7 @@ struct RawHead {
 const _: () = assert!(size_of::<RawHead>() == HEAD_LENGTH);
 
 /// The longest possible file, with all sessions.
-const LENGTH_MAX: u64 = 128 << 10;
+const LENGTH_MAX: u64 = (HEAD_LENGTH + StreamMarks::ENCODED_LENGTH_MAX) as u64;
 
 /// How many messages each session was sent on a finished day.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,8 +78,7 @@ impl DayEnd {
 
     /// Returns what a session was sent. A session without an entry was sent nothing.
     pub fn of(&self, session: u32) -> StreamMark {
-        let found = self.marks.iter().find(|(id, _)| *id == session);
-        found.map_or(StreamMark::default(), |(_, mark)| *mark)
+        self.marks.get(session)
     }
 
     /// Whether both have the same counts. Checksums are not compared.
@@ -162,8 +161,7 @@ impl DayEnd {
         after: u32,
         buffer: &mut [u8],
     ) -> Result<Option<u32>, StreamError> {
-        let next = self.marks.iter().find(|(id, _)| *id > after);
-        let Some((session, mark)) = next.map(|(id, mark)| (id, *mark)) else {
+        let Some((session, mark)) = self.marks.after(after) else {
             self.boot_id = None;
             self.write(directory)?;
             return Ok(None);

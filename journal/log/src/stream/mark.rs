@@ -5,6 +5,7 @@
 use super::writer::{create_files, repair};
 use super::{CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamError, StreamScan, Written, stream_name};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
+use std::collections::BTreeMap;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -74,21 +75,29 @@ pub struct StreamMarks {
     /// Name of the open trading session, or of the last one; zeros before the first.
     session_name: [u8; 10],
     /// Marks by session id.
-    marks: Vec<StreamMark>,
+    marks: BTreeMap<u32, StreamMark>,
 }
 
 impl StreamMarks {
+    /// Length of [`Self::encode`] if every possible session has a mark.
+    pub(super) const ENCODED_LENGTH_MAX: usize = HEAD_LENGTH + STREAM_SESSIONS_MAX * ENTRY_LENGTH;
+
     /// Returns the mark of `session`, and creates it if necessary. `None` if the id is too high.
     #[inline]
     pub fn of(&mut self, session: u32) -> Option<&mut StreamMark> {
-        let at = session as usize;
-        if at >= self.marks.len() {
-            if at >= STREAM_SESSIONS_MAX {
-                return None;
-            }
-            self.marks.resize(at + 1, StreamMark::default());
-        }
-        self.marks.get_mut(at)
+        ((session as usize) < STREAM_SESSIONS_MAX).then(|| self.marks.entry(session).or_default())
+    }
+
+    /// Returns what a session was sent. A session without a mark was sent nothing.
+    pub fn get(&self, session: u32) -> StreamMark {
+        self.marks.get(&session).copied().unwrap_or_default()
+    }
+
+    /// The first session above `session` that was sent anything, with its mark.
+    pub(super) fn after(&self, session: u32) -> Option<(u32, StreamMark)> {
+        let later = self.marks.range(session.checked_add(1)?..);
+        let mut later = later.map(|(session, mark)| (*session, *mark));
+        later.find(|(_, mark)| mark.packets != 0)
     }
 
     /// Begins a new day.
@@ -104,7 +113,7 @@ impl StreamMarks {
 
     /// Session ids with their marks.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &StreamMark)> {
-        let all = (0u32..).zip(&self.marks);
+        let all = self.marks.iter().map(|(session, mark)| (*session, mark));
         all.filter(|(_, mark)| mark.packets != 0)
     }
 
@@ -147,8 +156,8 @@ impl StreamMarks {
             if session < least || mark.packets == 0 || mark.bytes < 3 * mark.packets {
                 return None;
             }
-            least = session + 1;
             *marks.of(session)? = mark;
+            least = session + 1;
         }
         Some(marks)
     }

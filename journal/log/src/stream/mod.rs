@@ -26,8 +26,8 @@ pub const STREAM_PACKET_LENGTH_MAX: usize = 4096;
 const CHECKSUM_LENGTH: usize = 4;
 /// The index has one entry for this number of packets.
 pub const STREAM_INDEX_INTERVAL: u64 = 64;
-/// How many client sessions can have a stream file on one trading day. Session ids are below this number.
-pub const STREAM_SESSIONS_MAX: usize = 4096;
+/// Session ids are below this number: they have 24 bits. No table is allocated for all of them.
+pub const STREAM_SESSIONS_MAX: usize = 1 << 24;
 const INDEX_ENTRY_LENGTH: u64 = 8;
 /// Length field and packet type.
 const PACKET_OVERHEAD: usize = 3;
@@ -44,12 +44,6 @@ pub enum StreamError {
     UnknownSession {
         /// The session id.
         session: u32,
-    },
-    /// [`StreamOptions::sessions_max`] is reached.
-    #[error("all {max} streams are in use; raise the session limit")]
-    TooManySessions {
-        /// The limit.
-        max: usize,
     },
     /// A packet number was skipped.
     #[error("stream of session {session}: packet {number} follows {last}: a gap")]

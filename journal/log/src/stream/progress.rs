@@ -1,7 +1,11 @@
 //! How much of each stream is written. The writer updates it, and any number of readers read it without a lock.
 
-use std::sync::Arc;
+use super::STREAM_SESSIONS_MAX;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+/// Sessions per page of the table.
+const PAGE_SLOTS: usize = 4096;
 
 /// How much is in a stream's file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -13,32 +17,32 @@ pub struct Written {
 }
 
 #[derive(Debug, Default)]
-#[repr(align(128))]
 struct Slot {
     count: AtomicU64,
     bytes: AtomicU64,
 }
 
-/// The written extent of each stream: one slot per stream, in order of creation.
+/// The written extent of each stream, by session id.
 #[derive(Debug)]
 pub struct StreamProgress {
     /// Counts trading sessions. It is odd while one begins.
     day: AtomicU64,
-    slots: Box<[Slot]>,
+    /// The writer allocates a page for its first stream. Pages never move, so the table grows while it is read.
+    pages: Box<[OnceLock<Box<[Slot]>>]>,
 }
 
 impl StreamProgress {
-    pub(super) fn new(slots: usize) -> Arc<Self> {
-        let slots = (0..slots).map(|_| Slot::default()).collect();
+    pub(super) fn new() -> Arc<Self> {
+        let pages = (0..STREAM_SESSIONS_MAX / PAGE_SLOTS).map(|_| OnceLock::new());
         Arc::new(Self {
             day: AtomicU64::new(0),
-            slots,
+            pages: pages.collect(),
         })
     }
 
     pub(super) fn begin_day(&self) {
         self.day.fetch_add(1, Ordering::SeqCst);
-        for slot in &self.slots {
+        for slot in self.pages.iter().filter_map(OnceLock::get).flatten() {
             slot.count.store(0, Ordering::SeqCst);
             slot.bytes.store(0, Ordering::SeqCst);
         }
@@ -52,21 +56,26 @@ impl StreamProgress {
 
     /// Publishes how much is in the file. The bytes are in the file before this is called. Within a
     /// day they shrink only by a truncation before there is any reader.
-    pub(super) fn publish(&self, slot: usize, written: Written) {
-        if let Some(slot) = self.slots.get(slot) {
-            slot.bytes.store(written.bytes, Ordering::Release);
-            slot.count.store(written.count, Ordering::Release);
-        }
+    pub(super) fn publish(&self, session: u32, written: Written) {
+        let page = self.pages[session as usize / PAGE_SLOTS]
+            .get_or_init(|| (0..PAGE_SLOTS).map(|_| Slot::default()).collect());
+        let slot = &page[session as usize % PAGE_SLOTS];
+        slot.bytes.store(written.bytes, Ordering::Release);
+        slot.count.store(written.count, Ordering::Release);
     }
 
-    /// Returns what is in the file of `slot` in trading session `day`; `None` if that session is over.
+    /// Returns what is in the file of `session` in trading session `day`; `None` if that trading session is over.
     ///
     /// `bytes` may already include packets after `count`.
-    pub fn written(&self, slot: usize, day: u64) -> Option<Written> {
-        let slot = self.slots.get(slot)?;
+    pub fn written(&self, session: u32, day: u64) -> Option<Written> {
         let before = self.day();
-        let count = slot.count.load(Ordering::Acquire);
-        let bytes = slot.bytes.load(Ordering::Acquire);
-        (before == day && self.day() == day).then_some(Written { count, bytes })
+        let page = self.pages.get(session as usize / PAGE_SLOTS);
+        let written = page.and_then(OnceLock::get).map(|page| {
+            let slot = &page[session as usize % PAGE_SLOTS];
+            let count = slot.count.load(Ordering::Acquire);
+            let bytes = slot.bytes.load(Ordering::Acquire);
+            Written { count, bytes }
+        });
+        (before == day && self.day() == day).then(|| written.unwrap_or_default())
     }
 }

@@ -1,8 +1,8 @@
 //! Reads whole packets of one stream from any message number, for retransmission to a client.
 
 use super::{
-    CHECKSUM_LENGTH, STREAM_PACKET_LENGTH_MAX, StreamError, StreamFiles, StreamProgress,
-    StreamSlot, Written, remove_checksums, whole_packets,
+    CHECKSUM_LENGTH, STREAM_PACKET_LENGTH_MAX, StreamError, StreamFiles, StreamProgress, Written,
+    remove_checksums, whole_packets,
 };
 use crate::storage::{Storage, StorageFile};
 use std::sync::Arc;
@@ -30,7 +30,6 @@ enum Extent {
     /// The writer in this process publishes the extent.
     Live {
         progress: Arc<StreamProgress>,
-        slot: StreamSlot,
         day: u64,
     },
     /// There is no writer: all complete packets in the files count.
@@ -53,15 +52,10 @@ impl<S: Storage> StreamReader<S> {
     pub fn live(
         directory: &S,
         session: u32,
-        slot: StreamSlot,
         progress: Arc<StreamProgress>,
     ) -> Result<Self, StreamError> {
         let day = progress.day();
-        let extent = Extent::Live {
-            progress,
-            slot,
-            day,
-        };
+        let extent = Extent::Live { progress, day };
         Ok(Self {
             session,
             files: StreamFiles::open(directory, session)?,
@@ -84,12 +78,8 @@ impl<S: Storage> StreamReader<S> {
     /// What can be read. Without a writer the count is unknown, and the highest value is returned.
     pub fn written(&self) -> Result<Written, StreamError> {
         match &self.extent {
-            Extent::Live {
-                progress,
-                slot,
-                day,
-            } => progress
-                .written(slot.index(), *day)
+            Extent::Live { progress, day } => progress
+                .written(self.session, *day)
                 .ok_or(StreamError::DayOver),
             Extent::Files => Ok(Written {
                 count: u64::MAX,

@@ -14,7 +14,6 @@ fn packet(session: u32, number: u64) -> Vec<u8> {
 
 fn small() -> StreamOptions {
     StreamOptions {
-        sessions_max: 8,
         chunk_length: 4096,
         open_sessions_max: 2,
     }
@@ -39,7 +38,7 @@ fn append<S: Storage>(writer: &mut StreamWriter<S>, session: u32, count: u64) {
 
 fn live<S: Storage>(writer: &StreamWriter<S>, directory: &S, session: u32) -> StreamReader<S> {
     let progress = Arc::clone(writer.progress());
-    StreamReader::live(directory, session, writer.slot(session).unwrap(), progress).unwrap()
+    StreamReader::live(directory, session, progress).unwrap()
 }
 
 /// Reads from `number` to the end and checks every packet. Returns the last number.
@@ -179,12 +178,10 @@ fn wrong_numbers_and_packets_are_refused() {
     }
     let long = [&(5000u16).to_be_bytes()[..], b"S", &[0; 4999]].concat();
     assert_eq!(writer.append(slot, 4, &long), refused);
-    for session in 2..=8 {
-        writer.add_session(session).unwrap();
-    }
+    let session = STREAM_SESSIONS_MAX as u32;
     assert_eq!(
-        writer.add_session(9),
-        Err(StreamError::TooManySessions { max: 8 })
+        writer.add_session(session),
+        Err(StreamError::UnknownSession { session })
     );
     let none = StreamWriter::<MemoryStorage>::new(small()).add_session(1);
     assert_eq!(none, Err(StreamError::NoDay));
@@ -385,7 +382,7 @@ fn failures_are_reported_and_nothing_unwritten_is_published() {
                     .map(|_| ())
             });
             let day = writer.progress().day();
-            let written = writer.progress().written(slot.index(), day).unwrap();
+            let written = writer.progress().written(session, day).unwrap();
             let mut reader = StreamReader::of_files(storage.inner(), session)?;
             assert!(read_all(&mut reader, session, 1) >= written.count);
             result?;
@@ -412,7 +409,6 @@ fn a_thousand_sessions_with_few_open_files() {
     let directory = tempfile::tempdir().unwrap();
     let storage = DirectStorage::open(directory.path()).unwrap();
     let options = StreamOptions {
-        sessions_max: 1000,
         chunk_length: 4096,
         open_sessions_max: 16,
     };

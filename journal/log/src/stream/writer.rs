@@ -13,8 +13,6 @@ use std::sync::Arc;
 /// Limits of a [`StreamWriter`]. All memory is allocated when a session is added.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamOptions {
-    /// Maximum number of streams per day; clamped to 1..=[`STREAM_SESSIONS_MAX`].
-    pub sessions_max: usize,
     /// Bytes buffered per session before they are written; at least a packet.
     pub chunk_length: usize,
     /// The number of sessions whose files stay open (two descriptors each).
@@ -24,7 +22,6 @@ pub struct StreamOptions {
 impl Default for StreamOptions {
     fn default() -> Self {
         Self {
-            sessions_max: 1024,
             chunk_length: 16 << 10,
             open_sessions_max: 128,
         }
@@ -50,21 +47,9 @@ pub enum Appended {
     Known,
 }
 
-/// Identifies a stream of this writer, and its slot in [`StreamProgress`].
+/// Identifies a stream of this writer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct StreamSlot(usize);
-
-impl StreamSlot {
-    /// Rebuilds the slot from its [`Self::index`], for example in another thread.
-    pub fn from_index(index: usize) -> Self {
-        Self(index)
-    }
-
-    /// Index for [`StreamProgress::written`].
-    pub fn index(self) -> usize {
-        self.0
-    }
-}
 
 #[derive(Debug)]
 struct Stream<F> {
@@ -102,19 +87,18 @@ impl<S: Storage> StreamWriter<S> {
     /// are clamped.
     pub fn new(options: StreamOptions) -> Self {
         let options = StreamOptions {
-            sessions_max: options.sessions_max.clamp(1, STREAM_SESSIONS_MAX),
             chunk_length: options.chunk_length.max(STREAM_PACKET_LENGTH_MAX),
             open_sessions_max: options.open_sessions_max.max(1),
         };
         Self {
             options,
             day: None,
-            streams: Vec::with_capacity(options.sessions_max),
+            streams: Vec::new(),
             slots: BTreeMap::new(),
-            progress: StreamProgress::new(options.sessions_max),
+            progress: StreamProgress::new(),
             open_count: 0,
             close_hand: 0,
-            unwritten: VecDeque::with_capacity(options.sessions_max),
+            unwritten: VecDeque::new(),
         }
     }
 
@@ -157,9 +141,8 @@ impl<S: Storage> StreamWriter<S> {
         if let Some(slot) = self.slots.get(&session) {
             return Ok(*slot);
         }
-        let max = self.options.sessions_max;
-        if self.streams.len() >= max {
-            return Err(StreamError::TooManySessions { max });
+        if session as usize >= STREAM_SESSIONS_MAX {
+            return Err(StreamError::UnknownSession { session });
         }
         let directory = self.day.as_ref().ok_or(StreamError::NoDay)?;
         let written = repair(&create_files(directory, session)?, session)?;
@@ -174,7 +157,9 @@ impl<S: Storage> StreamWriter<S> {
             files: None,
             is_queued: false,
         });
-        self.progress.publish(slot.0, written);
+        self.unwritten
+            .reserve(self.streams.len() - self.unwritten.len());
+        self.progress.publish(session, written);
         self.slots.insert(session, slot);
         Ok(slot)
     }
@@ -288,7 +273,7 @@ impl<S: Storage> StreamWriter<S> {
         };
         stream.chunk.clear();
         stream.entries.clear();
-        self.progress.publish(slot.0, stream.written);
+        self.progress.publish(stream.session, stream.written);
         Ok(())
     }
 
@@ -342,7 +327,7 @@ impl<S: Storage> StreamWriter<S> {
             .set_length(count.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH)?;
         stream.written = Written { count, bytes };
         stream.count = count;
-        self.progress.publish(slot.0, stream.written);
+        self.progress.publish(stream.session, stream.written);
         Ok(())
     }
 

@@ -53,6 +53,7 @@ pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, TooSmall, state_bytes};
 pub use state::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
 pub use state::confirmation::UnconfirmedChange;
 pub use state::credential::{Credential, PASSWORD_HASH_MAX, PasswordHash};
+pub use state::executions::{EXECUTIONS_MAX, Execution};
 pub use state::features::Features;
 pub use state::features::{PRICE_CEILING, QUANTITY_CEILING};
 pub use state::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, Guards};

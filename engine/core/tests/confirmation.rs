@@ -41,14 +41,14 @@ fn quantity_max(driver: &Driver) -> u32 {
 fn an_activation_has_no_effect_until_another_user_confirms_it() {
     let mut driver = venue();
     let limit = |value| activate("quantity_max", value);
-    assert_eq!(refusal(&mut driver, "uid 1 pid 5", operators(2)), None);
-    assert_eq!(refusal(&mut driver, "uid 1 pid 5", limit(100)), None);
+    assert_eq!(refusal(&mut driver, "ann (pid 5)", operators(2)), None);
+    assert_eq!(refusal(&mut driver, "ann (pid 5)", limit(100)), None);
     assert_eq!(quantity_max(&driver), 999_999);
     driver.reload().unwrap();
     // The same user from another shell, with a note.
     let same = Some(Refusal::FeatureSameOperator);
-    assert_eq!(refusal(&mut driver, "uid 1 pid 6: yes", confirm(1)), same);
-    let (other, none) = ("uid 12 pid 7", Some(Refusal::FeatureNotPending));
+    assert_eq!(refusal(&mut driver, "ann (pid 6): yes", confirm(1)), same);
+    let (other, none) = ("anna (pid 7)", Some(Refusal::FeatureNotPending));
     let first = Some(Refusal::FeaturePending);
     assert_eq!(refusal(&mut driver, other, limit(200)), first);
     assert_eq!(refusal(&mut driver, other, confirm(2)), none);
@@ -64,7 +64,7 @@ fn an_activation_has_no_effect_until_another_user_confirms_it() {
 #[test]
 fn unconfirmed_change_expires_and_can_be_withdrawn() {
     let mut driver = venue();
-    let (one, two, none) = ("uid 1", "uid 2", Some(Refusal::FeatureNotPending));
+    let (one, two, none) = ("ann", "ben", Some(Refusal::FeatureNotPending));
     let limit = || activate("quantity_max", 100);
     refusal(&mut driver, one, operators(2));
     refusal(&mut driver, one, limit());
@@ -89,7 +89,7 @@ fn unconfirmed_change_expires_and_can_be_withdrawn() {
 #[test]
 fn one_operator_cannot_make_a_feature_final() {
     let mut driver = venue();
-    let (one, two) = ("uid 1 pid 5", "uid 2 pid 6");
+    let (one, two) = ("ann (pid 5)", "ben (pid 6)");
     let is_final = |driver: &Driver| {
         let feature = Feature::of_name("quantity_max").unwrap();
         let active = driver.machine.feature_state(feature).active;
@@ -117,7 +117,7 @@ fn one_operator_cannot_make_a_feature_final() {
 #[test]
 fn revert_removes_active_and_pending_values() {
     let mut driver = venue();
-    let (one, two, none) = ("uid 1", "uid 2", Some(Refusal::FeatureNotPending));
+    let (one, two, none) = ("ann", "ben", Some(Refusal::FeatureNotPending));
     refusal(&mut driver, one, activate("quantity_max", 100));
     refusal(&mut driver, one, operators(2));
     for waiting in [activate("quantity_max", 200), finalise("quantity_max")] {
@@ -214,7 +214,7 @@ fn one_operator_can_undo_the_latest_change_and_nothing_else() {
     for (case, (changes, age, reverts, expected)) in cases.into_iter().enumerate() {
         let mut driver = venue();
         driver.send(&changes);
-        refusal(&mut driver, "uid 1", operators(2));
+        refusal(&mut driver, "ann", operators(2));
         driver.timestamp += age;
         let mut date = 20_250_101;
         let mut in_force = |driver: &mut Driver| {
@@ -224,11 +224,11 @@ fn one_operator_can_undo_the_latest_change_and_nothing_else() {
             driver.machine.value_for(1, InstrumentId(1))
         };
         for revert in reverts {
-            refusal(&mut driver, "uid 1", revert);
+            refusal(&mut driver, "ann", revert);
         }
-        refusal(&mut driver, "uid 1", confirm(1));
+        refusal(&mut driver, "ann", confirm(1));
         let alone = in_force(&mut driver);
-        refusal(&mut driver, "uid 2", confirm(1));
+        refusal(&mut driver, "ben", confirm(1));
         assert_eq!([alone, in_force(&mut driver)], expected, "case {case}");
     }
 }

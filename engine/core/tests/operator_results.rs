@@ -145,11 +145,63 @@ fn result_requires_request_number_and_changes_digest() {
 
 #[test]
 fn refusals_keep_their_numbers() {
-    // The numbers 36 to 39 are unassigned.
-    let numbers = (1..=35_usize).chain(40..);
+    // The numbers 37 to 39 are unassigned.
+    let numbers = (1..=36_usize).chain(40..);
     for (number, refusal) in numbers.zip(Refusal::ALL) {
         assert_eq!(*refusal as usize, number);
         assert_eq!(Refusal::from_u16(*refusal as u16), Some(*refusal));
     }
     assert_eq!(Refusal::from_u16(0), None);
+}
+
+/// `position` is the record's index in its command, and the number of records.
+fn with_key(command: Command, key: u64, position: (u32, u32)) -> Command {
+    let part = Idempotency {
+        key,
+        fingerprint: 7,
+        is_first: position.0 == 0,
+        is_last: position.0 + 1 == position.1,
+    };
+    command.option(PartTag::IDEMPOTENCY_KEY, part.encode())
+}
+
+/// A retried halt must not undo the resume that another operator has sent in the meantime.
+#[test]
+fn retried_command_has_no_effect_even_after_a_snapshot() {
+    let mut driver = venue();
+    let halt = || with_key(set_state(1, b'H'), 5, (0, 1));
+    assert_eq!(result_of(&mut driver, halt()), None);
+    let first = driver.machine.execution(5).unwrap();
+    assert_eq!(first.sequence, driver.machine.last_sequence());
+    driver.send(&[set_state(1, b'T')]);
+    driver.reload().unwrap();
+    assert_eq!(driver.send(&[halt()]), []);
+    assert_eq!(result_of(&mut driver, halt()), Some(Refusal::Duplicate));
+    assert_eq!(driver.machine.execution(5), Some(first));
+}
+
+#[test]
+fn command_is_executed_at_its_last_record_and_keeps_its_first_refusal() {
+    let mut driver = venue();
+    driver.send(&[with_key(set_state(7, b'H'), 5, (0, 2))]);
+    driver.reload().unwrap();
+    assert_eq!(driver.machine.execution(5), None, "it was cut short");
+    for (key, instrument, refusal) in [(5, 2, None), (6, 7, Some(Refusal::Undefined))] {
+        driver.send(&[
+            with_key(set_state(instrument, b'H'), key, (0, 2)),
+            with_key(set_state(1, b'H'), key, (1, 2)),
+        ]);
+        assert_eq!(driver.machine.execution(key).unwrap().refusal, refusal);
+    }
+}
+
+#[test]
+fn oldest_idempotency_key_is_evicted() {
+    let mut driver = venue();
+    for key in 0..=lockstep_core::EXECUTIONS_MAX as u64 {
+        driver.send(&[with_key(set_state(1, b'H'), key, (0, 1))]);
+    }
+    driver.reload().unwrap();
+    assert_eq!(driver.machine.execution(0), None);
+    assert!(driver.machine.execution(1).is_some());
 }

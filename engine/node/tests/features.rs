@@ -106,7 +106,7 @@ fn assert_contains(text: &str, parts: &[&str]) {
 #[test]
 fn reply_names_operator_of_previous_change() {
     let mut venue = Venue::new("");
-    let (ann, ben) = ("uid 1 pid 5", "uid 2 pid 6");
+    let (ann, ben) = ("ann (pid 5)", "ben (pid 6)");
     let limit = |value: u32| {
         format!(r#"{{"activate_feature":{{"name":"quantity_max","value":"{value}"}}}}"#)
     };
@@ -114,7 +114,7 @@ fn reply_names_operator_of_previous_change() {
     let text = venue.output(ben, &limit(400));
     assert_contains(
         &text,
-        &["is 400; it was 500", "since record", "by uid 1 pid 5"],
+        &["is 400; it was 500", "since record", "by ann (pid 5)"],
     );
     assert_contains(
         &venue.output(ben, &limit(999_999)),
@@ -122,7 +122,7 @@ fn reply_names_operator_of_previous_change() {
     );
     // A retry is idempotent.
     let text = venue.output(ben, &limit(400));
-    assert_contains(&text, &["has this value since record", "by uid 2 pid 6"]);
+    assert_contains(&text, &["has this value since record", "by ben (pid 6)"]);
 
     let two = r#"{"set_feature_operators":{"operators":2}}"#;
     assert_contains(&venue.output(ann, two), &["two operators"]);
@@ -136,7 +136,7 @@ fn reply_names_operator_of_previous_change() {
         &["feature confirm quantity_max"],
     );
     let text = venue.output(ben, &limit(300));
-    assert_contains(&text, &["uid 1 pid 5 requested", "finalising"]);
+    assert_contains(&text, &["ann (pid 5) requested", "finalising"]);
 
     // Regression: the first operator changed the request after the second had reviewed it.
     let confirm = |record: u64| {
@@ -162,7 +162,7 @@ fn reply_names_operator_of_previous_change() {
 #[test]
 fn check_scans_open_orders_and_lists_those_a_revert_cancels() {
     let mut venue = Venue::new(WITH_SNAPSHOTS);
-    let operator = "uid 1 pid 5";
+    let operator = "ann (pid 5)";
     let on = r#"{"activate_feature":{"name":"professional_customers","value":"on"}}"#;
     venue.output(operator, on);
     let address = venue.run("an address", |venue| {
@@ -208,7 +208,7 @@ fn check_scans_open_orders_and_lists_those_a_revert_cancels() {
 fn check_without_snapshot_agent_reports_orders_not_checked() {
     let mut venue = Venue::new("");
     let migration = r#"{"check_feature":{"name":"reduced_percent_min","value":"10"}}"#;
-    let checked = venue.execute("uid 1", migration).unwrap();
+    let checked = venue.execute("ann", migration).unwrap();
     let reason = checked["not_checked"].as_str().unwrap();
     assert!(reason.contains("--dir"), "{reason}");
 }
@@ -219,7 +219,7 @@ fn check_without_snapshot_agent_reports_orders_not_checked() {
 #[test]
 fn reply_shows_fallback_value() {
     let mut venue = Venue::new("");
-    let (ann, ben) = ("uid 1 pid 5", "uid 2 pid 6");
+    let (ann, ben) = ("ann (pid 5)", "ben (pid 6)");
     let set = |value: &str, more: &str| {
         format!(r#"{{"activate_feature":{{"name":"price_max","value":"{value}"{more}}}}}"#)
     };
@@ -232,7 +232,7 @@ fn reply_shows_fallback_value() {
     let revert = r#"{"revert_feature":{"name":"price_max"}}"#;
     let text = venue.output(ben, revert);
     assert_contains(&text, &["is 130.00; it was 1000.00"]);
-    assert_contains(&text, &["900.00 when the next day opens", "by uid 1 pid 5"]);
+    assert_contains(&text, &["900.00 when the next day opens", "by ann (pid 5)"]);
     assert_contains(
         &venue.output(ben, revert),
         &["already", "130.00", "--default"],
@@ -265,16 +265,16 @@ fn implausible_value_or_guard_is_refused_or_warned_about() {
         ),
     ] {
         let wanted = format!(r#"{{"name":"{name}","value":"{value}"{more}}}"#);
-        let checked = venue.execute("uid 1", &format!(r#"{{"check_feature":{wanted}}}"#));
+        let checked = venue.execute("ann", &format!(r#"{{"check_feature":{wanted}}}"#));
         assert_contains(&checked.unwrap().to_string(), &[expected]);
         let activate = format!(r#"{{"activate_feature":{wanted}}}"#);
-        assert_contains(&venue.output("uid 1", &activate), &[expected]);
+        assert_contains(&venue.output("ann", &activate), &[expected]);
     }
-    venue.output("uid 1", r#"{"revert_feature":{"name":"price_max"}}"#);
-    venue.output("uid 1", reference);
+    venue.output("ann", r#"{"revert_feature":{"name":"price_max"}}"#);
+    venue.output("ann", reference);
     let check = |venue: &mut Venue, value: &str| {
         let check = format!(r#"{{"check_feature":{{"name":"price_max","value":"{value}"}}}}"#);
-        venue.execute("uid 1", &check).unwrap()["warnings"].to_string()
+        venue.execute("ann", &check).unwrap()["warnings"].to_string()
     };
     assert_contains(&check(&mut venue, "99"), &["AAAA's market price of 100.00"]);
     assert_eq!(check(&mut venue, "100"), "null");
@@ -284,7 +284,7 @@ fn implausible_value_or_guard_is_refused_or_warned_about() {
 #[test]
 fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {
     let mut venue = Venue::new("");
-    let (ann, ben) = ("uid 1 pid 5", "uid 2 pid 6");
+    let (ann, ben) = ("ann (pid 5)", "ben (pid 6)");
     for value in [500, 1_000] {
         let set = format!(r#""name":"quantity_max","value":"{value}","symbol":"AAAA""#);
         venue.output(ann, &format!(r#"{{"activate_feature":{{{set}}}}}"#));

@@ -584,6 +584,8 @@ pub enum Refusal {
     TradeBroken = 34,
     /// The trade belongs to an earlier trading session.
     TradeOfEarlierDay = 35,
+    /// A command with the same idempotency key was executed before.
+    Duplicate = 36,
     /// A node has not reported support for the feature.
     FeatureMember = 40,
     /// Another operator's change is awaiting confirmation.
@@ -646,6 +648,7 @@ impl Refusal {
         Self::TradeCapacity,
         Self::TradeBroken,
         Self::TradeOfEarlierDay,
+        Self::Duplicate,
         Self::FeatureMember,
         Self::FeaturePending,
         Self::FeatureNotPending,
@@ -675,6 +678,7 @@ impl Refusal {
             Self::Undefined => "the firm, session or instrument is not defined",
             Self::Value => "a field has an invalid value",
             Self::LiveOrders => "live orders depend on this setting; cancel them first",
+            Self::Duplicate => "a retry of a command that was already executed",
             Self::DayOpen => "a day is open",
             Self::NoDay => "no day is open",
             Self::Date => "the date is not after the last day's",

@@ -19,11 +19,13 @@ pub mod batch;
 pub mod command;
 pub mod event;
 pub mod field;
+pub mod idempotency;
 pub mod ids;
 pub mod record;
 pub mod session_name;
 
 pub use batch::BatchInfo;
+pub use idempotency::Idempotency;
 pub use ids::*;
 pub use record::{
     Body, Gateway, Kind, PART_HEADER_LENGTH, Part, PartTag, Parts, Policy, RECORD_HEADER_LENGTH,

@@ -210,6 +210,8 @@ impl PartTag {
     /// u32 position, from 0, of a definition record among those that the next `CommitDefinition` applies. Until then
     /// the record has no effect. Position 0 discards any earlier staged records.
     pub const STAGED: Self = Self(322);
+    /// Identifies the admin command to which an operator's record belongs: see [`crate::Idempotency`].
+    pub const IDEMPOTENCY_KEY: Self = Self(321);
 
     /// Allocation in an instrument's definition: `F` price-time, `P` pro-rata, `T` price-time with a share for the
     /// first order.

@@ -119,6 +119,8 @@ enum PartValue {
     List,
     /// Never shown.
     Secret,
+    /// An idempotency key. The fields after it are not shown.
+    Key,
 }
 
 /// Name and type of a part. `None` if this build does not support the tag.
@@ -155,6 +157,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::COMMAND => ("command", Text),
         PartTag::OPERATOR_REQUEST => ("operator_request", Integer),
         PartTag::STAGED => ("staged", Integer),
+        PartTag::IDEMPOTENCY_KEY => ("idempotency_key", PartValue::Key),
         PartTag::ALLOCATION => ("allocation", Text),
         PartTag::ALLOCATION_MINIMUM => ("allocation_minimum", Integer),
         PartTag::RANDOM_SEED => ("random_seed", Integer),
@@ -198,6 +201,8 @@ pub fn part_value(part: &Part<'_>) -> Value {
         Some((_, PartValue::Text)) => trimmed(part.value).into(),
         Some((_, PartValue::Integer)) => integer(part).map_or_else(hex, Value::from),
         Some((_, PartValue::Signed)) => part.i32().map_or_else(hex, Value::from),
+        Some((_, PartValue::Key)) => lockstep_record::Idempotency::decode(part.value)
+            .map_or_else(hex, |part| part.key.to_string().into()),
         Some((_, PartValue::Band)) => part
             .u64()
             .map_or_else(hex, |band| format!("{}:{}", band as u32, band >> 32).into()),

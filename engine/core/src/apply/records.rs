@@ -18,7 +18,7 @@ use lockstep_record::command::{
     SetThrottle, SkipRecord, StartAuction, StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
-use lockstep_record::{Body, Kind, PartTag, Partition, Policy, Record, SessionId};
+use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
 
 impl StateMachine {
     #[inline(always)]
@@ -76,6 +76,10 @@ impl StateMachine {
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), ApplyError> {
+        if idempotency(record).is_some_and(|part| self.execution(part.key).is_some()) {
+            self.report_result(record, Some(Refusal::Duplicate), out);
+            return Ok(());
+        }
         let kind = record.header().kind;
         if (is_definition(record) || kind == Kind::SET_DAY_TIMES) && is_staged(record) {
             return self.apply_staged(record, out);
@@ -425,7 +429,7 @@ impl StateMachine {
         lacking.map_or(Ok(()), Err)
     }
 
-    /// Counts a refusal or a change of the definition, and reports the result of the record if it carries a request id.
+    /// Counts a refusal or a change of the definition, stores the result for a retry, and reports it.
     fn report_operator_result<S: EventSink>(
         &mut self,
         record: &Record<'_>,
@@ -436,6 +440,20 @@ impl StateMachine {
         if refusal.is_none() && is_definition(record) && !is_staged(record) {
             self.advance_revision(record, out);
         }
+        if let Some(part) = idempotency(record) {
+            let (sequence, kind) = (self.position.sequence, record.header().kind);
+            self.executions.insert(part, sequence, kind, refusal);
+        }
+        self.report_result(record, refusal, out);
+    }
+
+    /// Reports the result of the record if it carries a request id.
+    fn report_result<S: EventSink>(
+        &self,
+        record: &Record<'_>,
+        refusal: Option<Refusal>,
+        out: &mut Outbox<'_, S>,
+    ) {
         let part = record.parts().find(PartTag::OPERATOR_REQUEST);
         let request = part.and_then(|part| part.u64()).unwrap_or(0);
         if request != 0 {
@@ -501,6 +519,11 @@ impl StateMachine {
         self.report_operator_result(record, refusal, out);
         Ok(())
     }
+}
+
+/// The idempotency key of an operator's record. A client cannot set one.
+fn idempotency(record: &Record<'_>) -> Option<Idempotency> {
+    Idempotency::of(record).filter(|_| record.header().source.session == SessionId::NONE)
 }
 
 /// Returns whether an operator's record may carry this part.

@@ -53,6 +53,7 @@ impl StateMachine {
         }
         walk_position(&mut reader, &mut machine.position, &mut machine.digest);
         reader.u64(&mut machine.staging.revision.0);
+        machine.read_executions(&mut reader)?;
         let references = machine.read_content(&mut reader)?;
         reader.end()?;
         machine.check_loaded(&references, both)?;

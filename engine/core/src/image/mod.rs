@@ -13,6 +13,7 @@
 //! then stay readable, and older journals keep their state hashes.
 
 mod access;
+mod executions;
 mod features;
 mod load;
 mod members;
@@ -62,7 +63,7 @@ pub const IMAGE_VERSION: u32 = 10;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u32)]
 pub enum Section {
-    /// Log position, digest and the revision of the definition.
+    /// Log position, digest, the revision of the definition and the recent admin commands.
     Position = 1,
     /// Capacity limits, features, day, last assigned numbers, counters, firms and staged definitions.
     Venue = 2,
@@ -173,6 +174,7 @@ impl StateMachine {
         let (mut position, mut digest) = (self.position, self.digest);
         walk_position(&mut writer, &mut position, &mut digest);
         writer.u64(&mut self.staging.revision.0.clone());
+        self.write_executions(&mut writer);
         self.write_content(&mut writer);
     }
 
@@ -188,6 +190,7 @@ impl StateMachine {
             confirmation: _, // written by write_confirmation
             staging: _,      // written by write_image and write_staged
             position: _,     // written by write_image
+            executions: _, // written by write_image
             day,
             calendar,
             handover,

@@ -149,6 +149,10 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    pub fn is_at_section_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
     /// Checks that the image ends here.
     pub fn end(&mut self) -> Result<(), LoadError> {
         self.check()?;

@@ -164,11 +164,11 @@ fn target_of(record: &Record<'_>) -> (u32, u32) {
     }
 }
 
-/// The user who issued a command, without the process id and the note that follow in the same text.
+/// The operator's name, which begins an identity: `anna (uid 1001, pid 7, node 2): note`.
 fn user<'a>(record: &Record<'a>) -> &'a [u8] {
     let operator = record.parts().find(PartTag::OPERATOR);
     let text = operator.map_or(&[][..], |part| part.value);
-    let ends = [&b" pid "[..], b": "];
+    let ends = [&b" ("[..], b": "];
     let ends = ends
         .iter()
         .filter_map(|end| text.windows(end.len()).position(|part| part == *end));

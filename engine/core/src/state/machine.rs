@@ -7,6 +7,7 @@ use crate::state::calendar::Calendar;
 use crate::state::confirmation::Confirmation;
 use crate::state::day::{Day, DayTimes};
 use crate::state::digest::Digest;
+use crate::state::executions::Executions;
 use crate::state::extension::Extensions;
 use crate::state::features::Features;
 use crate::state::firm::Firms;
@@ -40,6 +41,7 @@ impl StateMachine {
             firms_max,
             price_levels_max,
         } = *bounds;
+        self.executions.reserve();
         self.firms.grow(firms_max);
         self.sessions.grow(sessions_max, progress);
         self.sessions.sweeps.grow(&self.features);
@@ -111,6 +113,7 @@ pub struct StateMachine {
     pub(crate) confirmation: Confirmation,
     pub(crate) staging: Staging,
     pub(crate) position: Position,
+    pub(crate) executions: Executions,
     pub(crate) day: Day,
     pub(crate) calendar: Calendar,
     pub(crate) handover: Handover,
@@ -166,6 +169,7 @@ impl StateMachine {
                 sequence: Sequence(0),
                 timestamp: Timestamp(0),
             },
+            executions: Executions::default(),
             day: Day {
                 open: false,
                 date: 0,

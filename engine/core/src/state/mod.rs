@@ -10,6 +10,7 @@ pub(crate) mod confirmation;
 pub(crate) mod credential;
 pub(crate) mod day;
 pub(crate) mod digest;
+pub(crate) mod executions;
 pub(crate) mod extension;
 pub(crate) mod features;
 pub(crate) mod firm;

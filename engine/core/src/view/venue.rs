@@ -88,6 +88,11 @@ impl StateMachine {
         self.handover
     }
 
+    /// The result of the admin command with this idempotency key, if it is among the last [`crate::EXECUTIONS_MAX`].
+    pub fn execution(&self, key: u64) -> Option<crate::Execution> {
+        self.executions.completed(key)
+    }
+
     pub fn last_term(&self) -> Term {
         self.position.term
     }

@@ -1,0 +1,58 @@
+//! The recent admin commands. They end the section `Position`, and are absent if there are none.
+
+use super::walk::{Reader, Walk, Writer};
+use super::{LoadError, StateMachine};
+use crate::state::executions::{EXECUTIONS_MAX, Execution};
+use lockstep_record::event::Refusal;
+use lockstep_record::{Kind, Sequence};
+
+impl StateMachine {
+    pub(super) fn write_executions(&self, writer: &mut Writer<'_>) {
+        for execution in &self.executions.0 {
+            walk_execution(writer, &mut execution.clone());
+        }
+    }
+
+    pub(super) fn read_executions(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
+        while !reader.is_at_section_end() {
+            let mut execution = Execution {
+                key: 0,
+                fingerprint: 0,
+                is_complete: false,
+                sequence: Sequence(0),
+                kind: Kind(0),
+                refusal: None,
+            };
+            walk_execution(reader, &mut execution);
+            reader.check()?;
+            let all = &mut self.executions.0;
+            if all.len() == EXECUTIONS_MAX || all.iter().any(|other| other.key == execution.key) {
+                return Err(reader.invalid("an idempotency key is repeated, or there are too many"));
+            }
+            all.push_back(execution);
+        }
+        Ok(())
+    }
+}
+
+fn walk_execution(walk: &mut impl Walk, execution: &mut Execution) {
+    let Execution {
+        key,
+        fingerprint,
+        is_complete,
+        sequence,
+        kind,
+        refusal,
+    } = execution;
+    walk.u64(key);
+    walk.u32(fingerprint);
+    walk.flag(is_complete);
+    walk.u64(&mut sequence.0);
+    walk.u16(&mut kind.0);
+    let mut number = refusal.map_or(0, |why| why as u16);
+    walk.u16(&mut number);
+    *refusal = Refusal::from_u16(number);
+    if refusal.is_none() && number != 0 {
+        walk.refuse("a command has an unknown refusal");
+    }
+}

@@ -161,10 +161,10 @@ fn generate() -> String {
             Role::View => "view",
             Role::Operate => "operate",
         };
-        let nodes = if attributes.runs_on_any_node {
-            "any node"
+        let nodes = if attributes.is_forwarded {
+            "the leader, to which any node forwards it"
         } else {
-            "the leader"
+            "the node that receives it"
         };
         let irreversible = attributes.confirmation.map_or("", |_| " Irreversible.");
         let reply = page.type_of(&command.reply);

@@ -1,6 +1,7 @@
 //! Requests from the admin server to the replica, which runs on another thread, and their responses.
 
 use crate::fencing::fenced_nodes::FencedNode;
+use crate::forwarding::AdminChannel;
 use crate::health::peer_reports::PeerReport;
 use crate::keys::Fingerprints;
 use crate::mailbox::Requester;
@@ -120,20 +121,34 @@ impl ClusterStatus {
     }
 }
 
-/// The admin server's end of the mailbox to the replica.
-pub type AdminRequester = Requester<AdminRequest, AdminResponse>;
+/// The admin server's ends of the queues to the replica.
+#[derive(Debug)]
+pub struct AdminRequester {
+    pub(crate) requests: Requester<AdminRequest, AdminResponse>,
+    pub(crate) channel: AdminChannel,
+}
 
 /// Sends admin requests to the replica.
 #[derive(Debug)]
 pub struct ReplicaClient {
-    requests: AdminRequester,
+    requests: Requester<AdminRequest, AdminResponse>,
+    channel: AdminChannel,
     steps: Steps,
 }
 
 impl ReplicaClient {
     /// `steps` belongs to the requesting task.
-    pub fn new(requests: AdminRequester, steps: Steps) -> Self {
-        Self { requests, steps }
+    pub fn new(AdminRequester { requests, channel }: AdminRequester, steps: Steps) -> Self {
+        Self {
+            requests,
+            channel,
+            steps,
+        }
+    }
+
+    /// The channel to the control threads of the peers.
+    pub fn channel(&mut self) -> &mut AdminChannel {
+        &mut self.channel
     }
 
     pub fn steps(&self) -> &Steps {

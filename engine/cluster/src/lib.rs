@@ -12,6 +12,7 @@
 //! | `membership` | bootstrapping, membership changes, forced recovery and promotion |
 //! | `health` | health checks, state digests, cluster time |
 //! | `transport` | one connection to each peer |
+//! | `forwarding` | admin requests to the leader, and their responses, as fragments |
 //! | `replication` | the log, the hard state, what is sent to each peer, catch-up reads |
 //! | `address` | the address table on disk and in gossip; host names |
 //! | `handshake` | mutual authentication of two nodes, by Noise |
@@ -26,6 +27,7 @@
 pub mod address;
 mod admin;
 pub mod fencing;
+pub mod forwarding;
 pub mod handshake;
 mod health;
 mod lifecycle;

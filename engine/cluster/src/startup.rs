@@ -163,6 +163,8 @@ pub fn prepare<S: Storage>(
     let (reader, to_catch_up) =
         CatchUpReader::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
     let (requests, from_admin) = mailbox::create();
+    let (channel, relay) = crate::forwarding::create();
+    let requests = AdminRequester { requests, channel };
     let known = address::file::read(&log.storage).map_err(|e| storage_fatal(&e))?;
     let (names, resolver) = Names::new(Arc::clone(&platform));
     let addresses = AddressBook::new(&config.cluster, &known, Arc::clone(&status), names);
@@ -237,6 +239,7 @@ pub fn prepare<S: Storage>(
         },
         admin: AdminLink {
             requests: from_admin,
+            relay,
             waker: shared.operator,
             leading: None,
             silence_ns: election_timeout_ns,

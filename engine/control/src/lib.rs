@@ -2,6 +2,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod admin;
+mod commands;
 pub mod disk_space;
 pub mod run;
 pub mod schedule;

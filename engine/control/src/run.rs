@@ -5,7 +5,7 @@
 
 use crate::admin::submit::Submitter;
 use crate::admin::{AdminServer, CommandContext};
-use lockstep_api::admin::protocol::{Command, Outcome};
+pub use crate::commands::Commands;
 use lockstep_api::proposals::OPERATOR;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Skip, skip_record};
@@ -19,9 +19,7 @@ use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::task::{Steps, Task};
 use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_storage::recovery::Unlogged;
-use std::collections::VecDeque;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time between two checks of schedule, clock and disks. Signals and requests on the admin socket wake the worker at
@@ -33,7 +31,7 @@ const PERIOD_MIN: Duration = Duration::from_millis(100);
 /// Poll interval for leadership in a cluster. On a real thread the worker sleeps longer, because
 /// consensus wakes it.
 const TERM_PAUSE: Duration = Duration::from_millis(5);
-/// Poll interval for leadership at startup.
+/// Poll interval for leadership at startup, and until a forwarded command is applied on this node.
 const LEAD_PAUSE: Duration = Duration::from_millis(1);
 
 /// The control worker: follows the day's schedule and serves the admin socket.
@@ -100,45 +98,6 @@ impl Worker for OperatorWorker {
         } else {
             let timeout = timeout.max(PERIOD_MIN);
             self.interests.sleep(&self.sleeper, timeout);
-        }
-    }
-}
-
-/// Passes commands to the worker without the admin socket, for tests and the simulator.
-#[derive(Clone, Debug, Default)]
-pub struct Commands(Arc<Mutex<VecDeque<QueuedCommand>>>);
-
-#[derive(Debug)]
-struct QueuedCommand {
-    command: Command,
-    identity: String,
-    outcome: Sender<Outcome>,
-}
-
-impl Commands {
-    fn waiting(&self) -> MutexGuard<'_, VecDeque<QueuedCommand>> {
-        self.0.lock().unwrap_or_else(|e| e.into_inner())
-    }
-
-    /// Queues a command for execution under this identity at the worker's next step.
-    pub fn give(&self, command: Command, identity: &str) -> Receiver<Outcome> {
-        let (outcome, reply) = channel();
-        self.waiting().push_back(QueuedCommand {
-            command,
-            identity: identity.to_owned(),
-            outcome,
-        });
-        reply
-    }
-
-    async fn execute_all(&self, context: &mut CommandContext) {
-        loop {
-            let Some(queued) = self.waiting().pop_front() else {
-                return;
-            };
-            let outcome = context.execute(&queued.command, &queued.identity).await;
-            // The sender need not wait for the result.
-            let _ = queued.outcome.send(outcome);
         }
     }
 }
@@ -252,14 +211,28 @@ impl Operator {
                     );
                 }
             }
-            self.commands.execute_all(&mut context).await;
-            if let Some(server) = &mut self.server {
-                server.serve(&mut context).await;
+            self.serve_requests(&mut context).await;
+            while context.forward().await {
+                self.serve_requests(&mut context).await;
             }
-            let at_most = if is_cluster { TERM_PAUSE } else { PERIOD };
+            let at_most = if context.forwarder.needs_polling(self.steps.now_ns()) {
+                LEAD_PAUSE
+            } else if is_cluster {
+                TERM_PAUSE
+            } else {
+                PERIOD
+            };
             self.steps.pause(pause(&context).min(at_most)).await;
         }
         context.submitter.report_late();
+    }
+
+    /// Takes new requests, and delivers the responses to forwarded ones.
+    async fn serve_requests(&mut self, context: &mut CommandContext) {
+        self.commands.serve(context).await;
+        if let Some(server) = &mut self.server {
+            server.serve(context).await;
+        }
     }
 
     fn now(&self) -> Now {

@@ -18,7 +18,7 @@ const ANN: &str =
     "uid 7 pid 8: TICKET-1, with a note that is too long for one control message between the nodes";
 
 /// Returns each record of this kind in a node's journal, as `COMMAND by OPERATOR`.
-fn recorded(cluster: &mut Cluster, at: usize, kind: Kind) -> Vec<String> {
+pub fn recorded(cluster: &mut Cluster, at: usize, kind: Kind) -> Vec<String> {
     cluster.run_for(LONG);
     let journal = cluster.nodes[at]
         .disk

@@ -13,6 +13,7 @@ mod encryption;
 mod failures;
 mod features;
 mod fencing;
+mod forwarding;
 mod harness;
 mod health;
 mod identity;

@@ -87,9 +87,7 @@ fn skipped_poison_record_stays_skipped_in_every_replay() {
     assert!(refused(&mut cluster, leader, poison - 1).contains("was applied"));
     assert!(refused(&mut cluster, leader, poison + 900).contains("holds at record"));
     let other = (leader + 1) % 3;
-    assert!(refused(&mut cluster, other, poison).contains("is the leader"));
-
-    skip(&mut cluster, leader, poison).unwrap();
+    skip(&mut cluster, other, poison).unwrap();
     let leader = cluster.await_leader();
     assert_eq!(cluster.nodes[leader].aborts, 1);
     assert!(refused(&mut cluster, leader, poison).contains("was applied"));

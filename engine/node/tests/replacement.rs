@@ -85,8 +85,8 @@ fn replacement_restores_fault_tolerance() {
 
     let node = cluster.nodes[lost].id.into();
     let request = Command::ReplaceNode(ReplaceNode { node, by: None });
-    let refused = step(&mut cluster, other, &request).unwrap_err();
-    assert!(refused.contains("run the command there"), "{refused}");
+    let proposed = step(&mut cluster, other, &request).unwrap();
+    assert_eq!(proposed.state, ChangeState::Proposed);
     let by = trade_until(
         &mut cluster,
         &mut clients,

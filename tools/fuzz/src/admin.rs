@@ -38,7 +38,7 @@ pub mod admin_request {
         };
         let signed: Vec<_> = (1..)
             .zip(&records)
-            .map(|(number, record)| signed(record, "uid 1 pid 2: why", number))
+            .map(|(number, record)| signed(record, "anna (uid 1, pid 2): why", number))
             .collect();
         for record in &signed {
             let aligned = Aligned::copy(record);

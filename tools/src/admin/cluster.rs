@@ -10,7 +10,7 @@ use lockstep_api::admin::protocol::{
     RemoveNode, SetPolicy, SkipPoison,
 };
 use lockstep_api::config;
-use lockstep_control::admin::own_uid;
+use lockstep_control::admin::{identity, own_uid};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -141,9 +141,13 @@ fn skip(
     crate::output::announce_target(&directory);
     let journal = DirectStorage::open(&directory);
     let journal = journal.map_err(|e| Fatal::new(storage_code(&e), e.to_string()))?;
-    let (user, process) = (own_uid(), std::process::id());
-    let note = options.note.as_ref().map(|note| format!(": {note}"));
-    let by = format!("uid {user} pid {process}{}", note.unwrap_or_default());
+    let by = identity(
+        &config,
+        own_uid(),
+        std::process::id().cast_signed(),
+        options.note.as_deref(),
+    );
+    let by = by.map_err(|what| Fatal::new(ExitCode::Usage, what))?;
     match skip_while_stopped(&journal, sequence, &by) {
         Err(fatal) if fatal.code == ExitCode::JournalLocked => {
             execute(options, command, connection)

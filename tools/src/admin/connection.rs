@@ -2,7 +2,9 @@
 
 use super::{ClientOptions, RELOAD_TIMEOUT, TIMEOUT, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{Command, ProblemCode, Reply, UnexpectedReply};
+use lockstep_api::admin::protocol::{
+    Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply,
+};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 use std::time::Duration;
@@ -34,7 +36,7 @@ impl<'a> NodeConnection<'a> {
         }
     }
 
-    /// Sends a command with the operator's note, and returns the reply.
+    /// Sends a command with the operator's note, and returns the reply. Retries while the outcome is unknown.
     pub fn execute(&mut self, command: Command) -> Result<Reply, Fatal> {
         let client = match &mut self.client {
             Some(client) => client,
@@ -44,9 +46,18 @@ impl<'a> NodeConnection<'a> {
                 self.client.insert(client.map_err(|e| client_fatal(&e))?)
             }
         };
-        let note = self.options.note.as_deref();
         let (has_acted, has_effect) = (&self.options.has_acted, command.has_effect());
-        let result = client.execute(command, note);
+        let mut request = Request::new(command);
+        request.note.clone_from(&self.options.note);
+        if request.command.appends_records() {
+            let given = self.options.idempotency_key.map(IdempotencyKey);
+            let key = given.map_or_else(IdempotencyKey::random, Ok);
+            let key =
+                key.map_err(|e| Fatal::new(ExitCode::Io, format!("admin: random numbers: {e}")))?;
+            request.idempotency_key = Some(key);
+            self.options.sent_key.set(Some(key));
+        }
+        let result = client.request_with_retries(&request);
         // Other errors have the exit code for an unknown result already, or mean that the node did not execute the request.
         if has_effect && matches!(result, Ok(_) | Err(ClientError::InvalidResponse(_))) {
             has_acted.set(true);

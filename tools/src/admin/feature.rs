@@ -97,7 +97,7 @@ enum Subcommands {
     },
     /// Check whether an activation would be accepted now; changes nothing
     Check(Activation),
-    /// Set the value of a feature; in a cluster, run it on the leader
+    /// Set the value of a feature
     Activate(Activation),
     #[command(flatten)]
     Protocol(FeatureCommand),

@@ -31,7 +31,7 @@ use connection::NodeConnection;
 use define::Define;
 use lockstep_api::admin::client::ClientError;
 use lockstep_api::admin::protocol::{
-    AdminCommand, Command, Problem, ProblemCode, Reply, ShowCommand,
+    AdminCommand, Command, IdempotencyKey, Problem, ProblemCode, Reply, ShowCommand,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::parse_duration;
@@ -65,9 +65,15 @@ pub struct ClientOptions {
     /// Do not prompt before irreversible commands
     #[arg(long, global = true)]
     yes: bool,
-    /// Response timeout [default: 10s; 60s for a reload]
+    /// Response timeout, and how long a command with an unknown outcome is retried [default: 10s; 60s for a reload]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
+    /// Repeat a command whose outcome was unknown, with the key that it printed: it takes effect once [default: a random key]
+    #[arg(long, value_name = "NUMBER", global = true)]
+    idempotency_key: Option<u64>,
+    /// The key of the last request that had one.
+    #[arg(skip)]
+    sent_key: Cell<Option<IdempotencyKey>>,
     /// Set once the node has received a request from this process that may have taken effect.
     #[arg(skip)]
     has_acted: Cell<bool>,
@@ -87,6 +93,9 @@ impl ClientOptions {
                     why.code = ExitCode::Unconfirmed;
                     why.message += ". The command was already sent and may have taken effect";
                 }
+            }
+            if let (ExitCode::Unconfirmed, Some(key)) = (why.code, self.sent_key.get()) {
+                why.message += &format!(". To retry safely, on any node, repeat the command with `--idempotency-key {}`", key.0);
             }
             why
         })

@@ -34,7 +34,7 @@ pub fn switch(
         let result = if view.moved {
             format!(
                 "node {leader} is the leader, {after_ms} ms after the request to node {from}. Nothing was lost. The nodes of the other site are standbys \
-                 now; `lockstep cluster switch-site {from}` on node {leader} switches back"
+                 now; `lockstep cluster switch-site {from}` switches back"
             )
         } else {
             format!(

@@ -8,8 +8,8 @@ use crate::journal::{self, ArchiveArguments};
 use crate::table::Table;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    Command, CommandResult, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, ProblemCode,
-    RecordOutcome, RevertFeature,
+    Command, CommandResult, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, IdempotencyKey,
+    RecordOutcome, Request, RevertFeature,
 };
 use lockstep_runtime::signals;
 use lockstep_testkit::flow::Response;
@@ -103,8 +103,7 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
         "three nodes under load, node {} is the leader; an operator changes the matching rules",
         demo.leader + 1
     ));
-    let nodes = demo.cluster.nodes.iter();
-    let operator = Operator(nodes.map(|node| node.directory.admin_socket()).collect());
+    let operator = Operator(demo.cluster.nodes[0].directory.admin_socket());
     let (intervals, responses) = trade(&mut demo, operator)?;
     table(&steps(), &intervals, &responses);
     let last = intervals[intervals.len() - 1];
@@ -123,25 +122,19 @@ fn is_active(node: &mut AdminClient, name: &str) -> Result<bool, ClientError> {
     Ok(features.any(|feature| feature.name == name && feature.since.is_some()))
 }
 
-/// Sends commands to the leader. It holds the admin sockets of all nodes, because on a busy host
-/// leadership can change at any time.
-struct Operator(Vec<PathBuf>);
+/// Sends commands to the admin socket of any node.
+struct Operator(PathBuf);
 
 impl Operator {
     fn command(&self, command: &Command) -> Result<CommandResult, ClientError> {
-        let until = Instant::now() + TIMEOUT;
-        for socket in self.0.iter().cycle() {
-            let mut node = AdminClient::connect(socket)?;
-            match node.ask(command.clone(), Some("demo")) {
-                Err(ClientError::Problem(problem))
-                    if problem.code == ProblemCode::NotLeader && Instant::now() < until =>
-                {
-                    std::thread::sleep(Duration::from_millis(1));
-                }
-                response => return response,
-            }
-        }
-        unreachable!("a cluster has nodes")
+        let request = Request {
+            note: Some("demo".to_owned()),
+            // Without a key, the command is not retried.
+            idempotency_key: IdempotencyKey::random().ok(),
+            ..Request::new(command.clone())
+        };
+        let reply = AdminClient::connect(&self.0)?.request_with_retries(&request)?;
+        CommandResult::try_from(reply).map_err(|e| ClientError::InvalidResponse(e.to_string()))
     }
 
     fn run_steps(&self, steps: &Receiver<Step>) -> Result<Vec<Interval>, DemoError> {
@@ -166,7 +159,7 @@ impl Operator {
     /// Waits until a scheduled feature is active. Any node can report that.
     fn await_activation(&self, name: &'static str) -> Result<(), DemoError> {
         let until = Instant::now() + TIMEOUT;
-        while !is_active(&mut AdminClient::connect(&self.0[0])?, name)? {
+        while !is_active(&mut AdminClient::connect(&self.0)?, name)? {
             if Instant::now() >= until {
                 return Err(DemoError::Feature(format!("{name} was not activated")));
             }

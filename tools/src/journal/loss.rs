@@ -317,7 +317,11 @@ impl<W: Write> Lost<'_, W> {
         }
         let by = record.parts().find(PartTag::OPERATOR)?;
         let (by, kind) = (String::from_utf8_lossy(by.value), fields::kind_name(kind));
-        let signature = [PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY];
+        let signature = [
+            PartTag::OPERATOR,
+            PartTag::OPERATOR_REQUEST,
+            PartTag::IDEMPOTENCY_KEY,
+        ];
         if self.json {
             let parts = record.parts().filter(|part| !signature.contains(&part.tag));
             let parts = parts.map(|part| (fields::part_name(part.tag), fields::part_value(&part)));

@@ -190,7 +190,7 @@ fn halt_rejects_orders_and_is_journaled_with_operator() {
     ]);
     let shown = String::from_utf8(shown.stdout).expect("UTF-8");
     assert_eq!(
-        shown.lines().filter(|l| l.contains("uid ")).count(),
+        shown.lines().filter(|l| l.contains("(uid ")).count(),
         4,
         "{shown}"
     );

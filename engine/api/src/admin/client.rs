@@ -2,7 +2,7 @@
 #![expect(clippy::disallowed_methods, reason = "runs in the command-line tool")]
 
 use super::frame::{FrameReader, RESPONSE_LENGTH_MAX, write_frame};
-use super::protocol::{Command, Outcome, Problem, Reply, Request, UnexpectedReply, VERSION};
+use super::protocol::{Command, Outcome, Problem, Reply, Request, UnexpectedReply};
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -70,15 +70,26 @@ impl AdminClient {
         })
     }
 
+    /// Replaces the connection, on which a late response may still arrive.
+    pub(super) fn reconnect(&mut self) -> Result<(), ClientError> {
+        *self = Self::connect_within(&self.path, self.timeout)?;
+        Ok(())
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// Sends a command and returns its reply. Fetches and joins all pages of a paginated list.
     pub fn execute(&mut self, command: Command, note: Option<&str>) -> Result<Reply, ClientError> {
-        let mut request = Request {
-            version: VERSION,
-            id: 0,
+        self.request(Request {
             note: note.map(str::to_owned),
-            command,
-            after: None,
-        };
+            ..Request::new(command)
+        })
+    }
+
+    /// Like [`Self::execute`], for a whole request.
+    pub fn request(&mut self, mut request: Request) -> Result<Reply, ClientError> {
         let mut whole = self.exchange(&mut request)?;
         while request.after.is_some() {
             whole.append(self.exchange(&mut request)?);

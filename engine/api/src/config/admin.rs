@@ -1,5 +1,6 @@
 //! The `[admin]` section: access control for the admin socket, based on the peer's credentials.
 
+use super::validate;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -20,6 +21,30 @@ pub struct AdminConfig {
     pub operate_uids: Vec<u32>,
     /// Groups that may run all commands.
     pub operate_gids: Vec<u32>,
+    /// Venue-wide operator names, for users whose login name differs between hosts or is not in `/etc/passwd`. A name grants no access.
+    pub operators: Vec<OperatorName>,
+}
+
+/// The name under which the audit trail and the two-operator rule know a user of this host.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct OperatorName {
+    /// The same on every host: 1 to 32 letters, digits or `._@-`.
+    pub name: String,
+    /// The user's id on this host.
+    pub uid: u32,
+}
+
+/// Maximum length of an operator's name, in bytes.
+pub const OPERATOR_NAME_MAX: usize = 32;
+
+fn is_name_byte(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"._@-".contains(byte)
+}
+
+/// Returns whether the text is valid as [`OperatorName::name`].
+pub fn is_operator_name(text: &str) -> bool {
+    (1..=OPERATOR_NAME_MAX).contains(&text.len()) && text.as_bytes().iter().all(is_name_byte)
 }
 
 impl Default for AdminConfig {
@@ -31,6 +56,7 @@ impl Default for AdminConfig {
             view_gids: Vec::new(),
             operate_uids: Vec::new(),
             operate_gids: Vec::new(),
+            operators: Vec::new(),
         }
     }
 }
@@ -39,6 +65,23 @@ impl Default for AdminConfig {
 pub const SOCKET_PATH_MAX: usize = 107;
 
 impl AdminConfig {
+    pub(super) fn check(&self) -> Result<(), String> {
+        for OperatorName { name, .. } in &self.operators {
+            let allowed = "letters, digits or `._@-`";
+            validate::name(
+                "admin.operators.name",
+                name,
+                OPERATOR_NAME_MAX,
+                allowed,
+                is_name_byte,
+            )?;
+        }
+        validate::unique(
+            "admin.operators.uid",
+            self.operators.iter().map(|it| it.uid),
+        )
+    }
+
     /// Path of the socket.
     pub fn socket_path(&self, data_directory: &Path) -> PathBuf {
         let default = || data_directory.join("admin.sock");

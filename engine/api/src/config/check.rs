@@ -5,6 +5,7 @@ use super::{Config, threads, validate};
 impl Config {
     pub(super) fn check(&self) -> Result<(), String> {
         threads::check(&self.threads)?;
+        self.admin.check()?;
         self.journal.check()?;
         self.capacity.check()?;
         self.network.check()?;

@@ -23,7 +23,9 @@ mod threads;
 pub mod units;
 mod validate;
 
-pub use admin::{AdminConfig, Peer, Role, SOCKET_PATH_MAX};
+pub use admin::{
+    AdminConfig, OPERATOR_NAME_MAX, OperatorName, Peer, Role, SOCKET_PATH_MAX, is_operator_name,
+};
 pub use cluster::{ClusterConfig, ClusterNode};
 pub use cluster_ids::ClusterIds;
 pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName};

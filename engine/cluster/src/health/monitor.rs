@@ -162,7 +162,7 @@ impl HealthMonitor {
             PeerEvent::Control(from, ControlMessage::SyncProgress(copied)) => {
                 self.peer_reports.handle_sync_progress(from, copied)
             }
-            PeerEvent::Control(..) | PeerEvent::FenceAcknowledged(_) => {}
+            PeerEvent::Control(..) | PeerEvent::Admin(..) | PeerEvent::FenceAcknowledged(_) => {}
         }
     }
 

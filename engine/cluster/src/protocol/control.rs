@@ -47,6 +47,8 @@ pub enum ControlMessage {
     ChunkRequest(ChunkPosition),
     /// The response to that request. The chunk's bytes follow the message.
     Chunk(ChunkHeader),
+    /// Part of a forwarded admin request or of its response. The bytes follow the message.
+    Admin(AdminFragment),
     /// Part of an entry of the sender's address table.
     Address(AddressFragment),
     /// The voters that the sender, which has no vote, has never reached. As a voter it would not
@@ -80,6 +82,33 @@ pub struct ChunkHeader {
     pub checksum: u32,
     /// The sender is the leader, so another source is preferred.
     pub leads: bool,
+}
+
+/// The header of a fragment of a message between two control threads (`crate::forwarding`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AdminFragment {
+    pub kind: AdminKind,
+    /// It acknowledges the receiver's fragment with this header, and has no bytes.
+    pub is_acknowledgement: bool,
+    /// The number of the request.
+    pub number: u64,
+    /// The position of the bytes in the message, and the message's length.
+    pub offset: u64,
+    pub length: u64,
+    /// The term of the leader to which the request was sent.
+    pub term: u64,
+    /// The sender's commit index.
+    pub committed: u64,
+}
+
+/// The kind of a message between two control threads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, TryFromBytes, IntoBytes)]
+#[repr(u8)]
+pub enum AdminKind {
+    Request = 1,
+    Response = 2,
+    /// The request was not executed, because the sender does not serve as the leader of its term.
+    NotLeader = 3,
 }
 
 /// The sender's clocks, in ns since the Unix epoch.
@@ -162,6 +191,7 @@ enum Kind {
     Ping = 150,
     Pong = 151,
     Audit = 155,
+    Admin = 160,
 }
 
 /// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
@@ -267,6 +297,11 @@ impl ControlMessage {
                 Layout::of_numbers(Kind::Chunk, &numbers).with(chunk.leads.into(), chunk.checksum)
             }
             Self::Keys(keys) => Layout::of_numbers(Kind::Keys, &keys.map(Fingerprint::encode)),
+            Self::Admin(it) => {
+                let numbers = [it.number, it.offset, it.length, it.term, it.committed];
+                Layout::of_numbers(Kind::Admin, &numbers)
+                    .with(it.kind as u8, it.is_acknowledgement.into())
+            }
             Self::Ping(number) => Layout::of_numbers(Kind::Ping, &[number]),
             Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
@@ -373,6 +408,19 @@ impl ControlMessage {
                 leads: flags == 1,
             }),
             Kind::Keys => Self::Keys([words[0], words[1]].map(Fingerprint::decode)),
+            Kind::Admin => {
+                let [number, offset, length, term, committed, ..] = words;
+                let kind: Result<AdminKind, _> = try_transmute!(flags);
+                Self::Admin(AdminFragment {
+                    kind: kind.ok()?,
+                    is_acknowledgement: extra == 1,
+                    number,
+                    offset,
+                    length,
+                    term,
+                    committed,
+                })
+            }
             Kind::Ping => Self::Ping(words[0]),
             Kind::Pong => Self::Pong(words[0]),
             Kind::Acknowledged => Self::Acknowledged(Acknowledged {
@@ -411,7 +459,7 @@ impl ControlMessage {
 mod tests {
     use super::*;
 
-    fn messages() -> [ControlMessage; 21] {
+    fn messages() -> [ControlMessage; 22] {
         let address = |index| {
             let bytes = std::array::from_fn(|at| at as u8);
             ControlMessage::Address(AddressFragment { index, bytes })
@@ -467,6 +515,15 @@ mod tests {
             }),
             ControlMessage::Unreached([1, 2, 3, 4, 5, 6, 7]),
             ControlMessage::SyncProgress(TransferProgress { done: 1, all: 2 }),
+            ControlMessage::Admin(AdminFragment {
+                kind: AdminKind::Response,
+                is_acknowledgement: true,
+                number: 1,
+                offset: 2,
+                length: 3,
+                term: 4,
+                committed: 5,
+            }),
             ControlMessage::Ping(1),
             ControlMessage::Pong(2),
             ControlMessage::Acknowledged(Acknowledged { term: 1, index: 2 }),

@@ -140,7 +140,9 @@ pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame
         }
         Some(message_bytes) => {
             let control = ControlMessage::decode(message_bytes)?;
-            if !batches.is_empty() && !matches!(control, ControlMessage::Chunk(_)) {
+            if !batches.is_empty()
+                && !matches!(control, ControlMessage::Chunk(_) | ControlMessage::Admin(_))
+            {
                 let length = batches.len();
                 return Err(FrameError::ControlWithPayload { length });
             }

@@ -69,7 +69,13 @@ impl<D: Driver> Replica<D> {
                 PeerEvent::Control(node, ControlMessage::Report(report)) => {
                     self.peers.set_report(node, report)
                 }
+                PeerEvent::Admin(node, header, bytes) => {
+                    self.admin.relay.handle_fragment(node, header, bytes);
+                    self.admin.waker.wake();
+                }
                 PeerEvent::Connection(node) => {
+                    self.admin.relay.handle_connection(node);
+                    self.admin.waker.wake();
                     self.send_loss_term();
                     self.health.handle(&event);
                     self.log.limit_uncommitted(self.peers.shortest_ring());

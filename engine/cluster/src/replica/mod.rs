@@ -165,6 +165,18 @@ impl<D: Driver> Replica<D> {
         work
     }
 
+    /// Queues the fragments of forwarded admin requests and responses. Returns their number.
+    fn send_admin_fragments(&mut self) -> usize {
+        let (peers, connections) = (&mut self.peers, self.driver.connections());
+        let send = |node, header, bytes: &[u8]| peers.send_admin(node, header, bytes, connections);
+        let work = self.admin.relay.send(self.committed.index.0, send);
+        if work > 0 {
+            // The control thread must learn of a fragment that could not be sent.
+            self.admin.waker.wake();
+        }
+        work
+    }
+
     /// Maintains the connections and handles what has arrived. Returns the amount of work.
     fn poll_network(&mut self) -> usize {
         self.peers.maintain(&mut self.log, &mut self.driver);
@@ -318,7 +330,7 @@ impl<D: Driver> Consensus for Replica<D> {
             Some(ReadResponse::Chunk(read)) => self.peers.handle_chunk(read),
             Some(ReadResponse::Terms(_)) | None => {}
         }
-        let work = self.poll_network();
+        let work = self.send_admin_fragments() + self.poll_network();
         if self.lifecycle.is_awaiting_peers() && self.is_peer_wait_over(now) {
             self.lifecycle.finish_waiting();
         }

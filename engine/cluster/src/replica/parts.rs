@@ -5,6 +5,7 @@ use crate::admin::{AdminRequest, AdminResponse};
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker::Marker;
 use crate::fencing::timeline::TimelineRank;
+use crate::forwarding::Relay;
 use crate::handshake::Identity;
 use crate::health::cluster_time::ClusterTime;
 use crate::mailbox::{Requester, Responder};
@@ -114,6 +115,7 @@ pub(crate) struct Fencing {
 #[derive(Debug)]
 pub(crate) struct AdminLink {
     pub requests: Responder<AdminRequest, AdminResponse>,
+    pub relay: Relay,
     /// Wakes that thread, which admits clients when this node becomes the leader.
     pub waker: Waker,
     /// The term in which this node led when that thread was last woken.

@@ -5,7 +5,7 @@
 use super::catch_up::{BatchRange, ReadBatches, ReadChunk};
 use super::log::ReplicatedLog;
 use super::wire::Wire;
-use crate::protocol::control::{ChunkHeader, ControlMessage};
+use crate::protocol::control::{AdminFragment, ChunkHeader, ControlMessage};
 use crate::protocol::frame::{Content, HEAD_LENGTH, HEADER_LENGTH};
 use lockstep_journal::state_sync::ChunkPosition;
 use lockstep_raft::message::{Append, Body};
@@ -112,6 +112,18 @@ impl Outbox {
         if fits {
             self.sent_ns = self.now_ns;
             wire.begin_frame(&Content::Control(*control), 0);
+            wire.flush();
+        }
+        fits
+    }
+
+    /// Sends a fragment of an admin message. Returns false if there is no buffer space.
+    pub fn send_admin(&mut self, header: AdminFragment, bytes: &[u8], wire: &mut Wire<'_>) -> bool {
+        let fits = HEAD_LENGTH + bytes.len() + SHORT_MESSAGES_BYTES <= wire.capacity();
+        if fits {
+            let content = Content::Control(ControlMessage::Admin(header));
+            wire.begin_frame(&content, bytes.len());
+            wire.write(bytes);
             wire.flush();
         }
         fits

@@ -1,7 +1,8 @@
 //! Sends and receives frames on the connections that are up.
 
 use super::{KEEPALIVE_NS, Peer, PeerEvent, Peers};
-use crate::protocol::control::ControlMessage;
+use crate::forwarding::FragmentSent;
+use crate::protocol::control::{AdminFragment, ControlMessage};
 use crate::protocol::frame::{Content, Frame};
 use crate::replication::catch_up::{ReadBatches, ReadChunk};
 use crate::replication::log::{MessageOutcome, ReplicatedLog};
@@ -46,6 +47,25 @@ impl Peers {
             {
                 outbox.send_control(&control, &mut wire);
             }
+        }
+    }
+
+    /// Sends a fragment of a forwarded admin request or of its response.
+    pub fn send_admin(
+        &mut self,
+        node: NodeId,
+        header: AdminFragment,
+        bytes: &[u8],
+        to: &mut Connections,
+    ) -> FragmentSent {
+        let peer = self.index_of(node).map(|at| &mut self.peers[at]);
+        let Some((outbox, mut wire)) = peer.and_then(|peer| peer.wire(to)) else {
+            return FragmentSent::NotConnected;
+        };
+        if outbox.send_admin(header, bytes, &mut wire) {
+            FragmentSent::Yes
+        } else {
+            FragmentSent::BufferFull
         }
     }
 
@@ -144,6 +164,11 @@ impl Peers {
                 if let Some(keys) = &mut peer.keys {
                     keys.theirs = Some(theirs);
                 }
+                None
+            }
+            Content::Control(ControlMessage::Admin(header)) => {
+                let bytes = frame.batches.to_vec();
+                self.events.push(PeerEvent::Admin(node, header, bytes));
                 None
             }
             // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and since then an

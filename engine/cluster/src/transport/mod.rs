@@ -17,7 +17,7 @@ use crate::fencing::timeline::TimelineRank;
 use crate::handshake::{HandshakeError, Hello, Identity, Initiator, Responder, Session};
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::channel::Channel;
-use crate::protocol::control::ControlMessage;
+use crate::protocol::control::{AdminFragment, ControlMessage};
 use crate::protocol::frame::{self, FRAME_LENGTH_MAX};
 use crate::protocol::members;
 use crate::replication::outbox::{Outbox, SEND_BUFFER_BYTES};
@@ -157,7 +157,7 @@ struct Probe {
 }
 
 /// What the transport reports to the replica, apart from Raft messages.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(
     clippy::large_enum_variant,
     reason = "only the rare capability report is large, and a box is not `Copy`"
@@ -166,6 +166,7 @@ pub enum PeerEvent {
     /// A connection was established or lost.
     Connection(NodeId),
     Control(NodeId, ControlMessage),
+    Admin(NodeId, AdminFragment, Vec<u8>),
     /// The node has acknowledged that it is fenced.
     FenceAcknowledged(NodeId),
 }

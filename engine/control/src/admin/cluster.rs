@@ -266,7 +266,7 @@ impl CommandContext {
                 // can no longer be reported.
                 _ if changing_ns.is_some() => {}
                 Ok(SwitchProgress::Waiting(_)) if now_ns < requested_ns + PROBE_TIMEOUT_NS => {}
-                Err(ChangeRefused::NotLeader) => return Err(self.not_leader()),
+                Err(ChangeRefused::NotLeader) => return Err(self.no_leader()),
                 Ok(SwitchProgress::Waiting(refused)) | Err(refused) => {
                     return Err(change_problem(refused));
                 }

@@ -1,6 +1,7 @@
 //! Writes admin commands to the event log: operator, command and result.
 
 use super::context::CommandContext;
+use super::identity::operator_name;
 use super::views;
 use lockstep_api::admin::protocol::{
     Command, MembershipChange, Outcome, Problem, ProblemCode, RecordOutcome, Reply,
@@ -9,26 +10,12 @@ use lockstep_api::config::Peer;
 use lockstep_runtime::event_log;
 use lockstep_runtime::notation::without_hashes;
 
-use std::fs;
-
 /// Rate limit for logging denied requests: this burst, then one per period. Any local user can
 /// cause them.
 pub const REFUSALS_BURST: u32 = 20;
 pub const REFUSALS_PERIOD_NS: u64 = 1_000_000_000;
 /// Commands are truncated to this many characters. The journal has the full command.
 const COMMAND_LENGTH_MAX: usize = 500;
-
-/// The name of a user of this host, if `/etc/passwd` has it.
-#[expect(clippy::disallowed_methods, reason = "the name is only displayed")]
-fn user_name(uid: u32) -> String {
-    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let named = users.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let (name, id) = (fields.next()?, fields.nth(1)?);
-        (id.parse() == Ok(uid)).then(|| name.to_owned())
-    });
-    named.unwrap_or_else(|| uid.to_string())
-}
 
 /// The last reply to a command that is polled until it completes. `lockstep cluster replace` polls
 /// five times a second, for as long as it takes to set up a machine.
@@ -56,12 +43,8 @@ impl RepeatFilter {
     }
 }
 
-/// Logs a command and its result. Read-only commands are omitted, because a dashboard may send them
-/// all day.
-pub fn command(peer: &Peer, identity: &str, command: &Command, outcome: &Outcome) {
-    if command.is_view() {
-        return;
-    }
+/// Logs a command and its result.
+pub fn command(identity: &str, command: &Command, outcome: &Outcome) {
     if let Command::DefineInstrument(defined) = command
         && let Some(symbol) = &defined.symbol
     {
@@ -69,23 +52,15 @@ pub fn command(peer: &Peer, identity: &str, command: &Command, outcome: &Outcome
     }
     let text = without_hashes(&serde_json::to_string(command).unwrap_or_default());
     let text: String = text.chars().take(COMMAND_LENGTH_MAX).collect();
-    let operator = user_name(peer.uid);
     match refusal(outcome) {
         None => tracing::info!(
-            operator,
             identity,
             command = text,
             state = state(outcome).as_deref(),
             "admin command executed"
         ),
         Some(reason) => {
-            tracing::warn!(
-                operator,
-                identity,
-                command = text,
-                reason,
-                "admin command refused"
-            );
+            tracing::warn!(identity, command = text, reason, "admin command refused");
         }
     }
 }
@@ -130,7 +105,10 @@ pub fn not_permitted(context: &mut CommandContext, peer: &Peer, problem: &Proble
         return;
     }
     if let Some(suppressed) = context.refusals.take(context.platform.wall_ns()) {
-        let (user, suppressed) = (user_name(peer.uid), u64::from(suppressed));
+        let (user, suppressed) = (
+            operator_name(&context.config.admin, peer.uid),
+            u64::from(suppressed),
+        );
         tracing::warn!(
             user,
             suppressed,

@@ -1,6 +1,8 @@
 //! The state that all command handlers share.
 
 use super::bypass_control::BypassControl;
+use super::command_log::RepeatFilter;
+use super::forward::Forwarder;
 use super::monitor::ClusterMonitor;
 use super::state_follower::Followed;
 use super::submit::Submitter;
@@ -46,6 +48,8 @@ pub struct CommandContext {
     /// Recent feature changes executed by this node, with their operators.
     pub feature_changes: Vec<FeatureChanged>,
     pub unfinished: Unfinished,
+    pub forwarder: Forwarder,
+    pub repeats: RepeatFilter,
 }
 
 impl CommandContext {

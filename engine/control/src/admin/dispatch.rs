@@ -17,12 +17,7 @@ use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
 
 impl CommandContext {
-    /// Executes one command under the operator's identity. For a list, returns the first page.
-    pub async fn execute(&mut self, command: &Command, identity: &str) -> Outcome {
-        self.execute_page(command, 0, identity).await.0
-    }
-
-    /// Like [`Self::execute`], but returns the page after id `after`, and the cursor of the next
+    /// Executes one command under the operator's identity. For a list, returns the page after id `after`, and the cursor of the next
     /// page.
     pub(super) async fn execute_page(
         &mut self,
@@ -69,7 +64,6 @@ impl CommandContext {
     }
 
     async fn reply(&mut self, command: &Command, identity: &str) -> Result<Reply, Problem> {
-        self.require_leader(command)?;
         self.audit(command, identity).await?;
         let queries = &self.queries;
         Ok(match command {

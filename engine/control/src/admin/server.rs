@@ -9,13 +9,11 @@
 )]
 
 use super::context::CommandContext;
-use super::{command_log, os};
-use lockstep_api::admin::frame::{
-    FrameReader, REQUEST_LENGTH_MAX, RESPONSE_LENGTH_MAX, write_frame,
-};
-use lockstep_api::admin::protocol::{
-    NOTE_LENGTH_MAX, Outcome, Problem, ProblemCode, Request, Response, VERSION,
-};
+use super::forward::{Call, Ticket};
+use super::identity::identity;
+use super::{command_log, os, request};
+use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
+use lockstep_api::admin::protocol::{Problem, ProblemCode, Request};
 use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::poll::SharedInterests;
@@ -48,8 +46,8 @@ struct Connection {
     /// True if nothing more is read. The connection is closed when `out` has been sent.
     ending: bool,
     last_active: Instant,
-    /// Suppresses repeated log lines of polled commands.
-    repeats: command_log::RepeatFilter,
+    /// The request that waits for the leader. Until it has a response, nothing more is read.
+    forwarded: Option<Ticket>,
 }
 
 /// The listener and its connections.
@@ -124,9 +122,10 @@ impl AdminServer {
     /// Serves the sockets that became ready since the last call, and updates the poll interests.
     pub async fn serve(&mut self, context: &mut CommandContext) {
         for (i, connection) in self.connections.iter_mut().enumerate() {
-            let is_ready = self.interests.get().is_ready(i);
+            let is_ready = self.interests.get().is_ready(i) || connection.forwarded.is_some();
             if is_ready && !connection.serve(context).await {
                 connection.ending = true;
+                connection.forwarded = None;
                 connection.out.clear();
                 connection.sent = 0;
             }
@@ -137,7 +136,13 @@ impl AdminServer {
         let mut interests = self.interests.get();
         interests.clear();
         for c in &self.connections {
-            interests.push(c.stream.as_raw_fd(), c.sent < c.out.len());
+            // `poll` ignores a negative descriptor. Unread input would wake the worker continuously.
+            let descriptor = if c.forwarded.is_some() {
+                -1
+            } else {
+                c.stream.as_raw_fd()
+            };
+            interests.push(descriptor, c.sent < c.out.len());
         }
         interests.push(self.listener.as_raw_fd(), false);
     }
@@ -184,7 +189,7 @@ impl AdminServer {
                 sent: 0,
                 ending: false,
                 last_active: Instant::now(),
-                repeats: command_log::RepeatFilter::default(),
+                forwarded: None,
             });
         }
     }
@@ -220,12 +225,15 @@ impl Connection {
     /// Sends pending responses, then reads requests. Returns false if the connection is closed.
     /// Reads at most once, so that the schedule and other connections are not starved.
     async fn serve(&mut self, context: &mut CommandContext) -> bool {
+        if !self.take_response() {
+            return !os::has_hung_up(&self.stream);
+        }
         if !self.send() {
             return false;
         }
         // Requests that were buffered while the peer was not reading.
         self.take_requests(context).await;
-        if self.out.is_empty() && !self.ending {
+        if self.out.is_empty() && !self.ending && self.forwarded.is_none() {
             let mut bytes = [0; READ_BYTES];
             match self.stream.read(&mut bytes) {
                 Ok(0) => return false,
@@ -241,13 +249,13 @@ impl Connection {
 
     /// Executes complete requests in order, until a response cannot be sent immediately.
     async fn take_requests(&mut self, context: &mut CommandContext) {
-        while !self.ending && self.send() && self.out.is_empty() {
+        while self.take_response() && !self.ending && self.send() && self.out.is_empty() {
             let content = match self.reader.next_frame() {
                 Ok(Some(content)) => content,
                 Ok(None) => return,
                 Err(too_long) => {
                     let problem = Problem::new(ProblemCode::Malformed, too_long.to_string());
-                    self.respond(0, Outcome::Error(problem), None);
+                    write_frame(&mut self.out, &request::error(0, problem));
                     self.ending = true;
                     return;
                 }
@@ -257,59 +265,64 @@ impl Connection {
                 self.ending = true;
                 return;
             }
-            let (id, outcome, next) = match self.admit(&content) {
-                Ok((request, identity)) => {
-                    let after = request.after.unwrap_or(0);
-                    let (outcome, next) = context
-                        .execute_page(&request.command, after, &identity)
-                        .await;
-                    if !self.repeats.is_repetition(&outcome) {
-                        command_log::command(&self.peer, &identity, &request.command, &outcome);
-                    }
-                    (request.id, outcome, next)
-                }
+            match self.admit(&context.config, content) {
+                Ok(call) => self.forwarded = Some(context.handle_call(call).await),
                 Err((id, problem)) => {
                     command_log::not_permitted(context, &self.peer, &problem);
-                    (id, Outcome::Error(problem), None)
+                    write_frame(&mut self.out, &request::error(id, problem));
                 }
-            };
-            self.respond(id, outcome, next);
-            self.last_active = Instant::now();
+            }
         }
     }
 
-    /// Parses and authorises a request. Returns it with its sender's identity.
-    fn admit(&self, content: &[u8]) -> Result<(Request, String), (u64, Problem)> {
-        let malformed = |what: String| Problem::new(ProblemCode::Malformed, what);
-        let request = Request::parse(content)?;
-        if self.role < Some(request.command.attributes().role) {
-            let what = format!(
-                "user {} is not permitted to run this command; see `[admin]` in the configuration",
-                self.peer.uid
-            );
-            return Err((request.id, Problem::new(ProblemCode::NotPermitted, what)));
-        }
-        let identity = identity(&self.peer, request.note.as_deref())
-            .map_err(|what| (request.id, malformed(what)))?;
-        Ok((request, identity))
-    }
-
-    fn respond(&mut self, id: u64, outcome: Outcome, next: Option<u32>) {
-        let respond = |outcome| Response {
-            version: VERSION,
-            id,
-            outcome,
-            next,
+    /// Queues the response to the last request. Returns false if there is none yet.
+    fn take_response(&mut self) -> bool {
+        let Some(ticket) = &self.forwarded else {
+            return true;
         };
-        let mut content = serde_json::to_vec(&respond(outcome)).unwrap_or_default();
-        if content.is_empty() || content.len() > RESPONSE_LENGTH_MAX {
+        self.last_active = Instant::now();
+        let Some(response) = ticket.take() else {
+            return false;
+        };
+        write_frame(&mut self.out, &response);
+        self.forwarded = None;
+        true
+    }
+
+    /// Parses and authorises a request. A command of a later release needs the highest role.
+    fn admit(&self, config: &Config, content: Vec<u8>) -> Result<Call, (u64, Problem)> {
+        let request = Request::parse(&content);
+        let (id, role, note) = match &request {
+            Ok(request) => (
+                request.id,
+                request.command.attributes().role,
+                request.note.clone(),
+            ),
+            Err((id, problem)) if self.role == Some(Role::Operate) && is_unknown(problem) => {
+                let envelope: serde_json::Value =
+                    serde_json::from_slice(&content).unwrap_or_default();
+                (
+                    *id,
+                    Role::Operate,
+                    envelope["note"].as_str().map(str::to_owned),
+                )
+            }
+            Err(invalid) => return Err(invalid.clone()),
+        };
+        let Peer { uid, pid, .. } = self.peer;
+        if self.role < Some(role) {
             let what = format!(
-                "the request was executed, but its response is longer than {RESPONSE_LENGTH_MAX} bytes"
+                "user {uid} is not permitted to run this command; see `[admin]` in the configuration"
             );
-            let problem = Problem::new(ProblemCode::Unreported, what);
-            content = serde_json::to_vec(&respond(Outcome::Error(problem))).unwrap_or_default();
+            return Err((id, Problem::new(ProblemCode::NotPermitted, what)));
         }
-        write_frame(&mut self.out, &content);
+        let identity = identity(config, uid, pid, note.as_deref())
+            .map_err(|what| (id, Problem::new(ProblemCode::Malformed, what)))?;
+        Ok(Call {
+            content,
+            request,
+            identity,
+        })
     }
 
     /// Sends pending bytes. Returns false if the connection is closed.
@@ -336,19 +349,10 @@ fn is_transient(error: &io::Error) -> bool {
     )
 }
 
-/// The identity that the log stores: the peer credentials, then the operator's note.
-fn identity(peer: &Peer, note: Option<&str>) -> Result<String, String> {
-    let mut identity = format!("uid {} pid {}", peer.uid, peer.pid);
-    if let Some(note) = note {
-        if note.len() > NOTE_LENGTH_MAX || note.chars().any(char::is_control) {
-            return Err(format!(
-                "note: at most {NOTE_LENGTH_MAX} bytes, no control characters"
-            ));
-        }
-        identity.push_str(": ");
-        identity.push_str(note);
-    }
-    Ok(identity)
+/// Returns whether a request failed to parse because of a name that a later release may have added. serde has no error kind for this.
+fn is_unknown(problem: &Problem) -> bool {
+    let reasons = ["request: unknown variant", "request: unknown field"];
+    reasons.iter().any(|it| problem.message.starts_with(it))
 }
 
 #[cfg(test)]
@@ -408,18 +412,31 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_one_line_with_user_process_and_note() {
-        let peer = Peer {
-            pid: 3,
-            uid: 4,
-            gids: vec![],
+    fn only_an_operator_may_send_a_command_of_a_later_release() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = config(directory.path(), "");
+        let admit = |role, command: &str| {
+            let connection = Connection {
+                stream: UnixStream::pair().unwrap().0,
+                peer: Peer::default(),
+                role: Some(role),
+                reader: FrameReader::new(0),
+                out: Vec::new(),
+                sent: 0,
+                ending: false,
+                last_active: Instant::now(),
+                forwarded: None,
+            };
+            let content = format!(r#"{{"version":0,"note":"why","command":{command}}}"#);
+            connection.admit(&config, content.into_bytes())
         };
-        assert_eq!(identity(&peer, None).unwrap(), "uid 4 pid 3");
-        assert_eq!(
-            identity(&peer, Some("fat finger")).unwrap(),
-            "uid 4 pid 3: fat finger"
-        );
-        assert!(identity(&peer, Some("two\nlines")).is_err());
-        assert!(identity(&peer, Some(&"x".repeat(NOTE_LENGTH_MAX + 1))).is_err());
+        for later in [r#""settle""#, r#"{"halt":{"segment":1}}"#] {
+            let call = admit(Role::Operate, later).unwrap();
+            assert!(call.request.is_err() && call.identity.ends_with("): why"));
+            assert!(admit(Role::View, later).is_err());
+        }
+        assert!(admit(Role::Operate, r#"{"halt":{"symbol":1}}"#).is_err());
+        let denied = admit(Role::View, r#""close_day""#).unwrap_err();
+        assert_eq!(denied.1.code, ProblemCode::NotPermitted);
     }
 }

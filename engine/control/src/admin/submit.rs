@@ -4,6 +4,8 @@ use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::signed;
 use lockstep_pipeline::queries::{RecordResult, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
+use lockstep_record::event::Refusal;
+use lockstep_record::{Idempotency, PartTag, Policy, write_part};
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::ring::Producer;
 use lockstep_runtime::task::Steps;
@@ -28,6 +30,10 @@ pub struct Submitter {
     steps: Steps,
     status: Arc<Status>,
     last_request: u64,
+    /// The idempotency key and fingerprint of the current command, until its records are submitted.
+    key: Option<(u64, u32)>,
+    /// The state machine has refused a record of the current command as a duplicate.
+    is_duplicate: bool,
 }
 
 impl Submitter {
@@ -45,7 +51,20 @@ impl Submitter {
             steps,
             status,
             last_request: 0,
+            key: None,
+            is_duplicate: false,
         }
+    }
+
+    /// Adds an idempotency key to the records of the next submission, which must be all records of the command.
+    pub(super) fn begin_command(&mut self, key: u64, fingerprint: u32) {
+        (self.key, self.is_duplicate) = (Some((key, fingerprint)), false);
+    }
+
+    /// Returns whether an earlier attempt has turned out to have executed the command.
+    pub(super) fn end_command(&mut self) -> bool {
+        self.key = None;
+        self.is_duplicate
     }
 
     /// Sends records without waiting for their results. Returns false if the node stops first.
@@ -128,12 +147,24 @@ impl Submitter {
         self.last_request = self.last_request.max(term << 32);
         let first = self.last_request + 1;
         let mut sent: Vec<(Vec<u8>, Option<RecordResult>)> = Vec::with_capacity(records.len());
-        let mut known = 0;
+        let (mut known, key) = (0, self.key.take());
         let mut last_ns = self.steps.now_ns();
         while known < records.len() {
             while sent.len() < records.len() && sent.len() - known < IN_FLIGHT_MAX {
                 self.last_request += 1;
-                let record = signed(&records[sent.len()], identity, self.last_request);
+                let mut record = signed(&records[sent.len()], identity, self.last_request);
+                if let Some((key, fingerprint)) = key {
+                    let (is_first, is_last) = (sent.is_empty(), sent.len() + 1 == records.len());
+                    add_key(
+                        &mut record,
+                        Idempotency {
+                            key,
+                            fingerprint,
+                            is_first,
+                            is_last,
+                        },
+                    );
+                }
                 if !self.ring.push(self.status.term_tag(), &record) {
                     self.last_request -= 1;
                     break;
@@ -149,6 +180,7 @@ impl Submitter {
                 Some(result) => {
                     known = (result.request - first) as usize + 1;
                     sent[known - 1].1 = Some(result);
+                    self.is_duplicate |= result.refusal == Some(Refusal::Duplicate);
                     last_ns = self.steps.now_ns();
                 }
                 None if gives_up(self.steps.now_ns() - last_ns) => break,
@@ -159,6 +191,23 @@ impl Submitter {
         sent.extend(unsent);
         sent
     }
+}
+
+fn add_key(record: &mut Vec<u8>, key: Idempotency) {
+    let mut part = [0; 32];
+    let length = write_part(
+        &mut part,
+        PartTag::IDEMPOTENCY_KEY,
+        Policy::Ignore,
+        &key.encode(),
+    );
+    record.extend_from_slice(&part[..length]);
+    let length = record.len();
+    assert!(
+        length <= lockstep_record::RECORD_LENGTH_MAX,
+        "no space for an idempotency key"
+    );
+    record[..4].copy_from_slice(&(length as u32).to_le_bytes());
 }
 
 /// Without this, a refusal would only be visible in a counter.
@@ -175,8 +224,8 @@ mod tests {
     use lockstep_pipeline::queries;
     use lockstep_pipeline::status::AppliedDigest;
     use lockstep_record::command::DayClose;
-    use lockstep_record::event::{Control, Refusal};
-    use lockstep_record::{LogIndex, PartTag, Record, Sequence};
+    use lockstep_record::event::Control;
+    use lockstep_record::{LogIndex, Record, Sequence};
     use lockstep_runtime::agent::Now;
     use lockstep_runtime::task::Task;
     use lockstep_runtime::worker::Wake;

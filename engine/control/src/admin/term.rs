@@ -5,7 +5,6 @@ use super::audit::audit_record;
 use super::context::CommandContext;
 use super::days;
 use crate::schedule::Schedule;
-use lockstep_api::admin::protocol::{Command, Problem, ProblemCode};
 use lockstep_api::config::definition::record;
 use lockstep_api::proposals::OPERATOR;
 use lockstep_core::{Handover, StateMachine, inspect};
@@ -144,35 +143,5 @@ impl CommandContext {
         if start.handover.closes_at != Timestamp(0) {
             self.schedule.continue_close(start.handover.closes_at.0);
         }
-    }
-
-    /// Only the leader accepts commands; any node serves views.
-    pub(super) fn require_leader(&self, command: &Command) -> Result<(), Problem> {
-        let cluster = &self.config.cluster;
-        let is_local = command.attributes().runs_on_any_node;
-        if !cluster.is_enabled() || is_local || self.status.is_serving() {
-            return Ok(());
-        }
-        // No node serves clients until the poison record is skipped.
-        let decides = matches!(command, Command::SkipPoison(_)) && self.status.held().is_some();
-        if decides && self.status.leading().is_some() {
-            return Ok(());
-        }
-        Err(self.not_leader())
-    }
-
-    pub(super) fn not_leader(&self) -> Problem {
-        let (cluster, leader) = (&self.config.cluster, self.status.leader());
-        let what = match cluster.nodes.iter().find(|member| member.node == leader) {
-            Some(member) if leader != cluster.node => format!(
-                "node {leader} is the leader: run the command there, with that node's configuration (clients reach it at {})",
-                member.clients
-            ),
-            None if leader != 0 => {
-                format!("node {leader} is the leader: run the command there")
-            }
-            _ => "the cluster has no leader at the moment; try again".to_owned(),
-        };
-        Problem::new(ProblemCode::NotLeader, what)
     }
 }

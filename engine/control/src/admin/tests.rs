@@ -572,7 +572,7 @@ fn the_longest_command_fits_a_record() {
         let request = Request::parse(text.as_bytes()).expect("a request");
         let records = at_once(translate::records(&request.command, &machine));
         let records = records.expect("records").expect("records");
-        let identity = format!("uid {0} pid {0}: {1}", u32::MAX, "n".repeat(120));
+        let identity = "n".repeat(super::identity::IDENTITY_LENGTH_MAX);
         let record = definition::signed(&records[0], &identity, u64::MAX);
         assert!(record.len() > 200 && record.len() <= lockstep_record::RECORD_LENGTH_MAX);
     }

@@ -190,7 +190,7 @@ impl StateMachine {
             confirmation: _, // written by write_confirmation
             staging: _,      // written by write_image and write_staged
             position: _,     // written by write_image
-            executions: _, // written by write_image
+            executions: _,   // written by write_image
             day,
             calendar,
             handover,

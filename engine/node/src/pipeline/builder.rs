@@ -348,6 +348,8 @@ impl<'a> Builder<'a> {
             platform: Arc::clone(&self.platform),
             feature_changes: Vec::new(),
             unfinished: Default::default(),
+            forwarder: Default::default(),
+            repeats: Default::default(),
         };
         self.add_worker(OperatorWorker::new(OperatorParts {
             context,

@@ -154,16 +154,16 @@ commands! {
         ///
         /// If a connection cannot fall back yet, the command is refused and the venue keeps retrying.
         #[command(name = "bypass")]
-        SetBypass(SetBypass) -> BypassStatus, OPERATE.verify("admin show bypass");
+        SetBypass(SetBypass) -> BypassStatus, OPERATE.on_this_node().verify("admin show bypass");
 
         /// Start capturing bypassed packets, and return those since the last request. Poll at least once a second; the
         /// capture ends after five seconds without a request.
         #[command(skip)]
-        CapturePackets -> PacketsView, OPERATE;
+        CapturePackets -> PacketsView, OPERATE.on_this_node();
 
         /// Request a snapshot. Fails with `not_found` on a node without the agent `snapshot`.
         #[command(skip)]
-        TakeSnapshot -> SnapshotView, OPERATE.on_any_node();
+        TakeSnapshot -> SnapshotView, OPERATE.on_this_node();
     }
 
     /// The subcommands of `lockstep admin show`.
@@ -245,45 +245,45 @@ commands! {
         #[command(name = "status")]
         ShowCluster -> ClusterView, VIEW;
 
-        /// Transfer leadership, for example before maintenance; run it on the leader.
+        /// Transfer leadership, for example before maintenance.
         ///
         /// Responds when another node is the leader.
         #[command(name = "transfer")]
         TransferLeadership(TransferLeadership) -> TransferView, OPERATE;
 
-        /// Add an empty node while the cluster trades; run it on the leader.
+        /// Add an empty node while the cluster trades.
         ///
         /// Each request advances the change by one step, until `state` is `done`. To resume after an interruption, repeat
         /// the command with the node's id.
         #[command(name = "add")]
         AddNode(AddNode) -> MembershipChange, OPERATE;
 
-        /// Replace a failed node with an empty one while the cluster trades; run it on the leader.
+        /// Replace a failed node with an empty one while the cluster trades.
         ///
         /// Each request advances the change by one step, until `state` is `done`; it is safe to repeat. Refused for the
         /// leader, and for a node that is connected and healthy.
         #[command(name = "replace")]
         ReplaceNode(ReplaceNode) -> MembershipChange, OPERATE.confirm("the node is removed permanently");
 
-        /// Remove a node while the cluster trades; run it on the leader.
+        /// Remove a node while the cluster trades.
         ///
         /// Each request advances the change by one step, until `state` is `done`; it is safe to repeat. Refused for the
         /// leader, and if too few of the remaining nodes respond.
         #[command(name = "remove")]
         RemoveNode(RemoveNode) -> MembershipChange, OPERATE.confirm("the node is removed permanently");
 
-        /// Set the acknowledgement policy (durability mode) while the cluster trades; run it on the leader.
+        /// Set the acknowledgement policy (durability mode) while the cluster trades.
         ///
         /// The change is committed when a reply has `done`.
         #[command(name = "policy")]
         SetPolicy(SetPolicy) -> PolicyView, OPERATE;
 
-        /// Switch over to the standby site without data loss; run it on the leader. It is safe to repeat.
+        /// Switch over to the standby site without data loss. It is safe to repeat.
         ///
         /// The standbys become voters and the voters standbys. Every standby must respond to a ping and have caught up.
         /// Responds when a new voter is the leader. Once the change has begun, the only error is `timed_out`.
         #[command(name = "switch-site")]
-        SwitchSite(SwitchSite) -> SwitchView, OPERATE.on_any_node();
+        SwitchSite(SwitchSite) -> SwitchView, OPERATE;
 
         /// Force-promote this node after quorum is lost and the other nodes are fenced.
         ///
@@ -291,15 +291,15 @@ commands! {
         /// or a quorum; if a peer is alive but does not accept its connection; if a connected peer has a longer log; or
         /// if the data loss exceeds the accepted one. Clients can log in once the cluster status has `serving`.
         #[command(name = "promote")]
-        PromoteNode(PromoteNode) -> PromotionView, OPERATE.on_any_node();
+        PromoteNode(PromoteNode) -> PromotionView, OPERATE.on_this_node();
 
         /// Resume from the longest available log after a quorum may have lost acknowledged records.
         ///
         /// Run it on the node with the longest log.
         #[command(name = "recover")]
-        AcceptLoss(AcceptLoss) -> (), OPERATE.on_any_node().confirm("acknowledged records may be lost");
+        AcceptLoss(AcceptLoss) -> (), OPERATE.on_this_node().confirm("acknowledged records may be lost");
 
-        /// Permanently skip a poison record, which aborts every node that applies it; run it on the leader.
+        /// Permanently skip a poison record, which aborts every node that applies it.
         ///
         /// A standalone node must be stopped first. Refused if any node has applied the record, or if it was never
         /// committed.
@@ -364,6 +364,16 @@ impl Command {
     /// Returns whether the command only reads.
     pub fn is_view(&self) -> bool {
         self.attributes().role == VIEW.role
+    }
+
+    /// Returns whether the request may be repeated, with the same idempotency key, after an unknown outcome. Membership commands name
+    /// their target state. A transfer without a successor would move the leadership again.
+    pub fn is_safe_to_retry(&self) -> bool {
+        let has_no_target = matches!(
+            self,
+            Self::TransferLeadership(TransferLeadership { to: None })
+        );
+        self.attributes().is_forwarded && !has_no_target
     }
 
     /// Returns whether the request can change anything. Queries and the probing forms of cluster commands cannot.

@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 pub struct Attributes {
     /// The least role that may issue the command.
     pub role: Role,
-    /// Whether a node that is not the leader executes the command.
-    pub runs_on_any_node: bool,
+    /// Whether the leader executes the command. Otherwise the node that receives it does.
+    pub is_forwarded: bool,
     /// Set if the command is irreversible: its effect, for the confirmation prompt.
     pub confirmation: Option<&'static str>,
     /// The `lockstep` command that shows whether this one took effect, for use after a timeout.
@@ -24,20 +24,21 @@ pub struct Attributes {
 /// A read-only query, which every node serves.
 pub(super) const VIEW: Attributes = Attributes {
     role: Role::View,
-    ..OPERATE.on_any_node()
+    ..OPERATE.on_this_node()
 };
 
-/// A change, which only the leader executes.
+/// A change of the venue or its membership, which any node forwards to the leader.
 pub(super) const OPERATE: Attributes = Attributes {
     role: Role::Operate,
-    runs_on_any_node: false,
+    is_forwarded: true,
     confirmation: None,
     verification: "admin show status",
 };
 
 impl Attributes {
-    pub(super) const fn on_any_node(mut self) -> Self {
-        self.runs_on_any_node = true;
+    /// For a command about the node that receives it, which is never forwarded.
+    pub(super) const fn on_this_node(mut self) -> Self {
+        self.is_forwarded = false;
         self
     }
 
@@ -100,6 +101,14 @@ macro_rules! commands {
             /// The declarations of all commands.
             pub const ALL: &[Declaration] =
                 &[$($(Declaration::new::<$reply>(stringify!($variant), $attributes),)*)*];
+
+            /// Whether the reply is a [`CommandResult`]. Only such a command has an idempotency key.
+            pub fn appends_records(&self) -> bool {
+                let reply = match self {
+                    $($(Self::$variant { .. } => std::any::TypeId::of::<$reply>(),)*)*
+                };
+                !self.is_view() && reply == std::any::TypeId::of::<CommandResult>()
+            }
 
             /// The declaration of this command.
             pub fn declaration(&self) -> Declaration {

@@ -16,6 +16,10 @@ pub enum IdOrName {
     Name(String),
 }
 
+/// Identifies a command across its retries, so that it takes effect once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdempotencyKey(#[serde(with = "self")] pub u64);
+
 impl From<u32> for IdOrName {
     fn from(id: u32) -> Self {
         Self::Id(id)

@@ -18,7 +18,7 @@ pub use command::*;
 pub use declare::{Attributes, Declaration};
 pub use define::*;
 pub use feature::*;
-pub use id::IdOrName;
+pub use id::{IdOrName, IdempotencyKey};
 pub use query::*;
 pub use reply::*;
 use schemars::JsonSchema;
@@ -48,6 +48,9 @@ pub struct Request {
     /// The operator's reason. The log stores it with the operator's identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// A random number that the client repeats in each retry of this command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idempotency_key: Option<IdempotencyKey>,
     pub command: Command,
     /// For a later page of a list: `next` of the previous response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,6 +58,18 @@ pub struct Request {
 }
 
 impl Request {
+    /// A request for the first page, without a note or an idempotency key.
+    pub fn new(command: Command) -> Self {
+        Self {
+            version: VERSION,
+            id: 0,
+            note: None,
+            idempotency_key: None,
+            command,
+            after: None,
+        }
+    }
+
     /// Parses a frame's payload. The error carries the request id, if it could be parsed.
     pub fn parse(content: &[u8]) -> Result<Self, (u64, Problem)> {
         let malformed = |why: String| {
@@ -155,13 +170,13 @@ pub enum ProblemCode {
     NotFound,
     /// The configuration file is unreadable or invalid.
     Configuration,
-    /// The engine did not respond within two seconds, or no successor took over. The command may still take effect.
+    /// The engine did not respond within two seconds, no successor took over, or the leader's response was lost. The command may still take effect.
     TimedOut,
     /// The request was executed, but its response cannot be sent.
     Unreported,
     /// The node is shutting down.
     Stopping,
-    /// This node is not the leader.
+    /// No leader was reachable within three seconds. Nothing was done.
     NotLeader,
     /// The node or the cluster cannot execute the command now.
     Refused,

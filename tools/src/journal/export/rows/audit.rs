@@ -66,7 +66,14 @@ impl AuditTrail {
                 location: *location,
                 operator: operator.map(|part| trimmed(part.value)),
                 name: kind_name(record.header().kind),
-                arguments: fields_text(record, &[PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY]),
+                arguments: fields_text(
+                    record,
+                    &[
+                        PartTag::OPERATOR,
+                        PartTag::OPERATOR_REQUEST,
+                        PartTag::IDEMPOTENCY_KEY,
+                    ],
+                ),
                 outcome: None,
             });
         }

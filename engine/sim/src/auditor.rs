@@ -18,13 +18,13 @@ use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BatchView, LogTail};
 use lockstep_pipeline::poison::{Exclusions, Skip, mark, read_skips};
 use lockstep_pipeline::status::AppliedDigest;
-use lockstep_record::Record;
-use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange};
+use lockstep_record::{Idempotency, Record, Sequence};
+use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange, Refusal};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_storage::replay::Replayer;
 use lockstep_wire::ouch::{Outbound, SEQUENCED_LENGTH_MAX, encode_sequenced};
 use lockstep_wire::soup::FRAME_HEADER_LENGTH;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Something that the venue must give only one meaning.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -98,6 +98,11 @@ struct Streams {
     gap: Option<String>,
     /// Whether a feature was reverted in the last batch.
     has_reverted: bool,
+    /// The idempotency key of the record that is being applied.
+    command: Option<Idempotency>,
+    /// The keys of all commands whose last record was executed.
+    executed: BTreeSet<u64>,
+    executed_twice: Option<String>,
 }
 
 /// The image of a state.
@@ -148,7 +153,18 @@ impl EventSink for Streams {
         self.new.push(message);
     }
 
+    fn record(&mut self, _: Sequence, record: &Record<'_>) {
+        self.command = Idempotency::of(record);
+    }
+
     fn control(&mut self, control: &Control) {
+        if let (Control::OperatorResult { sequence, refusal, .. }, Some(command)) = (control, self.command) {
+            if *refusal != Some(Refusal::Duplicate) && self.executed.contains(&command.key) {
+                let what = format!("record {sequence} executes the command with key {} again", command.key);
+                self.executed_twice.get_or_insert(what);
+            }
+            self.executed.extend(command.is_last.then_some(command.key));
+        }
         if let Control::FeatureChanged { why, .. } = control {
             self.has_reverted |= matches!(why, FeatureChange::Reverted | FeatureChange::Guarded);
         }
@@ -273,6 +289,9 @@ impl Auditor {
             if std::mem::take(&mut self.streams.has_reverted) {
                 self.reload_state()?;
             }
+        }
+        if let Some(what) = self.streams.executed_twice.take() {
+            return Err(Violation::new(Invariant::Durability, what));
         }
         match self.streams.gap.take() {
             Some(gap) => Err(Violation::new(Invariant::Streams, gap)),

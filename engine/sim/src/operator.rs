@@ -6,7 +6,7 @@ use crate::random::Random;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_api::admin::protocol::{
-    Auction, Command, MassCancel, Outcome, Scope, SetCapacity, SetGrace, SetLimits, SetPosition,
+    Auction, Command, IdempotencyKey, MassCancel, Outcome, ProblemCode, RecordOutcome, Reply, Request, Scope, SetCapacity, SetGrace, SetLimits, SetPosition,
     SetState, SetThrottle, StartAuction, State,
 };
 use lockstep_api::config::Config;
@@ -14,14 +14,29 @@ use lockstep_api::config::definition::{AllocationMethod, CollarAction};
 use lockstep_control::run::Commands;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
-/// Tracks the commands whose results are pending.
+/// A command is sent at most this often.
+const ATTEMPTS_MAX: u32 = 4;
+
+/// Tracks the commands whose results are pending, and retries them on any node.
 #[derive(Debug)]
 pub struct Operator {
     random: Random,
-    waiting: Vec<(String, Option<FaultKind>, Receiver<Outcome>)>,
+    waiting: Vec<Pending>,
+    last_key: u64,
     pub completed: u64,
     /// How often capacities were raised.
     raises: u32,
+    /// Retries that got the result of an earlier attempt.
+    pub deduplicated: u64,
+}
+
+#[derive(Debug)]
+struct Pending {
+    request: Request,
+    /// The command counts as this fault once a node has executed it.
+    fault: Option<FaultKind>,
+    outcome: Receiver<Outcome>,
+    attempts: u32,
 }
 
 impl Operator {
@@ -29,8 +44,10 @@ impl Operator {
         Self {
             random,
             waiting: Vec::new(),
+            last_key: 0,
             completed: 0,
             raises: 0,
+            deduplicated: 0,
         }
     }
 
@@ -46,36 +63,70 @@ impl Operator {
         command: Command,
         trace: &Trace,
     ) {
-        let text = format!("{command:?}");
-        trace.note(format_args!("the operator sends: {text}"));
-        self.waiting
-            .push((text, fault, commands.give(command, "simulator")));
+        trace.note(format_args!("the operator sends: {command:?}"));
+        self.last_key += 1;
+        let request = Request {
+            idempotency_key: Some(IdempotencyKey(self.last_key)),
+            ..Request::new(command)
+        };
+        let outcome = commands.request(request.clone(), "simulator");
+        self.waiting.push(Pending { request, fault, outcome, attempts: 1 });
     }
 
-    /// Collects results. A command is lost if the node died before replying.
-    pub fn poll(&mut self, trace: &Trace) {
-        let completed = &mut self.completed;
-        self.waiting
-            .retain(|(command, fault, outcome)| match outcome.try_recv() {
-                Ok(outcome) => {
-                    *completed += 1;
-                    if let (Some(fault), Outcome::Ok(_)) = (fault, &outcome) {
-                        trace.count_fault(*fault);
-                    }
-                    let end = match outcome {
-                        Outcome::Ok(_) => "done".to_owned(),
-                        Outcome::Error(problem) => problem.message,
-                    };
-                    trace.note(format_args!("result of {command}: {end}"));
-                    false
+    /// Collects results. A command that appends records is retried, on one of `nodes`, if its outcome is unknown or its node has
+    /// died. Some responses are lost on their way to the operator, who then retries too.
+    pub fn poll<'a>(&mut self, nodes: impl Iterator<Item = &'a Commands> + Clone, trace: &Trace) {
+        for mut pending in std::mem::take(&mut self.waiting) {
+            let is_unknown = match pending.outcome.try_recv() {
+                Ok(outcome) => self.handle_outcome(&mut pending, outcome, trace) || self.random.happens(20),
+                Err(TryRecvError::Disconnected) => true,
+                Err(TryRecvError::Empty) => {
+                    self.waiting.push(pending);
+                    continue;
                 }
-                Err(TryRecvError::Empty) => true,
-                Err(TryRecvError::Disconnected) => false,
-            });
+            };
+            let command = &pending.request.command;
+            if !is_unknown || !command.appends_records() || pending.attempts == ATTEMPTS_MAX {
+                continue;
+            }
+            let running: Vec<_> = nodes.clone().collect();
+            if !running.is_empty() {
+                trace.note(format_args!("the operator retries: {command:?}"));
+                let node = self.random.pick(&running);
+                pending.outcome = node.request(pending.request.clone(), "simulator");
+                pending.attempts += 1;
+            }
+            self.waiting.push(pending);
+        }
+    }
+
+    /// Returns whether the outcome is unknown.
+    fn handle_outcome(&mut self, pending: &mut Pending, outcome: Outcome, trace: &Trace) -> bool {
+        self.completed += 1;
+        if let Some(fault) = pending.fault.take_if(|_| matches!(outcome, Outcome::Ok(_))) {
+            trace.count_fault(fault);
+        }
+        let (end, is_unknown) = match outcome {
+            Outcome::Ok(Reply::Records(result)) if result.count(RecordOutcome::Unknown) > 0 => ("unknown".to_owned(), true),
+            Outcome::Ok(Reply::Records(result)) if result.records.iter().any(|it| it.record.is_empty()) && pending.attempts > 1 => {
+                self.deduplicated += 1;
+                ("done before".to_owned(), false)
+            }
+            Outcome::Ok(_) => ("done".to_owned(), false),
+            Outcome::Error(problem) => (problem.message, problem.code == ProblemCode::TimedOut),
+        };
+        trace.note(format_args!("result of {:?}: {end}", pending.request.command));
+        is_unknown
     }
 
     pub fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
+    }
+
+    /// Whether the result of a `cluster skip` is pending.
+    pub fn is_skipping(&self) -> bool {
+        let mut commands = self.waiting.iter().map(|it| &it.request.command);
+        commands.any(|command| matches!(command, Command::SkipPoison(_)))
     }
 
     /// Returns any command except those that change the day.

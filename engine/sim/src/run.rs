@@ -90,6 +90,8 @@ pub struct Summary {
     /// How often the node's state was the same as in the auditor's replay.
     pub states: u64,
     pub commands: u64,
+    /// Retried commands that got the result of an earlier attempt.
+    pub deduplicated: u64,
     pub events: u64,
     /// How often each fault took effect. Those that never did have no entry.
     pub fired: BTreeMap<FaultKind, u64>,
@@ -109,6 +111,7 @@ impl Summary {
         self.messages += other.messages;
         self.states += other.states;
         self.commands += other.commands;
+        self.deduplicated += other.deduplicated;
         self.events += other.events;
         for (fault, count) in &other.fired {
             *self.fired.entry(*fault).or_default() += count;

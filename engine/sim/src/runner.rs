@@ -51,6 +51,7 @@ fn summary(world: &World) -> Summary {
         messages: world.auditor.compared_messages,
         states: world.auditor.compared_states,
         commands: world.operator.completed,
+        deduplicated: world.operator.deduplicated,
         events: world.trace.event_count(),
         fired: world.trace.fired(),
         aimed: world.trace.aimed(),

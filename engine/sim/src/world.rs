@@ -237,7 +237,8 @@ impl World {
             self.manage_sites()?;
         }
         work += self.step_clients()?;
-        self.operator.poll(&self.trace);
+        let nodes = self.machines.iter().filter_map(|m| m.node.as_ref());
+        self.operator.poll(nodes.map(|node| &node.commands), &self.trace);
         if work > 0 {
             self.machines.iter_mut().for_each(Machine::disturb);
         }

@@ -76,3 +76,10 @@ fn cluster_survives_tampering_and_key_rotation_repeatably() {
 fn nodes_move_and_lose_names_and_interfaces() {
     run(1, "addresses", 40_000);
 }
+
+/// The operator sends commands to any node, and retries them on any node. The auditor checks that none is executed twice.
+#[test]
+fn retried_commands_take_effect_once() {
+    let has_retried = (1..=6).any(|seed| run(seed, "cluster", 20_000).deduplicated > 0);
+    assert!(has_retried, "no retry followed an executed attempt");
+}

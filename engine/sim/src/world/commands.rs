@@ -1,7 +1,7 @@
 //! An operator who runs one cluster command after another, and retries each until it is done.
 //! `injection` aims a fault at each.
 //!
-//! The operator only contacts a leader that serves clients, and never forces a recovery. So the
+//! The operator waits for a leader that serves clients, and never forces a recovery. So the
 //! deadline of a command also checks that the cluster recovers by itself once the fault has healed.
 
 mod injection;
@@ -170,7 +170,7 @@ impl World {
             self.partition(operation.leaving.as_slice());
         }
         if !operation.is_done {
-            operator.response = self.request(operation);
+            operator.response = self.request(operation, &mut operator.random);
         } else if !is_faulty {
             self.trace.note("the cluster command is done");
             if let Some(at) = operation.leaving {
@@ -309,7 +309,8 @@ impl World {
         })
     }
 
-    fn request(&self, operation: &Operation) -> Option<Receiver<Outcome>> {
+    /// Sends the command to any node that stays and follows the leader.
+    fn request(&self, operation: &Operation, random: &mut Random) -> Option<Receiver<Outcome>> {
         let leader = self.leader()?;
         let command = match operation.kind {
             ClusterCommand::Remove if operation.leaving == Some(leader) => {
@@ -317,7 +318,11 @@ impl World {
             }
             _ => operation.command.clone(),
         };
-        let node = self.machines[leader].node.as_ref()?;
+        let leader_id = self.machines[leader].config.cluster.node;
+        let staying = self.machines.iter().enumerate().filter(|(at, _)| Some(*at) != operation.leaving);
+        let running = staying.filter_map(|(_, machine)| machine.node.as_ref());
+        let nodes: Vec<_> = running.filter(|node| node.status.leader() == leader_id).collect();
+        let node = nodes.get(random.below(nodes.len().max(1) as u64) as usize)?;
         Some(node.commands.give(command, "simulator"))
     }
 }

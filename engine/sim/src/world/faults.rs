@@ -184,15 +184,7 @@ fn waits_for_disk(at: usize, world: &mut World) -> bool {
 }
 
 fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(), Violation> {
-    let mut at = random.below(world.machines.len() as u64) as usize;
-    // In a cluster only the leader executes commands. Followers redirect.
-    let is_command = matches!(
-        kind,
-        FaultKind::Operator | FaultKind::Days | FaultKind::Features | FaultKind::Transfers
-    );
-    if is_command && world.is_cluster() && !random.happens(10) {
-        at = world.leader().unwrap_or(at);
-    }
+    let at = random.below(world.machines.len() as u64) as usize;
     let is_up = world.machines[at].node.is_some();
     match kind {
         FaultKind::Kill if is_up => {

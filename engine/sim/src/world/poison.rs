@@ -11,7 +11,7 @@ use lockstep_storage::recovery::skip_while_stopped;
 impl World {
     /// In a cluster, the operator sends the skip to the leader.
     pub(super) fn skip_poison_record(&mut self) {
-        if self.operator.is_waiting() {
+        if self.operator.is_skipping() {
             return;
         }
         let leading = self.machines.iter().filter_map(|m| m.node.as_ref());

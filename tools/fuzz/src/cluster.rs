@@ -4,10 +4,11 @@
 /// message or a control message survives a round trip, and frames are found however the input is
 /// fragmented. An attacker on the path changes bytes, and no changed hello or frame is accepted.
 pub mod peer_link {
+    use lockstep_cluster::forwarding::{self, ChannelEvent};
     use lockstep_cluster::handshake::{Identity, Initiator, Responder, Session};
     use lockstep_cluster::keys::Keyring;
     use lockstep_cluster::protocol::channel::Channel;
-    use lockstep_cluster::protocol::control::ControlMessage;
+    use lockstep_cluster::protocol::control::{AdminFragment, ControlMessage};
     use lockstep_cluster::protocol::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
     use lockstep_journal::seal::SealKey;
     use lockstep_journal::{Checksum, ClusterId, JournalId};
@@ -19,6 +20,20 @@ pub mod peer_link {
     use std::sync::Arc;
 
     const FRAME_LENGTH_MAX: u32 = 2048;
+
+    /// Receives the bytes as two fragments. A message is delivered only with its announced length.
+    fn check_reassembly(first: AdminFragment, bytes: &[u8]) {
+        let (mut channel, relay) = forwarding::create();
+        let (head, tail) = bytes.split_at(bytes.len() / 2);
+        let offset = head.len() as u64;
+        relay.handle_fragment(NodeId(2), first, head.to_vec());
+        relay.handle_fragment(NodeId(2), AdminFragment { offset, ..first }, tail.to_vec());
+        for event in channel.poll().unwrap_or_default() {
+            if let ChannelEvent::Message(message, _) = event {
+                assert_eq!(message.bytes.len() as u64, first.length);
+            }
+        }
+    }
 
     fn masked(bytes: &[u8], mask: &[u8]) -> Vec<u8> {
         let mask = mask.iter().chain(std::iter::repeat(&0));
@@ -105,11 +120,14 @@ pub mod peer_link {
                 assert_eq!(Message::decode(&content[..MESSAGE_LENGTH]), Ok(message));
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
             }
-            // Only a snapshot chunk has a trailing payload.
+            // Only a snapshot chunk and an admin fragment have a trailing payload.
             Content::Control(control) => {
                 assert_eq!(control.encode(), content[..MESSAGE_LENGTH]);
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
-                assert!(found.batches.is_empty() || matches!(control, ControlMessage::Chunk(_)));
+                assert!(found.batches.is_empty() || matches!(control, ControlMessage::Chunk(_) | ControlMessage::Admin(_)));
+                if let ControlMessage::Admin(header) = control {
+                    check_reassembly(header, found.batches);
+                }
             }
         }
         for length in 0..frame.len() {

@@ -291,6 +291,7 @@ impl Run<'_> {
         let logins: Vec<Login> = logins.collect::<Result<_, _>>()?;
         Ok(LoadOptions {
             address: node.clients,
+            other_addresses: Vec::new(),
             driver: DriverKind::Epoll,
             logins,
             idle_logins: Vec::new(),

@@ -40,6 +40,7 @@ fn load_options(address: SocketAddr, driver: DriverKind, sessions: usize) -> Loa
     };
     LoadOptions {
         address,
+        other_addresses: Vec::new(),
         driver,
         logins: (0..sessions).map(|number| login("LD", number)).collect(),
         idle_logins: (0..2).map(|number| login("ID", number)).collect(),

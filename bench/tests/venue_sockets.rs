@@ -342,6 +342,7 @@ fn a_real_file_runs_over_sockets() {
 fn load_options(address: SocketAddr, driver: DriverKind, logins: Vec<Login>) -> LoadOptions {
     LoadOptions {
         address,
+        other_addresses: Vec::new(),
         driver,
         logins,
         idle_logins: Vec::new(),

@@ -104,9 +104,9 @@ pub struct ServerArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct OrderArgs {
-    /// OUCH address of the venue.
-    #[arg(long)]
-    pub address: SocketAddr,
+    /// OUCH address of the venue, or of any nodes of a cluster, separated by commas; sessions follow the leader.
+    #[arg(long = "address", value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = parse_address)]
+    pub addresses: Vec<SocketAddr>,
     /// USER:PASSWORD of a session that sends; can be repeated.
     #[arg(long = "login", value_name = "USER:PASSWORD", required_unless_present = "sessions", value_parser = parse_login)]
     pub logins: Vec<Login>,
@@ -297,6 +297,13 @@ impl OrderArgs {
     }
 }
 
+/// Resolves `HOST:PORT`, preferably to an IPv4 address.
+fn parse_address(text: &str) -> Result<SocketAddr, String> {
+    let found = std::net::ToSocketAddrs::to_socket_addrs(text).map_err(|e| e.to_string())?;
+    let address = found.min_by_key(SocketAddr::is_ipv6);
+    address.ok_or_else(|| "the host has no address".to_owned())
+}
+
 impl LoadArgs {
     /// The options for a load on `address`.
     pub fn options(
@@ -313,6 +320,7 @@ impl LoadArgs {
         };
         LoadOptions {
             address,
+            other_addresses: Vec::new(),
             driver: self.driver,
             logins,
             idle_logins,

@@ -17,7 +17,8 @@ pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
     let pattern_error = |error| anyhow!("--login-pattern: {error}");
     let senders = args.senders().map_err(pattern_error)?;
     let idle = args.idle().map_err(pattern_error)?;
-    let mut options = args.load.options(args.address, senders, idle);
+    let mut options = args.load.options(args.addresses[0], senders, idle);
+    options.other_addresses = args.addresses[1..].to_vec();
     options.policy.clone_from(&args.policy);
     options.server_layout.clone_from(&args.server_layout);
     options.counters.clone_from(&args.counters);

@@ -49,7 +49,7 @@ fn parses_order_options() {
     };
     let options = args
         .load
-        .options(args.address, args.logins.clone(), args.idle_logins.clone());
+        .options(args.addresses[0], args.logins.clone(), args.idle_logins.clone());
     assert_eq!(
         (
             options.logins.len(),

@@ -192,6 +192,7 @@ pub fn run_baseline(options: &LoadOptions, echo: &EchoOptions) -> Result<LoadOut
     let server = EchoServer::start(*echo)?;
     let options = LoadOptions {
         address: server.address(),
+        other_addresses: Vec::new(),
         policy: "none (echo)".to_owned(),
         server_layout: format!(
             "echo {} {}",

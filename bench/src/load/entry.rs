@@ -1,12 +1,11 @@
 //! Connects sessions, logs them in, and queries their next user references.
 
 use super::recorder::{Ready, Recorder};
-use super::run::LoadError;
+use super::run::{LoadError, LoadOptions};
 use lockstep_client::Client;
 use lockstep_client::request::encode_account_query;
 use lockstep_net::AnyDriver;
 use lockstep_wire::soup::Login;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Login timeout.
@@ -15,16 +14,17 @@ const LOGIN_NS_MAX: u64 = 20_000_000_000;
 const PARK_MAX: Duration = Duration::from_millis(1);
 
 /// Adds `logins` as the client's sessions, in order. Waits until each has received its next user
-/// reference.
+/// reference. The sessions follow the leader.
 pub(super) fn enter(
     client: &mut Client<AnyDriver>,
     recorder: &mut Recorder,
     logins: &[Login],
-    address: SocketAddr,
+    options: &LoadOptions,
 ) -> Result<(), LoadError> {
+    client.follow_leader(&[&[options.address], &options.other_addresses[..]].concat());
     for login in logins {
         let session = client.add(*login);
-        client.connect(session, address)?;
+        client.connect(session, options.address)?;
     }
     let clock = client.clock();
     let deadline_ns = clock.now_ns() + LOGIN_NS_MAX;
@@ -65,6 +65,7 @@ fn query_user_refs(
     let now_ns = client.clock().now_ns();
     let mut waiting = 0;
     for (session, queried) in queried.iter_mut().enumerate() {
+        *queried &= recorder.ready[session] != Ready::No;
         if recorder.ready[session] == Ready::LoggedIn && !*queried {
             *queried = client.send(session, &query[..length], now_ns).is_ok();
         }

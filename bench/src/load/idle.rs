@@ -37,7 +37,7 @@ impl IdleSessions {
         let driver = AnyDriver::new(options.driver, &limits)?;
         let mut client = Client::new(driver, Clock::start());
         let mut recorder = Recorder::new(logins.len(), 1, 0);
-        entry::enter(&mut client, &mut recorder, logins, options.address)?;
+        entry::enter(&mut client, &mut recorder, logins, options)?;
         Ok(Self {
             client,
             recorder,

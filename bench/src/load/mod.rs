@@ -28,6 +28,7 @@ pub mod intervals;
 pub mod isolation;
 pub mod neighbours;
 pub mod recorder;
+mod recovery;
 pub mod report;
 pub mod run;
 pub mod schedule;

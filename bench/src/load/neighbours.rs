@@ -240,7 +240,9 @@ impl Senders {
     fn enter(options: &LoadOptions, logins: &[Login], window: usize) -> Result<Self, LoadError> {
         let mut client = new_client(options, logins.len())?;
         let mut recorder = Recorder::new(logins.len(), window, 0);
-        entry::enter(&mut client, &mut recorder, logins, options.address)?;
+        entry::enter(&mut client, &mut recorder, logins, options)?;
+        // Neighbours do not resend, so a failover ends the run.
+        client.follow_leader(&[]);
         // The seeds differ from those of the measured sessions.
         let others = LoadOptions {
             seed: options.seed ^ 0x5EED_0F07,

@@ -1,6 +1,7 @@
 //! Records the responses during a run. It allocates nothing and reads no clock.
 
 use super::intervals::Intervals;
+use super::recovery::Recovery;
 use super::session::{InFlight, Outcome, Pending};
 use super::stream::Class;
 use crate::measure::latency::Latency;
@@ -8,6 +9,7 @@ use lockstep_client::{Listener, SessionEnd};
 use lockstep_record::StreamNumber;
 use lockstep_wire::ouch::Outbound;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// Counters of a run, including its warm-up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -24,6 +26,8 @@ pub struct Counts {
     pub timed_out: u64,
     /// How often a due request could not be sent, because the window or the send buffer was full.
     pub stalls: u64,
+    /// How often a session lost its connection and followed the leader.
+    pub failovers: u64,
 }
 
 /// The measurement window, in ns of the run's clock. Only requests that are due in it are measured.
@@ -55,6 +59,8 @@ pub enum Ready {
 pub struct Recorder {
     pub(super) in_flight: Vec<InFlight>,
     pub(super) ready: Vec<Ready>,
+    /// The sessions that must not send new requests yet, after a failover.
+    pub(super) recovering: BTreeMap<usize, Recovery>,
     latencies: [Latency; 4],
     send_delay: Latency,
     intervals: Intervals,
@@ -75,6 +81,7 @@ impl Recorder {
                 .map(|_| InFlight::new(in_flight_max))
                 .collect(),
             ready: vec![Ready::No; sessions],
+            recovering: BTreeMap::new(),
             latencies: [(); 4].map(|()| Latency::new()),
             send_delay: Latency::new(),
             intervals: Intervals::new(duration_ns),
@@ -152,7 +159,7 @@ impl Recorder {
         }
     }
 
-    /// Handles responses before the run, while the account query is pending.
+    /// Handles responses while the account query is pending: before the run, and after a failover.
     #[cold]
     fn handle_early(&mut self, session: usize, payload: &[u8]) {
         if let Ok(Outbound::AccountQueryResponse(response)) = Outbound::parse(payload) {
@@ -169,7 +176,10 @@ impl Listener for Recorder {
     #[inline]
     fn response(&mut self, session: usize, _: StreamNumber, payload: &[u8], now_ns: u64) {
         if !matches!(self.ready[session], Ready::At(_)) {
-            return self.handle_early(session, payload);
+            self.handle_early(session, payload);
+            if self.in_flight[session].is_empty() {
+                return;
+            }
         }
         match self.in_flight[session].handle_response(payload) {
             Outcome::Completed(pending) => {
@@ -190,6 +200,15 @@ impl Listener for Recorder {
             }
             Outcome::OutOfOrder => self.counts.out_of_order += 1,
             Outcome::Unreadable => self.counts.unreadable += 1,
+        }
+    }
+
+    fn reconnecting(&mut self, session: usize, _: SessionEnd) {
+        let was_ready = matches!(self.ready[session], Ready::At(_));
+        self.ready[session] = Ready::No;
+        self.counts.failovers += u64::from(was_ready);
+        if was_ready || self.recovering.contains_key(&session) {
+            self.recovering.insert(session, Recovery::SendQuery);
         }
     }
 

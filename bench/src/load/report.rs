@@ -228,7 +228,8 @@ fn invalid(pace: Pace, counts: &Counts, all: &Summary, send_delay: &Summary) -> 
         why.push("nothing was measured".to_owned());
     }
     let is_open = matches!(pace, Pace::Rate { .. });
-    if is_open && send_delay.p99.saturating_mul(10) > all.p99 {
+    // During a failover, requests wait for the cluster, not for the generator.
+    if is_open && counts.failovers == 0 && send_delay.p99.saturating_mul(10) > all.p99 {
         why.push(format!(
             "the generator's p99 send delay of {} ns exceeds a tenth of the p99 of {} ns: \
              give it a dedicated core or lower the rate",
@@ -294,6 +295,10 @@ impl fmt::Display for LoadReport {
             self.warm_up_ns / 1_000_000,
             self.seed
         )?;
+        if self.counts.failovers > 0 {
+            let count = self.counts.failovers;
+            writeln!(f, "sessions followed a new leader {count} time(s); the latencies include the outage")?;
+        }
         let classes = self
             .classes
             .iter()

@@ -8,6 +8,7 @@ use super::entry;
 use super::idle::IdleSessions;
 use super::neighbours::{self, NeighbourOptions, Neighbours};
 use super::recorder::{Ready, Recorder, Span};
+use super::recovery::SentRequests;
 use super::report::{LoadOutcome, LoadReport, Observed};
 use super::schedule::{Profile, Schedule};
 use super::server::{ServerReport, ServerSampler};
@@ -62,7 +63,10 @@ pub enum Pace {
 /// The options of a load run.
 #[derive(Clone, Debug)]
 pub struct LoadOptions {
+    /// The venue, or any node of its cluster.
     pub address: SocketAddr,
+    /// Further nodes, which are tried after a failure.
+    pub other_addresses: Vec<SocketAddr>,
     pub driver: DriverKind,
     /// Sessions that send; at least one.
     pub logins: Vec<Login>,
@@ -216,7 +220,9 @@ pub fn run_with_neighbours(
         load.idle = Some(IdleSessions::enter(options)?);
     }
     if !neighbours.is_empty() {
-        load.neighbours = Some(Neighbours::enter(options, neighbours)?);
+        let address = load.client.leader().unwrap_or(options.address);
+        let at_leader = LoadOptions { address, ..options.clone() };
+        load.neighbours = Some(Neighbours::enter(&at_leader, neighbours)?);
     }
     let sampler = options.counters.as_deref().map(ServerSampler::start);
     load.server = sampler.transpose().map_err(LoadError::Counters)?;
@@ -238,6 +244,7 @@ struct Load {
     clock: Clock,
     /// Requests that were encoded but could not be sent yet.
     held: Vec<Option<Held>>,
+    sent: SentRequests,
     idle: Option<IdleSessions>,
     neighbours: Option<Neighbours>,
     server: Option<ServerSampler>,
@@ -259,7 +266,7 @@ impl Load {
         let logins = &options.logins;
         let mut recorder =
             Recorder::new(logins.len(), options.in_flight_max, nanos(options.duration));
-        entry::enter(&mut client, &mut recorder, logins, options.address)?;
+        entry::enter(&mut client, &mut recorder, logins, options)?;
         let streams = (0..options.logins.len())
             .map(|session| new_stream(options, session, recorder.ready[session]))
             .collect();
@@ -270,6 +277,7 @@ impl Load {
             streams,
             clock,
             held,
+            sent: SentRequests::new(logins.len(), options.in_flight_max),
             idle: None,
             neighbours: None,
             server: None,
@@ -317,14 +325,10 @@ impl Load {
                     user_ref: written.user_ref,
                     due_ns: now_ns,
                 };
-                if self
-                    .client
-                    .send(session, &message[..written.length], now_ns)
-                    .is_err()
-                {
+                let request = Held { pending, length: written.length, message };
+                if self.transmit(session, &request, now_ns).is_err() {
                     return self.drain(options);
                 }
-                self.recorder.handle_sent(session, pending, now_ns);
                 if self.recorder.outstanding() >= CLEAN_UP_WINDOW {
                     self.drain(options)?;
                 }
@@ -449,6 +453,9 @@ impl Load {
     ) -> Result<(), LoadError> {
         self.client.flush();
         let work = self.client.poll(&mut self.recorder);
+        if !self.recorder.recovering.is_empty() {
+            self.sent.recover(&mut self.client, &mut self.recorder);
+        }
         if let Some(server) = &mut self.server {
             server.poll(self.clock.now_ns());
         }
@@ -500,14 +507,8 @@ impl Load {
             }
         });
         held.pending.due_ns = due_ns;
-        match self
-            .client
-            .send(session, &held.message[..held.length], now_ns)
-        {
-            Ok(()) => {
-                self.recorder.handle_sent(session, held.pending, now_ns);
-                Ok(true)
-            }
+        match self.transmit(session, &held, now_ns) {
+            Ok(()) => Ok(true),
             Err(SendError::Full { .. } | SendError::NotLoggedIn { .. }) => {
                 // Retried later. If the session has ended, the next cycle reports that.
                 self.held[session] = Some(held);
@@ -515,6 +516,19 @@ impl Load {
             }
             Err(SendError::TooLong { length, .. }) => unreachable!("own request of {length} bytes"),
         }
+    }
+
+    /// Queues and records a request. It must not overtake those that a recovering session sends again.
+    #[inline]
+    fn transmit(&mut self, session: usize, request: &Held, now_ns: u64) -> Result<(), SendError> {
+        if self.recorder.recovering.contains_key(&session) {
+            return Err(SendError::NotLoggedIn { session });
+        }
+        self.client.send(session, &request.message[..request.length], now_ns)?;
+        let in_flight = self.recorder.in_flight[session].len();
+        self.sent.push(session, in_flight, request.message, request.length);
+        self.recorder.handle_sent(session, request.pending, now_ns);
+        Ok(())
     }
 
     fn finish(

@@ -104,7 +104,7 @@ impl InFlight {
             {
                 self.end(|pending| Outcome::Rejected(pending, rejected.reason()))
             }
-            Outbound::SystemEvent(_) => Outcome::Informational,
+            Outbound::SystemEvent(_) | Outbound::AccountQueryResponse(_) => Outcome::Informational,
             _ => Outcome::OutOfOrder,
         }
     }

@@ -3,6 +3,7 @@
 //! It owns the driver, the connections and the time source. [`Session`] implements the protocol.
 
 use crate::clock::{Clock, TimeSource};
+use crate::nodes::Nodes;
 use crate::session::{REQUEST_FRAME_LENGTH_MAX, Session, SessionEnd, SessionEvent};
 use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId, NetError,
@@ -13,6 +14,7 @@ use lockstep_wire::soup::{
     CLIENT_HEARTBEAT, ClientTimerAction, ClientTiming, FRAME_HEADER_LENGTH,
     LOGIN_REQUEST_FRAME_LENGTH, LOGOUT_REQUEST, Login,
 };
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,6 +26,10 @@ const TIMER_INTERVAL_NS: u64 = 50_000_000;
 /// Number of sessions whose timers are checked in one step. A thousand heartbeats at once would delay the measured
 /// sessions.
 const TIMER_SCAN: usize = 8;
+/// The pause before a session that follows the leader reconnects, in ns.
+const RECONNECT_PAUSE_NS: u64 = 5_000_000;
+/// Such a session gives up after this time without a login, in ns.
+const FAILOVER_NS_MAX: u64 = 30_000_000_000;
 /// Maximum number of sessions in one client: the connection capacity of a driver.
 pub const SESSIONS_MAX: usize = 10_000;
 
@@ -36,8 +42,11 @@ pub trait Listener {
     fn logged_in(&mut self, session: usize, number: StreamNumber);
     /// One sequenced message. `now_ns` is the time when its bytes were read from the driver.
     fn response(&mut self, session: usize, number: StreamNumber, payload: &[u8], now_ns: u64);
-    /// The session's connection has ended.
+    /// The session's connection has ended, and the client does not reconnect it.
     fn ended(&mut self, session: usize, why: SessionEnd);
+    /// The session's connection has ended, and the client reconnects it: see [`Client::follow_leader`]. Requests without a response
+    /// are in doubt.
+    fn reconnecting(&mut self, _session: usize, _why: SessionEnd) {}
 }
 
 /// Why a message could not be queued. Nothing was queued.
@@ -76,6 +85,10 @@ struct Entry {
     end: Option<SessionEnd>,
     /// Whether reading is paused, which suspends the session's timers.
     reading_paused: bool,
+    /// The address of the last connection. `None` once the caller has ended it.
+    address: Option<SocketAddr>,
+    /// When the search for the leader began. `None` after a login.
+    searching_since_ns: Option<u64>,
 }
 
 struct Sessions<C> {
@@ -83,6 +96,31 @@ struct Sessions<C> {
     /// Session by the driver's connection slot.
     by_slot: Vec<u32>,
     clock: C,
+    /// Empty unless sessions follow the leader.
+    nodes: Nodes,
+    /// The sessions to reconnect, and when.
+    reconnects: VecDeque<(usize, u64)>,
+}
+
+impl<C: TimeSource> Sessions<C> {
+    /// Schedules a new connection if another node, or the same one later, may accept the session. Returns whether it did.
+    fn fail_over(&mut self, session: usize, why: SessionEnd) -> bool {
+        let (entry, now_ns) = (&mut self.entries[session], self.clock.now_ns());
+        let redirect = entry.session.redirect();
+        let may_help = match why {
+            SessionEnd::LoginRejected(b'S') => redirect.is_some() && self.nodes.count() > 0,
+            SessionEnd::ConnectFailed(_) | SessionEnd::Closed(_) | SessionEnd::TimedOut => self.nodes.count() > 1,
+            _ => false,
+        };
+        let since_ns = entry.searching_since_ns.take().unwrap_or(now_ns);
+        let Some(address) = entry.address.filter(|_| may_help && now_ns - since_ns < FAILOVER_NS_MAX) else {
+            return false;
+        };
+        self.nodes.handle_failure(address, redirect);
+        entry.searching_since_ns = Some(since_ns);
+        self.reconnects.push_back((session, now_ns + RECONNECT_PAUSE_NS));
+        true
+    }
 }
 
 const NO_SESSION: u32 = u32::MAX;
@@ -107,6 +145,8 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
                 entries: Vec::new(),
                 by_slot: Vec::new(),
                 clock,
+                nodes: Nodes::default(),
+                reconnects: VecDeque::new(),
             },
             timers_due_ns: 0,
             timer_session: 0,
@@ -148,8 +188,23 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
             connection: None,
             end: None,
             reading_paused: false,
+            address: None,
+            searching_since_ns: None,
         });
         entries.len() - 1
+    }
+
+    /// Makes sessions follow the leader of the cluster with these client addresses. An empty list, the default, turns that off.
+    ///
+    /// A redirected session connects to the named leader, even if it is not listed; resolving its host name blocks. If more than one
+    /// node is known, a session whose connection fails tries the next. It gives up after 30 s without a login.
+    pub fn follow_leader(&mut self, nodes: &[SocketAddr]) {
+        self.sessions.nodes = Nodes::new(nodes);
+    }
+
+    /// The node that is believed to be the leader. `None` unless sessions follow it.
+    pub fn leader(&self) -> Option<SocketAddr> {
+        self.sessions.nodes.leader()
     }
 
     /// Starts connecting and logging in. The first login requests the number given to `add`, later
@@ -166,7 +221,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         by_slot[slot] = u32::try_from(session).unwrap_or(NO_SESSION);
         let now_ns = self.sessions.clock.now_ns();
         let entry = &mut self.sessions.entries[session];
-        entry.connection = Some(connection);
+        (entry.connection, entry.address) = (Some(connection), Some(address));
         entry.session.begin(now_ns);
         entry.end = None;
         entry.reading_paused = false;
@@ -191,7 +246,8 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
 
     /// True from [`Self::connect`] until the listener's `ended` is called.
     pub fn is_connected(&self, session: usize) -> bool {
-        self.sessions.entries[session].connection.is_some()
+        let entry = &self.sessions.entries[session];
+        entry.connection.is_some() || entry.searching_since_ns.is_some()
     }
 
     /// Number of the next sequenced message of the session; 0 before its first login.
@@ -235,6 +291,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
 
     /// Sends what is queued, then logs out and closes.
     pub fn log_out(&mut self, session: usize) {
+        self.sessions.entries[session].address = None;
         if let Some(connection) = self.sessions.entries[session].connection {
             self.driver.send(connection, &LOGOUT_REQUEST);
             self.driver.close(connection, Close::AfterFlush);
@@ -261,6 +318,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
 
     /// Closes the connection without a logout, as a crash would.
     pub fn cut(&mut self, session: usize) {
+        self.sessions.entries[session].address = None;
         if let Some(connection) = self.sessions.entries[session].connection {
             self.driver.close(connection, Close::Now);
         }
@@ -274,7 +332,38 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
             listener,
         };
         let work = self.driver.poll(&mut adapter);
+        if !self.sessions.reconnects.is_empty() {
+            self.reconnect(listener);
+        }
         work + self.poll_timers()
+    }
+
+    /// Connects the sessions whose pause is over to the presumed leader.
+    #[cold]
+    fn reconnect(&mut self, listener: &mut impl Listener) {
+        let now_ns = self.now_ns();
+        while let Some(&(session, due_ns)) = self.sessions.reconnects.front()
+            && due_ns <= now_ns
+        {
+            self.sessions.reconnects.pop_front();
+            let entry = &self.sessions.entries[session];
+            if entry.connection.is_some() {
+                continue;
+            }
+            let why = match entry.address.and(self.leader()) {
+                None => SessionEnd::Closed(CloseReason::Local),
+                Some(leader) if self.connect(session, leader).is_ok() => continue,
+                Some(leader) => {
+                    let entry = &mut self.sessions.entries[session];
+                    entry.address = Some(leader);
+                    entry.session.begin(now_ns);
+                    SessionEnd::ConnectFailed(io::ErrorKind::Other)
+                }
+            };
+            if !self.sessions.fail_over(session, why) {
+                listener.ended(session, why);
+            }
+        }
     }
 
     /// Passes everything queued to the kernel.
@@ -284,7 +373,10 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
     }
 
     /// Flushes, then blocks until something may have arrived, or until `at_most` has passed.
-    pub fn wait(&mut self, at_most: Duration) {
+    pub fn wait(&mut self, mut at_most: Duration) {
+        if !self.sessions.reconnects.is_empty() {
+            at_most = at_most.min(Duration::from_nanos(RECONNECT_PAUSE_NS));
+        }
         self.driver.wait(at_most);
     }
 
@@ -343,23 +435,28 @@ impl<L: Listener, C: TimeSource> Adapter<'_, L, C> {
         entry.connection = None;
         entry.session.end();
         let why = entry.end.take().unwrap_or(why);
-        self.listener.ended(index, why);
+        if self.sessions.fail_over(index, why) {
+            self.listener.reconnecting(index, why);
+        } else {
+            self.listener.ended(index, why);
+        }
     }
 
     /// Decodes complete packets from `bytes` and passes them to the listener. Returns the number of
     /// bytes consumed.
     #[inline]
     fn take(&mut self, index: usize, bytes: &[u8], now_ns: u64) -> Result<usize, SessionEnd> {
-        let session = &mut self.sessions.entries[index].session;
+        let entry = &mut self.sessions.entries[index];
         let mut at = 0;
         loop {
-            let (consumed, event) = session.handle_bytes(&bytes[at..], now_ns)?;
+            let (consumed, event) = entry.session.handle_bytes(&bytes[at..], now_ns)?;
             at += consumed;
             match event {
                 Some(SessionEvent::Message { number, payload }) => {
                     self.listener.response(index, number, payload, now_ns);
                 }
                 Some(SessionEvent::LoggedIn { day, number }) => {
+                    entry.searching_since_ns = None;
                     self.listener.day(index, &day);
                     self.listener.logged_in(index, number);
                 }

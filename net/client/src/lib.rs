@@ -13,7 +13,7 @@
 //! Two thin layers connect it to a network driver (sockets or an in-memory network) and a
 //! [`TimeSource`]:
 //! ```text
-//! client      many sessions on one driver
+//! client      many sessions on one driver; follows the leader of a cluster (`nodes`)
 //! traders     many traders on one driver
 //! ```
 //! **Invariant:** order state comes only from the venue's responses. The client never counts an
@@ -25,6 +25,7 @@
 mod client;
 mod clock;
 mod history;
+mod nodes;
 mod orders;
 mod outbox;
 pub mod request;

@@ -89,9 +89,8 @@ pub struct Session {
     /// Messages below this number were already delivered. End of Session is also sent when a newer
     /// login supersedes this one, in which case the trading session continues.
     delivered_below: u64,
-    /// A Debug packet arrived on this connection. A node that is not the leader sends one before it
-    /// rejects a login.
-    is_redirected: bool,
+    /// See [`Self::redirect`].
+    redirect: Option<String>,
 }
 
 /// In a login: the current trading session.
@@ -108,14 +107,14 @@ impl Session {
             next_number: 0,
             has_ended: false,
             delivered_below: 0,
-            is_redirected: false,
+            redirect: None,
         }
     }
 
     /// Call this when a new connection is requested.
     pub fn begin(&mut self, now_ns: u64) {
         self.soup = ClientSession::new(now_ns, self.timing);
-        self.is_redirected = false;
+        self.redirect = None;
     }
 
     /// The connection is open: writes the login request and returns its length. `None` if it was sent already.
@@ -168,7 +167,7 @@ impl Session {
             Some(ServerInput::LoginRejected(reason)) => {
                 // The leader no longer has this trading session.
                 self.has_ended |= reason == b'S'
-                    && !self.is_redirected
+                    && self.redirect.is_none()
                     && self.requested_name() != CURRENT_SESSION;
                 return Err(SessionEnd::LoginRejected(reason));
             }
@@ -176,8 +175,8 @@ impl Session {
                 (self.has_ended, self.delivered_below) = (true, self.next_number);
                 return Err(SessionEnd::EndOfSession);
             }
-            Some(ServerInput::Debug(_)) => {
-                self.is_redirected = true;
+            Some(ServerInput::Debug(text)) => {
+                self.redirect = Some(String::from_utf8_lossy(text).into_owned());
                 None
             }
             Some(ServerInput::Unsequenced(_)) | None => None,
@@ -222,6 +221,11 @@ impl Session {
     #[inline]
     pub fn is_logged_in(&self) -> bool {
         self.soup.state() == ClientState::LoggedIn
+    }
+
+    /// The text of the last Debug packet on this connection. A node that is not the leader sends one before it rejects a login.
+    pub fn redirect(&self) -> Option<&str> {
+        self.redirect.as_deref()
     }
 
     /// Number of the next sequenced message; 0 before the first login.

@@ -90,9 +90,24 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         &self.traders
     }
 
+    /// See [`Client::follow_leader`]. After a failover, each trader resends its requests in doubt.
+    pub fn follow_leader(&mut self, nodes: &[SocketAddr]) {
+        self.client.follow_leader(nodes);
+    }
+
+    /// See [`Client::leader`].
+    pub fn leader(&self) -> Option<SocketAddr> {
+        self.client.leader()
+    }
+
     /// Connects every trader that has no connection.
     pub fn connect(&mut self, address: SocketAddr) -> Result<(), NetError> {
-        (0..self.traders.len()).try_for_each(|trader| self.client.connect(trader, address))
+        for trader in 0..self.traders.len() {
+            if self.is_down(trader) {
+                self.client.connect(trader, address)?;
+            }
+        }
+        Ok(())
     }
 
     /// Makes the next connections replay the day from the first message, so that every message is
@@ -312,5 +327,9 @@ impl Listener for Adapter<'_> {
 
     fn ended(&mut self, session: usize, why: SessionEnd) {
         self.traders[session].handle_ended(why);
+    }
+
+    fn reconnecting(&mut self, session: usize, why: SessionEnd) {
+        self.ended(session, why);
     }
 }

@@ -123,6 +123,7 @@ pub fn load(
     };
     let options = LoadOptions {
         address,
+        other_addresses: Vec::new(),
         driver: DriverKind::Auto,
         logins: vec![directory.login(session, 0)?],
         idle_logins: Vec::new(),

@@ -319,44 +319,33 @@ impl Flow {
         Ok(self.totals().verified - before.verified)
     }
 
-    /// Connects all sessions to the leader by trying each node in turn; followers reject a login
-    /// immediately. Returns the leader's address once every session has caught up.
+    /// Connects all sessions to the leader, and returns its address once every session has caught up. They do not follow a later
+    /// failover, so that the caller can observe it.
     pub fn find_leader(
         &mut self,
         addresses: &[std::net::SocketAddr],
         timeout: Duration,
     ) -> Result<std::net::SocketAddr, FlowError> {
         let until = Instant::now() + timeout;
-        for address in addresses.iter().cycle() {
-            self.traders.connect(*address)?;
-            // Ready, or refused and without a connection.
-            while !self.traders.are_ready() && !self.traders.are_down() {
-                if (self.stop)() {
-                    return Err(FlowError::Interrupted);
-                }
-                if Instant::now() >= until {
-                    return Err(FlowError::Timeout {
-                        what: "the cluster has no leader",
-                        timeout,
-                        state: self.state(),
-                    });
-                }
-                if self.poll()? == 0 {
-                    self.traders.wait(WAIT_MAX);
-                }
-                let has_joined = |trader: &Trader| trader.phase() != Phase::Down;
-                if self.traders.traders().iter().any(has_joined) {
-                    // This node is the leader: retry the sessions that connected just before its
-                    // election.
-                    self.traders.connect(*address)?;
-                }
-            }
+        self.traders.follow_leader(addresses);
+        let found = loop {
+            let leader = self.traders.leader().expect("a cluster has nodes");
             if self.traders.are_ready() {
-                return Ok(*address);
+                break Ok(leader);
+            } else if (self.stop)() {
+                break Err(FlowError::Interrupted);
+            } else if Instant::now() >= until {
+                let (what, state) = ("the cluster has no leader", self.state());
+                break Err(FlowError::Timeout { what, timeout, state });
             }
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        unreachable!("a cluster has nodes")
+            if self.poll()? == 0 {
+                self.traders.wait(WAIT_MAX);
+                // The leader itself ends a session whose timeline is over.
+                self.traders.connect(leader)?;
+            }
+        };
+        self.traders.follow_leader(&[]);
+        found
     }
 
     /// Connects the traders that have no connection, without waiting.

@@ -20,6 +20,7 @@ mod demo;
 mod denial_of_service;
 mod directory;
 mod emergency;
+mod forwarding;
 mod event_log;
 mod feature;
 mod full_disk;

@@ -1,0 +1,112 @@
+//! Commands and load on a follower, with real processes.
+
+use crate::common::{TIMEOUT, binary, succeed, wait_until};
+use crate::replace::{NODES, cluster_command, status};
+use crate::standbys::three_nodes;
+use crate::venue::VenueDir;
+use lockstep_runtime::counters::CounterId;
+use lockstep_testkit::child::WithDeadline;
+use serde_json::Value;
+use std::io::{Read, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::Command;
+
+fn lockstep(directory: &VenueDir, arguments: &[&str]) -> Command {
+    let mut command = Command::new(binary());
+    command.args(arguments).args(["--json", "--timeout", "60s"]);
+    command.arg("--socket").arg(directory.admin_socket());
+    command
+}
+
+fn json(command: &mut Command) -> Value {
+    let output = command.output_in_time().expect("the binary runs");
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).expect("JSON")
+}
+
+/// Passes one request to the node, and returns the response frame.
+fn relay(client: &mut UnixStream, node: &VenueDir) -> Vec<u8> {
+    let read_frame = |stream: &mut UnixStream| {
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).expect("a length");
+        let mut content = vec![0; u32::from_le_bytes(length) as usize];
+        stream.read_exact(&mut content).expect("a frame");
+        [&length[..], &content].concat()
+    };
+    let mut node = UnixStream::connect(node.admin_socket()).expect("the node");
+    node.write_all(&read_frame(client)).expect("a request");
+    read_frame(&mut node)
+}
+
+/// The response to a halt is lost, the leader dies, and another operator resumes. The command's own retry must not halt again.
+#[test]
+fn follower_forwards_commands_and_a_retry_takes_effect_once() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let (mut cluster, leader) = three_nodes(temporary.path());
+    let at = (leader + 1) % NODES;
+    let follower = cluster.nodes[at].directory.clone();
+    let symbol = follower.plan.symbols[0].as_str();
+    let state = || json(&mut lockstep(&follower, &["admin", "show", "instruments"]))[0]["state"].clone();
+    succeed(&mut cluster_command(&follower, &["policy", "replicated"]));
+    succeed(&mut cluster_command(&follower, &["policy", "durable"]));
+    json(&mut lockstep(&follower, &["feature", "activate", "quantity_max=500"]));
+
+    let path = follower.path.join("proxy.sock");
+    let listener = UnixListener::bind(&path).expect("a socket");
+    listener.set_nonblocking(true).expect("non-blocking");
+    let accept = || {
+        let mut accepted = None;
+        wait_until("the command to connect", || {
+            accepted = listener.accept().ok();
+            accepted.is_some()
+        });
+        accepted.expect("a connection").0
+    };
+    let mut halt = Command::new(binary());
+    halt.args(["admin", "halt", symbol, "--timeout", "600s", "--socket"]);
+    let halt = halt.arg(&path).start().expect("the binary runs");
+    let mut first = accept();
+    relay(&mut first, &follower);
+    assert_eq!(state(), "halted");
+    cluster.kill(leader).expect("an exit");
+    wait_until("a new leader", || status(&follower).leader.is_some_and(|id| id != leader as u64 + 1));
+    json(&mut lockstep(&follower, &["admin", "resume", symbol]));
+    drop(first);
+    let mut second = accept();
+    let response = relay(&mut second, &follower);
+    second.write_all(&response).expect("the command waits");
+    let output = halt.finish().expect("an exit");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains("was not repeated"), "{output:?}");
+    assert_eq!(state(), "trading");
+
+    let received_by = format!(", node {})", at + 1);
+    let logs = cluster.nodes.iter().map(|node| std::fs::read_to_string(node.directory.log()).expect("a log"));
+    let logs: String = logs.collect();
+    assert!(logs.lines().any(|line| line.contains("resume") && line.contains(&received_by)), "{logs}");
+}
+
+/// Regression: `bench order` ended with `LoginRejected(83)` at a follower, and with `Closed(Reset)` at a failover.
+#[test]
+fn bench_order_follows_a_redirect_and_a_failover() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let (mut cluster, leader) = three_nodes(temporary.path());
+    let follower = &cluster.nodes[(leader + 1) % NODES];
+    let login = format!("{}:{}", VenueDir::user(1), follower.directory.password);
+    let mut bench = Command::new(binary());
+    bench.args(["bench", "order", "--json", "--warm-up", "0s", "--duration", "8s"]);
+    bench.args(["--idle", "park", "--in-flight", "4", "--login", &login]);
+    bench.args(["--symbol", &follower.directory.plan.symbols[0]]);
+    let before = follower.counter(CounterId::AppliedIndex);
+    let bench = bench.args(["--address", &follower.clients.to_string()]).start();
+    let bench = bench.expect("the binary runs");
+    wait_until("load", || follower.counter(CounterId::AppliedIndex) > before + 20);
+    cluster.kill(leader).expect("an exit");
+    let output = bench.finish().expect("an exit");
+    assert!(output.status.success(), "{output:?}");
+    let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
+    let counts = &report["counts"];
+    assert!(counts["failovers"].as_u64() >= Some(1), "{report}");
+    assert_eq!(counts["sent"], counts["completed"], "{report}");
+}

@@ -120,9 +120,11 @@ fn without_definitions(text: &str) -> String {
         let line = line.trim();
         if ["[[firm]]", "[[session]]", "[[instrument]]"].contains(&line) {
             is_definition = true;
-        } else if line.starts_with('[') && !line.trim_start_matches('[').starts_with("instrument.")
-        {
-            is_definition = false;
+        } else if line.starts_with('[') {
+            let name = line.trim_start_matches('[');
+            is_definition &= ["firm.", "session.", "instrument."]
+                .iter()
+                .any(|it| name.starts_with(it));
         }
         !is_definition
     };

@@ -27,7 +27,7 @@ const IDLE_POLL: Duration = Duration::from_secs(60);
 pub struct ServeArguments {
     #[command(flatten)]
     config: ConfigFile,
-    /// Validate the configuration, print it with all defaults, and exit
+    /// Validate the configuration as for a new venue, print it with all defaults, and exit
     #[arg(long)]
     check_config: bool,
     /// Start although the clock is far from the time of the last batch; use it once, after verifying the clock
@@ -134,6 +134,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         config.effective()
     );
     if arguments.check_config {
+        config.check_seed()?;
         print_line(&effective);
         return Ok(());
     }

@@ -14,7 +14,6 @@ use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::clock::ClockWatch;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::poll::SharedInterests;
-use lockstep_runtime::signals;
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::task::{Steps, Task};
 use lockstep_runtime::worker::{Wake, Worker};
@@ -22,7 +21,7 @@ use lockstep_storage::recovery::Unlogged;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two checks of schedule, clock and disks. Signals and requests on the admin socket wake the worker at
+/// Time between two checks of schedule, clock and disks. Requests on the admin socket wake the worker at
 /// once.
 const PERIOD: Duration = Duration::from_secs(1);
 /// Time between two checks while a change of the day is near, or while the log fills the disk quickly.
@@ -173,7 +172,6 @@ impl Operator {
         context.status.set_started();
         let mut term = None;
         let mut clock = ClockWatch::default();
-        let mut has_logged_hangup = false;
         let mut next_check_ns = 0;
         while !self.stop.is_requested() {
             context.poll_state().await;
@@ -201,15 +199,6 @@ impl Operator {
             if !has_begun && !is_cluster && context.status.applied().index > begun {
                 has_begun = true;
                 context.log_trading_blockers().await;
-            }
-            if signals::take_reload_request() {
-                if !signals::is_hangup_a_closed_terminal() {
-                    reload_on_signal(&mut context).await;
-                } else if !std::mem::replace(&mut has_logged_hangup, true) {
-                    tracing::warn!(
-                        "SIGHUP is ignored: the venue was started from a terminal, which may have been closed; use `lockstep admin reload --apply`"
-                    );
-                }
             }
             self.serve_requests(&mut context).await;
             while context.forward().await {
@@ -299,20 +288,5 @@ impl Operator {
         due.extend(context.space.check(self.now(), context.platform.wall_ns()));
         context.submitter.submit_at_start(&due, OPERATOR).await;
         !self.stop.is_requested()
-    }
-}
-
-/// Reloads because of SIGHUP, like `lockstep admin reload --apply`. The result is in the event log.
-async fn reload_on_signal(context: &mut CommandContext) {
-    if context.config.cluster.is_enabled() && !context.status.is_serving() {
-        tracing::info!("SIGHUP is ignored: this node is not the leader");
-        return;
-    }
-    match context.reload(true, "SIGHUP").await {
-        Ok(done) => {
-            let changed = done.restart_needed.join(", ");
-            tracing::info!(records = done.records.len(), restart_needed = %changed, "reloaded");
-        }
-        Err(problem) => tracing::error!(problem = %problem.message, "reload failed"),
     }
 }

@@ -409,7 +409,7 @@ mod tests {
         assert!(next_day.is_empty(), "only an operator closes it");
     }
 
-    /// Regression: an operator entered a half day whose close had passed. The reload closed the day at once, and cancelled
+    /// Regression: an operator entered a half day whose close had passed. Applying it closed the day at once, and cancelled
     /// all day orders.
     #[test]
     fn an_edit_of_the_calendar_closes_no_day_at_once() {

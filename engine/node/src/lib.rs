@@ -222,7 +222,7 @@ impl Node {
         let bypass = parts.network.bypass();
         let pipeline = Pipeline::new(config, recovered, parts, worker_parts, &counters)?;
         let mut wakers = vec![sleeper.waker(), pipeline.operator_waker];
-        signals::wake(wakers.clone());
+        signals::wake(vec![sleeper.waker()]);
         wakers.extend(pipeline.status.wakers.all());
         pipeline.stop.wake_on_request(wakers);
         let allocations = options.allocation_count;

@@ -2,6 +2,7 @@
 #![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
 mod addresses;
+mod apply;
 mod audit;
 mod backpressure;
 mod bootstrap;

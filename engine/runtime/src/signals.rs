@@ -1,22 +1,18 @@
-//! Turns signals into flags: SIGTERM, SIGINT and SIGUSR1 for the main thread, SIGHUP for the operator's thread.
+//! Turns signals into flags for the main thread: SIGTERM and SIGINT stop the node, SIGHUP and SIGUSR1 reopen its log.
 //!
-//! Both threads sleep until a signal wakes them. The Rust runtime already ignores SIGPIPE.
+//! The thread sleeps until a signal wakes it. The Rust runtime already ignores SIGPIPE.
 #![allow(unsafe_code)]
 
 use lockstep_net::Waker;
 use rustix::process::Pid;
 pub use rustix::process::Signal;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
-use std::io::{self, IsTerminal};
+use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static STOP: AtomicBool = AtomicBool::new(false);
-static RELOAD: AtomicBool = AtomicBool::new(false);
 static REOPEN_LOG: AtomicBool = AtomicBool::new(false);
-
-/// True if SIGHUP may come from a terminal that was closed. Then it is not a request.
-static HANGUP_IS_A_CLOSED_TERMINAL: AtomicBool = AtomicBool::new(false);
 
 /// Wakers of the threads that check the flags.
 static WAKERS: OnceLock<Vec<Waker>> = OnceLock::new();
@@ -29,11 +25,9 @@ pub fn wake(wakers: Vec<Waker>) {
 
 /// Installs the handlers. Call it once, before threads start.
 pub fn install() -> io::Result<()> {
-    let from_terminal = is_hangup_ignored() || io::stdin().is_terminal();
-    HANGUP_IS_A_CLOSED_TERMINAL.store(from_terminal, Ordering::Release);
     register(SIGTERM, &STOP)?;
     register(SIGINT, &STOP)?;
-    register(SIGHUP, &RELOAD)?;
+    register(SIGHUP, &REOPEN_LOG)?;
     register(SIGUSR1, &REOPEN_LOG)
 }
 
@@ -52,34 +46,12 @@ fn register(signal: i32, flag: &'static AtomicBool) -> io::Result<()> {
     unsafe { signal_hook::low_level::register(signal, action) }.map(drop)
 }
 
-/// `nohup` starts a process with SIGHUP ignored.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "reads /proc about the real process"
-)]
-fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
-    ignored.is_some_and(|set| set & 1 << (SIGHUP - 1) != 0)
-}
-
 /// Returns whether a request to stop has arrived: SIGTERM or SIGINT.
 pub fn stop_requested() -> bool {
     STOP.load(Ordering::Acquire)
 }
 
-/// Returns whether SIGHUP has arrived since the last call. Then the configuration file must be read again.
-pub fn take_reload_request() -> bool {
-    RELOAD.swap(false, Ordering::AcqRel)
-}
-
-/// Returns whether this process was started from a terminal or by `nohup`. Then SIGHUP is not a request.
-pub fn is_hangup_a_closed_terminal() -> bool {
-    HANGUP_IS_A_CLOSED_TERMINAL.load(Ordering::Acquire)
-}
-
-/// Returns whether SIGUSR1 has arrived since the last call. Then the log file was renamed.
+/// Returns whether SIGHUP or SIGUSR1 has arrived since the last call. Then the log file was renamed.
 pub fn take_reopen_request() -> bool {
     REOPEN_LOG.swap(false, Ordering::AcqRel)
 }

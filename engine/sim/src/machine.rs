@@ -204,7 +204,7 @@ impl Machine {
         std::fs::write(path, venue::text(&self.config))
     }
 
-    /// The operator edits the configuration file. The next start reads it, or a reload.
+    /// The operator edits the configuration file. The next start reads it.
     pub fn configure(&mut self, change: impl FnOnce(&mut Config)) -> std::io::Result<()> {
         change(&mut self.config);
         self.write_configuration()

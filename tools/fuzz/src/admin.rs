@@ -118,7 +118,8 @@ pub mod admin_request {
             r#"{"set_capacity":{"sessions_max":70000}}"#,
             r#"{"activate_feature":{"name":"quantity_max","value":"50"}}"#,
             r#"{"revert_feature":{"name":"quantity_max"}}"#,
-            r#"{"reload":{"apply":true}}"#,
+            r#"{"apply_definition":{"file":"f","text":"[[firm]]\ncode = \"A\"","revision":3}}"#,
+            r#"{"upload_definition":{"sha256":"00","offset":0,"text":"[day]"}}"#,
         ];
         let request = |command: &&str| format!(r#"{{"version":0,"id":1,"command":{command}}}"#);
         let lines: Vec<String> = commands.iter().map(request).collect();

@@ -3,12 +3,20 @@
 /// Any text is rejected with a message, or parses to a configuration that survives printing and
 /// parsing again.
 pub mod config {
-    use lockstep_api::config::Config;
+    use lockstep_api::config::{Config, DefinitionFile};
+    use lockstep_api::proposals::{self, VenueDefinition};
 
     pub fn run(data: &[u8]) {
         let Ok(text) = std::str::from_utf8(data) else {
             return;
         };
+        // The leader does this with a file that an operator has sent.
+        if let Ok(file) = DefinitionFile::parse(text) {
+            match proposals::plan(&file, &VenueDefinition::default(), true) {
+                Ok(plan) => assert_eq!(plan.staged().is_empty(), plan.is_empty()),
+                Err(why) => assert!(!why.in_text(text).is_empty()),
+            }
+        }
         match Config::parse(text) {
             // Password hashes are not printed, so a configuration with sessions cannot be read again.
             Ok(config) if config.sessions.is_empty() => {

@@ -40,6 +40,15 @@ pub fn confirm_effect(preview: &str) -> Result<(), Fatal> {
     decide(preview, is_terminal(), prompt_effect)
 }
 
+/// Prompts before changes that were just shown.
+pub fn confirm_changes() -> Result<(), Fatal> {
+    if is_terminal() && is_yes(&prompt("Apply these changes? [y/N] ")) {
+        return Ok(());
+    }
+    let what = "admin: nothing was done; answer y on a terminal, or add --yes to confirm";
+    Err(Fatal::new(ExitCode::Usage, what))
+}
+
 /// Whether the session is interactive.
 pub fn is_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()

@@ -1,6 +1,6 @@
 //! The connection to a node, which is opened when it is first needed.
 
-use super::{ClientOptions, RELOAD_TIMEOUT, TIMEOUT, client_fatal, socket};
+use super::{ClientOptions, DEFINITION_TIMEOUT, TIMEOUT, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
     Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply,
@@ -12,8 +12,6 @@ use std::time::Duration;
 pub struct NodeConnection<'a> {
     options: &'a ClientOptions,
     timeout: Duration,
-    /// A reload requires the whole configuration file to be valid.
-    is_reload: bool,
     client: Option<AdminClient>,
 }
 
@@ -22,16 +20,14 @@ impl<'a> NodeConnection<'a> {
         Self {
             options,
             timeout: options.timeout.unwrap_or(TIMEOUT),
-            is_reload: false,
             client: None,
         }
     }
 
-    /// For `reload`, which takes longer, and for which the node reads the configuration file.
-    pub fn for_reload(options: &'a ClientOptions) -> Self {
+    /// For `apply` and `export`, which take longer.
+    pub fn for_definition(options: &'a ClientOptions) -> Self {
         Self {
-            timeout: options.timeout.unwrap_or(RELOAD_TIMEOUT),
-            is_reload: true,
+            timeout: options.timeout.unwrap_or(DEFINITION_TIMEOUT),
             ..Self::new(options)
         }
     }
@@ -41,7 +37,7 @@ impl<'a> NodeConnection<'a> {
         let client = match &mut self.client {
             Some(client) => client,
             None => {
-                let path = socket::path(self.options, self.is_reload)?;
+                let path = socket::path(self.options)?;
                 let client = AdminClient::connect_within(&path, self.timeout);
                 self.client.insert(client.map_err(|e| client_fatal(&e))?)
             }
@@ -49,7 +45,7 @@ impl<'a> NodeConnection<'a> {
         let (has_acted, has_effect) = (&self.options.has_acted, command.has_effect());
         let mut request = Request::new(command);
         request.note.clone_from(&self.options.note);
-        if request.command.appends_records() {
+        if has_effect && request.command.appends_records() {
             let given = self.options.idempotency_key.map(IdempotencyKey);
             let key = given.map_or_else(IdempotencyKey::random, Ok);
             let key =

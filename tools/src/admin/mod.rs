@@ -4,6 +4,7 @@
 //! refused the command, and 26 if the result is unknown. They must also work with an invalid
 //! configuration file (`--socket`) and with an unresponsive node (`--timeout`).
 
+mod apply;
 mod capture;
 
 mod cluster;
@@ -65,7 +66,7 @@ pub struct ClientOptions {
     /// Do not prompt before irreversible commands
     #[arg(long, global = true)]
     yes: bool,
-    /// Response timeout, and how long a command with an unknown outcome is retried [default: 10s; 60s for a reload]
+    /// Response timeout, and how long a command with an unknown outcome is retried [default: 10s; 60s for `apply` and `export`]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
     /// Repeat a command whose outcome was unknown, with the key that it printed: it takes effect once [default: a random key]
@@ -114,6 +115,10 @@ enum Subcommands {
     /// Define a firm, session or instrument, or change the given fields of one
     #[command(subcommand)]
     Define(Box<Define>),
+    /// Show how a file differs from the venue's definition, and apply it entirely or not at all
+    Apply(apply::ApplyArguments),
+    /// Print the venue's definition as a file for `apply`, without password hashes
+    Export,
     #[command(flatten)]
     Protocol(AdminCommand),
     /// Write the packets of bypassed connections, which tcpdump cannot see, to a pcap file
@@ -122,8 +127,8 @@ enum Subcommands {
 
 /// Longer than the node's own timeout for the result of a command.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A reload may send thousands of definitions to the log.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// A definition may have thousands of entries.
+const DEFINITION_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
@@ -158,12 +163,14 @@ fn with_prefix(command: &str, mut fatal: Fatal) -> Fatal {
 fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
     let options = &arguments.options;
     let mut connection = match arguments.command {
-        Subcommands::Protocol(AdminCommand::Reload(_)) => NodeConnection::for_reload(options),
+        Subcommands::Apply(_) | Subcommands::Export => NodeConnection::for_definition(options),
         _ => NodeConnection::new(options),
     };
     let command = match &arguments.command {
         Subcommands::HashPassword => return password::print_hash(),
         Subcommands::Capture(capture) => return capture.run(&mut connection),
+        Subcommands::Apply(apply) => return apply.run(options, &mut connection),
+        Subcommands::Export => return apply::export(options, &mut connection),
         Subcommands::Show(show) => show.clone().into(),
         Subcommands::Status => Command::ShowStatus,
         Subcommands::Define(define) => define.request()?,

@@ -5,17 +5,9 @@ use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::escaped;
 use std::path::{Path, PathBuf};
 
-pub fn path(options: &ClientOptions, is_reload: bool) -> Result<PathBuf, Fatal> {
+pub fn path(options: &ClientOptions) -> Result<PathBuf, Fatal> {
     if let Some(path) = &options.socket {
         return Ok(path.clone());
-    }
-    if is_reload && options.config.find().is_some() {
-        // The node would read the same file and reject it with the same message.
-        let config = options.config.load().map_err(|mut why| {
-            why.message = format!("{}; nothing was reloaded", why.message.trim_end());
-            why
-        })?;
-        return Ok(config.admin.socket_path(&config.data.directory));
     }
     options.config.admin_socket().map_err(|mut why| {
         let remedy = "or specify the node's admin socket with --socket PATH";

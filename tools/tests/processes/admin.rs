@@ -34,6 +34,14 @@ pub fn good(directory: &VenueDir, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("UTF-8")
 }
 
+/// Runs `admin apply` with the venue's configuration file, which must succeed, and returns its standard output.
+#[track_caller]
+pub fn apply(directory: &VenueDir, flags: &[&str]) -> String {
+    let config = directory.config();
+    let command = ["apply", config.to_str().expect("UTF-8")];
+    good(directory, &[&command, flags].concat())
+}
+
 #[track_caller]
 pub fn json(directory: &VenueDir, arguments: &[&str]) -> Value {
     let mut all = vec!["--json"];
@@ -280,27 +288,18 @@ fn more_definitions(directory: &VenueDir) -> String {
 }
 
 #[test]
-fn reload_shows_diff_then_applies_it() {
+fn apply_shows_the_difference_then_applies_it() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
     let mut witness = Witness::new(venue.address, directory);
-    assert_eq!(good(directory, &["reload"]), "no changes\n");
-    std::fs::write(directory.config(), more_definitions(directory)).expect("write");
-    let shown = good(directory, &["reload"]);
-    let kinds: Vec<_> = shown
-        .lines()
-        .map(|line| line.split_whitespace().nth(1).expect("a kind"))
-        .collect();
-    assert_eq!(
-        kinds,
-        [
-            "define_firm",
-            "define_session",
-            "define_instrument",
-            "login"
-        ]
-    );
-    assert!(shown.contains("symbol=NEWI"), "{shown}");
+    assert_eq!(apply(directory, &[]), "no changes\n");
+    let config = directory.config();
+    let config = config.to_str().expect("UTF-8");
+    std::fs::write(config, more_definitions(directory)).expect("write");
+    let shown = apply(directory, &["--dry-run"]);
+    let added = "add firm NEWF (id 2)\nadd session T9 (id 9)\nadd instrument NEWI (id 9)\n3 to add";
+    assert!(shown.starts_with(added), "{shown}");
+    bad(directory, &["apply", config], 2, "--yes");
     assert_eq!(
         json(directory, &["show", "instruments"])
             .as_array()
@@ -308,12 +307,8 @@ fn reload_shows_diff_then_applies_it() {
             .len(),
         3
     );
-    let applied = good(directory, &["reload", "--apply"]);
-    assert_eq!(
-        applied.matches("applied at sequence").count(),
-        3,
-        "{applied}"
-    );
+    let applied = apply(directory, &["--yes"]);
+    assert!(applied.starts_with(&format!("{shown}applied")), "{applied}");
     let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
     let all: Vec<InstrumentView> = operator.ask(Command::ShowInstruments, None).expect("all");
     assert_eq!(all.last().map(|i| i.symbol.as_str()), Some("NEWI"));
@@ -328,37 +323,11 @@ fn reload_shows_diff_then_applies_it() {
         "admin",
         "--socket",
         path.to_str().expect("UTF-8"),
-        "reload",
-        "--apply",
+        "apply",
+        config,
     ]);
     assert_eq!(output.status.code(), Some(10));
     witness.is_served();
-    stop_cleanly(venue);
-}
-
-#[test]
-fn sighup_is_a_reload() {
-    // If the venue is started with SIGHUP ignored, for example by `nohup`, it continues to ignore it.
-    let status = std::fs::read_to_string("/proc/self/status").expect("status");
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = u64::from_str_radix(ignored.expect("SigIgn").trim(), 16).expect("a mask");
-    if ignored & 1 != 0 {
-        println!("SKIP: this test runs with SIGHUP ignored, and so would its venue");
-        return;
-    }
-    let (fixture, venue) = Fixture::serving(plan());
-    let directory = &fixture.directory;
-    std::fs::write(directory.config(), more_definitions(directory)).expect("write");
-    lockstep_runtime::signals::send(venue.id(), lockstep_runtime::signals::Signal::HUP)
-        .expect("SIGHUP");
-    wait_until("the reload", || {
-        json(directory, &["show", "instruments"])
-            .as_array()
-            .expect("all")
-            .len()
-            == 4
-    });
-    drop(Raw::logged_in(venue.address, directory, 9, 1));
     stop_cleanly(venue);
 }
 
@@ -425,16 +394,16 @@ fn roles_come_from_peer_credentials() {
     let venue = fixture.start();
     let viewed = as_other_user(&["show", "day"]).expect("a process");
     assert_eq!(viewed.status.code(), Some(0));
-    let dry = as_other_user(&["reload"]).expect("a process");
+    let export = as_other_user(&["export"]).expect("a process");
     assert_eq!(
-        dry.status.code(),
+        export.status.code(),
         Some(0),
-        "a dry run needs only the view role"
+        "an export needs only the view role"
     );
     for command in [
         &["halt", "--all"][..],
         &["--yes", "close-day"],
-        &["reload", "--apply"],
+        &["apply", "/dev/null"],
     ] {
         let refused = as_other_user(command).expect("a process");
         assert_eq!(refused.status.code(), Some(25), "{command:?}");

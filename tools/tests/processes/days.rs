@@ -1,6 +1,6 @@
 //! Trading days of a running venue: the calendar, outages, and days closed by mistake.
 
-use crate::admin::{bad, good, json};
+use crate::admin::{apply, bad, good, json};
 use crate::common::{Fixture, LAYOUT, plan, stop_cleanly, wait_until};
 use crate::raw::{Packet, Raw, bid, cancel, login_packet, order};
 use crate::venue::{VenueDir, VenueOptions};
@@ -54,11 +54,9 @@ fn time_zone_change_keeps_day_open() {
     );
     assert_eq!(json(directory, &["show", "status"])["open_orders"], 1);
 
-    replace(directory, &second, &first);
-    assert!(good(directory, &["reload"]).contains("set_day_times"));
-    let applied = good(directory, &["reload", "--apply"]);
-    assert!(applied.contains("effective immediately: day"), "{applied}");
-    assert_eq!(good(directory, &["reload"]), "no changes\n");
+    let applied = apply(directory, &["--yes"]);
+    assert!(applied.contains("change day\n    time_zone"), "{applied}");
+    assert_eq!(apply(directory, &[]), "no changes\n");
     assert_eq!(json(directory, &["show", "day"])["open"], true);
     stop_cleanly(venue);
 }
@@ -237,16 +235,16 @@ fn open_day_after_closing_time_is_rejected() {
         "has ended according to the calendar",
     );
     replace(directory, "\"01:00\"", "\"23:00\"");
-    good(directory, &["reload", "--apply"]);
+    apply(directory, &["--yes"]);
     let opens = || json(directory, &["show", "day"])["open"] == true;
     wait_until("the schedule opens the day", opens);
     stop_cleanly(venue);
 }
 
-/// Regression: an operator entered a half day whose closing time had passed. The reload closed the day immediately and
+/// Regression: an operator entered a half day whose closing time had passed. Applying it closed the day immediately and
 /// cancelled all day orders.
 #[test]
-fn reload_never_closes_open_day_immediately() {
+fn apply_never_closes_open_day_immediately() {
     let [zone, _] = zones_at_noon();
     let section = format!("time_zone = \"{zone}\"\nclose_at = \"23:00\"");
     let (fixture, venue) = Fixture::serving(with_day(&section));
@@ -259,8 +257,8 @@ fn reload_never_closes_open_day_immediately() {
     let dashed = format!("{}-{}-{}", &date[..4], &date[4..6], &date[6..]);
     let half = format!("close_at = \"23:00\"\nhalf_days = {{ {dashed} = \"06:00\" }}");
     replace(directory, "close_at = \"23:00\"", &half);
-    for command in [&["reload"][..], &["reload", "--apply"]] {
-        let printed = good(directory, command);
+    for flag in ["--dry-run", "--yes"] {
+        let printed = apply(directory, &[flag]);
         for part in [
             "is not applied",
             "06:00:00",
@@ -269,7 +267,6 @@ fn reload_never_closes_open_day_immediately() {
         ] {
             assert!(printed.contains(part), "{part}: {printed}");
         }
-        assert!(!printed.contains("set_day_times"), "{printed}");
     }
     // The schedule polls several times during this sleep.
     std::thread::sleep(Duration::from_millis(300));

@@ -34,14 +34,6 @@ fn a_halt_works_with_a_broken_configuration_file() {
         json(directory, &["show", "instruments"])[0]["state"],
         "halted"
     );
-    // A reload needs the file, so it fails with the file's error. Regression: it printed the error
-    // twice, with "continuing" in between.
-    let (_, log) = stdout_and_stderr(&admin(directory, &["reload"]));
-    assert_eq!(log.matches("TOML parse error").count(), 1, "{log}");
-    assert!(
-        log.contains("nothing was reloaded") && !log.contains("continuing"),
-        "{log}"
-    );
     std::fs::remove_file(directory.config()).expect("remove");
     bad(directory, &["resume", "--all"], 10, "--socket PATH");
     stop_cleanly(venue);

@@ -290,33 +290,13 @@ fn logs_client_operator_and_market_events() {
             .any(|entry| has(entry, &resumed))
     });
     assert_eq!(entries(directory, "events.log.1").len(), before);
+    // SIGHUP, as from a closed terminal, does the same and nothing else.
+    std::fs::remove_file(directory.path.join("events.log")).expect("remove");
+    serving.signal(Signal::HUP);
+    wait_until("a third file", || {
+        directory.path.join("events.log").exists()
+    });
     assert_eq!(serving.stop(), Some(0));
-}
-
-/// Regression: a closed terminal sent SIGHUP to the venue, which treated it as a reload and applied a
-/// half-finished configuration.
-#[test]
-fn sighup_is_ignored_with_a_terminal() {
-    let fixture = Fixture::formatted(plan());
-    let directory = &fixture.directory;
-    let path = directory.config().with_extension("log");
-    let log = File::create(&path).expect("a file");
-    // Opening the master side of a pseudo-terminal gives a terminal, too.
-    let terminal = File::options().read(true).write(true).open("/dev/ptmx");
-    let child = Command::new(binary())
-        .args(["serve", "--end-with-parent", "--config"])
-        .arg(directory.config())
-        .stdin(terminal.expect("a terminal"))
-        .stdout(log.try_clone().expect("a copy"))
-        .stderr(log)
-        .spawn();
-    let venue = Serving(child.expect("the binary runs"));
-    let text = || std::fs::read_to_string(&path).expect("the log");
-    wait_until("the node listens", || text().contains("listening on"));
-    venue.signal(Signal::HUP);
-    wait_until("the log entry", || text().contains("SIGHUP is ignored"));
-    assert!(!text().contains("reloaded"), "{}", text());
-    assert_eq!(venue.stop(), Some(0));
 }
 
 #[test]

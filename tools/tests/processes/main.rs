@@ -5,6 +5,7 @@
 
 mod addresses;
 mod admin;
+mod apply;
 mod backup;
 mod benches;
 mod bypass;
@@ -20,9 +21,9 @@ mod demo;
 mod denial_of_service;
 mod directory;
 mod emergency;
-mod forwarding;
 mod event_log;
 mod feature;
+mod forwarding;
 mod full_disk;
 mod key_rotation;
 mod login_storm;
@@ -33,7 +34,6 @@ mod packets;
 mod poison;
 mod polling;
 mod raw;
-mod reload;
 mod replace;
 mod reset_watcher;
 mod resources;

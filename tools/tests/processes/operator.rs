@@ -1,7 +1,7 @@
 //! Operator commands for the instruments, sessions and auctions of a running venue, and the
 //! corresponding views.
 
-use crate::admin::{admin, bad, good, json, socket};
+use crate::admin::{admin, apply, bad, good, json, socket};
 use crate::common::{Fixture, plan, run, stop_cleanly};
 use crate::raw::{Raw, bid, order};
 use crate::venue::{VenueDir, VenueOptions};
@@ -229,25 +229,22 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
     );
     wanted["static_collar"] = "15%".into();
     assert_eq!(definition(directory), wanted);
-    // The file does not mention these rules, so neither a reload nor a start removes them.
-    assert_eq!(good(directory, &["reload"]), "no changes\n");
+    // The file does not mention these rules, so applying it does not remove them.
+    assert_eq!(apply(directory, &["--dry-run"]), "no changes\n");
     bad(
         directory,
         &["define", "instrument", "--id", "1"],
         2,
         "at least one field",
     );
-    // If the file sets a rule to another value, the reload shows the change.
+    // If the file sets a rule to another value, the difference shows it.
     let text = std::fs::read_to_string(directory.config()).expect("read");
     let more = "symbol = \"AAPL\"\nstatic_collar = \"7%\"";
     let printed = text.replace("symbol = \"AAPL\"", more);
     std::fs::write(directory.config(), printed).expect("write");
-    let shown = good(directory, &["reload"]);
-    assert!(
-        shown.ends_with("\n    static_collar 15% -> 7%\n"),
-        "{shown}"
-    );
-    assert_eq!(shown.lines().count(), 2, "{shown}");
+    let shown = apply(directory, &["--dry-run"]);
+    assert!(shown.contains("\n    static_collar 15% -> 7%\n"), "{shown}");
+    assert_eq!(shown.lines().count(), 3, "{shown}");
     std::fs::write(directory.config(), text).expect("write");
     let session = ["define", "session", "--id", "2", "--self-trade-group", "5"];
     good(directory, &session);

@@ -11,7 +11,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Default response timeout. Only a large reload takes the node this long.
+/// Default response timeout. Only a large definition takes the node this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Error)]

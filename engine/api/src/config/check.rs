@@ -1,9 +1,12 @@
 //! Validation of a whole configuration: each section, each entry, and the constraints between them.
 
-use super::{Config, threads, validate};
+use super::{Config, Invalid, threads};
+use crate::proposals::{self, VenueDefinition};
+use lockstep_core::{Capacity, StateMachine};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 impl Config {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), Invalid> {
         threads::check(&self.threads)?;
         self.admin.check()?;
         self.journal.check()?;
@@ -13,52 +16,34 @@ impl Config {
         self.day.check()?;
         self.logins.check()?;
         self.streams.check()?;
-        self.check_unique_names()?;
-        let capacity = &self.capacity;
-        for firm in &self.firms {
-            check_entry("firm", firm.id, capacity.firms_max, || firm.check())?;
-        }
-        for session in &self.sessions {
-            check_entry("session", session.id, capacity.sessions_max, || {
-                session.check(&self.firms)
-            })?;
-        }
-        let id_max = capacity.instruments_max.min(65_535);
-        for instrument in &self.instruments {
-            check_entry("instrument", instrument.id, id_max, || {
-                instrument.check()?;
-                let schedule = instrument.schedule();
-                schedule.map_or(Ok(()), |schedule| self.day.check_schedule(&schedule))
-            })?;
-        }
-        Ok(())
+        // Limits that features can raise are not checked, because the file may describe a venue that has raised them.
+        proposals::plan(&self.definition(), &VenueDefinition::default(), false).map(drop)
     }
 
-    fn check_unique_names(&self) -> Result<(), String> {
-        validate::unique("firm id", self.firms.iter().map(|f| f.id))?;
-        validate::unique("firm code", self.firms.iter().map(|f| &f.code))?;
-        validate::unique("session id", self.sessions.iter().map(|s| s.id))?;
-        let users = self.sessions.iter().map(|s| s.user.to_ascii_uppercase());
-        validate::unique("session user", users)?;
-        validate::unique("instrument id", self.instruments.iter().map(|i| i.id))?;
-        validate::unique(
-            "instrument symbol",
-            self.instruments.iter().map(|i| &i.symbol),
-        )
+    /// Checks that this file can seed a new venue: the node must have the memory, and the state machine must accept
+    /// all records.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the configuration file is not part of the node's data"
+    )]
+    pub fn check_seed(&self) -> Result<(), Fatal> {
+        let capacity = Capacity {
+            state_bytes_max: self.memory.state_bytes_max(),
+            ..Capacity::default()
+        };
+        let machine = StateMachine::new(capacity);
+        let plan = proposals::plan(&self.definition(), &VenueDefinition::of(&machine), false);
+        let checked = plan.and_then(|plan| {
+            let fits = capacity.check(&plan.bounds, &plan.risk_bounds);
+            fits.map_err(|why| format!("capacity: {why}"))?;
+            let checked = machine.check_definition(plan.records());
+            checked.map_err(|(position, refusal)| plan.refused(position, refusal.text()))
+        });
+        checked.map_err(|why| {
+            let path = self.file.clone().unwrap_or_default();
+            let why = why.in_text(&std::fs::read_to_string(&path).unwrap_or_default());
+            let what = format!("configuration {}: {why}", path.display());
+            Fatal::new(ExitCode::Configuration, what)
+        })
     }
-}
-
-/// Checks an entry's id and runs its own check. An error is prefixed with the entry.
-fn check_entry(
-    kind: &str,
-    id: u32,
-    id_max: u32,
-    check: impl FnOnce() -> Result<(), String>,
-) -> Result<(), String> {
-    if !(1..=id_max).contains(&id) {
-        return Err(format!(
-            "{kind} id {id}: must be 1 to {id_max} (see capacity.{kind}s_max)"
-        ));
-    }
-    check().map_err(|error| format!("{kind} {id}: {error}"))
 }

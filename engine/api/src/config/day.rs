@@ -139,7 +139,7 @@ pub struct DayConfig {
 }
 
 impl DayConfig {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         check_dates("holidays", self.holidays.iter(), HOLIDAYS_MAX)?;
         check_dates("half_days", self.half_days.keys(), HALF_DAYS_MAX)?;
         let Some(close_at) = self.close_at else {

@@ -11,7 +11,10 @@ mod cluster;
 mod cluster_ids;
 mod day;
 pub mod definition;
+mod definition_file;
 mod instrument;
+mod invalid;
+mod limits;
 mod logins;
 mod network;
 mod participant;
@@ -30,7 +33,10 @@ pub use cluster::{ClusterConfig, ClusterNode};
 pub use cluster_ids::ClusterIds;
 pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName};
 use definition::{InstrumentFields, SessionFields};
+pub use definition_file::DefinitionFile;
 pub use instrument::InstrumentConfig;
+pub use invalid::{Entry, Invalid};
+pub use limits::{LimitsConfig, ThrottleConfig};
 pub use lockstep_journal::directory::AcknowledgementPolicy;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -96,7 +102,7 @@ pub struct Config {
     pub sessions: Vec<SessionConfig>,
     #[serde(default, rename = "instrument")]
     pub instruments: Vec<InstrumentConfig>,
-    /// The source file, which a reload reads again.
+    /// The source file, for error messages.
     #[serde(skip)]
     pub file: Option<PathBuf>,
 }
@@ -136,14 +142,14 @@ impl Config {
         self
     }
 
-    /// Parses and checks TOML text. The error names the key or entry and the allowed values.
+    /// Parses and checks TOML text. The error names the line, the key and the allowed values.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut config: Self =
             toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
         let needs_snapshot =
             config.snapshot.every_records != 0 || config.snapshot.every_seconds != 0;
         threads::add_defaults(&mut config.threads, needs_snapshot);
-        config.check()?;
+        config.check().map_err(|why| why.in_text(text))?;
         Ok(config)
     }
 

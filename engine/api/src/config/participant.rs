@@ -2,27 +2,33 @@
 
 use super::definition::{SessionDefinition, SessionFields, padded, permitted_firms};
 use super::password::{Secret, parse_hash};
-use super::validate;
+use super::{LimitsConfig, ThrottleConfig, validate};
 use lockstep_core::PERMITTED_FIRMS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
 
 /// A trading firm.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct FirmConfig {
-    /// 1 to `capacity.firms_max`.
-    pub id: u32,
+    /// 1 to `capacity.firms_max`. By default the id that the code has, or else a free one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u32>,
     /// 1 to 4 upper-case letters or digits.
     pub code: String,
+    /// Risk limits. The table replaces all limits; if it is absent, they are kept.
+    #[serde(default)]
+    pub limits: Option<LimitsConfig>,
 }
 
 /// An order entry session and its login.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct SessionConfig {
-    /// 1 to `capacity.sessions_max`.
-    pub id: u32,
+    /// 1 to `capacity.sessions_max`. By default the id that the user has, or else a free one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u32>,
     /// Login name: 1 to 6 letters or digits, case-insensitive.
     pub user: String,
     /// Code of the session's firm.
@@ -37,10 +43,16 @@ pub struct SessionConfig {
     pub permitted_firms: Option<Vec<String>>,
     #[serde(flatten)]
     pub fields: SessionFields,
+    /// Risk limits. The table replaces all limits; if it is absent, they are kept.
+    #[serde(default)]
+    pub limits: Option<LimitsConfig>,
+    /// Limit of the request rate. An empty table removes it; if it is absent, it is kept.
+    #[serde(default)]
+    pub throttle: Option<ThrottleConfig>,
 }
 
 impl FirmConfig {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check_code(&self) -> Result<(), String> {
         let is_allowed = |b: &u8| b.is_ascii_uppercase() || b.is_ascii_digit();
         validate::name(
             "code",
@@ -53,52 +65,39 @@ impl FirmConfig {
 }
 
 impl SessionConfig {
-    /// Applies the entry to the current definition, or to the defaults if the session is new. The entry must have been
-    /// checked against `firms`.
-    pub fn definition(
+    /// Applies the entry to the current definition, or to the defaults if the session is new. `firms` has the ids by
+    /// code.
+    pub(crate) fn definition(
         &self,
+        id: u32,
         current: Option<SessionDefinition>,
-        firms: &[FirmConfig],
-    ) -> SessionDefinition {
-        let id_of = |code: &String| firms.iter().find(|f| f.code == *code).map(|f| f.id);
-        let user = padded(&self.user.to_ascii_uppercase());
-        let current = current.unwrap_or(SessionDefinition::new(self.id, 0, user));
-        let permitted = self.permitted_firms.as_ref();
-        let permitted = permitted.and_then(|codes| permitted_firms(codes.iter().filter_map(id_of)));
-        let password = self.password_argon2id.as_ref();
-        let password = password.and_then(|text| parse_hash(text.expose()).ok());
-        SessionDefinition {
-            user,
-            password: password.unwrap_or(current.password),
-            firm: id_of(&self.firm).unwrap_or(current.firm),
-            permitted_firms: permitted.unwrap_or(current.permitted_firms),
-            ..current.with(&self.fields)
+        firms: &HashMap<String, u32>,
+    ) -> Result<SessionDefinition, String> {
+        if current.is_none() {
+            let is_allowed = u8::is_ascii_alphanumeric;
+            validate::name("user", &self.user, 6, "letters or digits", is_allowed)?;
         }
-    }
-
-    pub(super) fn check(&self, firms: &[FirmConfig]) -> Result<(), String> {
-        validate::name(
-            "user",
-            &self.user,
-            6,
-            "letters or digits",
-            u8::is_ascii_alphanumeric,
-        )?;
-        let permitted = self.permitted_firms.as_deref().unwrap_or_default();
-        for code in permitted.iter().chain([&self.firm]) {
-            if !firms.iter().any(|f| f.code == *code) {
-                return Err(format!(
-                    "firm {code:?} is not defined; add a [[firm]] with this code"
-                ));
-            }
+        let id_of = |key: &str, code: &String| {
+            let undefined =
+                || format!("{key}: {code:?} is not defined; add a [[firm]] with this code");
+            firms.get(code).copied().ok_or_else(undefined)
+        };
+        let (firm, user) = (id_of("firm", &self.firm)?, self.user.to_ascii_uppercase());
+        let mut definition = current.unwrap_or(SessionDefinition::new(id, firm, padded(&user)));
+        definition.firm = firm;
+        if let Some(codes) = &self.permitted_firms {
+            let ids = codes.iter().map(|code| id_of("permitted_firms", code));
+            let ids = permitted_firms(ids.collect::<Result<Vec<_>, _>>()?);
+            definition.permitted_firms = ids.ok_or_else(|| {
+                let count = codes.len();
+                format!(
+                    "permitted_firms has {count} entries: must have at most {PERMITTED_FIRMS_MAX}"
+                )
+            })?;
         }
-        if permitted.len() > PERMITTED_FIRMS_MAX {
-            return Err(format!(
-                "permitted_firms has {} entries: must have at most {PERMITTED_FIRMS_MAX}",
-                permitted.len()
-            ));
+        if let Some(hash) = &self.password_argon2id {
+            definition.password = parse_hash(hash.expose())?;
         }
-        let password = self.password_argon2id.as_ref();
-        password.map_or(Ok(()), |text| parse_hash(text.expose()).map(drop))
+        Ok(definition.with(&self.fields))
     }
 }

@@ -15,6 +15,14 @@ fn effective_configuration_parses_again() {
     assert_eq!(Config::parse(&config.effective()).unwrap(), config);
 }
 
+/// Regression: the section was refused without the key, although its default is documented.
+#[test]
+fn acknowledge_needs_no_policy() {
+    let config = Config::parse(&format!("{SMALL}\n[acknowledge]\nallow_volatile = true"));
+    let policy = config.unwrap().acknowledge.policy;
+    assert_eq!(policy, AcknowledgementPolicy::Durable);
+}
+
 #[test]
 fn errors_name_the_invalid_entry() {
     let cases = [
@@ -82,11 +90,11 @@ fn errors_name_the_invalid_entry() {
         ),
         (
             &format!("{SMALL}\n[[firm]]\nid = 0\ncode = \"A\""),
-            "firm id 0",
+            "line 8: firm A: id = 0: must be 1 to 256",
         ),
         (
             &format!("{SMALL}\n[[firm]]\nid = 1\ncode = \"acme\""),
-            "firm 1: code = \"acme\"",
+            "line 9: firm acme: code = \"acme\"",
         ),
         (
             &format!("{SMALL}\n[[instrument]]\nid = 1\nsymbol = \"TOOLONGSYM\""),
@@ -120,7 +128,7 @@ fn errors_name_the_invalid_entry() {
             &format!(
                 "{SMALL}\n[[session]]\nid = 1\nuser = \"A\"\nfirm = \"X\"\npassword_argon2id = \"\""
             ),
-            "firm \"X\" is not defined",
+            "firm: \"X\" is not defined",
         ),
     ];
     for (text, expected) in cases {

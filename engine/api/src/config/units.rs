@@ -123,6 +123,33 @@ impl Unit for Price {
     }
 }
 
+/// A quantity of up to 64 bits. One that exceeds the integers of TOML is written as text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "u64")]
+pub struct Quantity;
+
+impl Unit for Quantity {
+    const FORMAT: &'static str = "quantity";
+    const EXPECTED: &'static str = "a whole number";
+    const ACCEPTS_INTEGER: bool = true;
+
+    fn parse(text: &str) -> Result<u64, String> {
+        text.parse().map_err(|e| format!("{text:?}: {e}"))
+    }
+
+    fn format(value: u64) -> String {
+        value.to_string()
+    }
+
+    fn serialize<T: Stored, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+        let raw = value.raw().unwrap_or(0);
+        match i64::try_from(raw) {
+            Ok(number) => to.serialize_i64(number),
+            Err(_) => to.serialize_str(&Self::format(raw)),
+        }
+    }
+}
+
 /// A percentage, stored in basis points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "Value<Percent>")]
@@ -147,6 +174,7 @@ impl Unit for Percent {
 #[schemars(with = "Value<Duration<NS>>")]
 pub struct Duration<const NS: u64>;
 
+pub type Nanoseconds = Duration<1>;
 pub type Microseconds = Duration<1_000>;
 pub type Milliseconds = Duration<1_000_000>;
 pub type Seconds = Duration<1_000_000_000>;

@@ -1,286 +1,223 @@
-//! Compares the configuration with the log, and proposes the missing definitions as records.
+//! Compares a definition file with the venue, and turns the difference into records that take effect together
+//! (decision 0070).
 //!
-//! The log is authoritative. Omitting an entry from the file deletes nothing, and an omitted field
-//! keeps its logged value.
+//! An omitted key keeps its value, and an omitted entry is removed only on request. Only what changes is checked, so an
+//! export always applies, whatever commands have defined.
 
+mod current;
+mod entries;
+mod ids;
 mod venue_state;
 
-use crate::config::definition::{
-    self, Entries, ScheduleTimes, milliseconds, padded, record, trimmed,
-};
-use crate::config::{Config, DayConfig, InstrumentConfig, SessionConfig};
+use crate::admin::protocol::{Change, ChangeKind, SetCapacity};
+use crate::config::definition::{self, record};
+use crate::config::{DayConfig, DefinitionFile, Entry, Invalid};
 use crate::day;
-use lockstep_core::StateMachine;
-use lockstep_core::inspect::Schedule;
-use lockstep_record::Kind;
-use lockstep_record::command::{
-    DefineFirm, RetireInstrument, SetBounds, SetDayTimes, SetRiskBounds, SetSchedule,
-};
-use lockstep_runtime::notation;
-use lockstep_runtime::task::at_once;
-use std::collections::HashSet;
-pub use venue_state::{VenueState, set_schedule};
+pub use current::{Firm, Instrument, Session, Settings, VenueDefinition, capacity_fields};
+pub use ids::free_ids;
+use lockstep_core::{Bounds, RiskBounds};
+use lockstep_record::Sequence;
+use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};
+use serde::Serialize;
+pub use venue_state::{Table, VenueState, set_schedule};
 
-/// The operator identity in records that are proposed from the configuration.
+/// The operator identity in records that a node proposes by itself.
 pub const OPERATOR: &str = "configuration";
 
-/// A record that the node proposes to the log.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Proposal {
-    pub record: Vec<u8>,
-    /// Name of what it defines: a symbol, user, code or date.
-    pub entry: String,
-    /// What it changes in an existing entry, such as `static_collar 5% -> 6%`. Empty for a new entry.
-    pub changes: Vec<String>,
+/// The difference between a file and the venue.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The revision of the venue that was compared.
+    pub revision: Sequence,
+    /// The capacities afterwards.
+    pub bounds: Bounds,
+    pub risk_bounds: RiskBounds,
+    /// What the file does not change although the operator may expect it.
+    pub notes: Vec<String>,
+    /// In dependency order.
+    steps: Vec<Step>,
+    /// New times for the open day, if the calendar changes them. Other days get their times when they open.
+    day_times: Option<Vec<u8>>,
 }
 
-impl Proposal {
-    pub fn new(record: Vec<u8>) -> Self {
-        Self {
-            record,
-            entry: String::new(),
-            changes: Vec::new(),
-        }
+/// The change of one entry or section.
+#[derive(Clone, Debug)]
+struct Step {
+    change: Change,
+    /// `None` if the change is not caused by one entry of the file.
+    entry: Option<Entry>,
+    records: Vec<Vec<u8>>,
+}
+
+/// Compares a file with the venue. With `prune`, instruments that the file omits are retired, and such sessions lose
+/// their password.
+pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Result<Plan, Invalid> {
+    let settings = &venue.settings;
+    let mut plan = Plan {
+        revision: settings.revision,
+        bounds: settings.bounds,
+        risk_bounds: settings.risk_bounds,
+        notes: Vec::new(),
+        steps: Vec::new(),
+        day_times: None,
+    };
+    plan.raise_capacity(&file.capacity)?;
+    let before = settings.calendar();
+    let new_calendar = file
+        .day
+        .as_ref()
+        .filter(|day| Some(*day) != before.as_ref());
+    if let Some(calendar) = new_calendar {
+        plan.set_calendar(calendar, settings)?;
     }
+    let calendar = new_calendar.cloned().or(before).unwrap_or_default();
+    let firms = plan.define_firms(&file.firms, venue)?;
+    plan.define_sessions(&file.sessions, venue, &firms, prune)?;
+    let calendar = (&calendar, new_calendar.is_some());
+    plan.define_instruments(&file.instruments, venue, calendar, prune)?;
+    Ok(plan)
 }
 
-/// The records that bring the log in line with the configuration, in dependency order.
-pub fn proposals(config: &Config, machine: &StateMachine) -> Vec<Vec<u8>> {
-    let explained = at_once(explained_proposals(config, machine)).into_iter();
-    explained.map(|proposal| proposal.record).collect()
-}
+impl Plan {
+    pub fn is_empty(&self) -> bool {
+        self.steps.is_empty()
+    }
 
-/// Like [`proposals`], with a description of what each record changes.
-pub async fn explained_proposals(config: &Config, current: &impl VenueState) -> Vec<Proposal> {
-    let mut all = capacity_proposals(config, current).await;
-    for firm in &config.firms {
-        let body = DefineFirm {
-            firm: firm.id,
-            code: padded(&firm.code),
+    pub fn changes(&self) -> impl Iterator<Item = &Change> {
+        self.steps.iter().map(|step| &step.change)
+    }
+
+    /// Leaves the open day's times as they are. New ones could move its close into the past, so that its closing
+    /// auctions would never run.
+    pub fn keep_day_times(&mut self) {
+        self.day_times = None;
+    }
+
+    /// The records, as [`StateMachine::check_definition`](lockstep_core::StateMachine::check_definition) takes them.
+    pub fn records(&self) -> impl Iterator<Item = &[u8]> {
+        let records = self.steps.iter().flat_map(|step| &step.records);
+        records.chain(&self.day_times).map(Vec::as_slice)
+    }
+
+    /// The records as staged ones, followed by their commit, which is refused unless the venue has [`Self::revision`].
+    /// Empty if nothing differs.
+    pub fn staged(&self) -> Vec<Vec<u8>> {
+        let stage = |(record, position)| definition::staged(record, position);
+        let mut all: Vec<_> = self.records().zip(0..).map(stage).collect();
+        let commit = CommitDefinition {
+            revision: self.revision.0,
+            records: all.len() as u32,
+            _reserved: 0,
         };
-        if current.firm(firm.id).await != Some(body) {
-            all.push(Proposal {
-                entry: firm.code.clone(),
-                ..Proposal::new(record(&body, &[], OPERATOR))
-            });
-        }
+        all.extend((!all.is_empty()).then(|| record(&commit, &[], OPERATOR)));
+        all
     }
-    let mut sessions = Vec::new();
-    for session in &config.sessions {
-        sessions.extend(session_proposal(config, session, current).await);
-    }
-    all.extend(names_freed_first(sessions));
-    for instrument in &config.instruments {
-        all.extend(instrument_proposals(instrument, current).await);
-    }
-    let before = current.calendar().await;
-    if before.as_ref() != Some(&config.day) {
-        let before = before.as_ref().map(definition::entries);
-        all.push(Proposal {
-            record: config.day.record(OPERATOR),
-            entry: "day".to_owned(),
-            changes: changes(before, &definition::entries(&config.day)),
-        });
-    }
-    all.extend(day_times_proposal(config, current).await);
-    all
-}
 
-/// The records that raise the logged capacities to the configured ones.
-pub async fn capacity_proposals(config: &Config, current: &impl VenueState) -> Vec<Proposal> {
-    let mut all = Vec::new();
-    let capacity = raised_capacity(config, &current.bounds().await);
-    if capacity != current.bounds().await {
-        all.push(Proposal::new(record(&capacity, &[], OPERATOR)));
-    }
-    let capacity = raised_risk_capacity(config, &current.risk_bounds().await);
-    if capacity != current.risk_bounds().await {
-        all.push(Proposal::new(record(&capacity, &[], OPERATOR)));
-    }
-    all
-}
-
-/// The differences between two definitions. Empty if there is no earlier one.
-fn changes(before: Option<Entries>, after: &Entries) -> Vec<String> {
-    before.map_or(Vec::new(), |before| definition::changes(&before, after))
-}
-
-/// The logged capacities, raised to the configured ones. Capacities never shrink, so lower
-/// configured values are ignored.
-fn raised_capacity(config: &Config, current: &SetBounds) -> SetBounds {
-    let wanted = &config.capacity;
-    SetBounds {
-        open_orders_max: wanted.open_orders_max.max(current.open_orders_max),
-        instruments_max: wanted.instruments_max.max(current.instruments_max),
-        sessions_max: wanted.sessions_max.max(current.sessions_max),
-        firms_max: wanted.firms_max.max(current.firms_max),
-        price_levels_max: wanted.price_levels_max.max(current.price_levels_max),
-        _reserved: [0; 12],
-    }
-}
-
-/// The capacities for positions, trades and protections, raised to the configured ones.
-fn raised_risk_capacity(config: &Config, current: &SetRiskBounds) -> SetRiskBounds {
-    let wanted = &config.capacity;
-    SetRiskBounds {
-        positions_max: wanted.positions_max().max(current.positions_max),
-        trades_max: wanted.trades_max.max(current.trades_max),
-        protections_max: wanted.protections_max.max(current.protections_max),
-        _reserved: [0; 4],
-    }
-}
-
-/// A session's new definition, with its user before and afterwards.
-struct SessionProposal {
-    proposal: Proposal,
-    before: Option<[u8; 6]>,
-    after: [u8; 6],
-}
-
-/// Orders the definitions so that no two sessions share a user name, even between two records: the
-/// session that releases a name comes first. A swap of two names has no valid order, and the state
-/// machine refuses it.
-fn names_freed_first(mut waiting: Vec<SessionProposal>) -> Vec<Proposal> {
-    let renamed = waiting.iter().filter(|p| p.before != Some(p.after));
-    let mut held: HashSet<[u8; 6]> = renamed.filter_map(|p| p.before).collect();
-    let mut ordered = Vec::with_capacity(waiting.len());
-    loop {
-        let count = waiting.len();
-        let (free, blocked): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|p| {
-            let is_free = !held.contains(&p.after);
-            if let Some(before) = p.before.filter(|_| is_free) {
-                held.remove(&before);
+    /// Attributes the state machine's refusal of the record at `position` to its entry.
+    pub fn refused(&self, position: u32, reason: &str) -> Invalid {
+        let steps = self.steps.iter();
+        let mut steps = steps.flat_map(|step| step.records.iter().map(move |_| step));
+        let Some(Step { change, entry, .. }) = steps.nth(position as usize) else {
+            return format!("day: {reason}").into();
+        };
+        let fields = match &change.fields[..] {
+            [] => String::new(),
+            fields => format!("{}: ", fields.join(", ")),
+        };
+        match entry {
+            Some(entry) => entry.invalid(format!("{fields}{reason}")),
+            None if change.kind == ChangeKind::Remove => {
+                format!("cannot remove {}: {reason}", change.title()).into()
             }
-            is_free
-        });
-        ordered.extend(free.into_iter().map(|p| p.proposal));
-        waiting = blocked;
-        if waiting.len() == count || waiting.is_empty() {
-            break;
+            None => format!("{}: {fields}{reason}", change.section).into(),
         }
     }
-    ordered.extend(waiting.into_iter().map(|p| p.proposal));
-    ordered
-}
 
-async fn session_proposal(
-    config: &Config,
-    session: &SessionConfig,
-    current: &impl VenueState,
-) -> Option<SessionProposal> {
-    let before = current.session(session.id).await;
-    let wanted = session.definition(before, &config.firms);
-    (before != Some(wanted)).then(|| SessionProposal {
-        proposal: Proposal {
-            record: wanted.record(OPERATOR),
-            entry: trimmed(&wanted.user),
-            changes: before.map_or(Vec::new(), |before| wanted.changes_from(&before)),
-        },
-        before: before.map(|before| before.user),
-        after: wanted.user,
-    })
-}
-
-async fn instrument_proposals(
-    instrument: &InstrumentConfig,
-    current: &impl VenueState,
-) -> Vec<Proposal> {
-    let (id, symbol) = (instrument.id, padded(&instrument.symbol));
-    let before = current.instrument(id).await;
-    if current.is_retired(id).await {
-        // A retired instrument cannot be changed. It is removed when the next day opens.
-        return Vec::new();
+    /// Capacities never shrink, so the file's values are minimums.
+    fn raise_capacity(&mut self, wanted: &SetCapacity) -> Result<(), Invalid> {
+        let before = (self.bounds, self.risk_bounds);
+        let (bounds, risk) = (&mut self.bounds, &mut self.risk_bounds);
+        let fields = [
+            (wanted.open_orders_max, &mut bounds.open_orders_max),
+            (wanted.instruments_max, &mut bounds.instruments_max),
+            (wanted.sessions_max, &mut bounds.sessions_max),
+            (wanted.firms_max, &mut bounds.firms_max),
+            (wanted.price_levels_max, &mut bounds.price_levels_max),
+            (wanted.positions_max, &mut risk.positions_max),
+            (wanted.trades_max, &mut risk.trades_max),
+            (wanted.protections_max, &mut risk.protections_max),
+        ];
+        let mut is_lower = false;
+        for (wanted, value) in fields {
+            is_lower |= wanted.is_some_and(|wanted| wanted < *value);
+            *value = wanted.unwrap_or(0).max(*value);
+        }
+        if is_lower {
+            let note = "the file has a lower capacity than the venue, which keeps its own: capacities never shrink";
+            self.notes.push(note.to_owned());
+        }
+        let (bounds, risk) = (self.bounds, self.risk_bounds);
+        let mut rows = bounds.rows().into_iter().chain(risk.rows());
+        if let Some((key, value, max)) = rows.find(|(_, value, max)| value > max) {
+            return Err(format!("capacity.{key} = {value}: must be at most {max}").into());
+        }
+        if before != (bounds, risk) {
+            let before = capacity_fields(&before.0, &before.1);
+            let fields = differences(&before, &capacity_fields(&bounds, &risk));
+            self.change_section("capacity", fields, capacity_records(&bounds, &risk).into());
+        }
+        Ok(())
     }
-    if instrument.retired {
-        let same = before.is_some_and(|before| before.symbol == symbol);
-        let body = RetireInstrument {
-            instrument: id,
-            _reserved: [0; 4],
+
+    fn set_calendar(&mut self, calendar: &DayConfig, settings: &Settings) -> Result<(), Invalid> {
+        calendar.check()?;
+        let fields = differences(&settings.calendar().unwrap_or_default(), calendar);
+        self.change_section("day", fields, vec![calendar.record(OPERATOR)]);
+        self.day_times = settings.day_times.and_then(|before| {
+            let times = day::venue_day(calendar, before.date)?.times;
+            (times != before).then(|| record(&times, &[], OPERATOR))
+        });
+        Ok(())
+    }
+
+    fn change_section(&mut self, section: &str, fields: Vec<String>, records: Vec<Vec<u8>>) {
+        let change = Change {
+            kind: ChangeKind::Change,
+            section: section.to_owned(),
+            name: None,
+            id: None,
+            fields,
         };
-        let retire = same.then(|| Proposal {
-            entry: instrument.symbol.clone(),
-            ..Proposal::new(record(&body, &[], OPERATOR))
-        });
-        return retire.into_iter().collect();
-    }
-    let mut records = Vec::new();
-    // `Config::parse` has rejected entries for which this fails.
-    if let Ok(wanted) = instrument.definition(before)
-        && before != Some(wanted)
-    {
-        records.push(Proposal {
-            record: wanted.record(OPERATOR),
-            entry: instrument.symbol.clone(),
-            changes: changes(before.map(|before| before.entries()), &wanted.entries()),
+        self.steps.push(Step {
+            change,
+            entry: None,
+            records,
         });
     }
-    if let Some(schedule) = instrument.schedule() {
-        let body = set_schedule(id, &schedule);
-        let without = set_schedule(id, &Schedule::NONE);
-        let before = current.schedule(id).await;
-        if before.unwrap_or(without) != body {
-            records.push(Proposal {
-                record: record(&body, &[], OPERATOR),
-                entry: instrument.symbol.clone(),
-                changes: changes(
-                    before.map(|before| schedule_entries(&before)),
-                    &schedule_entries(&body),
-                ),
-            });
-        }
-    }
-    records
 }
 
-/// New times for the open day, if the calendar has changed. Other days get their times when they open.
-async fn day_times_proposal(config: &Config, current: &impl VenueState) -> Option<Proposal> {
-    let before = current.day_times().await?;
-    let wanted = day::venue_day(&config.day, before.date)?.times;
-    (before != wanted).then(|| Proposal {
-        record: record(&wanted, &[], OPERATOR),
-        entry: wanted.date.to_string(),
-        changes: changes(Some(day_entries(&before)), &day_entries(&wanted)),
-    })
+/// One line for each key whose value differs.
+fn differences<T: Serialize>(before: &T, after: &T) -> Vec<String> {
+    definition::changes(&definition::entries(before), &definition::entries(after))
 }
 
-/// Removes the open day's times from the proposals. They would move its close into the past, so its
-/// closing auctions would never run.
-pub fn remove_day_times(proposals: &mut Vec<Proposal>) {
-    let kind = Kind::SET_DAY_TIMES.0.to_le_bytes();
-    proposals.retain(|proposal| proposal.record.get(4..6) != Some(&kind));
-}
-
-fn day_entries(times: &SetDayTimes) -> Entries {
-    let instant = |at_ns: u64| day::clock_text(&DayConfig::default(), at_ns);
-    let evening = match times.evening_ms {
-        u32::MAX => "never".to_owned(),
-        ms => notation::clock_time(ms),
+/// The records that set these capacities.
+pub fn capacity_records(bounds: &Bounds, risk: &RiskBounds) -> [Vec<u8>; 2] {
+    let bounds = SetBounds {
+        open_orders_max: bounds.open_orders_max,
+        instruments_max: bounds.instruments_max,
+        sessions_max: bounds.sessions_max,
+        firms_max: bounds.firms_max,
+        price_levels_max: bounds.price_levels_max,
+        _reserved: [0; 12],
     };
-    [
-        ("time-of-day origin", instant(times.times_from)),
-        (
-            "evening time-of-day origin",
-            instant(times.evening_times_from),
-        ),
-        ("evening session start", evening),
-        ("early close by", milliseconds(times.early_ms)),
-    ]
-    .map(|(key, value)| (key.to_owned(), value))
-    .into()
-}
-
-fn schedule_entries(body: &SetSchedule) -> Entries {
-    let schedule = Schedule {
-        times_ms: [
-            body.pre_open_ms,
-            body.opening_auction_ms,
-            body.trading_ms,
-            body.closing_auction_ms,
-            body.closed_ms,
-        ],
-        random_end_ms: body.random_end_ms,
+    let risk = SetRiskBounds {
+        positions_max: risk.positions_max,
+        trades_max: risk.trades_max,
+        protections_max: risk.protections_max,
+        _reserved: [0; 4],
     };
-    definition::entries(&ScheduleTimes::from(schedule))
+    [record(&bounds, &[], OPERATOR), record(&risk, &[], OPERATOR)]
 }
 
 #[cfg(test)]

@@ -1,356 +1,339 @@
 use super::*;
+use crate::config::Config;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition};
-use lockstep_core::inspect::Allocation;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
-use lockstep_record::event::{EventSink, NullSink};
-use lockstep_record::{BatchInfo, InstrumentId, LogIndex, Sequence, Term, Timestamp};
+use lockstep_record::command::{DefineFirm, RetireInstrument};
+use lockstep_record::event::NullSink;
+use lockstep_record::{BatchInfo, InstrumentId, LogIndex, SessionId, Term, Timestamp};
+use proptest::prelude::*;
 
-const CONFIG: &str = r#"
-[data]
-directory = "d"
+const HASH: &str = "$argon2id$v=19$m=64,t=1,p=1$c29tZXNhbHQ$aGFzaGhhc2hoYXNo";
+const NODE: &str = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"\n";
+const CAPACITY: &str = "[capacity]\nopen_orders_max = 8\nprice_levels_max = 8\ninstruments_max = 4\n\
+    sessions_max = 4\nfirms_max = 4\ntrades_max = 0\nprotections_max = 0\n";
 
-[network]
-listen = "127.0.0.1:0"
-
-[[instrument]]
-id = 1
-symbol = "PLAIN"
-
-[[instrument]]
-id = 2
-symbol = "SIZE"
-allocation = "pro-rata"
-allocation_minimum = 5
-
-[[instrument]]
-id = 3
-symbol = "TOP"
-allocation = "top-share"
-top_share = 40
-"#;
-
-fn apply(machine: &mut StateMachine, records: &[Vec<u8>]) {
-    let next = machine.last_timestamp().0 + 1;
-    apply_at(machine, records, next);
+/// Two firms, the sessions ALICE and BOB, and the instruments A, B and C.
+fn entries() -> String {
+    format!(
+        r#"
+firm = [{{ code = "ACME" }}, {{ code = "BETA", limits = {{ long_max = 9 }} }}]
+session = [
+  {{ user = "alice", firm = "ACME", password_argon2id = "{HASH}", permitted_firms = ["BETA"], self_trade_mode = "oldest" }},
+  {{ user = "BOB", firm = "BETA", password_argon2id = "{HASH}", throttle = {{ messages_max = 5 }} }},
+]
+instrument = [
+  {{ symbol = "A", static_collar = "5%", schedule = {{ trading = "09:00", closed = "17:30" }} }},
+  {{ symbol = "B", id = 1, tick_bands = [{{ from_price = 1.0, tick_size = 0.05 }}] }},
+  {{ symbol = "C", allocation = "top-share", top_share = 40 }},
+]
+"#
+    )
 }
 
-/// Applies the records that a configuration proposes.
-fn propose(machine: &mut StateMachine, config: &Config) {
-    let records = proposals(config, machine);
-    apply(machine, &records);
-}
+struct Venue(StateMachine);
 
-fn apply_at(machine: &mut StateMachine, records: &[Vec<u8>], timestamp: u64) {
-    apply_to(machine, records, timestamp, &mut NullSink);
-}
+impl Venue {
+    fn seeded(entries: &str) -> Self {
+        let config = Config::parse(&format!("{entries}{NODE}{CAPACITY}")).unwrap();
+        config.check_seed().unwrap();
+        let mut venue = Self(StateMachine::new(Capacity::default()));
+        let seed = plan(&config.definition(), &venue.definition(), false).unwrap();
+        venue.send(&seed.staged());
+        venue
+    }
 
-/// Applies records as one batch.
-fn apply_to(
-    machine: &mut StateMachine,
-    records: &[Vec<u8>],
-    timestamp: u64,
-    sink: &mut dyn EventSink,
-) {
-    let bytes = records.concat();
-    // Records must be aligned to 8 bytes, as in a log buffer.
-    let mut aligned = vec![0u8; bytes.len() + 8];
-    let at = aligned.as_ptr().align_offset(8);
-    aligned[at..at + bytes.len()].copy_from_slice(&bytes);
-    let batch = BatchInfo {
-        kind: BatchKind::Commands,
-        term: Term(1),
-        index: LogIndex(machine.last_index().0 + 1),
-        first_sequence: Sequence(machine.last_sequence().0 + 1),
-        record_count: records.len() as u32,
-        timestamp: Timestamp(timestamp),
-        feature_set_version: 0,
-    };
-    let records = &aligned[at..at + bytes.len()];
-    machine.apply(&batch, records, sink).unwrap();
-}
+    fn new() -> Self {
+        Self::seeded(&entries())
+    }
 
-#[test]
-fn proposes_tick_bands_and_risk_capacity_once() {
-    let bands = "tick_bands = [{ from_price = 1.0, tick_size = 0.05 }, \
-                 { from_price = 5.0, tick_size = 0.1 }]";
-    let text = CONFIG.replace(
-        "symbol = \"PLAIN\"",
-        &format!("symbol = \"PLAIN\"\n{bands}"),
-    );
-    let text = format!("{text}\n[capacity]\npositions_max = 8\ntrades_max = 4\n");
-    let config: Config = Config::parse(&text).unwrap();
-    let mut machine = StateMachine::new(Capacity::default());
-    let records = proposals(&config, &machine);
-    assert_eq!(
-        records.len(),
-        5,
-        "two capacity records and three instruments"
-    );
-    apply(&mut machine, &records);
-    let table = machine.tick_bands(InstrumentId(1));
-    assert_eq!((table.len(), table[1].tick_size), (2, 1_000));
-    assert_eq!(machine.risk_bounds().trades_max, 4);
-    assert!(proposals(&config, &machine).is_empty());
-    // Omitting the table changes nothing. An empty table removes the bands.
-    let config: Config = Config::parse(&text.replace(bands, "")).unwrap();
-    assert!(proposals(&config, &machine).is_empty());
-    let plain = text.replace(bands, "tick_bands = []");
-    let config: Config = Config::parse(&plain).unwrap();
-    let records = proposals(&config, &machine);
-    assert_eq!(records.len(), 1, "one tick size again");
-    apply(&mut machine, &records);
-    assert!(proposals(&config, &machine).is_empty());
+    fn definition(&self) -> VenueDefinition {
+        VenueDefinition::of(&self.0)
+    }
+
+    /// Applies records as one batch. None may be refused.
+    fn send(&mut self, records: &[Vec<u8>]) {
+        let machine = &mut self.0;
+        let bytes = records.concat();
+        // Records must be aligned to 8 bytes, as in a log buffer.
+        let mut aligned = vec![0u8; bytes.len() + 8];
+        let at = aligned.as_ptr().align_offset(8);
+        aligned[at..at + bytes.len()].copy_from_slice(&bytes);
+        let batch = BatchInfo {
+            kind: BatchKind::Commands,
+            term: Term(1),
+            index: LogIndex(machine.last_index().0 + 1),
+            first_sequence: Sequence(machine.last_sequence().0 + 1),
+            record_count: records.len() as u32,
+            timestamp: Timestamp(machine.last_timestamp().0 + 1),
+            feature_set_version: 0,
+        };
+        let records = &aligned[at..at + bytes.len()];
+        machine.apply(&batch, records, &mut NullSink).unwrap();
+        assert_eq!(machine.counters().refused, 0);
+    }
+
+    fn plan(&self, text: &str, prune: bool) -> Result<Plan, String> {
+        let file = DefinitionFile::parse(text)?;
+        plan(&file, &self.definition(), prune).map_err(|why| why.in_text(text))
+    }
+
+    /// Applies a file, and returns one line for each change. Applying it again must change nothing.
+    fn apply(&mut self, text: &str, prune: bool) -> Vec<String> {
+        let plan = self.plan(text, prune).unwrap();
+        self.send(&plan.staged());
+        assert!(self.plan(text, prune).unwrap().is_empty(), "{text}");
+        let line = |it: &Change| format!("{:?} {} {}", it.kind, it.title(), it.fields.join(", "));
+        let lines = plan.changes().map(line);
+        lines.map(|line| line.trim_end().to_owned()).collect()
+    }
+
+    fn has_password(&self, id: u32) -> bool {
+        self.0.session(SessionId(id)).unwrap().has_password
+    }
 }
 
 #[test]
-fn proposes_collars_and_schedule_once() {
-    let rules = "static_collar = \"10%\"\ncollar_action = \"auction\"\nauction_duration = \"5s\"\n\
-                 schedule = { opening_auction = \"09:00\", trading = \"09:30\", random_end = \"30s\" }";
-    let text = CONFIG.replace(
-        "symbol = \"PLAIN\"",
-        &format!("symbol = \"PLAIN\"\n{rules}"),
-    );
-    let config: Config = Config::parse(&text).unwrap();
-    let mut machine = StateMachine::new(Capacity::default());
-    let records = proposals(&config, &machine);
+fn ids_are_matched_by_name_or_allocated() {
+    let mut venue = Venue::new();
+    let id = |symbol| venue.0.find_instrument(symbol).unwrap().0;
     assert_eq!(
-        records.len(),
-        6,
-        "two capacity records, three instruments, a schedule"
+        [*b"A       ", *b"B       ", *b"C       "].map(id),
+        [2, 1, 3]
     );
-    apply(&mut machine, &records);
-    let current = machine.auction_rules(InstrumentId(1)).unwrap();
+    let file = "instrument = [{ symbol = \"D\" }, { symbol = \"A\", lot_size = 5 }]";
     assert_eq!(
-        (current.static_collar, current.collar_action),
-        (1_000, b'V')
-    );
-    let current = machine.schedule(InstrumentId(1)).unwrap();
-    assert_eq!(current.times_ms[2], 34_200_000);
-    assert!(proposals(&config, &machine).is_empty());
-    // Without the keys in the file, the values stay. Values that mean "none" remove them.
-    let config: Config = Config::parse(CONFIG).unwrap();
-    assert!(proposals(&config, &machine).is_empty());
-    let none = "symbol = \"PLAIN\"\nstatic_collar = 0\ncollar_action = \"reject\"\nschedule = {}";
-    let config: Config = Config::parse(&CONFIG.replace("symbol = \"PLAIN\"", none)).unwrap();
-    let records = proposals(&config, &machine);
-    assert_eq!(records.len(), 2, "the definition and the schedule");
-    apply(&mut machine, &records);
-    assert!(proposals(&config, &machine).is_empty());
-    let descending = text.replace("09:00", "09:43");
-    assert!(Config::parse(&descending).is_err());
-}
-
-#[test]
-fn proposes_allocation_once() {
-    let config: Config = Config::parse(CONFIG).unwrap();
-    let mut machine = StateMachine::new(Capacity::default());
-    let records = proposals(&config, &machine);
-    assert_eq!(
-        records.len(),
-        5,
-        "two capacity records and three instruments"
-    );
-    apply(&mut machine, &records);
-    let has: Vec<_> = machine.instruments().map(|i| i.allocation).collect();
-    let wanted = [
-        Allocation::PriceTime,
-        Allocation::ProRata { minimum: 5 },
-        Allocation::TopShare { percent: 40 },
-    ];
-    assert_eq!(has, wanted);
-    assert!(proposals(&config, &machine).is_empty());
-    let left_out = CONFIG.replace("allocation = \"pro-rata\"\nallocation_minimum = 5", "");
-    let config: Config = Config::parse(&left_out).unwrap();
-    assert!(
-        proposals(&config, &machine).is_empty(),
-        "omitted keys keep their values"
-    );
-    let plain = CONFIG.replace(
-        "allocation = \"pro-rata\"\nallocation_minimum = 5",
-        "allocation = \"price-time\"",
-    );
-    let config: Config = Config::parse(&plain).unwrap();
-    let records = proposals(&config, &machine);
-    assert_eq!(records.len(), 1, "back to price-time");
-    apply(&mut machine, &records);
-    assert!(proposals(&config, &machine).is_empty());
-}
-
-const SESSIONS: &str = r#"
-[[firm]]
-id = 1
-code = "ACME"
-
-[[firm]]
-id = 2
-code = "BETA"
-
-[[session]]
-id = 1
-user = "ALICE"
-firm = "ACME"
-password_argon2id = "$argon2id$v=19$m=64,t=1,p=1$c29tZXNhbHQ$aGFzaGhhc2hoYXNo"
-permitted_firms = ["BETA"]
-self_trade_group = 7
-self_trade_mode = "oldest"
-"#;
-
-/// Regression: the file had no keys for self-trade prevention, so each start, and each reload that
-/// changed the session, silently removed what a record had set.
-#[test]
-fn session_keeps_omitted_settings() {
-    let with = format!("{CONFIG}{SESSIONS}");
-    let config: Config = Config::parse(&with).unwrap();
-    let mut machine = StateMachine::new(Capacity::default());
-    propose(&mut machine, &config);
-    let current = at_once(VenueState::session(&machine, 1)).unwrap();
-    assert_eq!(
-        (current.self_trade_group, current.self_trade_mode),
-        (7, b'O')
-    );
-    assert!(proposals(&config, &machine).is_empty());
-    // The file now omits these settings and changes another one.
-    let text = with
-        .replace("self_trade_group = 7\n", "")
-        .replace("self_trade_mode = \"oldest\"\n", "")
-        .replace("permitted_firms = [\"BETA\"]\n", "")
-        .replace("id = 1\nuser", "cancel_on_disconnect = true\nid = 1\nuser");
-    let config: Config = Config::parse(&text).unwrap();
-    let records = proposals(&config, &machine);
-    assert_eq!(records.len(), 1);
-    apply(&mut machine, &records);
-    let changed = at_once(VenueState::session(&machine, 1)).unwrap();
-    let wanted = SessionDefinition {
-        cancel_on_disconnect: true,
-        ..current
-    };
-    assert_eq!(changed, wanted);
-    // The value "none" removes it.
-    let text = with
-        .replace("self_trade_group = 7", "self_trade_group = 0")
-        .replace("\"oldest\"", "\"none\"")
-        .replace("[\"BETA\"]", "[]");
-    let config: Config = Config::parse(&text).unwrap();
-    propose(&mut machine, &config);
-    let new = at_once(VenueState::session(&machine, 1)).unwrap();
-    assert_eq!((new.self_trade_group, new.self_trade_mode), (0, 0));
-    assert_eq!(new.used_firms().count(), 0);
-}
-
-/// Round-trips every part of every definition from the file through the state into a record, to
-/// detect a dropped part.
-#[test]
-fn definitions_survive_a_round_trip_through_the_state() {
-    let rules = "tick_size = 0.0005\nlot_size = 10\nallocation = \"top-share\"\ntop_share = 30\n\
-        tick_bands = [{ from_price = 1.0, tick_size = 0.005 }]\nstatic_collar = \"0.01%\"\n\
-        dynamic_collar = \"0.02%\"\ncollar_action = \"auction\"\nauction_duration = \"3ms\"\n\
-        auction_random_end = \"4ms\"\nindication_interval = \"50ms\"";
-    let text = CONFIG.replace(
-        "symbol = \"PLAIN\"",
-        &format!("symbol = \"PLAIN\"\n{rules}"),
-    );
-    let config: Config = Config::parse(&format!("{text}{SESSIONS}")).unwrap();
-    let mut machine = StateMachine::new(Capacity::default());
-    propose(&mut machine, &config);
-    let instrument = at_once(VenueState::instrument(&machine, 1)).unwrap();
-    let plain = InstrumentDefinition::new(1, instrument.symbol);
-    let rules = instrument.rules;
-    let values = [
-        (instrument.tick_size, 5),
-        (instrument.lot_size, 10),
-        (rules.static_collar, 1),
-        (rules.dynamic_collar, 2),
-        (u32::from(rules.collar_action), u32::from(b'V')),
-        (rules.duration_ms, 3),
-        (rules.random_end_ms, 4),
-        (rules.indication_interval_ms, 50),
-    ];
-    assert!(
-        values.iter().all(|(found, wanted)| found == wanted),
-        "{values:?}"
-    );
-    assert_eq!(instrument.allocation, Allocation::TopShare { percent: 30 });
-    assert_ne!(instrument.tick_bands, plain.tick_bands);
-    let session = at_once(VenueState::session(&machine, 1)).unwrap();
-    // Defined without these values, then again with the values that were read.
-    let user = session.user;
-    let reset = [
-        plain.record(OPERATOR),
-        SessionDefinition::new(1, 2, user).record(OPERATOR),
-    ];
-    apply(&mut machine, &reset);
-    assert_ne!(
-        at_once(VenueState::instrument(&machine, 1)),
-        Some(instrument)
-    );
-    assert_ne!(at_once(VenueState::session(&machine, 1)), Some(session));
-    let again = [instrument.record(OPERATOR), session.record(OPERATOR)];
-    apply(&mut machine, &again);
-    assert_eq!(
-        at_once(VenueState::instrument(&machine, 1)),
-        Some(instrument)
-    );
-    assert_eq!(at_once(VenueState::session(&machine, 1)), Some(session));
-}
-
-#[test]
-fn retired_instrument_is_not_redefined() {
-    let config: Config = Config::parse(CONFIG).unwrap();
-    let mut machine = StateMachine::new(Capacity::default());
-    propose(&mut machine, &config);
-    let gone = CONFIG.replace("symbol = \"PLAIN\"", "symbol = \"PLAIN\"\nretired = true");
-    let gone: Config = Config::parse(&gone).unwrap();
-    let records = proposals(&gone, &machine);
-    assert_eq!(records.len(), 1);
-    apply(&mut machine, &records);
-    assert!(at_once(VenueState::is_retired(&machine, 1)));
-    assert!(proposals(&gone, &machine).is_empty());
-    assert!(
-        proposals(&config, &machine).is_empty(),
-        "a retired instrument is immutable for the rest of the day"
-    );
-    assert_eq!(at_once(VenueState::instrument_ids(&machine)), [2, 3]);
-    let day = day::venue_day(&config.day, 20_261_121).unwrap();
-    let open = record(&day::day_open(&day), &[], OPERATOR);
-    apply_at(&mut machine, &[open], day.midnight_ns + 1);
-    assert_eq!(at_once(VenueState::instrument(&machine, 1)), None);
-    assert!(
-        proposals(&gone, &machine).is_empty(),
-        "a retired entry is not redefined"
-    );
-    assert_eq!(
-        proposals(&config, &machine).len(),
-        1,
-        "it is redefined without `retired`"
-    );
-}
-
-/// Regression: a proposal repeats the whole definition, so operators could not see what it changed.
-#[test]
-fn proposal_lists_its_changes() {
-    let all = format!("{CONFIG}{SESSIONS}");
-    let config: Config = Config::parse(&all).unwrap();
-    let mut machine = StateMachine::new(Capacity::default());
-    let new = at_once(explained_proposals(&config, &machine));
-    assert!(new.iter().all(|proposal| proposal.changes.is_empty()));
-    propose(&mut machine, &config);
-    let rules = "symbol = \"PLAIN\"\nstatic_collar = \"6%\"\nallocation = \"pro-rata\"\n\
-        allocation_minimum = 3\ntick_bands = [{ from_price = 1.0, tick_size = 0.05 }]\n\
-        schedule = { trading = \"09:30\" }";
-    let text = all
-        .replace("symbol = \"PLAIN\"", rules)
-        .replace("\"oldest\"", "\"both\"")
-        .replace("[\"BETA\"]", "[]");
-    let config: Config = Config::parse(&text).unwrap();
-    let changed = at_once(explained_proposals(&config, &machine));
-    let changes: Vec<_> = changed.iter().map(|p| p.changes.join(", ")).collect();
-    assert_eq!(
-        changes,
+        venue.apply(file, false),
         [
-            "permitted_firms [2] -> [], self_trade_mode oldest -> both",
-            "tick_bands [] -> [1.00:0.05], allocation price-time -> pro-rata, allocation_minimum none -> 3, static_collar 0% -> 6%",
-            "trading none -> 09:30",
+            "Add instrument D (id 4)",
+            "Change instrument A (id 2) lot_size 1 -> 5"
         ]
     );
+    let more = "instrument = [{ symbol = \"E\" }]";
+    let error = venue.plan(more, false).unwrap_err();
+    assert!(error.contains("raise capacity.instruments_max"), "{error}");
+    assert_eq!(
+        venue.apply(&format!("{more}\n[capacity]\ninstruments_max = 5"), false),
+        [
+            "Change capacity instruments_max 4 -> 5",
+            "Add instrument E (id 5)"
+        ]
+    );
+    let used = [1, 3].into();
+    assert_eq!(free_ids(&used, 4).collect::<Vec<_>>(), [4, 2]);
+}
+
+#[test]
+fn omitted_keys_keep_their_values_and_empty_ones_remove_them() {
+    let mut venue = Venue::new();
+    let bare = "firm = [{ code = \"BETA\" }]\ninstrument = [{ symbol = \"A\" }, { symbol = \"B\" }]\n\
+        session = [{ user = \"ALICE\", firm = \"ACME\" }, { user = \"bob\", firm = \"BETA\" }]";
+    assert_eq!(venue.apply(bare, false), [""; 0]);
+    let empty = bare
+        .replace("code = \"BETA\"", "code = \"BETA\", limits = {}")
+        .replace("\"A\"", "\"A\", static_collar = 0, schedule = {}")
+        .replace("\"B\"", "\"B\", tick_bands = []")
+        .replace(
+            "\"ALICE\"",
+            "\"ALICE\", permitted_firms = [], self_trade_mode = \"none\"",
+        )
+        .replace("\"bob\"", "\"bob\", throttle = {}");
+    assert_eq!(
+        venue.apply(&empty, false),
+        [
+            "Change firm BETA (id 2) limits.long_max 9 -> none",
+            "Change session ALICE (id 1) permitted_firms [BETA] -> [], self_trade_mode oldest -> none",
+            "Change session BOB (id 2) throttle.messages_max 5 -> 0",
+            "Change instrument A (id 2) static_collar 5% -> 0%, schedule.trading 09:00 -> none, schedule.closed 17:30 -> none",
+            "Change instrument B (id 1) tick_bands [1.00:0.05] -> []",
+        ]
+    );
+    assert!(venue.has_password(1) && venue.has_password(2));
+}
+
+#[test]
+fn removals_need_prune() {
+    let mut venue = Venue::new();
+    let file = "instrument = [{ symbol = \"A\" }, { symbol = \"C\" }]\n\
+        session = [{ user = \"ALICE\", firm = \"ACME\" }]";
+    let kept = venue.plan(file, false).unwrap();
+    assert!(kept.is_empty() && kept.notes.len() == 2, "{kept:?}");
+    assert_eq!(
+        venue.apply(file, true),
+        ["Remove session BOB (id 2)", "Remove instrument B (id 1)"]
+    );
+    assert!(venue.has_password(1) && !venue.has_password(2));
+    assert!(venue.0.instrument(InstrumentId(1)).unwrap().retired);
+    let error = venue.plan(&entries(), false).unwrap_err();
+    assert!(
+        error.contains("instrument B: symbol: the instrument is retired"),
+        "{error}"
+    );
+}
+
+/// Regression: a file with an old contract under a reused id renamed the new contract, and moved its positions.
+/// Other cases passed `--check-config`, and the venue started without the entry.
+#[test]
+fn errors_name_line_entry_key_and_limit() {
+    let venue = Venue::new();
+    for (text, expected) in [
+        (
+            "[[instrument]]\nsymbol = \"OLD\"\nid = 2",
+            "line 3: instrument OLD: id = 2: belongs to the instrument A",
+        ),
+        (
+            "[[session]]\nid = 3\nuser = \"bob\"\nfirm = \"BETA\"",
+            "line 2: session BOB: id = 3: the venue has this session under id 2",
+        ),
+        (
+            "[[firm]]\ncode = \"X\"\nid = 5",
+            "line 3: firm X: id = 5: must be 1 to 4 (capacity.firms_max)",
+        ),
+        (
+            "[[firm]]\ncode = \"X\"\n\n[[firm]]\ncode = \"X\"",
+            "line 5: firm X: code \"X\" is defined twice",
+        ),
+        (
+            "[[instrument]]\nsymbol = \"A\"\n[[instrument]]\nsymbol = \"D\"\nlot_size = 1000000",
+            "line 5: instrument D: lot_size = 1000000: must be 1 to 999999",
+        ),
+        (
+            "\n[[instrument]]\nsymbol = \"B\"\ntick_size = 0.02",
+            "line 2: instrument B: tick_bands: from_price must ascend",
+        ),
+        (
+            "[[session]]\nuser = \"BOB\"\nfirm = \"BETA\"\n[session.limits]\n\nlong_max = 1",
+            "line 6: session BOB: limits.long_max: positions belong to firms",
+        ),
+        (
+            "[capacity]\n\ninstruments_max = 100000",
+            "line 3: capacity.instruments_max = 100000: must be at most 65535",
+        ),
+        (
+            "[day]\nopen_at = \"12:00\"\nclose_at = \"11:00\"",
+            "line 1: day: conflicts with the instrument A: schedule:",
+        ),
+        (
+            "\n[[instruments]]\nsymbol = \"A\"",
+            "line 2: instruments: unknown section",
+        ),
+    ] {
+        let error = venue.plan(text, false).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+    }
+    let broken = format!("[[session]]\npassword_argon2id = \"{HASH}");
+    let error = venue.plan(&broken, false).unwrap_err();
+    assert!(
+        error.contains("line 2") && !error.contains("c29t"),
+        "{error}"
+    );
+    let config = Config::parse(&format!(
+        "{NODE}[[instrument]]\nsymbol = \"A\"\nlot_size = 1000000"
+    ));
+    let error = config.unwrap().check_seed().unwrap_err();
+    assert!(error.message.contains("must be 1 to 999999"), "{error}");
+}
+
+#[test]
+fn a_refusal_is_attributed_to_its_entry() {
+    let text = "[[firm]]\ncode = \"NEW\"\nlimits = { long_max = 1 }\n[[instrument]]\nsymbol = \"A\"\ntick_size = 0.05";
+    let plan = Venue::new().plan(text, false).unwrap();
+    assert_eq!(
+        plan.refused(2, "why").in_text(text),
+        "line 6: instrument A: tick_size 0.01 -> 0.05: why"
+    );
+}
+
+/// Commands accept names and values that a file could not introduce.
+#[test]
+fn an_export_has_whatever_commands_defined() {
+    let mut venue = Venue::new();
+    let code = *b"a\"\\#";
+    let retire = RetireInstrument {
+        instrument: 3,
+        _reserved: [0; 4],
+    };
+    venue.send(&[
+        record(&DefineFirm { firm: 4, code }, &[], ""),
+        SessionDefinition::new(4, 4, *b"A'-B  ").record(""),
+        InstrumentDefinition::new(4, *b"'''\"\"\"\\ ").record(""),
+        record(&retire, &[], ""),
+    ]);
+    assert_eq!(venue.apply(&venue.definition().export(), true), [""; 0]);
+}
+
+fn any_limits(is_firm: bool) -> impl Strategy<Value = String> {
+    (any::<u32>(), any::<u64>(), any::<u64>()).prop_map(move |(quantity, notional, long)| {
+        let notional = lockstep_runtime::notation::short_price(notional);
+        let long = if is_firm { long } else { 0 };
+        format!(
+            "limits = {{ order_quantity_max = {quantity}, open_notional_max = \"{notional}\", long_max = \"{long}\" }}"
+        )
+    })
+}
+
+/// A file with some of the keys that each entry of [`entries`] can have.
+fn any_file() -> impl Strategy<Value = String> {
+    let some = |lines: &'static [&'static str]| {
+        prop::sample::subsequence(lines, 0..=lines.len()).prop_map(|lines| lines.join("\n"))
+    };
+    let day = some(&[
+        "time_zone = \"Europe/Zurich\"",
+        "close_at = \"18:00\"\nhalf_days = { 2026-12-24 = \"13:00\" }",
+        "holidays = [\"2026-12-25\"]\nclosed_weekdays = [\"sunday\"]",
+        "opening = \"operator\"\nafter_outage = \"trade\"",
+    ]);
+    let session = some(&[
+        "cancel_on_disconnect = true\norder_entry = false",
+        "self_trade_group = 7\nself_trade_mode = \"decrement\"",
+        "permitted_firms = [\"BETA\", \"ACME\"]",
+    ]);
+    let instrument = some(&[
+        "tick_size = 0.0005\nlot_size = 10",
+        "tick_bands = [{ from_price = 1.0, tick_size = 0.05 }, { from_price = 5.0, tick_size = 0.1 }]",
+        "allocation = \"pro-rata\"\nallocation_minimum = 3",
+        "static_collar = \"0.01%\"\ndynamic_collar = \"2%\"\ncollar_action = \"auction\"",
+        "auction_duration = \"3ms\"\nauction_random_end = \"1m4ms\"\nindication_interval = \"50ms\"",
+        "schedule = { pre_open = \"08:00:01\", trading = \"09:30\", random_end = \"30s\" }",
+    ]);
+    let throttle = (0..3u32, 1..u64::MAX / 2);
+    let values = (
+        day,
+        any_limits(true),
+        any_limits(false),
+        session,
+        throttle,
+        instrument,
+    );
+    values.prop_map(
+        |(day, firm, limits, session, (messages, window), instrument)| {
+            format!(
+                "[day]\n{day}\n[[firm]]\ncode = \"ACME\"\n{firm}\n\
+             [[session]]\nuser = \"BOB\"\nfirm = \"ACME\"\n{limits}\n{session}\n\
+             throttle = {{ messages_max = {messages}, window = \"{window}ns\" }}\n\
+             [[instrument]]\nsymbol = \"C\"\n{instrument}\n"
+            )
+        },
+    )
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn an_export_changes_nothing_and_undoes_later_changes(first in any_file(), second in any_file()) {
+        let mut venue = Venue::new();
+        venue.apply(&first, false);
+        let (before, export) = (venue.definition(), venue.definition().export());
+        prop_assert!(!export.contains("argon2"));
+        let plan = venue.plan(&export, true).unwrap();
+        prop_assert!(plan.staged().is_empty() && plan.notes.is_empty(), "{plan:?}");
+        venue.apply(&second, false);
+        venue.apply(&export, true);
+        let after = venue.definition();
+        prop_assert_eq!(after.settings.calendar(), before.settings.calendar());
+        prop_assert_eq!(after.firms, before.firms);
+        prop_assert_eq!(after.sessions, before.sessions);
+        prop_assert_eq!(after.instruments, before.instruments);
+    }
 }

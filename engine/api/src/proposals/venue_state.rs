@@ -1,10 +1,9 @@
 //! Reads the current definitions, from a state machine or from the running engine.
 
-use crate::config::DayConfig;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_core::inspect::Schedule;
-use lockstep_core::{Limits, StateMachine};
-use lockstep_record::command::{DefineFirm, SetBounds, SetDayTimes, SetRiskBounds, SetSchedule};
+use lockstep_core::{Bounds, Limits, StateMachine};
+use lockstep_record::command::{DefineFirm, SetSchedule};
 use lockstep_record::{FirmId, InstrumentId, SessionId};
 
 /// Read access to the definitions. It is async because the admin worker must wait for the engine; a
@@ -14,14 +13,11 @@ use lockstep_record::{FirmId, InstrumentId, SessionId};
     reason = "`Send` is inferred for the futures of each implementation"
 )]
 pub trait VenueState {
-    async fn bounds(&self) -> SetBounds;
-    async fn risk_bounds(&self) -> SetRiskBounds;
+    /// The id for a new entry; `None` if all are in use.
+    async fn free_id(&self, table: Table) -> Option<u32>;
     async fn firm(&self, id: u32) -> Option<DefineFirm>;
     async fn session(&self, id: u32) -> Option<SessionDefinition>;
     async fn instrument(&self, id: u32) -> Option<InstrumentDefinition>;
-    /// Returns whether an instrument was removed from trading for the rest of the day.
-    async fn is_retired(&self, id: u32) -> bool;
-    async fn schedule(&self, id: u32) -> Option<SetSchedule>;
     /// The instrument with this symbol, which must be padded right with spaces.
     async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32>;
     /// The lowest id of a session with this user, ignoring case.
@@ -32,10 +28,33 @@ pub trait VenueState {
     async fn instrument_ids(&self) -> Vec<u32>;
     async fn session_limits(&self, id: u32) -> Option<Limits>;
     async fn firm_limits(&self, id: u32) -> Option<Limits>;
-    /// Times of the open day.
-    async fn day_times(&self) -> Option<SetDayTimes>;
-    /// The calendar; `None` if the log has none, or one that this binary cannot read.
-    async fn calendar(&self) -> Option<DayConfig>;
+}
+
+/// A kind of entry that has ids of its own.
+#[derive(Clone, Copy, Debug)]
+pub enum Table {
+    Firm,
+    Session,
+    Instrument,
+}
+
+impl Table {
+    pub fn id_max(self, bounds: &Bounds) -> u32 {
+        match self {
+            Self::Firm => bounds.firms_max,
+            Self::Session => bounds.sessions_max,
+            Self::Instrument => bounds.instruments_max,
+        }
+    }
+
+    /// Whether the id is in use.
+    pub fn has(self, machine: &StateMachine, id: u32) -> bool {
+        match self {
+            Self::Firm => machine.firm_of(id).is_some(),
+            Self::Session => machine.session(SessionId(id)).is_some(),
+            Self::Instrument => machine.instrument(InstrumentId(id)).is_some(),
+        }
+    }
 }
 
 /// The record that sets this schedule.
@@ -60,26 +79,10 @@ pub fn set_schedule(instrument: u32, schedule: &Schedule) -> SetSchedule {
 }
 
 impl VenueState for StateMachine {
-    async fn bounds(&self) -> SetBounds {
-        let bounds = Self::bounds(self);
-        SetBounds {
-            open_orders_max: bounds.open_orders_max,
-            instruments_max: bounds.instruments_max,
-            sessions_max: bounds.sessions_max,
-            firms_max: bounds.firms_max,
-            price_levels_max: bounds.price_levels_max,
-            _reserved: [0; 12],
-        }
-    }
-
-    async fn risk_bounds(&self) -> SetRiskBounds {
-        let bounds = Self::risk_bounds(self);
-        SetRiskBounds {
-            positions_max: bounds.positions_max,
-            trades_max: bounds.trades_max,
-            protections_max: bounds.protections_max,
-            _reserved: [0; 4],
-        }
+    async fn free_id(&self, table: Table) -> Option<u32> {
+        let id_max = table.id_max(&self.bounds());
+        let used = (1..=id_max).filter(|id| table.has(self, *id)).collect();
+        super::free_ids(&used, id_max).next()
     }
 
     async fn firm(&self, id: u32) -> Option<DefineFirm> {
@@ -98,15 +101,6 @@ impl VenueState for StateMachine {
         InstrumentDefinition::of(self, id)
     }
 
-    async fn is_retired(&self, id: u32) -> bool {
-        Self::instrument(self, InstrumentId(id)).is_some_and(|instrument| instrument.retired)
-    }
-
-    async fn schedule(&self, id: u32) -> Option<SetSchedule> {
-        let current = Self::schedule(self, InstrumentId(id))?;
-        Some(set_schedule(id, &current))
-    }
-
     async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32> {
         Self::find_instrument(self, symbol).map(|id| id.0)
     }
@@ -119,7 +113,7 @@ impl VenueState for StateMachine {
 
     async fn find_firm(&self, code: &str) -> Option<u32> {
         let is_named = |name: &[u8]| name.trim_ascii_end().eq_ignore_ascii_case(code.as_bytes());
-        (1..=Self::bounds(self).firms_max)
+        (1..=self.bounds().firms_max)
             .find(|id| self.firm_of(*id).is_some_and(|firm| is_named(&firm.code)))
     }
 
@@ -134,14 +128,5 @@ impl VenueState for StateMachine {
 
     async fn firm_limits(&self, id: u32) -> Option<Limits> {
         Self::firm_limits(self, FirmId(id))
-    }
-
-    async fn day_times(&self) -> Option<SetDayTimes> {
-        let day = self.day();
-        day.open.then_some(day.times)
-    }
-
-    async fn calendar(&self) -> Option<DayConfig> {
-        DayConfig::of(Self::calendar(self)?).ok()
     }
 }

@@ -9,10 +9,9 @@ use super::{members, views};
 use lockstep_api::admin::protocol::{
     CapacityView, CommandResult, NodeMemory, Problem, ProblemCode, SetCapacity,
 };
-use lockstep_api::config::definition::record;
+use lockstep_api::proposals::capacity_records;
 use lockstep_cluster::ClusterStatus;
 use lockstep_core::{Bounds, RiskBounds, TooSmall, state_bytes};
-use lockstep_record::command::{SetBounds, SetRiskBounds};
 
 impl CommandContext {
     pub(super) async fn show_capacity(&mut self) -> Result<CapacityView, Problem> {
@@ -50,7 +49,7 @@ impl CommandContext {
             protections_max: set.protections_max.unwrap_or(risk.protections_max),
         };
         self.check_capacity(&bounds, &risk).await?;
-        let records = records(&bounds, &risk);
+        let records = capacity_records(&bounds, &risk);
         Ok(self.apply(&records, identity).await.into())
     }
 
@@ -142,22 +141,4 @@ fn too_small(held_bytes: u64, needed_bytes: u64) -> Option<TooSmall> {
         needed_bytes,
         held_bytes,
     })
-}
-
-fn records(bounds: &Bounds, risk: &RiskBounds) -> [Vec<u8>; 2] {
-    let bounds = SetBounds {
-        open_orders_max: bounds.open_orders_max,
-        instruments_max: bounds.instruments_max,
-        sessions_max: bounds.sessions_max,
-        firms_max: bounds.firms_max,
-        price_levels_max: bounds.price_levels_max,
-        _reserved: [0; 12],
-    };
-    let risk = SetRiskBounds {
-        positions_max: risk.positions_max,
-        trades_max: risk.trades_max,
-        protections_max: risk.protections_max,
-        _reserved: [0; 4],
-    };
-    [record(&bounds, &[], ""), record(&risk, &[], "")]
 }

@@ -7,7 +7,6 @@ use lockstep_api::admin::protocol::{
     Command, MembershipChange, Outcome, Problem, ProblemCode, RecordOutcome, Reply,
 };
 use lockstep_api::config::Peer;
-use lockstep_runtime::event_log;
 use lockstep_runtime::notation::without_hashes;
 
 /// Rate limit for logging denied requests: this burst, then one per period. Any local user can
@@ -45,12 +44,14 @@ impl RepeatFilter {
 
 /// Logs a command and its result.
 pub fn command(identity: &str, command: &Command, outcome: &Outcome) {
-    if let Command::DefineInstrument(defined) = command
-        && let Some(symbol) = &defined.symbol
-    {
-        event_log::name_instruments(vec![(defined.id, symbol.clone())]);
-    }
-    let text = without_hashes(&serde_json::to_string(command).unwrap_or_default());
+    let text = match command {
+        Command::UploadDefinition(_) | Command::ApplyDefinition(_) if !command.has_effect() => {
+            return;
+        }
+        // The changes are logged instead of the file.
+        Command::ApplyDefinition(apply) => format!("apply {}", apply.file),
+        _ => without_hashes(&serde_json::to_string(command).unwrap_or_default()),
+    };
     let text: String = text.chars().take(COMMAND_LENGTH_MAX).collect();
     match refusal(outcome) {
         None => tracing::info!(

@@ -1,5 +1,6 @@
 //! The state that all command handlers share.
 
+use super::apply::Uploads;
 use super::bypass_control::BypassControl;
 use super::command_log::RepeatFilter;
 use super::forward::Forwarder;
@@ -50,6 +51,7 @@ pub struct CommandContext {
     pub unfinished: Unfinished,
     pub forwarder: Forwarder,
     pub repeats: RepeatFilter,
+    pub uploads: Uploads,
 }
 
 impl CommandContext {

@@ -62,7 +62,7 @@ impl CommandContext {
         if !last.open && self.schedule.is_over(day.date, self.venue_now_ns()) {
             return Err(views::not_found(format!(
                 "day {} has ended according to the calendar and would close again immediately: set a later day.close_at in \
-                 the configuration, `reload --apply`, then open the day",
+                 a file, run `lockstep admin apply`, then open the day",
                 day.date
             )));
         }

@@ -1,22 +1,57 @@
 //! Translates the `define_*` commands into records. Fields that a command omits keep their current values.
 
 use super::records::{field, firm_id, malformed, unsigned};
+use super::views;
 use lockstep_api::admin::protocol::{
     DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem,
 };
 use lockstep_api::config::definition::{
-    InstrumentDefinition, PermittedFirms, SessionDefinition, permitted_firms,
+    InstrumentDefinition, PermittedFirms, SessionDefinition, permitted_firms, trimmed,
 };
 use lockstep_api::config::{Secret, parse_hash};
-use lockstep_api::proposals::VenueState;
+use lockstep_api::proposals::{Table, VenueState};
 use lockstep_core::{PERMITTED_FIRMS_MAX, PasswordHash};
 use lockstep_record::command as body;
 
-pub(super) fn firm(define: &DefineFirm) -> Result<Vec<u8>, Problem> {
-    Ok(unsigned(&body::DefineFirm {
-        firm: define.id,
-        code: field("code", &define.code)?,
-    }))
+pub(super) async fn firm(define: &DefineFirm, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
+    let code = field("code", &define.code)?;
+    let named = known.find_firm(&define.code).await;
+    let id = id_of(Table::Firm, define.id.or(named), known).await?;
+    let current = known.firm(id).await.map(|firm| firm.code);
+    check_name(Table::Firm, id, current.zip(Some(code)), define.rename)?;
+    Ok(unsigned(&body::DefineFirm { firm: id, code }))
+}
+
+/// The id that the command gives or names, or else a free one.
+async fn id_of(table: Table, id: Option<u32>, known: &impl VenueState) -> Result<u32, Problem> {
+    let id = match id {
+        None => known.free_id(table).await,
+        id => id,
+    };
+    id.ok_or_else(|| {
+        let entry = views::lower(table);
+        malformed(format!(
+            "all {entry} ids are in use: raise capacity.{entry}s_max"
+        ))
+    })
+}
+
+/// Checks that an id gets another name only on request. `names` are the current and the given one.
+fn check_name<const N: usize>(
+    table: Table,
+    id: u32,
+    names: Option<([u8; N], [u8; N])>,
+    may_rename: bool,
+) -> Result<(), Problem> {
+    match names {
+        Some((current, given)) if current != given && !may_rename => Err(malformed(format!(
+            "{} id {id} belongs to {}: omit the id to define {} under a free one, or add --rename",
+            views::lower(table),
+            trimmed(&current),
+            trimmed(&given),
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Unwraps a field that a new entry must have.
@@ -32,7 +67,11 @@ pub(super) async fn session(
     define: &DefineSession,
     known: &impl VenueState,
 ) -> Result<Vec<u8>, Problem> {
-    let id = define.id;
+    let named = match (define.id, &define.user) {
+        (None, Some(user)) => known.find_session(user).await,
+        (id, _) => id,
+    };
+    let id = id_of(Table::Session, named, known).await?;
     let user = define.user.as_ref().map(|user| user.to_ascii_uppercase());
     let user = user.map(|user| field("user", &user)).transpose()?;
     let firm = match &define.firm {
@@ -44,6 +83,8 @@ pub(super) async fn session(
         None => None,
     };
     let current = known.session(id).await;
+    let names = current.map(|it| it.user).zip(user);
+    check_name(Table::Session, id, names, define.rename)?;
     let firm = required(firm.or(current.map(|c| c.firm)), "session", id, "firm")?;
     let user = required(user.or(current.map(|c| c.user)), "session", id, "user")?;
     let current = current.unwrap_or(SessionDefinition::new(id, firm, user));
@@ -82,10 +123,16 @@ pub(super) async fn instrument(
     define: &DefineInstrument,
     known: &impl VenueState,
 ) -> Result<Vec<u8>, Problem> {
-    let id = define.id;
     let symbol = define.symbol.as_ref();
     let symbol = symbol.map(|symbol| field("symbol", symbol)).transpose()?;
+    let named = match (define.id, symbol) {
+        (None, Some(symbol)) => known.find_instrument(symbol).await,
+        (id, _) => id,
+    };
+    let id = id_of(Table::Instrument, named, known).await?;
     let current = known.instrument(id).await;
+    let names = current.map(|it| it.symbol).zip(symbol);
+    check_name(Table::Instrument, id, names, define.rename)?;
     let symbol = required(
         symbol.or(current.map(|c| c.symbol)),
         "instrument",

@@ -50,6 +50,10 @@ impl CommandContext {
             Command::ShowInstruments => listed(views::instruments(queries, after).await?),
             Command::ShowPositions(show) => listed(views::positions(queries, show, after).await?),
             Command::ShowStatistics(show) => listed(views::statistics(queries, show, after).await?),
+            Command::ExportDefinition => {
+                let (page, next) = self.export_definition(after).await?;
+                (page.into(), next)
+            }
             Command::ShowBypass => {
                 let (status, next) = self.show_bypass(after).await?;
                 (status.into(), next)
@@ -96,7 +100,8 @@ impl CommandContext {
             Command::CloseDay => self.close_day(identity).await?.into(),
             Command::CloseDayIn(close) => self.close_day_in(close, identity).await?.into(),
             Command::KeepDay => self.keep_day(identity).await?.into(),
-            Command::Reload(reload) => self.reload(reload.apply, identity).await?.bounded().into(),
+            Command::ApplyDefinition(apply) => self.apply_definition(apply, identity).await?.into(),
+            Command::UploadDefinition(piece) => Reply::Empty(self.uploads.append(piece)?),
             Command::SetCapacity(set) => self.set_capacity(set, identity).await?.into(),
             Command::TakeSnapshot => {
                 let ticket = self.snapshots()?.ask();
@@ -174,7 +179,14 @@ impl CommandContext {
                 .check_schedule(&set.schedule.schedule());
             checked.map_err(malformed)?;
         }
-        Ok(self.log(command, identity).await?.into())
+        let applied = self.log(command, identity).await?;
+        if let Command::DefineInstrument(define) = command
+            && let Some(symbol) = &define.symbol
+            && let Ok(id) = views::find_instrument(&self.queries, symbol).await
+        {
+            event_log::name_instruments(vec![(id.0, symbol.clone())]);
+        }
+        Ok(applied.into())
     }
 
     async fn status(&mut self) -> Result<StatusView, Problem> {
@@ -320,7 +332,6 @@ fn applied(
             (Some(_), Some(_)) => RecordOutcome::Refused,
         },
         reason,
-        changes: Vec::new(),
         symbol: None,
         record: hex::encode(config::definition::redacted(record)),
     }

@@ -1,12 +1,11 @@
 //! Reads definitions from the running engine, with one small query per entry.
 
 use super::views;
-use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
-use lockstep_api::proposals::VenueState;
+use lockstep_api::proposals::{Table, VenueState, free_ids};
 use lockstep_core::{Limits, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
-use lockstep_record::command::{DefineFirm, SetBounds, SetDayTimes, SetRiskBounds, SetSchedule};
+use lockstep_record::command::DefineFirm;
 use lockstep_runtime::task::at_once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -48,30 +47,16 @@ impl<'a> EngineState<'a> {
 }
 
 impl VenueState for EngineState<'_> {
-    async fn bounds(&self) -> SetBounds {
-        let bounds = self
-            .ask(|machine| Some(at_once(VenueState::bounds(machine))))
-            .await;
-        bounds.unwrap_or(SetBounds {
-            open_orders_max: 0,
-            instruments_max: 0,
-            sessions_max: 0,
-            firms_max: 0,
-            price_levels_max: 0,
-            _reserved: [0; 12],
-        })
-    }
-
-    async fn risk_bounds(&self) -> SetRiskBounds {
-        let bounds = self
-            .ask(|machine| Some(at_once(VenueState::risk_bounds(machine))))
-            .await;
-        bounds.unwrap_or(SetRiskBounds {
-            positions_max: 0,
-            trades_max: 0,
-            protections_max: 0,
-            _reserved: [0; 4],
-        })
+    async fn free_id(&self, table: Table) -> Option<u32> {
+        let id_max = self.ask(move |machine| Some(table.id_max(&machine.bounds())));
+        let id_max = id_max.await?;
+        let add = move |machine: &StateMachine, id, used: &mut Vec<u32>| {
+            used.extend(table.has(machine, id).then_some(id));
+        };
+        let used = Vec::with_capacity(id_max as usize);
+        let used = views::scan(self.queries, 1..=id_max, used, add).await;
+        self.failed.fetch_or(used.is_err(), Ordering::Relaxed);
+        free_ids(&used.ok()?.into_iter().collect(), id_max).next()
     }
 
     async fn firm(&self, id: u32) -> Option<DefineFirm> {
@@ -86,18 +71,6 @@ impl VenueState for EngineState<'_> {
 
     async fn instrument(&self, id: u32) -> Option<InstrumentDefinition> {
         self.ask(move |machine| at_once(VenueState::instrument(machine, id)))
-            .await
-    }
-
-    async fn is_retired(&self, id: u32) -> bool {
-        let retired = self
-            .ask(move |machine| Some(at_once(machine.is_retired(id))))
-            .await;
-        retired.unwrap_or(false)
-    }
-
-    async fn schedule(&self, id: u32) -> Option<SetSchedule> {
-        self.ask(move |machine| at_once(VenueState::schedule(machine, id)))
             .await
     }
 
@@ -132,15 +105,5 @@ impl VenueState for EngineState<'_> {
     async fn firm_limits(&self, id: u32) -> Option<Limits> {
         self.ask(move |machine| at_once(VenueState::firm_limits(machine, id)))
             .await
-    }
-
-    async fn day_times(&self) -> Option<SetDayTimes> {
-        self.ask(|machine| at_once(VenueState::day_times(machine)))
-            .await
-    }
-
-    async fn calendar(&self) -> Option<DayConfig> {
-        let calendar = self.ask(|machine| machine.calendar().copied()).await?;
-        DayConfig::of(&calendar).ok()
     }
 }

@@ -5,6 +5,7 @@
 //! directly. A command becomes a log record like any other. Queries are small, and the engine runs
 //! them between two batches (docs/decisions/0006). The protocol is in docs/admin-protocol.md.
 
+mod apply;
 mod audit;
 mod bypass;
 mod bypass_control;
@@ -27,7 +28,6 @@ mod monitor;
 pub mod os;
 mod poison;
 mod records;
-mod reload;
 mod request;
 pub mod seed;
 pub mod server;
@@ -37,6 +37,7 @@ mod term;
 pub mod translate;
 mod views;
 
+pub use apply::Uploads;
 pub use bypass_control::BypassControl;
 pub use context::CommandContext;
 pub use feature::{check_in, features_in, operators_in, orders_in, symbol_of};

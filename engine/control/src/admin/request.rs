@@ -85,7 +85,6 @@ impl CommandContext {
             sequence,
             outcome,
             reason,
-            changes: Vec::new(),
             symbol: None,
             record: String::new(),
         };

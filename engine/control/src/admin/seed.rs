@@ -2,44 +2,40 @@
 //!
 //! **Invariant:** once the log has a definition, no start, election or promotion writes another.
 
+use super::apply::{log_changes, read_definition};
 use super::context::CommandContext;
-use super::engine_state::EngineState;
-use super::records::kind_of;
-use lockstep_api::config::Config;
-use lockstep_api::proposals::{self, OPERATOR, VenueState};
-use lockstep_record::Kind;
+use lockstep_api::admin::protocol::{Change, SetCapacity};
+use lockstep_api::config::{CapacityConfig, Config, DayConfig};
+use lockstep_api::proposals::{self, OPERATOR, VenueDefinition};
+use lockstep_runtime::event_log;
 
 /// Number of differing entries that the warning names.
 const NAMED_MAX: usize = 5;
 
 /// Warns if the file's definition differs from that of a seeded venue.
-pub async fn warn_if_file_differs(config: &Config, venue: &impl VenueState) {
-    log_differences(&differences(config, venue).await);
-}
-
-/// The names of the file's entries that differ from the venue. A file without a definition has none.
-async fn differences(config: &Config, venue: &impl VenueState) -> Vec<String> {
-    if !config.has_definition() {
-        return Vec::new();
-    }
-    let proposals = proposals::explained_proposals(config, venue).await;
-    let name = |proposal: proposals::Proposal| match kind_of(&proposal.record) {
-        Kind::SET_BOUNDS | Kind::SET_RISK_BOUNDS => "capacity".to_owned(),
-        Kind::SET_DAY_TIMES => "day".to_owned(),
-        _ => proposal.entry,
-    };
-    let mut names: Vec<_> = proposals.into_iter().map(name).collect();
-    names.dedup();
-    names
-}
-
-fn log_differences(names: &[String]) {
+pub fn warn_if_file_differs(config: &Config, venue: &VenueDefinition) {
+    let names = differences(config, venue);
     if !names.is_empty() {
         tracing::warn!(
             count = names.len(),
             first = %names[..names.len().min(NAMED_MAX)].join(" "),
             "the definition in the configuration file differs from the venue's and is not applied; `lockstep admin apply` shows and applies the difference"
         );
+    }
+}
+
+/// The names of the file's entries that differ from the venue, or the reason why the file cannot be applied.
+fn differences(config: &Config, venue: &VenueDefinition) -> Vec<String> {
+    let mut file = config.definition();
+    // Sections that the file omits have their defaults here.
+    file.day.take_if(|day| *day == DayConfig::default());
+    if config.capacity == CapacityConfig::default() {
+        file.capacity = SetCapacity::default();
+    }
+    let name = |change: &Change| change.name.as_ref().unwrap_or(&change.section).clone();
+    match proposals::plan(&file, venue, false) {
+        Ok(plan) => plan.changes().map(name).collect(),
+        Err(conflict) => vec![conflict.to_string()],
     }
 }
 
@@ -53,22 +49,31 @@ impl CommandContext {
         if self.followed.is_seeded {
             return true;
         }
-        let state = EngineState::new(&self.queries);
-        let proposals = if self.config.has_definition() {
-            proposals::explained_proposals(&self.config, &state).await
-        } else {
+        let Ok(venue) = read_definition(&self.queries).await else {
+            return false;
+        };
+        let mut file = self.config.definition();
+        if !self.config.has_definition() {
             tracing::warn!(
                 "the venue has no definition, and this node's configuration file has none to seed it: run `lockstep admin apply`"
             );
-            proposals::capacity_proposals(&self.config, &state).await
-        };
-        if state.has_failed() {
-            return false;
+            // The capacities alone do not count as a seed.
+            file.day = None;
         }
-        let records: Vec<_> = proposals.into_iter().map(|it| it.record).collect();
-        let results = self.submitter.submit_at_start(&records, OPERATOR).await;
-        if results.iter().any(Option::is_none) {
-            return false;
+        match proposals::plan(&file, &venue, false) {
+            Ok(plan) => {
+                let records = plan.staged();
+                let results = self.submitter.submit_at_start(&records, OPERATOR).await;
+                match results.last() {
+                    Some(None) => return false,
+                    Some(Some(commit)) if commit.refusal.is_none() => {
+                        log_changes(&plan, commit.sequence.0);
+                    }
+                    _ => {}
+                }
+            }
+            // The node checked its file when it started, but operators may have changed features since.
+            Err(why) => tracing::error!(%why, "cannot seed the venue: run `lockstep admin apply`"),
         }
         self.must_compare_file = false;
         self.follow_state().await
@@ -78,13 +83,14 @@ impl CommandContext {
     pub(crate) async fn compare_file(&mut self) {
         // While the node catches up, its state may differ from a file that is up to date.
         let has_caught_up = self.status.applied().index >= self.status.commit_index();
-        if self.must_compare_file && self.followed.is_seeded && has_caught_up {
-            let state = EngineState::new(&self.queries);
-            let names = differences(&self.config, &state).await;
-            if !state.has_failed() {
-                self.must_compare_file = false;
-                log_differences(&names);
-            }
+        if self.must_compare_file
+            && self.followed.is_seeded
+            && has_caught_up
+            && let Ok(venue) = read_definition(&self.queries).await
+        {
+            self.must_compare_file = false;
+            event_log::name_instruments(venue.symbols());
+            warn_if_file_differs(&self.config, &venue);
         }
     }
 }

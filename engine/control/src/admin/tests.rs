@@ -375,8 +375,30 @@ fn halt_all_skips_retired_instruments() {
     assert_eq!((venue.state(1), venue.state(2)), (b'C', b'H'));
     venue.refuses(
         r#"{"define_instrument":{"id":1,"lot_size":5}}"#,
-        Refusal::Taken,
+        Refusal::Retired,
     );
+}
+
+/// Regression: a used id with a new symbol silently renamed the old contract, which kept its positions.
+#[test]
+fn ids_are_optional_and_renamed_only_on_request() {
+    let mut venue = Venue::new();
+    for (kind, name, owner) in [
+        ("firm", r#""code":"NEW""#, "ACME"),
+        ("session", r#""firm":1,"user":"NEW""#, "ALICE"),
+        ("instrument", r#""symbol":"NEW""#, "AAPL"),
+    ] {
+        let define = |id: &str| format!(r#"{{"define_{kind}":{{{id}{name}}}}}"#);
+        venue.rejects(&define(r#""id":1,"#), ProblemCode::Malformed, owner);
+        // The second command finds the entry of the first.
+        venue.accepts(&define(""));
+        venue.accepts(&define(""));
+        venue.accepts(&define(r#""id":3,"rename":true,"#).replace("NEW", "NEWR"));
+    }
+    let machine = &venue.machine;
+    assert_eq!(machine.firms().last().unwrap().code, *b"NEWR");
+    assert_eq!(machine.sessions().last().unwrap().user, *b"NEWR  ");
+    assert_eq!(machine.instruments().last().unwrap().symbol, *b"NEWR    ");
 }
 
 #[test]
@@ -556,7 +578,7 @@ fn the_longest_command_fits_a_record() {
         .map(|n| format!(r#"{{"from_price":"{n}.00","tick_size":"0.01"}}"#))
         .collect();
     let instrument = format!(
-        r#"{{"define_instrument":{{"id":1,"symbol":"LONGNAME","tick_bands":[{}],"allocation":"pro-rata",
+        r#"{{"define_instrument":{{"id":1,"rename":true,"symbol":"LONGNAME","tick_bands":[{}],"allocation":"pro-rata",
         "allocation_minimum":1,"static_collar":"0.01%","dynamic_collar":"0.01%","collar_action":"auction",
         "auction_duration":"1ms","auction_random_end":"1ms","indication_interval":"10ms"}}}}"#,
         bands.join(",")

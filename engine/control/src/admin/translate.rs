@@ -34,7 +34,7 @@ pub async fn records(
             instrument: instrument_id(&retire.symbol, known).await?,
             _reserved: [0; 4],
         }),
-        Command::DefineFirm(define) => define::firm(define)?,
+        Command::DefineFirm(define) => define::firm(define, known).await?,
         Command::DefineSession(define) => define::session(define, known).await?,
         Command::DefineInstrument(define) => define::instrument(define, known).await?,
         Command::Enable(scope) => set_entry(scope, b'E', known).await?,

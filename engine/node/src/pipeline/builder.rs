@@ -333,6 +333,7 @@ impl<'a> Builder<'a> {
             schedule: state.schedule,
             passwords: state.passwords,
             followed: state.followed,
+            uploads: Default::default(),
             must_compare_file: state.must_compare_file,
             space: state.space,
             status: Arc::clone(status),

@@ -2,6 +2,7 @@
 
 use super::parts::{Parts, setup_fatal};
 use lockstep_api::config::{Config, SPARE_CONNECTIONS};
+use lockstep_api::proposals::VenueDefinition;
 use lockstep_control::admin::Followed;
 use lockstep_control::admin::seed::warn_if_file_differs;
 use lockstep_control::disk_space::SpaceMonitor;
@@ -15,7 +16,6 @@ use lockstep_record::{LogIndex, Sequence, Timestamp};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::{self};
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::task::at_once;
 use lockstep_storage::recovery::Recovered;
 use std::sync::Arc;
 
@@ -57,7 +57,11 @@ impl Venue {
         let (machine, log) = (&recovered.machine, &recovered.log);
         let (followed, passwords, calendar) = Followed::start(machine);
         if machine.is_seeded() {
-            at_once(warn_if_file_differs(config, machine));
+            let venue = VenueDefinition::of(machine);
+            event_log::name_instruments(venue.symbols());
+            warn_if_file_differs(config, &venue);
+        } else if config.cluster.join.is_none() {
+            config.check_seed()?;
         }
         let logins = Arc::new(SharedLogins::default());
         let cache = cache(config, recovered, parts)?;
@@ -71,7 +75,6 @@ impl Venue {
             hash_threads: config.logins.hash_threads as usize,
             waker: order_entry_waker,
         };
-        name_instruments(config, machine);
         let day = machine.day();
         let open_date = day.open.then_some(day.date);
         let platform = &parts.platform;
@@ -122,17 +125,4 @@ fn cache<S: Storage, N>(
         let ephemeral = LoginCache::ephemeral(platform());
         ephemeral.map_err(setup_fatal("login cache key"))
     })
-}
-
-/// Registers instrument symbols with the event log: those in the state, and those with which
-/// the file may seed the venue.
-fn name_instruments(config: &Config, machine: &StateMachine) {
-    let defined = machine.instruments().map(|instrument| {
-        let symbol = String::from_utf8_lossy(&instrument.symbol);
-        (instrument.instrument.0, symbol.trim_end().to_owned())
-    });
-    let is_new = !machine.is_seeded();
-    let configured = config.instruments.iter().filter(|_| is_new);
-    let configured = configured.map(|i| (i.id, i.symbol.clone()));
-    event_log::name_instruments(configured.chain(defined).collect());
 }

@@ -417,7 +417,7 @@ mod tests {
         }
     }
 
-    /// A reload can replace passwords while the node runs.
+    /// An operator can replace passwords while the node runs.
     #[test]
     fn replaced_passwords_take_effect_at_once() {
         let passwords = Passwords::new(vec![credential("ALICE", "first", 1)]);

@@ -7,7 +7,7 @@ use crate::invariant::{Invariant, Violation};
 use crate::operator::Operator;
 use crate::random::Random;
 use crate::scenario::Scenario;
-use lockstep_api::admin::protocol::{Command, OpenDay, Reload, TransferLeadership};
+use lockstep_api::admin::protocol::{ApplyDefinition, Command, OpenDay, TransferLeadership};
 use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, MemoryStorage};
 use lockstep_net::Link;
@@ -278,8 +278,14 @@ fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command,
             )
         })?;
     }
-    let apply = !random.happens(20);
-    Ok(Command::Reload(Reload { apply }))
+    let text = crate::venue::text(&world.machines[0].config);
+    let (apply, uploads) = ApplyDefinition::new("venue.toml", &text);
+    assert!(uploads.is_empty(), "the simulated venue is small");
+    let dry_run = random.happens(20);
+    Ok(Command::ApplyDefinition(ApplyDefinition {
+        dry_run,
+        ..apply
+    }))
 }
 
 fn change_day(world: &World) -> Command {

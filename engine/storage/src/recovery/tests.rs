@@ -229,7 +229,7 @@ impl<S: Storage> NodeRun<S> {
     }
 
     fn open_day(&mut self, date: u32) {
-        let records = proposals::proposals(&self.config, &self.recovered.machine);
+        let records = definitions(&self.config, &self.recovered.machine);
         for record in records {
             self.batch(&[record]);
         }
@@ -303,6 +303,13 @@ fn session_name(date: u32) -> [u8; 10] {
     name
 }
 
+/// The records that the state lacks of the configuration's definition.
+fn definitions(config: &Config, machine: &lockstep_core::StateMachine) -> Vec<Vec<u8>> {
+    let venue = proposals::VenueDefinition::of(machine);
+    let plan = proposals::plan(&config.definition(), &venue, false).unwrap();
+    plan.records().map(<[u8]>::to_vec).collect()
+}
+
 fn day_open(date: u32) -> Vec<u8> {
     let body = DayOpen {
         midnight: 0,
@@ -359,7 +366,7 @@ impl Fixture {
         let guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
         let venue = Venue::new();
         let mut node = venue.start();
-        let records = proposals::proposals(&venue.config, &node.recovered.machine);
+        let records = definitions(&venue.config, &node.recovered.machine);
         for record in records {
             node.batch(&[record]);
         }

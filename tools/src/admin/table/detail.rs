@@ -156,7 +156,7 @@ pub fn instrument(detail: &InstrumentDetail) -> String {
     let definition = &detail.definition;
     let retired = if detail.retired { ", retired" } else { "" };
     let mut rows = vec![
-        ("instrument", definition.id.to_string()),
+        ("instrument", definition.id.unwrap_or(0).to_string()),
         ("symbol", definition.symbol.clone().unwrap_or_default()),
         ("state", format!("{}{retired}", detail.state)),
     ];

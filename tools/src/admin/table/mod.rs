@@ -10,8 +10,7 @@ use crate::journal::{fields, readable};
 use crate::table::Table;
 use lockstep_api::admin::protocol::{
     Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FirmView, InstrumentView,
-    LevelView, LoginChange, LoginChanged, OrderView, RecordOutcome, Reply, SessionView, StatusView,
-    TransferView,
+    LevelView, OrderView, RecordOutcome, Reply, SessionView, StatusView, TransferView,
 };
 use lockstep_record::Record;
 use lockstep_record::command::SetInstrumentState;
@@ -350,26 +349,7 @@ pub fn outcome(result: RecordOutcome) -> &'static str {
         RecordOutcome::Refused => "refused",
         RecordOutcome::Reverted => "reverted",
         RecordOutcome::Unknown => "unknown",
-        RecordOutcome::Proposed => "proposed",
     }
-}
-
-fn login_line(login: &LoginChanged) -> String {
-    let change = match login.change {
-        LoginChange::Added => "added",
-        LoginChange::PasswordChanged => "password changed",
-        LoginChange::SessionChanged => "session changed",
-        LoginChange::Removed => "removed; the user can no longer log in",
-    };
-    let (outcome, user) = (outcome(login.outcome), escaped(&login.user));
-    let stays = match login.outcome {
-        RecordOutcome::Refused => "; unchanged, because the session's definition was not applied",
-        _ => "",
-    };
-    format!(
-        "{outcome}  login {user} of session {}: {change}{stays}",
-        login.session
-    )
 }
 
 /// The results of a command's records, one line each.
@@ -384,29 +364,13 @@ pub fn command_result(command_result: &CommandResult) -> String {
         let why = why.map_or_else(String::new, |why| format!(": {}", escaped(why)));
         let (outcome, fields) = (outcome(record.outcome), record_fields(record));
         text += &format!("{outcome}{position}{why}  {} {fields}\n", record.kind);
-        for change in &record.changes {
-            text += &format!("    {}\n", escaped(change));
-        }
     }
-    for login in &command_result.logins {
-        text += &format!("{}\n", login_line(login));
+    for (result, count) in &command_result.more_records {
+        let outcome = outcome(*result);
+        text += &format!("{outcome}: {count} more records, which are not listed\n");
     }
-    for (what, more) in [
-        ("records", &command_result.more_records),
-        ("logins", &command_result.more_logins),
-    ] {
-        for (result, count) in more {
-            text += &format!(
-                "{}: {count} more {what}, which are not listed\n",
-                outcome(*result)
-            );
-        }
-    }
-    let is_same = command_result.records.is_empty()
-        && command_result.logins.is_empty()
-        && command_result.sections.is_empty();
     match command_result.closes_at {
-        None if is_same => {
+        None if command_result.records.is_empty() => {
             text += "no changes\n";
         }
         None => {}
@@ -416,18 +380,10 @@ pub fn command_result(command_result: &CommandResult) -> String {
     for note in &command_result.notes {
         text += &format!("{}\n", escaped(note));
     }
-    if !command_result.sections.is_empty() {
-        let sections = command_result.sections.join(", ");
-        text += &format!("changed, effective immediately: {sections}\n");
-    }
-    if !command_result.restart_needed.is_empty() {
-        let sections = command_result.restart_needed.join(", ");
-        text += &format!("needs a restart: {sections}\n");
-    }
     text
 }
 
-/// Returns an error with exit code 1 unless every record was applied, or was only proposed.
+/// Returns an error with exit code 1 unless every record was applied.
 pub fn verdict(command_result: &CommandResult) -> Result<(), Fatal> {
     let count = |result| command_result.count(result);
     let refused = count(RecordOutcome::Refused) + count(RecordOutcome::Reverted);

@@ -144,11 +144,19 @@ commands! {
         #[command(name = "set-protocol-level")]
         SetProtocolLevel(SetProtocolLevel) -> CommandResult, OPERATE;
 
-        /// Compare the configuration file with the running venue, and optionally apply the differences.
+        /// Compare a definition file with the venue, and apply the difference entirely or not at all.
         ///
-        /// Without `apply` this is a query: it needs only the role `view` and runs on any node.
-        #[command(name = "reload")]
-        Reload(Reload) -> CommandResult, OPERATE.verify("admin reload");
+        /// The reply has the `difference` and, unless nothing differs or it is a dry run, the record that commits it.
+        #[command(skip)]
+        ApplyDefinition(ApplyDefinition) -> CommandResult, OPERATE.verify("admin apply FILE --dry-run");
+
+        /// Send a piece of a definition file that does not fit into one request. The leader retains two such files.
+        #[command(skip)]
+        UploadDefinition(UploadDefinition) -> (), OPERATE;
+
+        /// The venue's definition as a file, without password hashes.
+        #[command(skip)]
+        ExportDefinition -> ExportedDefinition, VIEW;
 
         /// Permit kernel bypass for one session or all, or make their connections fall back to the kernel.
         ///
@@ -353,12 +361,9 @@ commands! {
 }
 
 impl Command {
-    /// The declared attributes. A reload that applies nothing is a query.
+    /// The declared attributes.
     pub fn attributes(&self) -> Attributes {
-        match self {
-            Self::Reload(Reload { apply: false }) => VIEW.verify("admin reload"),
-            _ => self.declaration().attributes,
-        }
+        self.declaration().attributes
     }
 
     /// Returns whether the command only reads.
@@ -381,6 +386,8 @@ impl Command {
         match self {
             Self::ReplaceNode(replace) => replace.by.is_some(),
             Self::AddNode(add) => add.node.is_some(),
+            Self::ApplyDefinition(apply) => !apply.dry_run,
+            Self::UploadDefinition(_) => false,
             Self::SetPolicy(set) => !set.dry_run,
             Self::PromoteNode(promote) => !promote.dry_run,
             _ => !self.is_view(),
@@ -779,14 +786,6 @@ pub struct SetProtocolLevel {
     pub session: IdOrName,
     /// 0, or 1 to receive the counterparty firm of each execution.
     pub level: u8,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[serde(deny_unknown_fields)]
-pub struct Reload {
-    /// Apply the differences in definitions, calendar and passwords, instead of only showing them.
-    #[arg(long)]
-    pub apply: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]

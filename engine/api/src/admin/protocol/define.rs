@@ -11,9 +11,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DefineFirm {
-    /// The firm's id, from 1.
+    /// The firm's id, from 1. By default the id that the code has, or else a free one.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
-    pub id: u32,
+    pub id: Option<u32>,
+    /// Allow a new code for an id that is in use. Its sessions, limits and positions stay with the id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[arg(long, requires = "id")]
+    pub rename: bool,
     /// 1 to 4 upper-case letters or digits.
     #[arg(long)]
     pub code: String,
@@ -23,9 +28,14 @@ pub struct DefineFirm {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DefineSession {
-    /// The session's id, from 1.
+    /// The session's id, from 1. By default the id that the user has, or else a free one.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
-    pub id: u32,
+    pub id: Option<u32>,
+    /// Allow a new user for an id that is in use. Its password, orders and limits stay with the id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[arg(long, requires = "id")]
+    pub rename: bool,
     /// Login name. Required for a new session.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
@@ -53,9 +63,14 @@ pub struct DefineSession {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DefineInstrument {
-    /// The instrument's id, from 1.
+    /// The instrument's id, from 1. By default the id that the symbol has, or else a free one.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
-    pub id: u32,
+    pub id: Option<u32>,
+    /// Allow a new symbol for an id that is in use. Its positions and prices stay with the id.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[arg(long, requires = "id")]
+    pub rename: bool,
     /// 1 to 8 printable characters. Required for a new instrument.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]

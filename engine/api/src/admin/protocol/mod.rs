@@ -2,6 +2,7 @@
 //!
 //! `command.rs` lists the commands. The reference in docs/admin-protocol.md is generated from these types.
 
+mod apply;
 mod cluster;
 mod command;
 mod declare;
@@ -13,6 +14,7 @@ mod query;
 mod reply;
 mod view;
 
+pub use apply::*;
 pub use cluster::*;
 pub use command::*;
 pub use declare::{Attributes, Declaration};
@@ -34,7 +36,7 @@ pub const NOTE_LENGTH_MAX: usize = 120;
 pub const LEVELS_MAX: u32 = 1000;
 /// The maximum number of orders in one reply.
 pub const ORDERS_MAX: u32 = 1000;
-/// The maximum number of entries in one page of a list, and of records or logins in a [`CommandResult`].
+/// The maximum number of entries in one page of a list, and of records or changes in a [`CommandResult`].
 pub const ENTRIES_MAX: usize = 1000;
 
 /// A command with its envelope.

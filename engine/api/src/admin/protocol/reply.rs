@@ -42,6 +42,7 @@ macro_rules! replies {
 replies! {
     Empty(()),
     Records(CommandResult),
+    Definition(ExportedDefinition),
     Status(StatusView),
     Day(DayView),
     Capacity(CapacityView),
@@ -83,6 +84,10 @@ impl Reply {
             (Self::Positions(all), Self::Positions(page)) => all.extend(page),
             (Self::Statistics(all), Self::Statistics(page)) => all.extend(page),
             (Self::Bypass(all), Self::Bypass(page)) => all.sessions.extend(page.sessions),
+            (Self::Definition(all), Self::Definition(page)) => {
+                all.is_torn |= page.revision != all.revision;
+                all.text += &page.text;
+            }
             _ => {}
         }
     }
@@ -106,19 +111,9 @@ pub struct CommandResult {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, u64>")]
     pub more_records: BTreeMap<RecordOutcome, u64>,
-    /// For a reload: the logins that change; at most 1,000.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub logins: Vec<LoginChanged>,
-    /// The number of unlisted logins, by outcome.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(with = "BTreeMap<String, u64>")]
-    pub more_logins: BTreeMap<RecordOutcome, u64>,
-    /// For a reload: changed sections of the file that take effect only after a restart.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub restart_needed: Vec<String>,
-    /// For a reload: changed sections that take effect immediately (`day`).
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub sections: Vec<String>,
+    /// For `apply_definition`: how the file differs from the venue before the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub difference: Option<Difference>,
     /// Text for the operator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -140,10 +135,9 @@ impl From<Vec<Applied>> for CommandResult {
 }
 
 impl CommandResult {
-    /// Lists at most [`ENTRIES_MAX`] records and logins, and only counts the rest.
+    /// Lists at most [`ENTRIES_MAX`] records, and only counts the rest.
     pub fn bounded(mut self) -> Self {
         self.more_records = keep_first(&mut self.records, |record| record.outcome);
-        self.more_logins = keep_first(&mut self.logins, |login| login.outcome);
         self
     }
 
@@ -180,9 +174,6 @@ pub struct Applied {
     /// Why it was refused or reverted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// For a reload: what it changes in an existing entry, such as `static_collar 5% -> 6%`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub changes: Vec<String>,
     /// For a change of trading state: the instrument.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
@@ -204,29 +195,4 @@ pub enum RecordOutcome {
     Reverted,
     /// No result within five seconds; it may still take effect. `journal inspect --show records` shows the result.
     Unknown,
-    /// Not sent to the log.
-    Proposed,
-}
-
-/// How a reload changes a user's login. It never contains a password hash.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LoginChanged {
-    pub user: String,
-    pub session: u32,
-    pub change: LoginChange,
-    /// `refused` if the session's definition was not applied; the login is then unchanged.
-    pub outcome: RecordOutcome,
-}
-
-/// How a user's login changes.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
-#[serde(rename_all = "snake_case")]
-pub enum LoginChange {
-    /// The user may log in from now on.
-    Added,
-    PasswordChanged,
-    /// The user logs in to another session.
-    SessionChanged,
-    /// The user may not log in any more. The session is disconnected.
-    Removed,
 }

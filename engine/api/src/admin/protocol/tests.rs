@@ -35,7 +35,7 @@ fn rejects_malformed_requests() {
         r#"{"version":0,"command":"show_status","more":1}"#,
         r#"{"version":-1,"command":"show_status"}"#,
         r#"{"version":1,"command":"show_status"}"#,
-        r#"{"version":0,"command":{"define_instrument":{"symbol":"A"}}}"#,
+        r#"{"version":0,"command":{"define_firm":{"id":1}}}"#,
         r#"{"version":0,"command":{"start_auction":{"symbol":"A","auction":"call","duration_ms":1}}}"#,
         r#"{"version":0,"command":{"set_schedule":{"symbol":"A","schedule":{"lunch_ms":1}}}}"#,
         r#"{"version":0,"command":{"show_book":{"symbol":"A"}}}"#,
@@ -162,8 +162,7 @@ fn command_lines_become_requests() {
 #[test]
 fn classifies_queries_and_commands() {
     assert!(Command::ShowStatus.is_view());
-    assert!(Command::Reload(Reload { apply: false }).is_view());
-    assert!(!Command::Reload(Reload { apply: true }).is_view());
+    assert!(Command::ExportDefinition.is_view());
     assert!(!Command::CloseDay.is_view());
     let symbol = || "A".to_owned();
     let reference = SetReferencePrice {
@@ -189,7 +188,6 @@ fn a_long_response_lists_its_failures_and_counts_every_record() {
             _ => RecordOutcome::Applied,
         },
         reason: None,
-        changes: Vec::new(),
         symbol: None,
         record: String::new(),
     };

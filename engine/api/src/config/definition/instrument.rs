@@ -2,11 +2,11 @@
 
 use super::instrument_fields::{AllocationMethod, InstrumentFields, TickBand};
 use super::record::record;
-use super::text::{Entries, entries, trimmed};
 use lockstep_core::inspect::{Allocation, AuctionRules};
-use lockstep_core::{StateMachine, TICK_BANDS_MAX};
+use lockstep_core::{PRICE_CEILING, StateMachine, TICK_BANDS_MAX};
 use lockstep_record::command::DefineInstrument;
 use lockstep_record::{InstrumentId, PartTag};
+use lockstep_runtime::notation::short_price;
 
 /// A complete definition. It is `Copy`, so that the engine's thread can read it without allocating.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,16 +106,41 @@ impl InstrumentDefinition {
         }
     }
 
-    /// The symbol and all fields as text.
-    pub fn entries(&self) -> Entries {
-        let mut all = vec![("symbol".to_owned(), trimmed(&self.symbol))];
-        all.extend(entries(&self.fields()));
-        all
+    /// Checks the values as the state machine will. `size_limits` are those of [`StateMachine::size_limits`]; without
+    /// them, only zero sizes are refused. The error begins with the key, and names its value and its limit.
+    pub fn check(&self, size_limits: Option<(u32, u32)>) -> Result<(), String> {
+        let (tick_size_max, lot_size_max) = size_limits.unwrap_or((u32::MAX, u32::MAX));
+        let price = |units: u32| short_price(units.into());
+        let (tick_size, lot_size) = (self.tick_size, self.lot_size);
+        if !(1..=tick_size_max).contains(&tick_size) {
+            let (value, max) = (price(tick_size), price(tick_size_max));
+            return Err(format!("tick_size = {value}: must be 0.0001 to {max}"));
+        }
+        if !(1..=lot_size_max).contains(&lot_size) {
+            return Err(format!(
+                "lot_size = {lot_size}: must be 1 to {lot_size_max} (the feature quantity_max)"
+            ));
+        }
+        let is_legal = |band: TickBand| {
+            let size = band.tick_size.get();
+            size != 0
+                && size.is_multiple_of(tick_size)
+                && (1..=PRICE_CEILING).contains(&band.from_price.get().into())
+        };
+        let prices = self.used_bands().map(|band| band.from_price.get());
+        if !prices.is_sorted_by(|a, b| a < b) || !self.used_bands().all(is_legal) {
+            return Err(format!(
+                "tick_bands: from_price must ascend within 0.0001 to {}, and each tick_size must be a multiple of {}",
+                short_price(PRICE_CEILING),
+                price(tick_size),
+            ));
+        }
+        self.check_rules()
     }
 
     /// Checks the rules as the state machine will. The error quotes the documentation of the field, which has its
     /// range.
-    pub fn check_rules(&self) -> Result<(), String> {
+    fn check_rules(&self) -> Result<(), String> {
         if self.rules.is_legal() {
             return Ok(());
         }

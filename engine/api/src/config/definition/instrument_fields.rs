@@ -1,6 +1,6 @@
 //! The one declaration of an instrument's fields (decision 0064).
 //!
-//! The TOML key, the command-line option, the admin JSON, the reload difference, `show instrument`, the journal tools
+//! The TOML key, the command-line option, the admin JSON, the difference of `admin apply`, `show instrument`, the journal tools
 //! and the configuration reference are derived from [`InstrumentFields`]. To add a field, declare it there and add its
 //! row to `InstrumentFields::parts`.
 

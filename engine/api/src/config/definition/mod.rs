@@ -13,9 +13,9 @@ mod text;
 
 pub use instrument::InstrumentDefinition;
 pub use instrument_fields::{AllocationMethod, CollarAction, InstrumentFields, TickBand};
-pub use record::{record, redacted, signed};
+pub use record::{record, redacted, signed, staged};
 pub use schedule::ScheduleTimes;
 pub use session::{
     PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms,
 };
-pub use text::{Entries, List, changes, entries, milliseconds, padded, parse_list, trimmed};
+pub use text::{Entries, List, changes, entries, padded, parse_list, trimmed};

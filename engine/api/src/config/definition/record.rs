@@ -14,7 +14,21 @@ pub fn record<B: Body>(body: &B, parts: &[(PartTag, Vec<u8>)], operator: &str) -
     }
     writer.part(PartTag::OPERATOR, Policy::Ignore, operator.as_bytes());
     let length = writer.finish();
-    out.truncate(length);
+    out[..length].to_vec()
+}
+
+/// Copies a record as a staged one, which takes effect only with the next `CommitDefinition`.
+pub fn staged(record: &[u8], position: u32) -> Vec<u8> {
+    let mut part = [0; 16];
+    write_part(
+        &mut part,
+        PartTag::STAGED,
+        Policy::Halt,
+        &position.to_le_bytes(),
+    );
+    let mut out = [record, &part].concat();
+    let length = out.len() as u32;
+    out[0..4].copy_from_slice(&length.to_le_bytes());
     out
 }
 
@@ -36,8 +50,7 @@ pub fn signed(record: &[u8], identity: &str, request: u64) -> Vec<u8> {
     let tail = &mut out[length..];
     length += write_part(tail, PartTag::OPERATOR_REQUEST, Policy::Ignore, &request);
     out[0..4].copy_from_slice(&(length as u32).to_le_bytes());
-    out.truncate(length);
-    out
+    out[..length].to_vec()
 }
 
 /// Copies a record for display, with the value of a password hash removed.

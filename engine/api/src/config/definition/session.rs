@@ -1,7 +1,6 @@
 //! A session's fields, and its definition as the state stores it.
 
 use super::record::record;
-use super::text::{Entries, changes, entries, trimmed};
 use clap::{Args, ValueEnum};
 use lockstep_core::{PERMITTED_FIRMS_MAX, PasswordHash, StateMachine};
 use lockstep_record::command::DefineSession;
@@ -131,35 +130,6 @@ impl SessionDefinition {
             self_trade_group: Some(self.self_trade_group),
             self_trade_mode: Some(SelfTradeMode::from_letter(self.self_trade_mode)),
         }
-    }
-
-    /// The user, the firm ids and all fields as text.
-    pub fn entries(&self) -> Entries {
-        let permitted: Vec<String> = self.used_firms().map(|firm| firm.to_string()).collect();
-        let mut all = vec![
-            ("user".to_owned(), trimmed(&self.user)),
-            ("firm".to_owned(), self.firm.to_string()),
-            (
-                "permitted_firms".to_owned(),
-                format!("[{}]", permitted.join(",")),
-            ),
-        ];
-        all.extend(entries(&self.fields()));
-        all
-    }
-
-    /// One line for each difference from `before`. No line contains a password hash.
-    pub fn changes_from(&self, before: &Self) -> Vec<String> {
-        let mut all = changes(&before.entries(), &self.entries());
-        if self.password != before.password {
-            let change = match (before.password.is_set(), self.password.is_set()) {
-                (true, true) => "password changed",
-                (true, false) => "password removed",
-                (false, _) => "password set",
-            };
-            all.push(change.to_owned());
-        }
-        all
     }
 
     /// The firms for which the session may enter orders in addition to its own.

@@ -1,6 +1,5 @@
 //! Definitions as text: padded names, and fields as key-value pairs for display and comparison.
 
-use lockstep_runtime::notation;
 use serde::Serialize;
 use std::fmt::Display;
 use std::str::FromStr;
@@ -9,11 +8,20 @@ use toml::Value;
 /// Keys and values in the notation of the configuration file, in declaration order.
 pub type Entries = Vec<(String, String)>;
 
-/// The fields of a struct that are set.
+/// The fields of a struct that are set. Those of a nested table have keys such as `limits.long_max`.
 pub fn entries(fields: &impl Serialize) -> Entries {
     let table = toml::Table::try_from(fields).unwrap_or_default();
-    let entry = |(key, value)| (key, plain(&value));
-    table.into_iter().map(entry).collect()
+    let mut all = Entries::new();
+    for (key, value) in table {
+        match value {
+            Value::Table(inner) => {
+                let entry = |(name, value)| (format!("{key}.{name}"), plain(&value));
+                all.extend(inner.into_iter().map(entry));
+            }
+            value => all.push((key, plain(&value))),
+        }
+    }
+    all
 }
 
 /// A value without quotes. A table is written as on the command line: `10.00:0.05`.
@@ -41,11 +49,6 @@ pub fn changes(before: &Entries, after: &Entries) -> Vec<String> {
         (old != new).then(|| format!("{key} {old} -> {new}"))
     };
     after.iter().chain(removed).filter_map(change).collect()
-}
-
-/// Formats a duration given in milliseconds.
-pub fn milliseconds(ms: u32) -> String {
-    notation::duration(u64::from(ms) * 1_000_000)
 }
 
 /// Removes the padding of a fixed-width name.

@@ -72,7 +72,8 @@ pub async fn instrument(
     let details = result.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
     Ok(InstrumentDetail {
         definition: DefineInstrument {
-            id: id.0,
+            id: Some(id.0),
+            rename: false,
             symbol: Some(text(&details.definition.symbol)),
             fields: details.definition.fields(),
         },

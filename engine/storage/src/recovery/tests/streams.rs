@@ -45,7 +45,7 @@ impl Run {
     }
 
     fn trade(&mut self, node: &mut NodeRun<FaultyStorage>) -> Result<(), Fatal> {
-        for record in proposals::proposals(&node.config, &node.recovered.machine) {
+        for record in definitions(&node.config, &node.recovered.machine) {
             self.batch(node, &[record])?;
         }
         self.snapshot(node);

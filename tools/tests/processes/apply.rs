@@ -1,9 +1,9 @@
-//! Reloading the configuration file, and which users can log in afterwards.
+//! `lockstep admin apply` and `export`, and which users can log in afterwards.
 //!
 //! Users T1 to T4 have different passwords here, so a successful login shows which password is valid.
 
-use crate::admin::{admin, good, json};
-use crate::common::{Fixture, plan, stop_cleanly};
+use crate::admin::{admin, apply, good, json};
+use crate::common::{Fixture, plan, run, stop_cleanly};
 use crate::raw::{Packet, Raw, bid, login_packet};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::config::{HashCost, hash_password};
@@ -90,134 +90,115 @@ fn assert_logins(venue: &VenueProcess, good: &[(&str, &str)], bad: &[(&str, &str
     }
 }
 
-/// Regression: an operator swapped two users in the file by mistake and reloaded it. The state machine
-/// rejected both changes, but the file's passwords were applied anyway, so neither user could log
-/// in. Valid changes for other users in the same file must still take effect.
+/// Regression: an operator swapped two users in the file by mistake. Parts of the file took effect, and neither user
+/// could log in.
 #[test]
-fn rejected_user_change_locks_no_user_out() {
+fn a_file_with_an_error_changes_no_login() {
     let fixture = Fixture::formatted(plan());
     let directory = &fixture.directory;
     let mut file = File::new(directory);
     file.write(&USERS);
     let venue = fixture.start();
-    assert_eq!(good(directory, &["reload"]), "no changes\n");
-    let mixed = [
-        (1, "T2", "ONE"),
-        (2, "T1", "TWO"),
-        (3, "T3", "NEW"),
-        (4, "T4", "FOUR"),
-    ];
-    file.write(&mixed);
-    let applied = admin(directory, &["reload", "--apply"]);
-    let printed = String::from_utf8_lossy(&applied.stdout).into_owned();
-    assert_eq!(applied.status.code(), Some(1), "{printed}");
-    assert_eq!(
-        printed.matches("the name is already in use").count(),
-        2,
-        "{printed}"
-    );
-    assert!(
-        printed.contains("applied  login T3 of session 3: password changed"),
-        "{printed}"
-    );
-    assert!(printed.contains("refused  login T1 "), "{printed}");
-    assert_logins(
-        &venue,
-        &[("T1", "ONE"), ("T2", "TWO"), ("T3", "NEW")],
-        &[("T1", "TWO"), ("T2", "ONE"), ("T3", "THREE")],
-    );
-    // After a restart with this file, only its passwords exist. Each user gets the password under
-    // its name, on the session that the log assigns to it.
-    stop_cleanly(venue);
-    let venue = fixture.start();
-    assert_logins(
-        &venue,
-        &[("T1", "TWO"), ("T2", "ONE"), ("T3", "NEW")],
-        &[("T1", "ONE")],
-    );
-    let ended = stop_cleanly(venue);
-    assert!(
-        ended.log.contains("configured login ignored"),
-        "{}",
-        ended.log
-    );
-}
-
-/// Regression: `reload` printed "no changes" although it changed which users could log in.
-#[test]
-fn a_reload_shows_changed_logins_but_never_a_hash() {
-    let fixture = Fixture::formatted(plan());
-    let directory = &fixture.directory;
-    let mut file = File::new(directory);
-    file.write(&USERS);
-    let venue = fixture.start();
-    // One password is changed, and one user is removed.
-    file.write(&[(1, "T1", "NEW"), (2, "T2", "TWO"), (3, "T3", "THREE")]);
-    let shown = good(directory, &["reload"]);
-    let lines: Vec<_> = shown.lines().collect();
-    assert_eq!(
-        lines,
-        [
-            "proposed  login T1 of session 1: password changed",
-            "proposed  login T4 of session 4: removed; the user can no longer log in",
-        ]
-    );
-    let response = json(directory, &["reload"]).to_string();
-    assert!(
-        !response.contains("argon2") && response.contains("password_changed"),
-        "{response}"
-    );
-    assert_logins(&venue, &[("T1", "ONE"), ("T4", "FOUR")], &[("T1", "NEW")]);
-    good(directory, &["reload", "--apply"]);
-    assert_eq!(good(directory, &["reload"]), "no changes\n");
-    assert_logins(
-        &venue,
-        &[("T1", "NEW"), ("T2", "TWO")],
-        &[("T1", "ONE"), ("T4", "FOUR")],
-    );
-    stop_cleanly(venue);
-}
-
-/// In one reload, a user is renamed and another user takes over the freed name.
-#[test]
-fn users_are_renamed_and_move_in_one_reload() {
-    let fixture = Fixture::formatted(plan());
-    let directory = &fixture.directory;
-    let mut file = File::new(directory);
-    file.write(&USERS);
-    let venue = fixture.start();
-    // T1 takes the name that T2 gives up. If the changes were applied in file order, the first
-    // would be rejected.
-    file.write(&[
-        (1, "T2", "ONE"),
-        (2, "NEWBIE", "TWO"),
-        (3, "T3", "THREE"),
-        (4, "T4", "FOUR"),
-    ]);
-    good(directory, &["reload", "--apply"]);
-    assert_logins(
-        &venue,
-        &[("T2", "ONE"), ("NEWBIE", "TWO")],
-        &[("T1", "ONE"), ("T2", "TWO")],
-    );
-    // If only a user's id changes in the file, the user keeps the session that the log assigns to
-    // its name.
-    file.write(&[
-        (1, "T2", "ONE"),
-        (2, "NEWBIE", "TWO"),
-        (9, "T3", "THREE"),
-        (4, "T4", "FOUR"),
-    ]);
-    let moved = admin(directory, &["reload", "--apply"]);
-    assert_eq!(moved.status.code(), Some(1));
-    assert_logins(&venue, &[("T3", "THREE")], &[]);
-    // An operator command can rename a user too. The user keeps its password.
-    good(
+    file.write(&[(3, "T3", "NEW"), (1, "T2", "ONE"), (2, "T1", "TWO")]);
+    let config = directory.config();
+    let refused = admin(
         directory,
-        &["define", "session", "--id", "4", "--user", "OTHER"],
+        &["--yes", "apply", config.to_str().expect("UTF-8")],
     );
-    assert_logins(&venue, &[("OTHER", "FOUR")], &[("T4", "FOUR")]);
+    let printed = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(10), "{printed}");
+    let parts = ["venue.toml: line ", "session T2: id = 1", "under id 2"];
+    assert!(parts.iter().all(|it| printed.contains(it)), "{printed}");
+    assert_logins(
+        &venue,
+        &[("T1", "ONE"), ("T2", "TWO"), ("T3", "THREE")],
+        &[("T1", "TWO"), ("T3", "NEW")],
+    );
     stop_cleanly(venue);
+}
+
+/// Regression: the difference was empty although the file changed which users could log in.
+#[test]
+fn changed_logins_are_shown_but_never_a_hash() {
+    let fixture = Fixture::formatted(plan());
+    let directory = &fixture.directory;
+    let mut file = File::new(directory);
+    file.write(&USERS);
+    let venue = fixture.start();
+    // One password is changed, and one user is omitted.
+    file.write(&[(1, "T1", "NEW"), (2, "T2", "TWO"), (3, "T3", "THREE")]);
+    let shown = apply(directory, &["--dry-run", "--prune"]);
+    let changes = "change session T1 (id 1)\n    password changed\nremove session T4 (id 4)";
+    assert!(shown.starts_with(changes), "{shown}");
+    assert_logins(&venue, &[("T1", "ONE")], &[("T1", "NEW")]);
+    let response = apply(directory, &["--yes", "--json"]);
+    assert_logins(&venue, &[("T1", "NEW"), ("T4", "FOUR")], &[("T1", "ONE")]);
+    apply(directory, &["--yes", "--prune"]);
+    assert_logins(&venue, &[("T2", "TWO")], &[("T4", "FOUR")]);
+    let export = good(directory, &["export"]);
+    let log = stop_cleanly(venue).log;
+    for text in [shown, response, export, log] {
+        assert!(!text.contains("$argon2"), "{text}");
+    }
+}
+
+/// The file needs many requests and batches, and its export several pages.
+#[test]
+fn a_large_file_is_applied_entirely_or_not_at_all() {
+    const COUNT: u64 = 5_000;
+    let (fixture, venue) = Fixture::serving(plan());
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    client.message(&bid(1));
+    client.receive_for(b'A', 1);
+    let instruments = || json(directory, &["status"])["instruments"].as_u64();
+    let before = instruments().expect("a count");
+    let entry = |number| format!("[[instrument]]\nsymbol = \"N{number}\"\n");
+    let mut text = format!("[capacity]\ninstruments_max = {}\n", before + COUNT);
+    text.extend((0..COUNT).map(entry));
+    let path = directory.config().with_file_name("large.toml");
+    let command = ["--yes", "apply", path.to_str().expect("UTF-8")];
+    // Only the state machine knows that the last entry has a live order.
+    let new_tick = "[[instrument]]\nsymbol = \"AAPL\"\ntick_size = 0.5\n";
+    std::fs::write(&path, format!("{text}{new_tick}")).expect("write");
+    let refused = admin(directory, &command);
+    let printed = String::from_utf8_lossy(&refused.stdout);
+    let last = printed.lines().last().unwrap_or_default();
+    let location = format!("large.toml: line {}: instrument AAPL", 2 * COUNT + 5);
+    assert!(last.contains(&location), "{last}");
+    assert!(last.contains("live orders"), "{last}");
+    assert_eq!(
+        (refused.status.code(), instruments()),
+        (Some(1), Some(before))
+    );
+    std::fs::write(&path, text).expect("write");
+    good(directory, &command);
+    assert_eq!(instruments(), Some(before + COUNT));
+    let export = good(directory, &["export"]);
+    assert!(export.len() > 1 << 20, "{}", export.len());
+    std::fs::write(&path, export).expect("write");
+    let again = good(directory, &[&command[..], &["--prune"]].concat());
+    assert_eq!(again, "no changes\n");
+    stop_cleanly(venue);
+}
+
+/// Regression: the check passed, and the venue then started without the instrument.
+#[test]
+fn check_config_refuses_what_the_state_machine_would() {
+    let fixture = Fixture::formatted(plan());
+    let config = fixture.directory.config();
+    let text = std::fs::read_to_string(&config).expect("read");
+    let line = text.lines().count() + 3;
+    let entry = "[[instrument]]\nsymbol = \"BIG\"\nlot_size = 1000000\n";
+    std::fs::write(&config, text + entry).expect("write");
+    let serve = ["serve", "--config", config.to_str().expect("UTF-8")];
+    for more in [&["--check-config"][..], &[]] {
+        let output = run(&[&serve, more].concat());
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let error = format!("line {line}: instrument BIG: lot_size = 1000000: must be 1 to 999999");
+        assert_eq!(output.status.code(), Some(10), "{printed}");
+        assert!(printed.contains(&error), "{printed}");
+    }
 }
 
 /// Regression: a user that was removed, or whose session was reassigned, stayed connected and kept
@@ -247,14 +228,16 @@ fn a_removed_reassigned_or_disconnected_user_loses_its_connection() {
     };
     let [mut one, mut two, mut three, mut four] =
         USERS.map(|(_, user, password)| log_in(user, password));
-    file.write(&[(1, "T1", "NEW"), (2, "OTHER", "TWO"), (3, "T3", "THREE")]);
-    good(directory, &["reload", "--apply"]);
+    file.write(&[(1, "T1", "NEW"), (3, "T3", "THREE")]);
+    apply(directory, &["--yes", "--prune"]);
     let sessions = json(directory, &["show", "sessions"]);
     let connected = [0, 1, 2, 3].map(|at| sessions[at]["connected"] == true);
     assert_eq!(connected, [true, false, true, false], "{sessions}");
     good(
         directory,
-        &["define", "session", "--id", "3", "--user", "THIRD"],
+        &[
+            "define", "session", "--id", "3", "--user", "THIRD", "--rename",
+        ],
     );
     for client in [&mut two, &mut three, &mut four] {
         is_closed(client);

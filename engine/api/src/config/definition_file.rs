@@ -1,0 +1,62 @@
+//! A venue's definition as a file: what `lockstep admin apply` reads, and the part of a configuration that seeds a venue.
+
+use super::{Config, DayConfig, FirmConfig, InstrumentConfig, Invalid, SessionConfig, explain};
+use crate::admin::protocol::SetCapacity;
+use lockstep_runtime::notation::{escaped, without_hashes};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+
+/// The sections that define a venue. Whatever the file omits keeps its value.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct DefinitionFile {
+    pub capacity: SetCapacity,
+    pub day: Option<DayConfig>,
+    #[serde(rename = "firm")]
+    pub firms: Vec<FirmConfig>,
+    #[serde(rename = "session")]
+    pub sessions: Vec<SessionConfig>,
+    #[serde(rename = "instrument")]
+    pub instruments: Vec<InstrumentConfig>,
+    /// The file may be a whole configuration.
+    #[serde(flatten)]
+    node_settings: BTreeMap<String, IgnoredAny>,
+}
+
+impl DefinitionFile {
+    /// Parses TOML text. [`plan`](crate::proposals::plan) checks the values, because their limits depend on the venue.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let file: Self = toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
+        let schema = schemars::schema_for!(Config);
+        let is_known = |name: &String| schema.as_value()["properties"].get(name).is_some();
+        match file.node_settings.keys().find(|name| !is_known(name)) {
+            None => Ok(file),
+            Some(name) => Err(Invalid::from(format!(
+                "{}: unknown section; a definition has [capacity], [day], [[firm]], [[session]] and [[instrument]]",
+                escaped(name)
+            ))
+            .in_text(text)),
+        }
+    }
+
+    /// Whether the file also has a node's own settings, such as `[network]`.
+    pub fn has_node_settings(&self) -> bool {
+        !self.node_settings.is_empty()
+    }
+}
+
+impl Config {
+    /// The definition with which this file seeds a new venue, including the default capacities and calendar.
+    pub fn definition(&self) -> DefinitionFile {
+        let (bounds, risk) = self.capacity.bounds();
+        DefinitionFile {
+            capacity: crate::proposals::capacity_fields(&bounds, &risk),
+            day: Some(self.day.clone()),
+            firms: self.firms.clone(),
+            sessions: self.sessions.clone(),
+            instruments: self.instruments.clone(),
+            node_settings: BTreeMap::new(),
+        }
+    }
+}

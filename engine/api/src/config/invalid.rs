@@ -1,0 +1,78 @@
+//! An error in a file that has parsed, and the line that causes it.
+
+use lockstep_runtime::notation::escaped;
+use std::fmt;
+use toml::de::DeTable;
+
+/// One table of an array, such as the third `[[instrument]]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub section: &'static str,
+    /// From 0, in the order of the file.
+    pub index: usize,
+    /// Its code, user or symbol.
+    pub name: String,
+}
+
+impl Entry {
+    pub fn invalid(&self, message: impl Into<String>) -> Invalid {
+        Invalid {
+            entry: Some(self.clone()),
+            message: message.into(),
+        }
+    }
+}
+
+/// An invalid value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Invalid {
+    entry: Option<Entry>,
+    /// Begins with the key: `lot_size` within an entry, otherwise a path such as `day.close_at`.
+    message: String,
+}
+
+impl From<String> for Invalid {
+    fn from(message: String) -> Self {
+        Self {
+            entry: None,
+            message,
+        }
+    }
+}
+
+impl fmt::Display for Invalid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(Entry { section, name, .. }) = &self.entry {
+            write!(f, "{section} {}: ", escaped(name))?;
+        }
+        f.write_str(&self.message)
+    }
+}
+
+impl Invalid {
+    /// The message with the line of its key in `text`. If the file omits the key, it is the line of its table.
+    pub fn in_text(&self, text: &str) -> String {
+        match self.offset(text).and_then(|offset| text.get(..offset)) {
+            Some(before) => format!("line {}: {self}", before.matches('\n').count() + 1),
+            None => self.to_string(),
+        }
+    }
+
+    /// Parses the text again, so that valid files need not carry positions.
+    fn offset(&self, text: &str) -> Option<usize> {
+        let document = DeTable::parse(text).ok()?;
+        let is_path = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+        let mut keys = self.message.split(|c| !is_path(c)).next()?.split('.');
+        let mut value = match &self.entry {
+            Some(entry) => {
+                let section = document.get_ref().get(entry.section)?;
+                section.get_ref().get(entry.index)?
+            }
+            None => document.get_ref().get(keys.next()?)?,
+        };
+        while let Some(inner) = keys.next().and_then(|key| value.get_ref().get(key)) {
+            value = inner;
+        }
+        Some(value.span().start)
+    }
+}

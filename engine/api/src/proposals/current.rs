@@ -1,0 +1,226 @@
+//! A copy of the venue's definition, and its form as a file.
+//!
+//! The entries are `Copy`, so that the engine's thread can read them without allocating.
+
+use crate::admin::protocol::SetCapacity;
+use crate::config::definition::{InstrumentDefinition, SessionDefinition, trimmed};
+use crate::config::{
+    DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, SessionConfig, ThrottleConfig,
+};
+use lockstep_core::inspect::Schedule;
+use lockstep_core::{Bounds, Calendar, RiskBounds, StateMachine};
+use lockstep_record::command::SetDayTimes;
+use lockstep_record::{FirmId, InstrumentId, Sequence, SessionId};
+use serde::Serialize;
+use std::collections::HashMap;
+use std::fmt::Write;
+
+/// The venue's definition. Each list is in ascending order of id.
+#[derive(Clone, Debug, Default)]
+pub struct VenueDefinition {
+    pub settings: Settings,
+    pub firms: Vec<Firm>,
+    pub sessions: Vec<Session>,
+    pub instruments: Vec<Instrument>,
+}
+
+/// The values that belong to no firm, session or instrument.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    /// [`StateMachine::definition_revision`].
+    pub revision: Sequence,
+    pub bounds: Bounds,
+    pub risk_bounds: RiskBounds,
+    pub(super) calendar: Option<Calendar>,
+    /// Times of the open day.
+    pub(super) day_times: Option<SetDayTimes>,
+    /// [`StateMachine::size_limits`] of a new instrument; `None` if they are not known.
+    pub(super) size_limits: Option<(u32, u32)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Firm {
+    pub(super) id: u32,
+    pub(super) code: [u8; 4],
+    pub(super) limits: LimitsConfig,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Session {
+    pub(super) definition: SessionDefinition,
+    pub(super) limits: LimitsConfig,
+    pub(super) throttle: ThrottleConfig,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Instrument {
+    pub(super) definition: InstrumentDefinition,
+    pub(super) schedule: Schedule,
+    pub(super) is_retired: bool,
+    pub(super) size_limits: Option<(u32, u32)>,
+}
+
+impl Settings {
+    pub fn of(machine: &StateMachine) -> Self {
+        let day = machine.day();
+        Self {
+            revision: machine.definition_revision(),
+            bounds: machine.bounds(),
+            risk_bounds: machine.risk_bounds(),
+            calendar: machine.calendar().copied(),
+            day_times: day.open.then_some(day.times),
+            size_limits: Some(machine.size_limits(InstrumentId(0))),
+        }
+    }
+
+    /// `None` if the log has no calendar, or one that this binary cannot read.
+    pub(super) fn calendar(&self) -> Option<DayConfig> {
+        DayConfig::of(self.calendar.as_ref()?).ok()
+    }
+}
+
+impl Firm {
+    pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
+        Some(Self {
+            id,
+            code: machine.firm_of(id)?.code,
+            limits: machine.firm_limits(FirmId(id))?.into(),
+        })
+    }
+
+    pub(super) fn config(&self) -> FirmConfig {
+        FirmConfig {
+            id: Some(self.id),
+            code: trimmed(&self.code),
+            limits: Some(self.limits),
+        }
+    }
+}
+
+impl Session {
+    pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
+        let throttle = machine.throttle(SessionId(id));
+        let throttle = throttle.map(|throttle| ThrottleConfig {
+            messages_max: throttle.messages_max,
+            window_ns: throttle.window,
+        });
+        Some(Self {
+            definition: SessionDefinition::of(machine, id)?,
+            limits: machine.session_limits(SessionId(id))?.into(),
+            throttle: throttle.unwrap_or_default(),
+        })
+    }
+
+    /// Every key but the password hash. `codes` has the firms by id.
+    pub(super) fn config(&self, codes: &HashMap<u32, String>) -> SessionConfig {
+        let definition = &self.definition;
+        let code = |firm| codes.get(&firm).cloned().unwrap_or_default();
+        SessionConfig {
+            id: Some(definition.id),
+            user: trimmed(&definition.user),
+            firm: code(definition.firm),
+            password_argon2id: None,
+            permitted_firms: Some(definition.used_firms().map(code).collect()),
+            fields: definition.fields(),
+            limits: Some(self.limits),
+            throttle: Some(self.throttle),
+        }
+    }
+}
+
+impl Instrument {
+    pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
+        Some(Self {
+            definition: InstrumentDefinition::of(machine, id)?,
+            schedule: machine.schedule(InstrumentId(id)).unwrap_or(Schedule::NONE),
+            is_retired: machine.instrument(InstrumentId(id))?.retired,
+            size_limits: Some(machine.size_limits(InstrumentId(id))),
+        })
+    }
+
+    pub(super) fn config(&self) -> InstrumentConfig {
+        InstrumentConfig {
+            id: Some(self.definition.id),
+            symbol: trimmed(&self.definition.symbol),
+            fields: self.definition.fields(),
+            schedule: Some(self.schedule.into()),
+        }
+    }
+}
+
+impl VenueDefinition {
+    /// Reads a state that no engine is running.
+    pub fn of(machine: &StateMachine) -> Self {
+        let firms = machine.firms().map(|it| it.firm.0);
+        let sessions = machine.sessions().map(|it| it.session.0);
+        let instruments = machine.instruments().map(|it| it.instrument.0);
+        Self {
+            settings: Settings::of(machine),
+            firms: firms.filter_map(|id| Firm::of(machine, id)).collect(),
+            sessions: sessions.filter_map(|id| Session::of(machine, id)).collect(),
+            instruments: instruments
+                .filter_map(|id| Instrument::of(machine, id))
+                .collect(),
+        }
+    }
+
+    /// The id and the symbol of each instrument.
+    pub fn symbols(&self) -> Vec<(u32, String)> {
+        let definitions = self.instruments.iter().map(|it| &it.definition);
+        definitions.map(|it| (it.id, trimmed(&it.symbol))).collect()
+    }
+
+    pub(super) fn firm_codes(&self) -> HashMap<u32, String> {
+        let code = |firm: &Firm| (firm.id, trimmed(&firm.code));
+        self.firms.iter().map(code).collect()
+    }
+
+    /// The definition as a file, without password hashes and retired instruments. It has every key, so applying it
+    /// also undoes later changes. The same revision always gives the same text.
+    pub fn export(&self) -> String {
+        let settings = &self.settings;
+        let mut text = format!(
+            "# The venue's definition at revision {}. Password hashes are omitted: sessions keep theirs.\n",
+            settings.revision
+        );
+        let capacity = capacity_fields(&settings.bounds, &settings.risk_bounds);
+        write_table(&mut text, "[capacity]", &capacity);
+        if let Some(calendar) = settings.calendar() {
+            write_table(&mut text, "[day]", &calendar);
+        }
+        for firm in &self.firms {
+            write_table(&mut text, "[[firm]]", &firm.config());
+        }
+        let codes = self.firm_codes();
+        for session in &self.sessions {
+            write_table(&mut text, "[[session]]", &session.config(&codes));
+        }
+        for instrument in self.instruments.iter().filter(|it| !it.is_retired) {
+            write_table(&mut text, "[[instrument]]", &instrument.config());
+        }
+        text
+    }
+}
+
+/// Appends a table with one line for each key.
+fn write_table(text: &mut String, header: &str, fields: &impl Serialize) {
+    let table = toml::Table::try_from(fields).expect("TOML can express every field");
+    let _ = writeln!(text, "\n{header}");
+    for (key, value) in table {
+        let _ = writeln!(text, "{key} = {value}");
+    }
+}
+
+/// The keys of `[capacity]`, each of them set.
+pub fn capacity_fields(bounds: &Bounds, risk: &RiskBounds) -> SetCapacity {
+    SetCapacity {
+        open_orders_max: Some(bounds.open_orders_max),
+        instruments_max: Some(bounds.instruments_max),
+        sessions_max: Some(bounds.sessions_max),
+        firms_max: Some(bounds.firms_max),
+        price_levels_max: Some(bounds.price_levels_max),
+        positions_max: Some(risk.positions_max),
+        trades_max: Some(risk.trades_max),
+        protections_max: Some(risk.protections_max),
+    }
+}

@@ -1,0 +1,321 @@
+//! The part of a plan that concerns firms, sessions and instruments.
+
+use super::ids::Names;
+use super::{Firm, Instrument, OPERATOR, Plan, Session, Step, VenueDefinition};
+use super::{differences, set_schedule};
+use crate::admin::protocol::{Change, ChangeKind};
+use crate::config::definition::{InstrumentDefinition, SessionDefinition, padded, record, trimmed};
+use crate::config::{
+    DayConfig, Entry, FirmConfig, InstrumentConfig, Invalid, LimitsConfig, SessionConfig,
+    ThrottleConfig,
+};
+use lockstep_core::PasswordHash;
+use lockstep_core::inspect::Schedule;
+use lockstep_record::command::{DefineFirm, RetireInstrument, SetLimits, SetThrottle};
+use std::collections::{BTreeMap, HashMap};
+
+/// The firms of the venue and of the file.
+pub(super) struct Firms {
+    ids: HashMap<String, u32>,
+    codes: HashMap<u32, String>,
+}
+
+impl Plan {
+    pub(super) fn define_firms(
+        &mut self,
+        configs: &[FirmConfig],
+        venue: &VenueDefinition,
+    ) -> Result<Firms, Invalid> {
+        let current: BTreeMap<_, _> = venue.firms.iter().map(|it| (it.id, it)).collect();
+        let mut codes = venue.firm_codes();
+        let names = Names {
+            section: "firm",
+            key: "code",
+            id_max: self.bounds.firms_max,
+            defined: codes.clone().into_iter().collect(),
+        };
+        let resolved = names.resolve(configs.iter().map(|it| (it.id, it.code.clone())))?;
+        for (config, (entry, id)) in configs.iter().zip(resolved) {
+            let before = current.get(&id).copied();
+            let limits_before = before.map_or(LimitsConfig::default(), |firm| firm.limits);
+            let (code, limits) = (padded(&config.code), config.limits.unwrap_or(limits_before));
+            let mut records = Vec::new();
+            if before.is_none() {
+                config.check_code().map_err(|e| entry.invalid(e))?;
+                records.push(record(&DefineFirm { firm: id, code }, &[], OPERATOR));
+                codes.insert(id, config.code.clone());
+            }
+            if limits != limits_before {
+                let key = limits.position_limit();
+                if let Some(key) = key.filter(|_| self.risk_bounds.positions_max == 0) {
+                    let what = format!("limits.{key} requires capacity.positions_max above 0");
+                    return Err(entry.invalid(what));
+                }
+                records.push(limits_record(b'F', id, &limits));
+            }
+            let after = Firm { id, code, limits };
+            let fields = |before: &Firm| differences(&before.config(), &after.config());
+            self.define(entry, id, records, || before.map(fields));
+        }
+        let ids = codes.iter().map(|(id, code)| (code.clone(), *id)).collect();
+        Ok(Firms { ids, codes })
+    }
+
+    pub(super) fn define_sessions(
+        &mut self,
+        configs: &[SessionConfig],
+        venue: &VenueDefinition,
+        firms: &Firms,
+        prune: bool,
+    ) -> Result<(), Invalid> {
+        let current = venue.sessions.iter().map(|it| (it.definition.id, it));
+        let mut current: BTreeMap<_, _> = current.collect();
+        let user = |(id, it): (&u32, &&Session)| (*id, trimmed(&it.definition.user));
+        let names = Names {
+            section: "session",
+            key: "user",
+            id_max: self.bounds.sessions_max,
+            defined: current.iter().map(user).collect(),
+        };
+        let users = configs
+            .iter()
+            .map(|it| (it.id, it.user.to_ascii_uppercase()));
+        for (config, (entry, id)) in configs.iter().zip(names.resolve(users)?) {
+            let before = current.remove(&id);
+            let changed = session(config, id, before, firms);
+            let (after, records) = changed.map_err(|e| entry.invalid(e))?;
+            if before.is_none() && !after.definition.password.is_set() {
+                self.note_once("a new session without password_argon2id cannot log in");
+            }
+            let fields = |before: &Session| {
+                let [old, new] = [before, &after].map(|it| it.config(&firms.codes));
+                let mut fields = differences(&old, &new);
+                let is_changed = before.definition.password != after.definition.password;
+                fields.extend(is_changed.then(|| "password changed".to_owned()));
+                fields
+            };
+            self.define(entry, id, records, || before.map(fields));
+        }
+        // Its streams, orders and trades refer to a session, so only its login can be removed.
+        let omitted = current.into_values().map(|it| it.definition);
+        let removals = omitted.filter(|it| it.password.is_set()).map(|it| {
+            let password = PasswordHash::NONE;
+            let record = SessionDefinition { password, ..it }.record(OPERATOR);
+            (it.id, trimmed(&it.user), record)
+        });
+        self.remove("session", removals.collect(), prune);
+        Ok(())
+    }
+
+    /// `calendar` is the one in force afterwards, and whether it is new.
+    pub(super) fn define_instruments(
+        &mut self,
+        configs: &[InstrumentConfig],
+        venue: &VenueDefinition,
+        (calendar, is_new_calendar): (&DayConfig, bool),
+        prune: bool,
+    ) -> Result<(), Invalid> {
+        let current = venue.instruments.iter().map(|it| (it.definition.id, it));
+        let mut current: BTreeMap<_, _> = current.collect();
+        let symbol = |(id, it): (&u32, &&Instrument)| (*id, trimmed(&it.definition.symbol));
+        let names = Names {
+            section: "instrument",
+            key: "symbol",
+            id_max: self.bounds.instruments_max,
+            defined: current.iter().map(symbol).collect(),
+        };
+        let resolved = names.resolve(configs.iter().map(|it| (it.id, it.symbol.clone())))?;
+        for (config, (entry, id)) in configs.iter().zip(resolved) {
+            let before = current.remove(&id);
+            let changed = instrument(config, id, before, venue.settings.size_limits);
+            let (after, records) = changed.map_err(|e| entry.invalid(e))?;
+            if is_new_calendar || before.is_none_or(|it| it.schedule != after.schedule) {
+                let checked = calendar.check_schedule(&after.schedule);
+                checked.map_err(|e| entry.invalid(e))?;
+            }
+            let fields = |before: &Instrument| differences(&before.config(), &after.config());
+            self.define(entry, id, records, || before.map(fields));
+        }
+        let mut removals = Vec::new();
+        for (instrument, omitted) in current.into_iter().filter(|(_, it)| !it.is_retired) {
+            let symbol = trimmed(&omitted.definition.symbol);
+            if is_new_calendar && !prune {
+                let checked = calendar.check_schedule(&omitted.schedule);
+                checked.map_err(|e| format!("day: conflicts with the instrument {symbol}: {e}"))?;
+            }
+            let retire = RetireInstrument {
+                instrument,
+                _reserved: [0; 4],
+            };
+            removals.push((instrument, symbol, record(&retire, &[], OPERATOR)));
+        }
+        self.remove("instrument", removals, prune);
+        Ok(())
+    }
+
+    /// Adds a step, unless it has no records. `fields` returns the differences, or `None` for a new entry.
+    fn define(
+        &mut self,
+        entry: Entry,
+        id: u32,
+        records: Vec<Vec<u8>>,
+        fields: impl FnOnce() -> Option<Vec<String>>,
+    ) {
+        if records.is_empty() {
+            return;
+        }
+        let (kind, fields) = match fields() {
+            Some(fields) => (ChangeKind::Change, fields),
+            None => (ChangeKind::Add, Vec::new()),
+        };
+        let change = Change {
+            kind,
+            section: entry.section.to_owned(),
+            name: Some(entry.name.clone()),
+            id: Some(id),
+            fields,
+        };
+        self.steps.push(Step {
+            change,
+            entry: Some(entry),
+            records,
+        });
+    }
+
+    /// Handles the entries that the file omits, each given as its id, its name and the record that removes it.
+    fn remove(&mut self, section: &str, omitted: Vec<(u32, String, Vec<u8>)>, prune: bool) {
+        if !prune {
+            let count = omitted.len();
+            self.notes.extend(omitted.first().map(|(_, first, _)| {
+                format!("{section}s that the file omits are kept: {count}, first {first}; --prune removes them")
+            }));
+            return;
+        }
+        for (id, name, record) in omitted {
+            let change = Change {
+                kind: ChangeKind::Remove,
+                section: section.to_owned(),
+                name: Some(name),
+                id: Some(id),
+                fields: Vec::new(),
+            };
+            self.steps.push(Step {
+                change,
+                entry: None,
+                records: vec![record],
+            });
+        }
+    }
+
+    fn note_once(&mut self, note: &str) {
+        if !self.notes.iter().any(|other| other == note) {
+            self.notes.push(note.to_owned());
+        }
+    }
+}
+
+/// The session as the file wants it, and the records that get it there.
+fn session(
+    config: &SessionConfig,
+    id: u32,
+    before: Option<&Session>,
+    firms: &Firms,
+) -> Result<(Session, Vec<Vec<u8>>), String> {
+    let current = before.map(|it| it.definition);
+    let definition = config.definition(id, current, &firms.ids)?;
+    let mut records = Vec::new();
+    if Some(definition) != current {
+        records.push(definition.record(OPERATOR));
+    }
+    let limits_before = before.map_or(LimitsConfig::default(), |it| it.limits);
+    let limits = config.limits.unwrap_or(limits_before);
+    if let Some(key) = limits.position_limit() {
+        return Err(format!(
+            "limits.{key}: positions belong to firms; set it in the [[firm]]"
+        ));
+    }
+    if limits != limits_before {
+        records.push(limits_record(b'S', id, &limits));
+    }
+    let throttle_before = before.map_or(ThrottleConfig::default(), |it| it.throttle);
+    let throttle = match config.throttle.unwrap_or(throttle_before) {
+        // Without a limit, the state has no window.
+        throttle if throttle.messages_max == 0 => ThrottleConfig::default(),
+        throttle if throttle.window_ns == 0 => return Err("throttle.window must be above 0".into()),
+        throttle => throttle,
+    };
+    if throttle != throttle_before {
+        let is_limited = throttle.messages_max != 0;
+        let body = SetThrottle {
+            window: if is_limited { throttle.window_ns } else { 0 },
+            session: id,
+            messages_max: throttle.messages_max,
+        };
+        records.push(record(&body, &[], OPERATOR));
+    }
+    let after = Session {
+        definition,
+        limits,
+        throttle,
+    };
+    Ok((after, records))
+}
+
+/// The instrument as the file wants it, and the records that get it there. `size_limits` are those of a new one.
+fn instrument(
+    config: &InstrumentConfig,
+    id: u32,
+    before: Option<&Instrument>,
+    size_limits: Option<(u32, u32)>,
+) -> Result<(Instrument, Vec<Vec<u8>>), String> {
+    let base = match before {
+        Some(before) if before.is_retired => {
+            let what = "symbol: the instrument is retired; remove it from the file, or list it again after the next day has opened";
+            return Err(what.to_owned());
+        }
+        Some(before) => *before,
+        None => {
+            config.check_symbol()?;
+            Instrument {
+                definition: InstrumentDefinition::new(id, padded(&config.symbol)),
+                schedule: Schedule::NONE,
+                is_retired: false,
+                size_limits,
+            }
+        }
+    };
+    let after = Instrument {
+        definition: base.definition.with(&config.fields)?,
+        schedule: config.schedule().unwrap_or(base.schedule),
+        ..base
+    };
+    let mut records = Vec::new();
+    if before.is_none() || after.definition != base.definition {
+        after.definition.check(base.size_limits)?;
+        records.push(after.definition.record(OPERATOR));
+    }
+    if after.schedule != base.schedule {
+        if !after.schedule.is_legal() {
+            let what = "schedule: the times must be in ascending order and before 24:00, and random_end at most 1h";
+            return Err(what.to_owned());
+        }
+        records.push(record(&set_schedule(id, &after.schedule), &[], OPERATOR));
+    }
+    Ok((after, records))
+}
+
+fn limits_record(scope: u8, id: u32, limits: &LimitsConfig) -> Vec<u8> {
+    let body = SetLimits {
+        order_notional_max: limits.order_notional_max,
+        open_notional_max: limits.open_notional_max,
+        long_max: limits.long_max,
+        short_max: limits.short_max,
+        gross_max: limits.gross_max,
+        order_quantity_max: limits.order_quantity_max,
+        open_orders_max: limits.open_orders_max,
+        id,
+        scope,
+        _reserved: [0; 3],
+    };
+    record(&body, &[], OPERATOR)
+}

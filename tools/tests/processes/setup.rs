@@ -304,7 +304,7 @@ fn a_single_node_grows_into_a_cluster() {
     machines.join_new("second", 2, "first", &mut page.next_in("any node", &first));
     page.close();
     let mut page = machines.page("Set up a standby site");
-    machines.join_new("third", 3, "first", &mut page.next_in("the leader", &first));
+    machines.join_new("third", 3, "first", &mut page.next_in("any node", &first));
     assert_eq!(machines.roles("third", 3), [vec![1, 2], vec![3]]);
 
     // The file of node 2 defines no user and no instrument.

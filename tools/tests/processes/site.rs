@@ -107,7 +107,8 @@ impl Sites {
     fn add_standby(&mut self) {
         let mut page = Page::open("Set up a standby site");
         let leading = self.directory(self.leader);
-        let mut adding = page.next("the leader", &leading);
+        let follower = self.directory((self.leader + 1) % STANDBY);
+        let mut adding = page.next("any node", &follower);
         let adding = adding.start().expect("bash");
         wait_until("the standby is added", || {
             status(&leading).members.iter().any(|member| member.standby)
@@ -129,7 +130,7 @@ impl Sites {
 
     fn move_there_and_back(&mut self) {
         let mut page = Page::open("Planned switchover");
-        succeed(&mut page.next("the leader", &self.directory(self.leader)));
+        succeed(&mut page.next("any node", &self.directory(STANDBY)));
         self.flow
             .wait_down(TIMEOUT)
             .expect("the old leader disconnects");

@@ -164,7 +164,7 @@ fn described<S: Storage>(
         CommitMode::SingleNode => ("The venue cannot start with it", "here"),
         CommitMode::Cluster => (
             "This node pauses before applying it, and serves no clients",
-            "on the leader",
+            "on any node",
         ),
     };
     format!(

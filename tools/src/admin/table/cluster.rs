@@ -306,7 +306,7 @@ fn hint(view: &ClusterView) -> String {
                     member.address
                 ),
                 None if view.leader.is_none() => start,
-                None => format!("{start} If its disk is lost: {remedy} on the leader."),
+                None => format!("{start} If its disk is lost: {remedy}."),
             }
         })
         .collect();

@@ -227,9 +227,9 @@ fn new_node_may_start_before_it_is_added() {
     let directory = cluster.nodes[new].directory.clone();
     let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
     wait_until("its hint", || {
-        has_printed(&process, "Run `lockstep cluster add 4` on a running member")
+        has_printed(&process, "Run `lockstep cluster add 4` on a running node")
     });
-    let hint = "If it is new, run `lockstep cluster add 4` on a running member";
+    let hint = "If it is new, run `lockstep cluster add 4` on a running node";
     wait_until("the hint in a peer's log", || {
         cluster.nodes[..NODES]
             .iter()

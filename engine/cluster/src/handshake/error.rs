@@ -24,7 +24,7 @@ pub enum HandshakeError {
     )]
     SegmentLength { ours: u64, found: u64 },
     #[error(
-        "node {0} is not a member of this cluster. If it is new, run `lockstep cluster add {0}` on a running member"
+        "node {0} is not a member of this cluster. If it is new, run `lockstep cluster add {0}` on a running node"
     )]
     NotAMember(NodeId),
     #[error("it is configured as node {0}, like this one")]
@@ -110,7 +110,7 @@ fn reason(number: u8) -> &'static str {
         }
         4 => "its segment length differs from this node's",
         5 => {
-            "this node is not a member of the cluster. If it is new, run `lockstep cluster add` on a running member; if it was replaced, that \
+            "this node is not a member of the cluster. If it is new, run `lockstep cluster add` on a running node; if it was replaced, that \
             is permanent"
         }
         6 => "it has the same id as this node",

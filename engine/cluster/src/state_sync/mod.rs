@@ -131,7 +131,7 @@ pub fn run(
                 if reminded.is_none_or(|at| at.elapsed() > REMINDER_PERIOD) {
                     reminded = Some(Instant::now());
                     report(&format!(
-                        "cluster: node {node} is not a member yet, so it waits. Run `lockstep cluster add {node}` on a running member, with \
+                        "cluster: node {node} is not a member yet, so it waits. Run `lockstep cluster add {node}` on a running node, with \
                         `--standby` if this node is to have no vote. If that command refuses the id, `lockstep cluster add` proposes one \
                         for `cluster.node`"
                     ));
@@ -285,7 +285,7 @@ fn sync_once(
     Ok(Outcome::Complete)
 }
 
-/// Reports the progress to a peer until the copy is over. So `cluster add` on a running member can show
+/// Reports the progress to a peer until the copy is over. So `cluster add` on a running node can show
 /// it, whichever peer is the source.
 fn report_progress(local: &LocalNode, (node, address): &(NodeId, HostPort), is_over: &AtomicBool) {
     let is_over = || is_over.load(Ordering::Acquire) || local.platform.must_stop();

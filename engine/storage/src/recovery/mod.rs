@@ -215,7 +215,7 @@ pub fn recover_in<S: Storage>(
     let storage = data.open_directory(JOURNAL_DIRECTORY).map_err(|e| {
         let fatal = storage_fatal(&e);
         let hint = if config.cluster.is_enabled() {
-            "restore the old journal, or run `lockstep cluster replace NODE` on a running member: a node that has lost its journal \
+            "restore the old journal, or run `lockstep cluster replace NODE` on a running node: a node that has lost its journal \
              cannot rejoin under its old id. Only a node that has never run may use `lockstep format --config FILE`"
         } else { "`lockstep format --config FILE` creates a new journal" };
         Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))

@@ -102,12 +102,12 @@ macro_rules! commands {
             pub const ALL: &[Declaration] =
                 &[$($(Declaration::new::<$reply>(stringify!($variant), $attributes),)*)*];
 
-            /// Whether the reply is a [`CommandResult`]. Only such a command has an idempotency key.
+            /// Whether it has an effect and its reply is a [`CommandResult`]. Only such a command has an idempotency key.
             pub fn appends_records(&self) -> bool {
                 let reply = match self {
                     $($(Self::$variant { .. } => std::any::TypeId::of::<$reply>(),)*)*
                 };
-                !self.is_view() && reply == std::any::TypeId::of::<CommandResult>()
+                self.has_effect() && reply == std::any::TypeId::of::<CommandResult>()
             }
 
             /// The declaration of this command.

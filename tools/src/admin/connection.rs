@@ -45,7 +45,7 @@ impl<'a> NodeConnection<'a> {
         let (has_acted, has_effect) = (&self.options.has_acted, command.has_effect());
         let mut request = Request::new(command);
         request.note.clone_from(&self.options.note);
-        if has_effect && request.command.appends_records() {
+        if request.command.appends_records() {
             let given = self.options.idempotency_key.map(IdempotencyKey);
             let key = given.map_or_else(IdempotencyKey::random, Ok);
             let key =

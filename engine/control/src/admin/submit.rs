@@ -16,6 +16,8 @@ use std::time::Duration;
 const IN_FLIGHT_MAX: usize = 256;
 /// After this time the result of a record is reported as unknown.
 pub(super) const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same once the term has ended. The record was probably dropped, and the client's retry should not wait.
+const DEPOSED_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between two checks for a result.
 const RESULT_PAUSE: Duration = Duration::from_micros(50);
 /// Pause between two checks for space in the ring.
@@ -111,9 +113,13 @@ impl Submitter {
         records: &[Vec<u8>],
         identity: &str,
     ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
-        let timeout_ns = RESULT_TIMEOUT.as_nanos() as u64;
-        self.submit_until(records, identity, |waited_ns| waited_ns >= timeout_ns)
-            .await
+        let (status, tag) = (Arc::clone(&self.status), self.status.term_tag());
+        let gives_up = |waited_ns| {
+            let is_deposed = status.term_tag() != tag;
+            let timeout = if is_deposed { DEPOSED_TIMEOUT } else { RESULT_TIMEOUT };
+            Duration::from_nanos(waited_ns) >= timeout
+        };
+        self.submit_until(records, identity, gives_up).await
     }
 
     /// Sends the records that the node proposes at its start, and reports refusals. It waits as long as necessary; a

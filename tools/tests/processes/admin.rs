@@ -218,6 +218,8 @@ fn open_day_and_close_day_report_rejections() {
     let mut client = Raw::logged_in(venue.address, directory, 1, 1);
     client.message(&bid(1));
     client.receive_for(b'A', 1);
+    // Regression: the day's times were applied, and only the opening was refused.
+    bad(directory, &["open-day"], 1, "refused: 1 of 1");
     let again = admin(directory, &["open-day"]);
     assert_eq!(again.status.code(), Some(1));
     let printed = String::from_utf8(again.stdout).expect("UTF-8");

@@ -70,7 +70,11 @@ impl CommandContext {
             record(&day.times, &[], identity),
             record(&open, &day::random_seed(&self.platform), identity),
         ];
-        let mut records = self.apply(&records, identity).await;
+        // The times of a day that is not going to open must not take effect. The log still records the refusal.
+        let is_refused = last.open || (!is_reopening && day.date <= last.date);
+        let mut records = self
+            .apply(&records[usize::from(is_refused)..], identity)
+            .await;
         // The last record is the one that opens the day.
         if records
             .last()

@@ -31,6 +31,7 @@ fn disconnect_reason(why: u8) -> DisconnectCause {
         reason::TIMED_OUT => DisconnectCause::Silent,
         reason::VIOLATION => DisconnectCause::Violation,
         reason::IO_ERROR => DisconnectCause::NetworkError,
+        reason::TERM_ENDED => DisconnectCause::TermEnded,
         _ => DisconnectCause::ClientClosed,
     }
 }

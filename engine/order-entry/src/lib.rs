@@ -162,6 +162,8 @@ mod reason {
     pub const TIMED_OUT: u8 = 2;
     pub const VIOLATION: u8 = 3;
     pub const IO_ERROR: u8 = 4;
+    /// Only for the event log: no record is written after a term has ended.
+    pub const TERM_ENDED: u8 = u8::MAX;
 }
 
 #[derive(Debug)]
@@ -396,7 +398,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let open = self.connections.iter().flatten().filter(|_| had_led);
         let open: Vec<ConnectionId> = open.map(|connection| connection.id).collect();
         for id in open {
-            self.drop_connection(id, reason::IO_ERROR, false, out);
+            self.drop_connection(id, reason::TERM_ENDED, false, out);
         }
         self.waiting.clear();
     }

@@ -44,6 +44,8 @@ pub enum DisconnectCause {
     Silent,
     Violation,
     NetworkError,
+    /// This node is no longer the leader.
+    TermEnded,
 }
 
 impl DisconnectCause {
@@ -56,6 +58,7 @@ impl DisconnectCause {
             Self::Silent => "timeout",
             Self::Violation => "protocol violation",
             Self::NetworkError => "network error",
+            Self::TermEnded => "this node is no longer the leader",
         }
     }
 }

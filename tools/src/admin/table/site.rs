@@ -23,7 +23,7 @@ pub fn lines(view: &ClusterView) -> String {
         match (is_leader, &view.promotion) {
             (true, _) => text += &standby_lines(view, member),
             (false, Some(promotion)) if member.node == view.node => {
-                text += &promotion_preview(promotion)
+                text += &promotion_preview(promotion, view.leader)
             }
             _ => {}
         }
@@ -186,12 +186,16 @@ pub fn time_step(promotion: &PromotionView) -> String {
 }
 
 /// The promotion preview of the responding node.
-fn promotion_preview(promotion: &PromotionView) -> String {
+fn promotion_preview(promotion: &PromotionView, leader: Option<u64>) -> String {
     if !promotion.synced {
         return "This node CANNOT be promoted: it does not have the cluster's log yet.\n"
             .to_owned();
     }
-    let split_brain_warning = split_brain_warning(promotion);
+    let split_brain_warning = match leader {
+        // The voters that are away cannot trade without the leader that this node follows.
+        Some(leader) if !promotion.unreachable.contains(&leader) => String::new(),
+        _ => split_brain_warning(promotion),
+    };
     let lost = match promotion.lag_records {
         0 => "no known record would be lost".to_owned(),
         lag => format!("{lag} records ({} ms) would be lost", promotion.lag_ms),
@@ -207,4 +211,30 @@ fn promotion_preview(promotion: &PromotionView) -> String {
     format!(
         "{split_brain_warning}If this node were promoted now: {lost} ({last_contact}); {ready}.\n"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: after an ordinary failover, the standby warned that the killed voter may be trading.
+    #[test]
+    fn warns_of_absent_voters_only_without_a_connected_leader() {
+        let promotion = PromotionView {
+            sequence: 9,
+            timestamp: 0,
+            time_step_ns: 0,
+            clock_skew_ns: None,
+            lag_records: 0,
+            lag_ms: 0,
+            loss_known: true,
+            unreachable: vec![1],
+            last_contact_ms: None,
+            unapplied: 0,
+            synced: true,
+            becomes_durable: false,
+        };
+        let warns = |leader| promotion_preview(&promotion, leader).contains("MAY BE TRADING");
+        assert_eq!([Some(2), Some(1), None].map(warns), [false, true, true]);
+    }
 }

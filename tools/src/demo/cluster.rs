@@ -5,6 +5,7 @@ use super::{
     DemoArguments, DemoError, MESSAGES_MIN, Progress, SEED, SESSIONS, TIMEOUT, TRADES_MIN,
     at_least, print_line,
 };
+use lockstep_journal::log_buffer;
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals;
@@ -37,6 +38,24 @@ pub(super) struct ClusterDemo {
     pub load: Duration,
     /// Index of the node that the clients are connected to.
     pub leader: usize,
+}
+
+impl Drop for ClusterDemo {
+    /// Removes the log buffers that killed nodes have left in shared memory. Every acknowledged order is in a journal.
+    fn drop(&mut self) {
+        let mut journals = Vec::new();
+        for node in &mut self.cluster.nodes {
+            node.process = None;
+            journals.extend(node.directory.journal().canonicalize());
+        }
+        for buffer in log_buffer::list(Path::new(log_buffer::DEFAULT_DIRECTORY)) {
+            let journal = buffer.directory.canonicalize();
+            if journal.is_ok_and(|journal| journals.contains(&journal)) {
+                // A file that stays only wastes memory, and `lockstep journal` lists it.
+                let _ = std::fs::remove_file(&buffer.path);
+            }
+        }
+    }
 }
 
 impl ClusterDemo {

@@ -14,7 +14,7 @@ use crate::measure::setting::Setting;
 use crate::measure::thread::describe_core;
 use crate::measure::thread::in_own_thread;
 use crate::runner::options::DirArgs;
-use crate::runner::table::{Table, decimal, list};
+use crate::runner::table::{decimal, latency_table, list};
 use crate::runner::{Report, Target, progress};
 use anyhow::{Result, bail};
 use clap::Args;
@@ -206,7 +206,7 @@ impl fmt::Display for ActivationReport {
         write!(
             f,
             "{}",
-            Table::latencies([("activation", &self.with), ("baseline", &self.without)])
+            latency_table([("activation", &self.with), ("baseline", &self.without)])
         )?;
         let parts = list(self.parts.iter().copied().map(decimal));
         writeln!(f, "p99.9 ratio in each fifth of the run: {parts}")

@@ -15,7 +15,7 @@ use crate::measure::stats::median;
 use crate::measure::thread::{Idle, pin};
 use crate::measure::thread::{in_own_thread, join};
 use crate::runner::options::{DirArgs, duration_in};
-use crate::runner::table::{Table, cells, decimal};
+use crate::runner::table::{cells, decimal, report_table};
 use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, bail};
 use clap::Args;
@@ -399,7 +399,7 @@ impl fmt::Display for CatchUpReport {
             "a standby catches up while clients send {} requests/s",
             self.rate
         )?;
-        let mut table = Table::new([
+        let mut table = report_table([
             "records",
             "ms",
             "records/s",

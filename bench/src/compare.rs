@@ -8,7 +8,7 @@
 
 use crate::measure::setting::Setting;
 use crate::measure::stats::percentile;
-use crate::runner::table::{Table, cells, per_mille};
+use crate::runner::table::{cells, per_mille, report_table};
 use crate::runner::{Report, Target, file_error};
 use anyhow::{Result, anyhow};
 use clap::Args;
@@ -378,7 +378,7 @@ impl Report for CompareReport {
 
 impl fmt::Display for CompareReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new([
+        let mut table = report_table([
             "figure",
             "before",
             "after",

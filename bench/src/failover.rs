@@ -9,7 +9,7 @@ mod promotion;
 use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
 use crate::runner::options::DirArgs;
-use crate::runner::table::{Table, cells, decimal};
+use crate::runner::table::{cells, decimal, report_table};
 use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
@@ -307,7 +307,7 @@ impl fmt::Display for FailoverReport {
             "{event}, {} times; {} sessions",
             self.first.count, self.sessions
         )?;
-        let mut table = Table::new(["ms", "p50", "p99", "max"]);
+        let mut table = report_table(["ms", "p50", "p99", "max"]);
         let rows = [
             ("first disconnect", &self.first_disconnect),
             ("first acknowledgement", &self.first),

@@ -9,7 +9,7 @@ use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
 use crate::measure::thread::{Idle, describe, pin};
 use crate::runner::options::{DAY, duration_in};
-use crate::runner::table::{Table, cells};
+use crate::runner::table::{cells, latency_table, report_table};
 use crate::runner::{Report, progress};
 use anyhow::Result;
 use clap::Args;
@@ -170,9 +170,9 @@ impl fmt::Display for JitterReport {
         writeln!(
             f,
             "{}",
-            Table::latencies([("all gaps", &self.gaps), ("stolen", &self.stolen)])
+            latency_table([("all gaps", &self.gaps), ("stolen", &self.stolen)])
         )?;
-        let mut table = Table::new(["from µs", "gaps", "total µs"]);
+        let mut table = report_table(["from µs", "gaps", "total µs"]);
         for decade in &self.decades {
             table.row(cells![
                 decade.from_ns / 1000,

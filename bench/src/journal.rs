@@ -12,7 +12,7 @@ use crate::measure::stats::{median, per_second, percentile};
 use crate::measure::thread::join;
 use crate::measure::thread::{describe_core, pin};
 use crate::runner::options::{DirArgs, size_in};
-use crate::runner::table::{Table, cells, decimal};
+use crate::runner::table::{cells, decimal, report_table};
 use crate::runner::{Report, file_error, progress};
 use anyhow::{Result, anyhow};
 use clap::Args;
@@ -451,7 +451,7 @@ impl fmt::Display for JournalReport {
             self.raw_memory_bytes >> 20,
             self.raw_huge_bytes >> 20
         )?;
-        let mut stream = Table::new(["batch bytes", "depth", "raw MB/s", "journal MB/s", "ratio"]);
+        let mut stream = report_table(["batch bytes", "depth", "raw MB/s", "journal MB/s", "ratio"]);
         for row in &self.stream {
             stream.row(cells![
                 row.batch_bytes,
@@ -461,7 +461,7 @@ impl fmt::Display for JournalReport {
                 decimal(row.ratio)
             ]);
         }
-        let mut single = Table::new([
+        let mut single = report_table([
             "batch bytes",
             "raw p50 ns",
             "journal p50 ns",

@@ -16,7 +16,7 @@ use crate::measure::thread::{in_own_thread, join};
 use crate::measure::ticks::Ticks;
 use crate::micro::ring::{Placement, hand_off_ps};
 use crate::runner::options::DirArgs;
-use crate::runner::table::{Table, decimal, list};
+use crate::runner::table::{decimal, latency_table, list};
 use crate::runner::{Report, progress};
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
@@ -317,7 +317,7 @@ impl fmt::Display for LayoutReport {
         write!(
             f,
             "{}",
-            Table::latencies([("fused", &self.fused), ("split", &self.split)])
+            latency_table([("fused", &self.fused), ("split", &self.split)])
         )?;
         writeln!(
             f,

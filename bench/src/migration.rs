@@ -18,7 +18,7 @@ use crate::measure::stats::median;
 use crate::measure::thread::describe_core;
 use crate::measure::thread::in_own_thread;
 use crate::runner::options::DirArgs;
-use crate::runner::table::{Table, cells};
+use crate::runner::table::{cells, latency_table, report_table};
 use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
@@ -222,7 +222,7 @@ impl Report for MigrationReport {
 
 impl fmt::Display for MigrationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new([
+        let mut table = report_table([
             "venue",
             "batches",
             "longest batch µs",
@@ -245,7 +245,7 @@ impl fmt::Display for MigrationReport {
             "{} live orders; ring-to-ring latency under {} requests/s",
             self.live_orders, self.rate
         )?;
-        Table::latencies([("before", &self.before), ("migration", &self.during)]).fmt(f)
+        latency_table([("before", &self.before), ("migration", &self.during)]).fmt(f)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::measure::setting::Setting;
 use crate::measure::stats::per_second;
 use crate::measure::thread::pin;
 use crate::runner::options::DirArgs;
-use crate::runner::table::{Table, cells, list};
+use crate::runner::table::{cells, list, report_table};
 use crate::runner::{Report, progress};
 use anyhow::{Result, bail};
 use builder::{BuildOptions, JournalBuilder};
@@ -321,7 +321,7 @@ impl fmt::Display for ReplayReport {
             self.rejected,
             self.open_orders
         )?;
-        let mut table = Table::new([
+        let mut table = report_table([
             "pass",
             "records/s",
             "MiB/s",

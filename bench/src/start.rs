@@ -10,7 +10,7 @@ pub mod restore;
 use crate::measure::setting::Setting;
 use crate::measure::stats::median;
 use crate::runner::options::DirArgs;
-use crate::runner::table::{Table, cells, list};
+use crate::runner::table::{cells, list, report_table};
 use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, bail, ensure};
 use clap::Args;
@@ -210,7 +210,7 @@ impl fmt::Display for StartReport {
             "{} live orders; the previous release is {}",
             self.live_orders, self.previous
         )?;
-        let mut table = Table::new(["snapshot written by", "median ms", "rounds"]);
+        let mut table = report_table(["snapshot written by", "median ms", "rounds"]);
         for (name, ms) in [
             ("the previous release", &self.from_previous_ms),
             ("this release", &self.from_same_ms),

@@ -10,7 +10,7 @@ pub mod latency;
 mod site;
 mod upgrade;
 
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use clap::Args;
 use lockstep_api::admin::client::ClientError;
 use lockstep_bench::measure::latency::us;

@@ -19,7 +19,6 @@ mod reference;
 mod serve;
 mod setup;
 mod snapshotter;
-mod table;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -8,7 +8,7 @@ use crate::measure::setting::Setting;
 use crate::measure::stats::{median, per_second};
 use crate::measure::ticks::{TickHistogram, Ticks};
 use crate::runner::Report;
-use crate::runner::table::{Table, cells, decimal};
+use crate::runner::table::{cells, decimal, report_table};
 use lockstep_core::book::{BookCapacity, OrderBook};
 use serde::Serialize;
 use std::fmt;
@@ -292,7 +292,7 @@ impl fmt::Display for BookReport {
         if self.shapes.is_empty() {
             return Ok(());
         }
-        let mut table = Table::new([
+        let mut table = report_table([
             "scenario",
             "operations/s",
             "ns",

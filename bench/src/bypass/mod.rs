@@ -19,7 +19,7 @@ use crate::measure::setting::Setting;
 use crate::measure::thread::{Idle, describe, pin};
 use crate::measure::thread::{in_own_thread, join};
 use crate::runner::options::{DAY, duration_in};
-use crate::runner::table::{Table, cells, decimal};
+use crate::runner::table::{cells, decimal, latency_table};
 use crate::runner::{Report, progress};
 use anyhow::{Result, anyhow};
 use clap::Args;
@@ -101,7 +101,7 @@ impl fmt::Display for BypassReport {
         if !self.nic.is_empty() {
             writeln!(f, "{}", self.nic)?;
         }
-        let mut table = Table::latencies([("kernel", &self.kernel), ("bypass", &self.bypass)]);
+        let mut table = latency_table([("kernel", &self.kernel), ("bypass", &self.bypass)]);
         let figures = |it: &Summary| [it.min, it.p50, it.p90, it.p99, it.p99_9, it.p99_99];
         let pairs = figures(&self.bypass).into_iter().zip(figures(&self.kernel));
         let ratios = pairs.map(|(bypass, kernel)| decimal(bypass as f64 / kernel.max(1) as f64));

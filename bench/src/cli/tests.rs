@@ -89,7 +89,7 @@ fn invalid_options_report_expected_form() {
         ("echo --duration 2", "not a duration"),
         ("echo --duration 25h", "from 1ms to 24h"),
         ("echo --price 1.23456", "decimal places"),
-        ("journal --size 1KiB", "from 1.0 MiB to 512.0 MiB"),
+        ("journal --size 1KiB", "from 1MiB to 512MiB"),
         ("compare a b --tolerance 5", "5%"),
         ("echo --driver kqueue", "choose auto, io_uring or epoll"),
         ("echo --symbol TOOLONGSYMBOL", "1 to 8"),

@@ -24,7 +24,7 @@ use crate::measure::setting::Setting;
 use crate::measure::thread::{in_own_thread, join};
 use crate::micro::ring::Placement;
 use crate::runner::options::DirArgs;
-use crate::runner::table::Table;
+use crate::runner::table::{latency_table};
 use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
@@ -482,7 +482,7 @@ impl fmt::Display for ClusterReport {
                 ("raw write", &it.raw_write),
             ];
             let cleartext = it.cleartext.iter().map(|summary| ("cleartext", summary));
-            writeln!(f, "{}", Table::latencies(rows.into_iter().chain(cleartext)))?;
+            writeln!(f, "{}", latency_table(rows.into_iter().chain(cleartext)))?;
         }
         writeln!(
             f,

@@ -11,7 +11,8 @@ use crate::measure::latency::us;
 use crate::measure::setting::Setting;
 use crate::measure::stats::median;
 use crate::measure::thread::describe;
-use crate::runner::table::{Table, cells, decimal, per_mille};
+use crate::runner::table::{cells, decimal, per_mille, report_table};
+use lockstep_runtime::notation::Table;
 use crate::runner::{Report, progress};
 use anyhow::{Result, anyhow};
 use serde::Serialize;
@@ -251,7 +252,7 @@ pub(super) fn against(
 
 /// A table of the median percentiles of two sides, and their ratios.
 pub(super) fn ratio_table([side, baseline]: [&str; 2], percentiles: [LatencyRatio; 3]) -> Table {
-    let mut table = Table::new(["median of the rounds", side, baseline, "ratio"]);
+    let mut table = report_table(["median of the rounds", side, baseline, "ratio"]);
     for (name, it) in ["p50 µs", "p99 µs", "p99.9 µs"]
         .into_iter()
         .zip(percentiles)
@@ -294,7 +295,7 @@ impl fmt::Display for BaselineReport {
             rate.baseline_per_s,
             per_mille(rate.ratio_per_mille)
         ]);
-        let mut tail = Table::new([
+        let mut tail = report_table([
             "slow responses",
             "venue ppm",
             "baseline ppm",

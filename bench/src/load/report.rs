@@ -15,7 +15,7 @@ use crate::measure::latency::{Bucket, CurvePoint, Latency, Summary};
 use crate::measure::setting::Setting;
 use crate::measure::stats::per_second;
 use crate::runner::Report;
-use crate::runner::table::Table;
+use crate::runner::table::{latency_table};
 use lockstep_net::DriverStats;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -304,7 +304,7 @@ impl fmt::Display for LoadReport {
             .iter()
             .map(|(class, summary)| (class.name(), summary));
         let totals = [("all", &self.all), ("send delay", &self.send_delay)];
-        write!(f, "{}", Table::latencies(classes.chain(totals)))?;
+        write!(f, "{}", latency_table(classes.chain(totals)))?;
         writeln!(
             f,
             "{sent} sent, {completed} completed, {}/s · {stalls} stalls · {} driver calls · request hash {}",

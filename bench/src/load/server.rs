@@ -4,7 +4,7 @@
 //! reads mapped memory. A separate sampling thread shared the generator's core and dominated its
 //! p99 (100 preemptions per second, 20 to 130 µs each).
 
-use crate::runner::table::{Table, cells};
+use crate::runner::table::{cells, report_table};
 use lockstep_runtime::counters::{CounterId, CounterOffset, CounterValue, CountersView};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -209,7 +209,7 @@ impl fmt::Display for ServerReport {
             self.engine_depth.max,
             self.samples
         )?;
-        let mut table = Table::new(["counter", "increase"]);
+        let mut table = report_table(["counter", "increase"]);
         for (label, increase) in &self.increase {
             table.row(cells![label, increase]);
         }

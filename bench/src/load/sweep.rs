@@ -8,7 +8,7 @@ use super::report::LoadReport;
 use super::run::{LoadOptions, Pace};
 use crate::measure::latency::us;
 use crate::measure::setting::Setting;
-use crate::runner::table::{Table, cells};
+use crate::runner::table::{cells, report_table};
 use crate::runner::{Report, progress};
 use serde::Serialize;
 use std::fmt;
@@ -164,7 +164,7 @@ impl fmt::Display for SweepReport {
         if let Some(Step { report, .. }) = self.steps.first() {
             writeln!(f, "{} session(s), {}", report.sessions, report.profile)?;
         }
-        let mut table = Table::new([
+        let mut table = report_table([
             "offered/s",
             "completed/s",
             "p50 µs",

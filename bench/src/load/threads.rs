@@ -9,7 +9,7 @@
 //! the venue's counters, which are updated once per second, so some may be from the last second
 //! before the run.
 
-use crate::runner::table::{Table, cells};
+use crate::runner::table::{cells, report_table};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use serde::Serialize;
 use std::fmt;
@@ -272,7 +272,7 @@ fn write_pinned<'a>(
     if threads.peek().is_none() {
         return writeln!(f, "no thread is pinned");
     }
-    let mut table = Table::new([
+    let mut table = report_table([
         "pinned thread",
         "core",
         "voluntary switches",
@@ -298,7 +298,7 @@ fn write_pinned<'a>(
 impl fmt::Display for VenueThreads {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_pinned(f, self.pinned_agents())?;
-        let mut table = Table::new(["worker thread", "core", "runs", "total µs"]);
+        let mut table = report_table(["worker thread", "core", "runs", "total µs"]);
         for it in self.workers() {
             table.row(cells![it.name, it.core, it.runs, it.ran_ns / 1000]);
         }

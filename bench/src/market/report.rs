@@ -3,7 +3,7 @@
 use super::levels::{Determined, Level};
 use super::plan::Event;
 use crate::measure::hash::ResultHash;
-use crate::runner::table::{Table, cells};
+use crate::runner::table::{cells, report_table};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -116,7 +116,7 @@ impl<C: Counts> fmt::Display for Report<C> {
         lines.extend(self.plan.plan_lines());
         lines.push(line("requests sent", self.requests, &responses));
         lines.push(line("time", self.elapsed_ns / 1_000_000, "ms"));
-        let mut table = Table::new(["", "count", ""]);
+        let mut table = report_table(["", "count", ""]);
         for (name, count, note) in lines {
             table.row(cells![name, count, note]);
         }

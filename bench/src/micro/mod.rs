@@ -10,7 +10,7 @@ use crate::measure::hash::ResultHash;
 use crate::measure::setting::Setting;
 use crate::measure::stats::percentile;
 use crate::runner::Report;
-use crate::runner::table::{Table, cells, decimal};
+use crate::runner::table::{cells, decimal, report_table};
 use serde::Serialize;
 use std::fmt;
 
@@ -72,7 +72,7 @@ impl Report for MicroReport {
 
 impl fmt::Display for MicroReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new([
+        let mut table = report_table([
             "operation",
             "count",
             "median ns",

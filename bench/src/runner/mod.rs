@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::fmt::{self, Display};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use table::{Table, cells};
+use table::{cells, report_table};
 
 /// The figures of one run. `Display` prints only the figures; the runner adds the header and the verdict.
 pub trait Report: Serialize + Display {
@@ -165,7 +165,7 @@ impl<R: Report> Display for Document<'_, R> {
         writeln!(f, "\n{}\n", self.report.to_string().trim_end())?;
         if !self.targets.is_empty() {
             let number = |value: f64| (value * 100.0).round() / 100.0;
-            let mut table = Table::new(["target", "measured", "", "limit", ""]);
+            let mut table = report_table(["target", "measured", "", "limit", ""]);
             for target in &self.targets {
                 let measured = target
                     .measured

@@ -1,7 +1,7 @@
 //! Options and value parsers that several benches use.
 
 use anyhow::{Result, anyhow};
-use bytesize::ByteSize;
+use lockstep_api::config::units::{Bytes, Unit};
 use clap::Args;
 use lockstep_runtime::notation;
 use lockstep_testkit::venue::create_run_dir;
@@ -69,8 +69,8 @@ pub(crate) fn duration_in(
 /// Parses a size such as `64MiB` that must be within `range`, in bytes.
 pub(crate) fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
     move |text| {
-        let ByteSize(bytes) = text.parse()?;
-        let (min, max) = (ByteSize(*range.start()), ByteSize(*range.end()));
+        let bytes = Bytes::parse(text)?;
+        let [min, max] = [*range.start(), *range.end()].map(Bytes::format);
         range
             .contains(&bytes)
             .then_some(bytes)

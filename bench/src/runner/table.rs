@@ -1,8 +1,8 @@
 //! The tables of all reports.
 
 use crate::measure::latency::{Summary, us};
-use comfy_table::{CellAlignment, presets};
-use std::fmt::{self, Display};
+use lockstep_runtime::notation::Table;
+use std::fmt::Display;
 
 /// Makes a table row from values of different types.
 macro_rules! cells {
@@ -10,60 +10,22 @@ macro_rules! cells {
 }
 pub(crate) use cells;
 
-/// A table without borders. Columns of numbers are right-aligned, and every line ends with a newline.
-pub(crate) struct Table {
-    /// The first row is the header.
-    rows: Vec<Vec<String>>,
+/// A table whose columns of numbers are right-aligned.
+pub(crate) fn report_table<const N: usize>(header: [&str; N]) -> Table {
+    Table::new(header).align_numbers()
 }
 
-impl Table {
-    pub fn new<const N: usize>(header: [&str; N]) -> Self {
-        Self {
-            rows: vec![header.map(str::to_owned).into()],
-        }
+/// A table with the percentiles of each named histogram, in µs.
+pub(crate) fn latency_table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a Summary)>) -> Table {
+    let mut table = report_table([
+        "µs", "count", "min", "p50", "p90", "p99", "p99.9", "p99.99", "max",
+    ]);
+    for (name, it) in rows {
+        let percentiles = [it.min, it.p50, it.p90, it.p99, it.p99_9, it.p99_99, it.max];
+        let cells = cells![name, it.count].into_iter();
+        table.row(cells.chain(percentiles.map(us)));
     }
-
-    /// A table with the percentiles of each named histogram, in µs.
-    pub fn latencies<'a>(rows: impl IntoIterator<Item = (&'a str, &'a Summary)>) -> Self {
-        let mut table = Self::new([
-            "µs", "count", "min", "p50", "p90", "p99", "p99.9", "p99.99", "max",
-        ]);
-        for (name, it) in rows {
-            let percentiles = [it.min, it.p50, it.p90, it.p99, it.p99_9, it.p99_99, it.max];
-            table.row(
-                cells![name, it.count]
-                    .into_iter()
-                    .chain(percentiles.map(us)),
-            );
-        }
-        table
-    }
-
-    pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        self.rows.push(cells.into_iter().collect());
-    }
-
-    fn is_numeric(&self, column: usize) -> bool {
-        let mut cells = self.rows[1..].iter().filter_map(|row| row.get(column));
-        cells.all(|cell| matches!(cell.as_str(), "" | "-") || cell.parse::<f64>().is_ok())
-    }
-}
-
-impl Display for Table {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = comfy_table::Table::new();
-        table.load_style(presets::NOTHING);
-        table.add_rows(&self.rows);
-        for (index, column) in table.column_iter_mut().enumerate() {
-            column.set_padding((0, 2));
-            if self.is_numeric(index) {
-                column.set_cell_alignment(CellAlignment::Right);
-            }
-        }
-        table
-            .lines()
-            .try_for_each(|line| writeln!(f, "{}", line.trim_end()))
-    }
+    table
 }
 
 /// Formats a ratio or another fraction with two decimal places.
@@ -88,7 +50,7 @@ mod tests {
 
     #[test]
     fn numbers_are_aligned_right_and_text_left() {
-        let mut table = Table::new(["pass", "ratio", "note"]);
+        let mut table = report_table(["pass", "ratio", "note"]);
         table.row(cells!["verify", decimal(0.5), "slow"]);
         table.row(cells!["apply", 1000, ""]);
         assert_eq!(

@@ -6,7 +6,7 @@ use crate::measure::setting::Setting;
 use crate::measure::stats::median;
 use crate::measure::thread::describe_core;
 use crate::runner::Report;
-use crate::runner::table::{Table, cells, decimal, list};
+use crate::runner::table::{cells, decimal, latency_table, list, report_table};
 use serde::Serialize;
 use std::fmt;
 
@@ -135,7 +135,7 @@ impl fmt::Display for SnapshotsReport {
             "{} commands per round, about {} live orders; {} snapshots, the last of {} bytes",
             self.commands, self.live_orders, self.snapshots, self.snapshot_bytes
         )?;
-        let mut quantiles = Table::new([
+        let mut quantiles = report_table([
             "ring to ring",
             "idle ns",
             "loop ns",
@@ -161,8 +161,8 @@ impl fmt::Display for SnapshotsReport {
             ("loop", &self.busy_loop),
             ("snapshots", &self.with_snapshots),
         ];
-        let latencies = Table::latencies(arms.map(|(name, arm)| (name, &arm.latency)));
-        let mut stalls = Table::new([
+        let latencies = latency_table(arms.map(|(name, arm)| (name, &arm.latency)));
+        let mut stalls = report_table([
             "median round",
             "run queue µs",
             "involuntary switches",

@@ -2,7 +2,7 @@
 
 use crate::config_file::ConfigFile;
 use crate::output::print;
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use clap::Args;
 use lockstep_runtime::counters::help;
 use lockstep_runtime::counters::read_counters;

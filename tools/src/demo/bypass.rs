@@ -6,7 +6,7 @@
 
 use super::latency::{self, Cores, LatencyError};
 use super::{DemoError, SEED, SESSIONS, TIMEOUT, TempLogBuffer, print_line, print_table};
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};

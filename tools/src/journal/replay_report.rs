@@ -5,7 +5,7 @@ use super::journal_dir::OpenedJournal;
 use super::output::{Failure, per_second, row};
 use super::replay::{Detail, ReplayArguments, Replayed};
 use super::stream_hash::StreamHashes;
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{InstrumentView, LevelView, OrderView, SessionView};
 use lockstep_record::Side;

@@ -1,7 +1,7 @@
 //! Shows what each segment holds: its range of indices, sequences and times, and how much of it is used.
 
 use super::walk::SegmentFile;
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use lockstep_journal::BatchHeader;
 use lockstep_journal::segment::segment_name;
 use lockstep_runtime::notation::utc::Utc;

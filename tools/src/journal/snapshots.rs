@@ -4,7 +4,7 @@ use super::arguments::JournalArguments;
 use super::journal_dir::OpenedJournal;
 use super::output::{Failure, row};
 use super::replay::{Extent, replay};
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use clap::{Args, Subcommand};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, ShowSnapshot, SnapshotState, SnapshotView};

@@ -3,7 +3,7 @@
 use super::host::Host;
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
 use super::{first_start, io_fatal, refused, write_private};
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use clap::Args;
 use lockstep_api::config::{ClusterNode, Config};
 use lockstep_journal::random_id;

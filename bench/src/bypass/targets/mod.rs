@@ -10,7 +10,7 @@ use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
 use crate::measure::thread::{in_own_thread, pin};
 use crate::runner::options::{DAY, duration_in};
-use crate::runner::table::Table;
+use crate::runner::table::{latency_table};
 use crate::runner::{Report, Target, progress};
 use anyhow::{Result, anyhow};
 use clap::{Args, ValueEnum};
@@ -187,7 +187,7 @@ impl Report for TargetsReport {
 
 impl fmt::Display for TargetsReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Table::latencies(
+        latency_table(
             self.latencies
                 .iter()
                 .map(|(name, summary)| (name.as_str(), summary)),

@@ -9,6 +9,7 @@ mod decimal;
 mod duration;
 mod escape;
 mod feature;
+mod table;
 mod time_of_day;
 pub mod utc;
 
@@ -18,6 +19,7 @@ pub use decimal::{
 pub use duration::{clock_time, duration, parse_clock_time, parse_duration};
 pub use escape::{WITHHELD, escaped, without_hashes};
 pub use feature::{feature_value, parse_feature_value};
+pub use table::Table;
 use thiserror::Error;
 pub use time_of_day::TimeOfDay;
 

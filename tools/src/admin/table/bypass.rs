@@ -1,6 +1,6 @@
 //! The state of kernel bypass as text.
 
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::BypassStatus;
 
 pub fn status(view: &BypassStatus) -> String {

@@ -1,7 +1,7 @@
 //! Formats the cluster status.
 
 use super::site;
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::{
     ClusterPolicy, ClusterView, MemberView, NodeRole, SyncProgress,
 };

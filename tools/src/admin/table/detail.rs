@@ -1,7 +1,7 @@
 //! Prints all details of one entry, and positions and statistics.
 
 use super::{pairs, price, yes};
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::{
     FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
     StatisticsView,

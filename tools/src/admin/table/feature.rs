@@ -1,7 +1,7 @@
 //! Formats the replies to feature commands.
 
 use super::pairs;
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::{
     FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue,
     FeatureView, NodeCapabilities, PendingAction, PendingChange,

@@ -7,7 +7,7 @@ pub mod feature;
 pub mod site;
 
 use crate::journal::{fields, readable};
-use crate::table::Table;
+use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::{
     Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FirmView, InstrumentView,
     LevelView, OrderView, RecordOutcome, Reply, SessionView, StatusView, TransferView,

@@ -1,13 +1,13 @@
-//! Text tables for all commands: no borders, two spaces between columns, no trailing blanks.
+//! Text tables for all commands and benches: no borders, two spaces between columns, no trailing blanks.
 
+use super::escaped;
 use comfy_table::{CellAlignment, presets};
-use lockstep_runtime::notation::escaped;
 use std::fmt::{self, Display};
 
 /// A table under construction. `Display` prints one line per row, each with a line end.
 ///
 /// Clients choose some of the text, so every cell is escaped: it cannot control the terminal or break a row.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Table {
     header: Option<Vec<String>>,
     rows: Vec<Vec<String>>,

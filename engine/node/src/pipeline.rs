@@ -156,7 +156,7 @@ fn check_initial_capacity(
     machine: &StateMachine,
     capacity: &Capacity,
 ) -> Result<(), Fatal> {
-    if machine.bounds() != Bounds::default() {
+    if machine.bounds() != Bounds::default() || config.cluster.join.is_some() {
         return Ok(());
     }
     let (bounds, risk) = config.capacity.bounds();

@@ -10,6 +10,7 @@ mod backup;
 mod benches;
 mod bypass;
 mod bypass_preflight;
+mod capacity;
 mod clock;
 mod command_line;
 mod common;

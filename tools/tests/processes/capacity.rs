@@ -1,0 +1,90 @@
+//! Raises the capacities of a cluster of real processes.
+
+use crate::admin::{bad, good, json};
+use crate::cluster::Cluster;
+use crate::common::{Fixture, TIMEOUT, assert_exit, binary, plan, wait_until};
+use crate::raw::{Raw, bid};
+use crate::replace::{CLUSTER, NODES, status};
+use crate::venue::{VenueDir, VenueOptions};
+use lockstep_api::config::{HashCost, hash_password};
+use lockstep_wire::soup::Password;
+
+const SESSION: u32 = 70_000;
+
+fn set_memory(directory: &VenueDir, size: &str) {
+    let text = std::fs::read_to_string(directory.config()).expect("the file");
+    let rest = text.split("\n[memory]").next().expect("a first part");
+    let text = format!("{rest}\n[memory]\nstate_bytes_max = {size:?}\n");
+    std::fs::write(directory.config(), text).expect("the file");
+}
+
+/// The index of the node that serves clients.
+fn leader(cluster: &Cluster) -> usize {
+    let mut leader = None;
+    wait_until("a leader", || {
+        let mut nodes = cluster.nodes.iter();
+        leader = nodes.position(|node| node.process.is_some() && status(&node.directory).serving);
+        leader.is_some()
+    });
+    leader.expect("a leader")
+}
+
+#[test]
+fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    let small = cluster.nodes[2].directory.clone();
+    set_memory(&small, "64MiB");
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let await_report = |cluster: &Cluster, bytes: u64| {
+        wait_until("the report of node 3", || {
+            let leading = &cluster.nodes[leader(cluster)].directory;
+            json(leading, &["show", "capacity"])["nodes"][2]["state_bytes_max"] == bytes
+        });
+        cluster.nodes[leader(cluster)].directory.clone()
+    };
+    let leading = await_report(&cluster, 64 << 20);
+    let id = SESSION.to_string();
+    let raise = ["--yes", "set-capacity", "--sessions-max", &id];
+    bad(&leading, &raise, 1, "node 3: the capacities need");
+    let shown = good(&leading, &["show", "capacity"]);
+    assert!(shown.contains("64 MiB") && shown.contains("limits the capacities"), "{shown}");
+
+    cluster.stop(2).expect("an exit");
+    set_memory(&small, "256MiB");
+    cluster.start(2).expect("the node listens");
+    let leading = await_report(&cluster, 256 << 20);
+    good(&leading, &raise);
+    let password = Password::new(&leading.password).expect("a password");
+    let hash = hash_password(&password, HashCost::CHEAP).expect("a hash");
+    let user = VenueDir::user(SESSION);
+    let define = ["define", "session", "--id", &id, "--user", &user, "--firm", "DEMO"];
+    good(&leading, &[&define[..], &["--password-argon2id", &hash]].concat());
+    let first = leader(&cluster);
+    let mut client = Raw::logged_in(cluster.nodes[first].clients, &leading, SESSION, 1);
+    client.message(&bid(1));
+    let accepted = client.receive_for(b'A', 1);
+
+    // No file has the new capacity or the session.
+    cluster.kill(first).expect("an exit");
+    let second = cluster.nodes[leader(&cluster)].clients;
+    let mut client = Raw::logged_in(second, &leading, SESSION, 1);
+    assert_eq!(client.receive_for(b'A', 1), accepted);
+    client.message(&bid(2));
+    client.receive_for(b'A', 2);
+    cluster.start(first).expect("the node listens");
+    cluster.await_converged(TIMEOUT).expect("equal states");
+}
+
+/// Capacities are never lowered, so a venue that its node cannot hold must not be created.
+#[test]
+fn a_venue_that_is_too_large_is_not_created() {
+    let fixture = Fixture::formatted(VenueOptions {
+        open_orders_max: 1 << 20,
+        ..plan()
+    });
+    set_memory(&fixture.directory, "64MiB");
+    let names = ["[capacity]", "can hold 64 MiB", "memory.state_bytes_max"];
+    assert_exit(&fixture.serve_until_exit(), 20, &names);
+}

@@ -6,9 +6,9 @@ use super::replacement::trade_until;
 use super::site::{STANDBY, Venue};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{
-    AddNode, CapacityView, ChangeState, Command, CommandResult, Outcome, RecordOutcome, SetCapacity,
+    AddNode, CapacityView, ChangeState, Command, CommandResult, Outcome, RecordOutcome, Reply, SetCapacity,
 };
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_api::config::{AgentName, HashCost, hash_password};
 use lockstep_node::stage::run_cycle;
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::platform::Platform;
@@ -140,6 +140,38 @@ fn a_small_standby_blocks_a_raise_even_while_it_is_down() {
         capacity(&mut venue.cluster, STANDBY).open_orders_max,
         20_000
     );
+}
+
+/// Each raise fits by itself. The first one times out without a quorum, so the second is checked against the old
+/// capacities. If both took effect, every node would stop.
+#[test]
+fn two_raises_in_flight_cannot_exceed_the_memory_together() {
+    let mut cluster = Cluster::new();
+    cluster.await_leader();
+    (0..3).for_each(|at| restart_with_memory(&mut cluster, at, SMALL));
+    let leader = cluster.await_leader();
+    let trades = Command::SetCapacity(SetCapacity {
+        trades_max: Some((1 << 18) + 12_000),
+        ..SetCapacity::default()
+    });
+    let followers = [1, 2].map(|after| (leader + after) % 3);
+    for at in followers {
+        cluster.nodes[at].hanging = Some(AgentName::Journal);
+    }
+    for command in [trades, orders(6_000)] {
+        let outcome = cluster.command(leader, command);
+        let Outcome::Ok(Reply::Records(result)) = outcome else {
+            panic!("{outcome:?}");
+        };
+        assert_eq!(result.records[0].outcome, RecordOutcome::Unknown);
+    }
+    for at in followers {
+        cluster.nodes[at].hanging = None;
+    }
+    cluster.run_for(REPORTED);
+    cluster.await_convergence();
+    let view = capacity(&mut cluster, leader);
+    assert_eq!((view.trades_max, view.open_orders_max), ((1 << 18) + 12_000, 1_000));
 }
 
 #[test]

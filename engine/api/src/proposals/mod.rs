@@ -102,15 +102,7 @@ impl Plan {
     /// The records as staged ones, followed by their commit, which is refused unless the venue has [`Self::revision`].
     /// Empty if nothing differs.
     pub fn staged(&self) -> Vec<Vec<u8>> {
-        let stage = |(record, position)| definition::staged(record, position);
-        let mut all: Vec<_> = self.records().zip(0..).map(stage).collect();
-        let commit = CommitDefinition {
-            revision: self.revision.0,
-            records: all.len() as u32,
-            _reserved: 0,
-        };
-        all.extend((!all.is_empty()).then(|| record(&commit, &[], OPERATOR)));
-        all
+        staged(self.records(), self.revision)
     }
 
     /// Attributes the state machine's refusal of the record at `position` to its entry.
@@ -218,6 +210,20 @@ pub fn capacity_records(bounds: &Bounds, risk: &RiskBounds) -> [Vec<u8>; 2] {
         _reserved: [0; 4],
     };
     [record(&bounds, &[], OPERATOR), record(&risk, &[], OPERATOR)]
+}
+
+/// The records as staged ones, followed by their commit, which is refused unless the venue has `revision`. Empty
+/// without records.
+pub fn staged<'a>(records: impl Iterator<Item = &'a [u8]>, revision: Sequence) -> Vec<Vec<u8>> {
+    let stage = |(record, position)| definition::staged(record, position);
+    let mut all: Vec<_> = records.zip(0..).map(stage).collect();
+    let commit = CommitDefinition {
+        revision: revision.0,
+        records: all.len() as u32,
+        _reserved: 0,
+    };
+    all.extend((!all.is_empty()).then(|| record(&commit, &[], OPERATOR)));
+    all
 }
 
 #[cfg(test)]

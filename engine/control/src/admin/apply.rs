@@ -146,7 +146,7 @@ pub(super) async fn read_definition(queries: &EngineQueries) -> Result<VenueDefi
     Ok(venue)
 }
 
-async fn read_settings(queries: &EngineQueries) -> Result<Settings, Problem> {
+pub(super) async fn read_settings(queries: &EngineQueries) -> Result<Settings, Problem> {
     let settings = queries.ask(None, |machine: &StateMachine, settings| {
         *settings = Some(Settings::of(machine));
     });

@@ -3,13 +3,14 @@
 //! Every node grows its tables when it applies the record, and stops if it lacks the memory. So the leader writes the
 //! record only if every node has reported enough memory, standbys and stopped nodes included.
 
+use super::apply::read_settings;
 use super::context::CommandContext;
 use super::records::malformed;
 use super::{members, views};
 use lockstep_api::admin::protocol::{
     CapacityView, CommandResult, NodeMemory, Problem, ProblemCode, SetCapacity,
 };
-use lockstep_api::proposals::capacity_records;
+use lockstep_api::proposals::{capacity_records, staged};
 use lockstep_cluster::ClusterStatus;
 use lockstep_core::{Bounds, RiskBounds, TooSmall, state_bytes};
 
@@ -35,7 +36,8 @@ impl CommandContext {
         set: &SetCapacity,
         identity: &str,
     ) -> Result<CommandResult, Problem> {
-        let (bounds, risk) = views::all_bounds(&self.queries).await?;
+        let before = read_settings(&self.queries).await?;
+        let (bounds, risk) = (before.bounds, before.risk_bounds);
         let bounds = Bounds {
             open_orders_max: set.open_orders_max.unwrap_or(bounds.open_orders_max),
             instruments_max: set.instruments_max.unwrap_or(bounds.instruments_max),
@@ -50,7 +52,11 @@ impl CommandContext {
         };
         self.check_capacity(&bounds, &risk).await?;
         let records = capacity_records(&bounds, &risk);
-        Ok(self.apply(&records, identity).await.into())
+        // An earlier raise whose result timed out may still be in the log. Together they could exceed a node's memory,
+        // so the commit is refused if the revision has changed.
+        let records = staged(records.iter().map(Vec::as_slice), before.revision);
+        let commit = self.apply(&records, identity).await.pop();
+        Ok(Vec::from_iter(commit).into())
     }
 
     /// Checks that these capacities may replace those in force, and that every node can hold them. Call it before

@@ -205,6 +205,21 @@ fn halt_rejects_orders_and_is_journaled_with_operator() {
     assert!(shown.contains("news pending"), "{shown}");
 }
 
+/// Regression: a new instrument with a collar of 10% traded at 100 and then at 5,000, and nothing had warned of it.
+#[test]
+fn static_collar_without_reference_price_gets_a_warning() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let directory = &fixture.directory;
+    let define = |collar| {
+        let arguments = ["define", "instrument", "--id", "1", "--static-collar", collar];
+        good(directory, &arguments).contains("AAPL: the static collar limits no price")
+    };
+    assert!(define("10%"));
+    good(directory, &["set-reference-price", "AAPL", "100"]);
+    assert!(!define("5%"));
+    stop_cleanly(venue);
+}
+
 #[test]
 fn open_day_and_close_day_report_rejections() {
     let (fixture, venue) = Fixture::serving(VenueOptions {

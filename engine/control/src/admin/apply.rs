@@ -62,6 +62,9 @@ impl CommandContext {
             plan.revision = request.revision.map_or(plan.revision, Sequence);
             let locate = |why: Invalid| in_file(&why.in_text(&text));
             result.records = vec![self.commit(&plan, identity, locate).await];
+            let instruments = plan.changes().filter(|it| it.section == "instrument");
+            let ids = instruments.filter_map(|it| it.id).collect();
+            result.notes.extend(views::collar_warning(&self.queries, ids).await);
         }
         Ok(result)
     }

@@ -180,13 +180,19 @@ impl CommandContext {
             checked.map_err(malformed)?;
         }
         let applied = self.log(command, identity).await?;
-        if let Command::DefineInstrument(define) = command
-            && let Some(symbol) = &define.symbol
-            && let Ok(id) = views::find_instrument(&self.queries, symbol).await
-        {
-            event_log::name_instruments(vec![(id.0, symbol.clone())]);
+        let mut result = CommandResult::from(applied);
+        if let Command::DefineInstrument(define) = command {
+            let mut id = define.id;
+            if let Some(symbol) = &define.symbol
+                && let Ok(found) = views::find_instrument(&self.queries, symbol).await
+            {
+                event_log::name_instruments(vec![(found.0, symbol.clone())]);
+                id = Some(found.0);
+            }
+            let warning = views::collar_warning(&self.queries, Vec::from_iter(id)).await;
+            result.notes.extend(warning);
         }
-        Ok(applied.into())
+        Ok(result)
     }
 
     async fn status(&mut self) -> Result<StatusView, Problem> {

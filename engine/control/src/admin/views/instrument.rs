@@ -1,6 +1,6 @@
 //! Shows instruments: a list by id, one with its rules and trading state, and statistics.
 
-use super::{
+use super::{scan, 
     Page, by_id, capacity, find_instrument, letter, lower, names, not_found, text, timed_out,
 };
 use lockstep_api::admin::protocol::{
@@ -58,6 +58,28 @@ fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
         auction: machine.auction(id)?,
         statistics: machine.statistics(id)?,
     })
+}
+
+/// A warning if any of these instruments has a static collar but no reference price. Such a collar limits nothing.
+pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<String> {
+    let visit = |machine: &StateMachine, id, (count, first): &mut (u32, Option<[u8; 8]>)| {
+        let id = InstrumentId(id);
+        let has_collar = machine.auction_rules(id).is_some_and(|it| it.static_collar != 0);
+        if has_collar && machine.auction(id).is_some_and(|it| it.reference_price.0 == 0) {
+            *count += 1;
+            *first = first.or(machine.instrument(id).map(|it| it.symbol));
+        }
+    };
+    let (count, first) = scan(queries, ids.into_iter(), (0, None), visit).await.ok()?;
+    let symbol = text(&first?);
+    let others = match count - 1 {
+        0 => String::new(),
+        others => format!(" and {others} more"),
+    };
+    Some(format!(
+        "warning: {symbol}{others}: the static collar limits no price until there is a reference price; set one with \
+         `lockstep admin set-reference-price`, or open with an auction"
+    ))
 }
 
 pub async fn instrument(

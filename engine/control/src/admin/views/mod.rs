@@ -8,7 +8,7 @@ mod session;
 
 use crate::schedule::Schedule;
 pub use book::book;
-pub use instrument::{instrument, instruments, statistics, symbols};
+pub use instrument::{collar_warning, instrument, instruments, statistics, symbols};
 use lockstep_api::admin::protocol::{DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::padded;

@@ -451,7 +451,8 @@ impl fmt::Display for JournalReport {
             self.raw_memory_bytes >> 20,
             self.raw_huge_bytes >> 20
         )?;
-        let mut stream = report_table(["batch bytes", "depth", "raw MB/s", "journal MB/s", "ratio"]);
+        let mut stream =
+            report_table(["batch bytes", "depth", "raw MB/s", "journal MB/s", "ratio"]);
         for row in &self.stream {
             stream.row(cells![
                 row.batch_bytes,

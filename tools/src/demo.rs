@@ -10,12 +10,12 @@ pub mod latency;
 mod site;
 mod upgrade;
 
-use lockstep_runtime::notation::Table;
 use clap::Args;
 use lockstep_api::admin::client::ClientError;
 use lockstep_bench::measure::latency::us;
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::parse_duration;
 use lockstep_runtime::signals;
 use lockstep_testkit::audit::{self, AuditError};

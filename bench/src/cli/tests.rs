@@ -47,9 +47,11 @@ fn parses_order_options() {
     let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
-    let options = args
-        .load
-        .options(args.addresses[0], args.logins.clone(), args.idle_logins.clone());
+    let options = args.load.options(
+        args.addresses[0],
+        args.logins.clone(),
+        args.idle_logins.clone(),
+    );
     assert_eq!(
         (
             options.logins.len(),

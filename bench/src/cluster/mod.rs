@@ -24,7 +24,7 @@ use crate::measure::setting::Setting;
 use crate::measure::thread::{in_own_thread, join};
 use crate::micro::ring::Placement;
 use crate::runner::options::DirArgs;
-use crate::runner::table::{latency_table};
+use crate::runner::table::latency_table;
 use crate::runner::{Report, Target, file_error, progress};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;

@@ -15,7 +15,7 @@ use crate::measure::latency::{Bucket, CurvePoint, Latency, Summary};
 use crate::measure::setting::Setting;
 use crate::measure::stats::per_second;
 use crate::runner::Report;
-use crate::runner::table::{latency_table};
+use crate::runner::table::latency_table;
 use lockstep_net::DriverStats;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -297,7 +297,10 @@ impl fmt::Display for LoadReport {
         )?;
         if self.counts.failovers > 0 {
             let count = self.counts.failovers;
-            writeln!(f, "sessions followed a new leader {count} time(s); the latencies include the outage")?;
+            writeln!(
+                f,
+                "sessions followed a new leader {count} time(s); the latencies include the outage"
+            )?;
         }
         let classes = self
             .classes

@@ -1,8 +1,8 @@
 //! Options and value parsers that several benches use.
 
 use anyhow::{Result, anyhow};
-use lockstep_api::config::units::{Bytes, Unit};
 use clap::Args;
+use lockstep_api::config::units::{Bytes, Unit};
 use lockstep_runtime::notation;
 use lockstep_testkit::venue::create_run_dir;
 use std::ops::RangeInclusive;

@@ -6,7 +6,8 @@ use super::replacement::trade_until;
 use super::site::{STANDBY, Venue};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{
-    AddNode, CapacityView, ChangeState, Command, CommandResult, Outcome, RecordOutcome, Reply, SetCapacity,
+    AddNode, CapacityView, ChangeState, Command, CommandResult, Outcome, RecordOutcome, Reply,
+    SetCapacity,
 };
 use lockstep_api::config::{AgentName, HashCost, hash_password};
 use lockstep_node::stage::run_cycle;
@@ -171,7 +172,10 @@ fn two_raises_in_flight_cannot_exceed_the_memory_together() {
     cluster.run_for(REPORTED);
     cluster.await_convergence();
     let view = capacity(&mut cluster, leader);
-    assert_eq!((view.trades_max, view.open_orders_max), ((1 << 18) + 12_000, 1_000));
+    assert_eq!(
+        (view.trades_max, view.open_orders_max),
+        ((1 << 18) + 12_000, 1_000)
+    );
 }
 
 #[test]

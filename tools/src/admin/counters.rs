@@ -2,11 +2,11 @@
 
 use crate::config_file::ConfigFile;
 use crate::output::print;
-use lockstep_runtime::notation::Table;
 use clap::Args;
 use lockstep_runtime::counters::help;
 use lockstep_runtime::counters::read_counters;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::Table;
 use std::path::PathBuf;
 
 #[derive(Args)]

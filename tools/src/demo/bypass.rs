@@ -6,11 +6,11 @@
 
 use super::latency::{self, Cores, LatencyError};
 use super::{DemoError, SEED, SESSIONS, TIMEOUT, TempLogBuffer, print_line, print_table};
-use lockstep_runtime::notation::Table;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::stats::median;
+use lockstep_runtime::notation::Table;
 use lockstep_runtime::signals;
 use lockstep_testkit::flow::Flow;
 use lockstep_testkit::venue::{self, VenueDir, VenueOptions, VenueProcess};

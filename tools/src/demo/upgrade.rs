@@ -5,12 +5,12 @@
 use super::cluster::{ClusterDemo, RATE_PER_S};
 use super::{DemoArguments, DemoError, Progress, TIMEOUT, print_line, print_table};
 use crate::journal::{self, ArchiveArguments};
-use lockstep_runtime::notation::Table;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
     Command, CommandResult, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, IdempotencyKey,
     RecordOutcome, Request, RevertFeature,
 };
+use lockstep_runtime::notation::Table;
 use lockstep_runtime::signals;
 use lockstep_testkit::flow::Response;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
 //! Shows what each segment holds: its range of indices, sequences and times, and how much of it is used.
 
 use super::walk::SegmentFile;
-use lockstep_runtime::notation::Table;
 use lockstep_journal::BatchHeader;
 use lockstep_journal::segment::segment_name;
+use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
 

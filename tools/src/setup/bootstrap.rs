@@ -3,11 +3,11 @@
 use super::host::Host;
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
 use super::{first_start, io_fatal, refused, write_private};
-use lockstep_runtime::notation::Table;
 use clap::Args;
 use lockstep_api::config::{ClusterNode, Config};
 use lockstep_journal::random_id;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::Table;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 use toml_edit::Array;

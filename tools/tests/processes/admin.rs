@@ -211,7 +211,14 @@ fn static_collar_without_reference_price_gets_a_warning() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
     let define = |collar| {
-        let arguments = ["define", "instrument", "--id", "1", "--static-collar", collar];
+        let arguments = [
+            "define",
+            "instrument",
+            "--id",
+            "1",
+            "--static-collar",
+            collar,
+        ];
         good(directory, &arguments).contains("AAPL: the static collar limits no price")
     };
     assert!(define("10%"));

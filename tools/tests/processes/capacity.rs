@@ -49,7 +49,10 @@ fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
     let raise = ["--yes", "set-capacity", "--sessions-max", &id];
     bad(&leading, &raise, 1, "node 3: the capacities need");
     let shown = good(&leading, &["show", "capacity"]);
-    assert!(shown.contains("64 MiB") && shown.contains("limits the capacities"), "{shown}");
+    assert!(
+        shown.contains("64 MiB") && shown.contains("limits the capacities"),
+        "{shown}"
+    );
 
     cluster.stop(2).expect("an exit");
     set_memory(&small, "256MiB");
@@ -59,8 +62,13 @@ fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
     let password = Password::new(&leading.password).expect("a password");
     let hash = hash_password(&password, HashCost::CHEAP).expect("a hash");
     let user = VenueDir::user(SESSION);
-    let define = ["define", "session", "--id", &id, "--user", &user, "--firm", "DEMO"];
-    good(&leading, &[&define[..], &["--password-argon2id", &hash]].concat());
+    let define = [
+        "define", "session", "--id", &id, "--user", &user, "--firm", "DEMO",
+    ];
+    good(
+        &leading,
+        &[&define[..], &["--password-argon2id", &hash]].concat(),
+    );
     let first = leader(&cluster);
     let mut client = Raw::logged_in(cluster.nodes[first].clients, &leading, SESSION, 1);
     client.message(&bid(1));

@@ -10,7 +10,7 @@ use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
 use crate::measure::thread::{in_own_thread, pin};
 use crate::runner::options::{DAY, duration_in};
-use crate::runner::table::{latency_table};
+use crate::runner::table::latency_table;
 use crate::runner::{Report, Target, progress};
 use anyhow::{Result, anyhow};
 use clap::{Args, ValueEnum};

@@ -64,7 +64,9 @@ impl CommandContext {
             result.records = vec![self.commit(&plan, identity, locate).await];
             let instruments = plan.changes().filter(|it| it.section == "instrument");
             let ids = instruments.filter_map(|it| it.id).collect();
-            result.notes.extend(views::collar_warning(&self.queries, ids).await);
+            result
+                .notes
+                .extend(views::collar_warning(&self.queries, ids).await);
         }
         Ok(result)
     }

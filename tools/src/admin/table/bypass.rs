@@ -1,7 +1,7 @@
 //! The state of kernel bypass as text.
 
-use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::BypassStatus;
+use lockstep_runtime::notation::Table;
 
 pub fn status(view: &BypassStatus) -> String {
     let mode = match (&view.native_refused, view.native) {

@@ -1,11 +1,11 @@
 //! Formats the cluster status.
 
 use super::site;
-use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::{
     ClusterPolicy, ClusterView, MemberView, NodeRole, SyncProgress,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 
 pub fn status(view: &ClusterView) -> String {

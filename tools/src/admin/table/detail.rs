@@ -1,13 +1,13 @@
 //! Prints all details of one entry, and positions and statistics.
 
 use super::{pairs, price, yes};
-use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::{
     FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
     StatisticsView,
 };
 use lockstep_api::config::definition::{ScheduleTimes, entries};
 use lockstep_runtime::notation;
+use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 use serde::Serialize;
 

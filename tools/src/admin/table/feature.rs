@@ -1,11 +1,11 @@
 //! Formats the replies to feature commands.
 
 use super::pairs;
-use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::{
     FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue,
     FeatureView, NodeCapabilities, PendingAction, PendingChange,
 };
+use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{duration, escaped};
 

@@ -7,7 +7,6 @@ pub mod feature;
 pub mod site;
 
 use crate::journal::{fields, readable};
-use lockstep_runtime::notation::Table;
 use lockstep_api::admin::protocol::{
     Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FirmView, InstrumentView,
     LevelView, OrderView, RecordOutcome, Reply, SessionView, StatusView, TransferView,
@@ -15,6 +14,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_record::Record;
 use lockstep_record::command::SetInstrumentState;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{self, Price, escaped};
 

@@ -1,7 +1,7 @@
 //! Shows instruments: a list by id, one with its rules and trading state, and statistics.
 
-use super::{scan, 
-    Page, by_id, capacity, find_instrument, letter, lower, names, not_found, text, timed_out,
+use super::{
+    Page, by_id, capacity, find_instrument, letter, lower, names, not_found, scan, text, timed_out,
 };
 use lockstep_api::admin::protocol::{
     DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics,
@@ -64,13 +64,21 @@ fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
 pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<String> {
     let visit = |machine: &StateMachine, id, (count, first): &mut (u32, Option<[u8; 8]>)| {
         let id = InstrumentId(id);
-        let has_collar = machine.auction_rules(id).is_some_and(|it| it.static_collar != 0);
-        if has_collar && machine.auction(id).is_some_and(|it| it.reference_price.0 == 0) {
+        let has_collar = machine
+            .auction_rules(id)
+            .is_some_and(|it| it.static_collar != 0);
+        if has_collar
+            && machine
+                .auction(id)
+                .is_some_and(|it| it.reference_price.0 == 0)
+        {
             *count += 1;
             *first = first.or(machine.instrument(id).map(|it| it.symbol));
         }
     };
-    let (count, first) = scan(queries, ids.into_iter(), (0, None), visit).await.ok()?;
+    let (count, first) = scan(queries, ids.into_iter(), (0, None), visit)
+        .await
+        .ok()?;
     let symbol = text(&first?);
     let others = match count - 1 {
         0 => String::new(),

@@ -40,6 +40,12 @@ fn an_auction_that_fell_due_in_an_outage_halts_its_instrument_instead_of_trading
     let mut driver = called();
     driver.timestamp += 60 * MS;
     let output = lines(&driver.term_start());
+    assert_eq!(output[0], "1: executed #1 5 @10000 H match 1", "a failover");
+
+    let mut driver = called();
+    driver.send(&[set_calendar(b'T')]);
+    driver.timestamp += 60 * MS;
+    let output = lines(&driver.term_start_after_outage());
     assert_eq!(
         output[0], "1: executed #1 5 @10000 H match 1",
         "overdue auctions trade if so configured"

@@ -7,6 +7,7 @@
 mod capacity;
 mod common;
 
+mod access;
 mod attribution;
 mod auctions;
 mod book;

@@ -22,7 +22,7 @@ use crate::common::*;
 use crate::scenarios;
 use lockstep_core::{Capacity, StateMachine, supported_features};
 use lockstep_record::command::{
-    ClusterCommand, ConfirmFeature, Handover, ReportMember, SetFeatureOperators, SkipRecord,
+    ClusterCommand, CommitDefinition, ConfirmFeature, Handover, ReportMember, SetFeatureOperators, SkipRecord,
 };
 use lockstep_record::event::NullSink;
 use lockstep_record::{BatchInfo, Kind, PartTag, Record};
@@ -272,6 +272,32 @@ fn rare() -> Log {
     driver.log.take().unwrap()
 }
 
+/// A day with a staged calendar and password, and with logins while the password changes.
+fn access() -> Log {
+    let mut driver = venue_of(Driver::logging());
+    let bob = || define_session(2, 2, &USERS[1]);
+    let verified = |sequence: u64| {
+        login(2, &USERS[1], 0).option(PartTag::CREDENTIAL_SEQUENCE, sequence.to_le_bytes())
+    };
+    let calendar = set_calendar(b'T').option(PartTag::HOLIDAYS, 20_250_102u32.to_le_bytes());
+    let commit = CommitDefinition {
+        revision: driver.machine.definition_revision().0,
+        records: 2,
+        _reserved: 0,
+    };
+    let staged = |command: Command, at: u32| command.option(PartTag::STAGED, at.to_le_bytes());
+    driver.send(&[
+        staged(calendar, 0),
+        staged(bob().option(PartTag::PASSWORD_HASH, "$first"), 1),
+        operator(commit),
+    ]);
+    let first = driver.machine.last_sequence().0;
+    driver.send(&[verified(first)]);
+    driver.send(&[bob().option(PartTag::PASSWORD_HASH, "$second")]);
+    driver.send(&[verified(first), verified(first + 2), bob()]);
+    driver.log.take().unwrap()
+}
+
 /// Writes a new file, unless there are no days for it.
 fn write(days: &[Log], name: &str) {
     if days.is_empty() {
@@ -297,7 +323,7 @@ fn generate_release_days() {
     let known: BTreeSet<_> = logs(true).iter().map(bytes).collect();
     let written = scenarios::all();
     let written = written.iter().map(|(_, one)| scenario::log_of(one));
-    let written: Result<Vec<_>, _> = written.chain([Ok(rare())]).collect();
+    let written: Result<Vec<_>, _> = written.chain([Ok(rare()), Ok(access())]).collect();
     let mut written = written.unwrap();
     written.retain(|log| !known.contains(&bytes(log)));
     write(&written, WRITTEN);

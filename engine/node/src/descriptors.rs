@@ -84,14 +84,22 @@ pub fn allocate(required: &Requirement, limit: u64) -> Result<Allocation, u64> {
 /// that allows fewer connections than configured.
 pub fn prepare(config: &Config, report: fn(&str)) -> Result<Allocation, Fatal> {
     let required = Requirement::of(config);
-    let limit = raise(required.sum()).map_err(|e| {
+    // The log may have more sessions than the file, so stream files get what the connections could need, if the host
+    // allows it.
+    let connections_max = config.network.connections_max;
+    let sessions = config.sessions.len().max(connections_max as usize);
+    let desired = Requirement {
+        streams: Requirement::new(connections_max, sessions).streams,
+        ..required
+    };
+    let limit = raise(desired.sum()).map_err(|e| {
         Fatal::new(
             ExitCode::Setup,
             format!("cannot raise the open files limit: {e}"),
         )
     })?;
     let remedy = format!("ulimit -n {0} (systemd: LimitNOFILE={0})", required.sum());
-    let allocation = allocate(&required, limit).map_err(|minimum| {
+    let allocation = allocate(&desired, limit).map_err(|minimum| {
         let what = format!(
             "open files: the host allows {limit}, but {} sessions and the journal need {minimum}: {remedy}",
             required.sessions

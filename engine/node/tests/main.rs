@@ -9,6 +9,7 @@ mod bootstrap;
 mod capacity;
 mod clocks;
 mod cluster;
+mod definition;
 mod disks;
 mod encryption;
 mod failures;

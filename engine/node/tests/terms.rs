@@ -1,8 +1,7 @@
-//! What carries over to a new leader: the trading day, the clock, definitions, passwords and
-//! announcements.
+//! What carries over to a new leader: the trading day, the clock and announcements.
 
 use super::harness::Cluster;
-use super::stepped::{Client, TEN_O_CLOCK_NS};
+use super::stepped::TEN_O_CLOCK_NS;
 use lockstep_api::config::AfterOutage;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::platform::Platform;
@@ -13,67 +12,10 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const CHECK_PERIOD: Duration = Duration::from_millis(1_100);
 
 /// Kills the leader, and waits until its successor serves clients.
-fn fail_over(cluster: &mut Cluster) -> usize {
+pub fn fail_over(cluster: &mut Cluster) -> usize {
     let dead = cluster.await_leader();
     cluster.nodes[dead].running = None;
     cluster.await_leader()
-}
-
-/// Regression: the first leader of a new cluster died before it had written the definitions. Its
-/// successor treated that as an ordinary failover and wrote none, so the venue had no sessions and
-/// no instruments.
-#[test]
-fn next_leader_completes_interrupted_initialisation() {
-    let mut interrupted = 0;
-    for steps in 0.. {
-        let mut cluster = Cluster::new();
-        let leads = |cluster: &Cluster| {
-            let mut nodes = cluster.nodes.iter();
-            nodes.position(|node| node.status().is_some_and(|s| s.leading().is_some()))
-        };
-        cluster.run("an election", |cluster| leads(cluster).is_some());
-        let first = leads(&cluster).unwrap();
-        (0..steps).for_each(|_| cluster.step());
-        if cluster.leader().is_some() {
-            break;
-        }
-        interrupted += 1;
-        cluster.nodes[first].running = None;
-        let mut clients = cluster.log_in(Default::default());
-        cluster.trade(&mut clients, 1);
-        let leader = cluster.leader().unwrap();
-        let status = cluster.admin(leader, r#""show_status""#);
-        assert_eq!(
-            (&status["instruments"], &status["sessions"]),
-            (&1.into(), &2.into())
-        );
-        // Sessions that do not reconnect after a failover have their orders cancelled.
-        assert_eq!(status["grace_ns"], 30_000_000_000u64);
-    }
-    assert!(interrupted > 1, "{interrupted}");
-}
-
-/// An operator's changes must survive a failover, even to a node that has restarted.
-#[test]
-fn failover_does_not_reapply_configured_definitions() {
-    let mut cluster = Cluster::new();
-    let leader = cluster.await_leader();
-    cluster.admin(leader, r#"{"set_grace":{"grace_ns":0}}"#);
-    cluster.admin(leader, r#"{"define_session":{"id":2,"user":"CAROL"}}"#);
-    for other in [1, 2].map(|after| (leader + after) % 3) {
-        cluster.nodes[other].running = None;
-        cluster.nodes[other].start();
-        cluster.run_for(CHECK_PERIOD);
-    }
-    let next = fail_over(&mut cluster);
-    assert_eq!(cluster.admin(next, r#""show_status""#)["grace_ns"], 0);
-    // The session has the password of its entry in the file, which still names bob.
-    let address = cluster.nodes[next].address();
-    let mut carol = Client::connect(&cluster.network, address, "CAROL", Vec::new());
-    cluster.run("a login", |_| {
-        carol.poll();
-        carol.is_logged_in
-    });
 }
 
 /// Regression: the leader's disk was nearly full, so it rejected new orders until an operator freed
@@ -206,58 +148,6 @@ fn announced_close_survives_failover() {
         (&day["open"], &day["date"]),
         (&false.into(), &20_261_217.into())
     );
-}
-
-/// Regression: an operator edited the configuration on all nodes and ran `reload --apply` on the
-/// leader. After the next failover the old passwords and calendar applied again, and a new user
-/// could not log in.
-#[test]
-fn new_leader_reloads_configuration() {
-    let mut cluster = Cluster::new();
-    let leader = cluster.await_leader();
-    for node in &mut cluster.nodes {
-        node.edit_file(|text| {
-            let text = text.replace("user = \"bob\"", "user = \"carol\"");
-            text.replace("[day]\n", "[day]\nclose_at = \"17:00\"\n")
-        });
-    }
-    cluster.admin(leader, r#"{"reload":{"apply":true}}"#);
-    let next = fail_over(&mut cluster);
-    let address = cluster.nodes[next].address();
-    let login = |user| Client::connect(&cluster.network, address, user, Vec::new());
-    let (mut bob, mut carol) = (login("BOB"), login("CAROL"));
-    cluster.run("responses", |_| {
-        bob.poll();
-        carol.poll();
-        carol.is_logged_in && bob.is_disconnected
-    });
-    assert!(!bob.is_logged_in);
-    let day = cluster.admin(next, r#""show_day""#);
-    assert_eq!(
-        day["closes_at"],
-        TEN_O_CLOCK_NS + 7 * HOUR.as_nanos() as u64
-    );
-
-    // An invalid configuration file must not keep the venue down.
-    let dead = (0..3)
-        .find(|at| cluster.nodes[*at].running.is_none())
-        .unwrap();
-    cluster.nodes[dead].start();
-    cluster.await_convergence();
-    for node in &mut cluster.nodes {
-        node.edit_file(|text| text + "[nonsense");
-    }
-    let next = fail_over(&mut cluster);
-    let mut carol = Client::connect(
-        &cluster.network,
-        cluster.nodes[next].address(),
-        "CAROL",
-        carol.messages,
-    );
-    cluster.run("a login", |_| {
-        carol.poll();
-        carol.is_logged_in
-    });
 }
 
 /// Regression: time synchronisation stepped the followers' clocks 15 hours forward. The leader

@@ -9,6 +9,7 @@
 use crate::invariant::{Invariant, Violation};
 use crate::machine::Recovery;
 use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_api::proposals::OPERATOR;
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::inspect::DayView;
 use lockstep_core::{Capacity, StateMachine};
@@ -18,7 +19,7 @@ use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BatchView, LogTail};
 use lockstep_pipeline::poison::{Exclusions, Skip, mark, read_skips};
 use lockstep_pipeline::status::AppliedDigest;
-use lockstep_record::{Idempotency, Record, Sequence};
+use lockstep_record::{Idempotency, Kind, PartTag, Record, Sequence};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange, Refusal};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_storage::replay::Replayer;
@@ -265,6 +266,10 @@ impl Auditor {
                 break;
             }
             check_terms(&batch)?;
+            // Every seed of the simulator has a calendar.
+            if self.machine().calendar().is_some() {
+                check_no_file_is_applied(&batch)?;
+            }
             self.tail = LogTail::after(&batch.header, batch.position);
             let (timeline, known) = (self.day().timeline, self.streams.new.len());
             self.replayer
@@ -551,6 +556,31 @@ fn check_terms(batch: &BatchView<'_>) -> Result<(), Violation> {
         }
         if after.is_empty() {
             break;
+        }
+        rest = after;
+    }
+    Ok(())
+}
+
+/// Checks that a batch of a seeded venue has no definition that a node proposed from its own file.
+fn check_no_file_is_applied(batch: &BatchView<'_>) -> Result<(), Violation> {
+    const DEFINITIONS: [Kind; 6] = [
+        Kind::COMMIT_DEFINITION,
+        Kind::DEFINE_FIRM,
+        Kind::DEFINE_SESSION,
+        Kind::DEFINE_INSTRUMENT,
+        Kind::SET_SCHEDULE,
+        Kind::SET_CALENDAR,
+    ];
+    let mut rest = batch.body();
+    while let Ok((record, after)) = Record::parse(rest) {
+        let kind = record.header().kind;
+        let operator = record.parts().find(PartTag::OPERATOR);
+        let is_from_file = operator.is_some_and(|part| part.value == OPERATOR.as_bytes());
+        if is_from_file && DEFINITIONS.contains(&kind) {
+            let (index, kind) = (batch.header.index, kind.name().unwrap_or_default());
+            let what = format!("batch {index} has a {kind} record from a node's file");
+            return Err(Violation::new(Invariant::Definition, what));
         }
         rest = after;
     }

@@ -35,6 +35,7 @@ pub enum FaultKind {
     Moves,
     Names,
     ClientInterface,
+    StaleFile,
 }
 
 impl FaultKind {
@@ -67,6 +68,7 @@ impl FaultKind {
         Self::Moves,
         Self::Names,
         Self::ClientInterface,
+        Self::StaleFile,
     ];
 
     pub fn name(self) -> &'static str {
@@ -99,6 +101,7 @@ impl FaultKind {
             Self::Moves => "moves",
             Self::Names => "names",
             Self::ClientInterface => "client-interface",
+            Self::StaleFile => "stale-file",
         }
     }
 
@@ -142,6 +145,7 @@ impl FaultKind {
             Self::ClientInterface => {
                 "the leader's interface for clients loses its carrier for a while"
             }
+            Self::StaleFile => "nodes restart with another definition in their file, or with none",
         }
     }
 
@@ -163,7 +167,7 @@ impl FaultKind {
         )
     }
 
-    /// The mean time between two occurrences; `None` if the disk's fault plan or a cluster command
+    /// The mean time between two occurrences; `None` if the disk's fault plan, a start or a cluster command
     /// triggers it.
     pub fn interval(self) -> Option<Duration> {
         let seconds = match self {
@@ -189,6 +193,7 @@ impl FaultKind {
             Self::Names => 5,
             Self::ClientInterface => 12,
             Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
+            Self::StaleFile => return None,
             Self::Disk | Self::SlowDisk | Self::LyingDisk | Self::DamagedStreams => return None,
         };
         Some(Duration::from_secs(seconds))

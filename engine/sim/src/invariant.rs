@@ -10,6 +10,7 @@ pub enum Invariant {
     Streams,
     Replay,
     Consistency,
+    Definition,
     Liveness,
     ExpectedExit,
     NoPanic,
@@ -22,6 +23,7 @@ impl Invariant {
         Self::Streams,
         Self::Replay,
         Self::Consistency,
+        Self::Definition,
         Self::Liveness,
         Self::ExpectedExit,
         Self::NoPanic,
@@ -35,6 +37,7 @@ impl Invariant {
             Self::Streams => "streams",
             Self::Replay => "replay",
             Self::Consistency => "consistency",
+            Self::Definition => "definition",
             Self::Liveness => "liveness",
             Self::ExpectedExit => "expected-exit",
             Self::NoPanic => "no-panic",
@@ -48,6 +51,7 @@ impl Invariant {
             Self::Streams => "each session's stream has no gap and never changes",
             Self::Replay => "the node's state is what an independent replay of the log gives",
             Self::Consistency => "books, sessions and the totals between them agree",
+            Self::Definition => "once the venue is seeded, only operators change its definition",
             Self::Liveness => "once faults end, the node serves again",
             Self::ExpectedExit => {
                 "a node exits or refuses to start only because of an injected fault"

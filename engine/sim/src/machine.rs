@@ -84,7 +84,9 @@ pub struct Machine {
     pub node: Option<SteppedNode<FaultyStorage>>,
     /// The log of that node, in a cluster.
     pub log: Option<LogObserver>,
-    /// Each slow hard-state write and each preemption that has taken effect.
+    /// Once the node has recovered a seeded venue, it starts with another definition, or with none.
+    pub has_stale_file: bool,
+    /// Each slow hard-state write, preemption and stale file that has taken effect.
     pub fired: Vec<FaultKind>,
     /// The disk time before which no hard-state write begins.
     hard_state_stalled_until_ns: Option<u64>,
@@ -178,6 +180,7 @@ impl Machine {
             binary: Installed::default(),
             node: None,
             log: None,
+            has_stale_file: false,
             fired: Vec::new(),
             hard_state_stalled_until_ns: None,
             preempted: None,
@@ -338,7 +341,12 @@ impl Machine {
         let log = LogObserver::new(&recovered.log.buffer, recovered.log.committed)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;
         let workers = WorkerParts::none();
-        let pipeline = Pipeline::new(&self.config, recovered, parts, workers, &counters)?;
+        let mut config = self.config.clone();
+        if self.has_stale_file && recovered.machine.calendar().is_some() {
+            venue::make_stale(&mut config, recovery.index.is_multiple_of(3));
+            self.fired.push(FaultKind::StaleFile);
+        }
+        let pipeline = Pipeline::new(&config, recovered, parts, workers, &counters)?;
         let node = SteppedNode::new(pipeline)?;
         self.busy_until_ns = vec![0; node.agents.len() + node.workers.len()];
         self.idle_cycles = vec![0; node.agents.len()];

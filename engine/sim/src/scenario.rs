@@ -62,6 +62,7 @@ const CLUSTER_FAULTS: &[FaultKind] = &[
     Transfers,
     SlowHardState,
     Preemption,
+    StaleFile,
 ];
 
 pub const SCENARIOS: &[Scenario] = &[
@@ -81,6 +82,7 @@ pub const SCENARIOS: &[Scenario] = &[
             Clients,
             Operator,
             Days,
+            StaleFile,
         ],
         is_mixed: true,
         ..PLAIN
@@ -173,6 +175,7 @@ pub const SCENARIOS: &[Scenario] = &[
             Operator,
             Sites,
             SlowHardState,
+            StaleFile,
         ],
         essential: &[Sites],
         nodes: 5,

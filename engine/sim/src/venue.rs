@@ -1,6 +1,6 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
-use lockstep_api::config::{AcknowledgementPolicy, ClusterConfig, ClusterNode, Config};
+use lockstep_api::config::{AcknowledgementPolicy, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening};
 use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
 use std::net::SocketAddr;
@@ -26,6 +26,25 @@ pub fn user(session: u32) -> String {
 /// The configuration as a file. All passwords are the same, and the printed configuration withholds them.
 pub fn text(config: &Config) -> String {
     config.effective().replace("(withheld)", PASSWORD_HASH)
+}
+
+/// Removes the definition from a configuration, or changes every part of it. If a node used the changed one, no client
+/// could log in and no day would open.
+pub fn make_stale(config: &mut Config, is_empty: bool) {
+    config.day = DayConfig::default();
+    if is_empty {
+        config.firms.clear();
+        config.sessions.clear();
+        config.instruments.clear();
+        return;
+    }
+    config.day.opening = DayOpening::Operator;
+    for session in &mut config.sessions {
+        session.password_argon2id = Some(PASSWORD_HASH.replace("9NiQ", "AAAA").into());
+    }
+    for instrument in &mut config.instruments {
+        instrument.fields.lot_size = Some(7);
+    }
 }
 
 /// The cluster keys of a node that has taken this many steps of key rotations. An odd step adds a key, and an even one removes one.

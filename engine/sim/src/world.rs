@@ -130,7 +130,9 @@ impl World {
                 1 => Random::new(seed, "machine"),
                 _ => Random::new(seed, &format!("machine {number}")),
             };
-            Machine::new(number, config, &network, plan, random)
+            let mut machine = Machine::new(number, config, &network, plan, random)?;
+            machine.has_stale_file = chosen.contains(&FaultKind::StaleFile);
+            std::io::Result::Ok(machine)
         };
         let machines: Vec<_> = (1..=scenario.nodes)
             .map(machine)

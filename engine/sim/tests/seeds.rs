@@ -37,6 +37,19 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
+/// Nodes restart, fail over and are promoted with files that have other passwords, lots and calendars, or none.
+#[test]
+fn stale_files_never_change_the_definition() {
+    for scenario in ["mixed", "sites"] {
+        let has_fired = (1..=12).any(|seed| {
+            let without = [FaultKind::Operator];
+            let fired = run_without(seed, scenario, 20_000, &without).fired;
+            fired.contains_key(&FaultKind::StaleFile)
+        });
+        assert!(has_fired, "{scenario}: no node started with a stale file");
+    }
+}
+
 /// A poison record aborts every node that applies it. After an operator skips it, all states and
 /// messages are as if it had never been sequenced.
 #[cfg(debug_assertions)]

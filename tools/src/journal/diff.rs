@@ -9,7 +9,7 @@ use super::output::{Failure, row};
 use super::progress::Progress;
 use clap::Args;
 use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, BatchView};
-use lockstep_record::Record;
+use lockstep_record::{PartTag, Record};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
@@ -320,6 +320,10 @@ fn first_byte(a: &[u8], b: &[u8]) -> usize {
 
 /// Header fields, body fields and parts that differ between two records.
 fn differing(a: &Record<'_>, b: &Record<'_>) -> Vec<(String, Value, Value)> {
+    // Hashes are withheld, so their text is equal even if they differ.
+    let hashes = [a, b].map(|record| record.parts().find(PartTag::PASSWORD_HASH));
+    let hidden = format!("+{}", fields::part_name(PartTag::PASSWORD_HASH));
+    let hidden = (hashes[0] != hashes[1]).then_some(&hidden);
     let (a, b) = (named(a), named(b));
     let mut names: Vec<&String> = a.keys().collect();
     names.extend(b.keys().filter(|name| !a.contains_key(*name)));
@@ -329,7 +333,7 @@ fn differing(a: &Record<'_>, b: &Record<'_>) -> Vec<(String, Value, Value)> {
     names
         .into_iter()
         .map(|name| (name.clone(), value(&a, name), value(&b, name)))
-        .filter(|(_, a, b)| a != b)
+        .filter(|(name, a, b)| a != b || Some(name) == hidden)
         .collect()
 }
 
@@ -496,5 +500,33 @@ impl Compared {
             "last_sequence": self.last_sequence,
             "difference": self.difference.as_ref().map(Difference::to_json),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_api::config::definition::SessionDefinition;
+    use lockstep_core::PasswordHash;
+
+    #[repr(align(8))]
+    struct Aligned([u8; 256]);
+
+    #[test]
+    fn a_different_password_hash_is_named_but_not_shown() {
+        let [a, b] = [b"$first", b"$other"].map(|hash| {
+            let session = SessionDefinition {
+                password: PasswordHash::new(hash).unwrap(),
+                ..SessionDefinition::new(1, 1, *b"ALICE ")
+            };
+            let (record, mut bytes) = (session.record("test"), Aligned([0; 256]));
+            bytes.0[..record.len()].copy_from_slice(&record);
+            bytes
+        });
+        let [a, b] = [&a, &b].map(|bytes| Record::parse(&bytes.0).unwrap().0);
+        let withheld = Value::from("(withheld)");
+        let expected = ("+password_hash".to_owned(), withheld.clone(), withheld);
+        assert_eq!(differing(&a, &b), [expected]);
+        assert_eq!(differing(&a, &a), []);
     }
 }

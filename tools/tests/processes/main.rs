@@ -18,6 +18,7 @@ mod copies;
 mod crash;
 mod damage;
 mod days;
+mod definition_files;
 mod demo;
 mod denial_of_service;
 mod directory;

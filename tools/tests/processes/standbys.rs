@@ -24,7 +24,7 @@ pub fn three_nodes(path: &Path) -> (Cluster, usize) {
 }
 
 /// Force-promotes the node at index `at`.
-fn promote(cluster: &Cluster, at: usize) {
+pub fn promote(cluster: &Cluster, at: usize) {
     let directory = &cluster.nodes[at].directory;
     let arguments = [
         "promote",
@@ -41,7 +41,7 @@ fn promote(cluster: &Cluster, at: usize) {
     });
 }
 
-fn add_standby(cluster: &mut Cluster, leader: usize, number: usize) -> usize {
+pub fn add_standby(cluster: &mut Cluster, leader: usize, number: usize) -> usize {
     let leading = cluster.nodes[leader].directory.clone();
     let arguments = ["add", "--standby", &number.to_string()];
     let adding = cluster_command(&leading, &arguments).start();

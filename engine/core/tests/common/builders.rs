@@ -163,6 +163,19 @@ pub fn content(machine: &StateMachine) -> SavedImage {
     image
 }
 
+/// A calendar in UTC, without holidays. `after_outage` is `H` or `T`.
+pub fn set_calendar(after_outage: u8) -> Command {
+    let calendar = operator(SetCalendar {
+        open_at_ms: 0,
+        close_at_ms: u32::MAX,
+        opening: b'A',
+        after_outage,
+        closed_weekdays: 0,
+        _reserved: [0; 5],
+    });
+    calendar.option(PartTag::TIME_ZONE, "UTC")
+}
+
 pub fn open_day(date: u32) -> Command {
     operator(DayOpen {
         midnight: 0,

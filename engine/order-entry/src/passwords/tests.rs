@@ -25,3 +25,27 @@ fn groups_ipv6_by_prefix_and_unmaps_ipv4() {
     assert_eq!(network_of(mapped), network_of(v4(1).into()));
     assert_ne!(network_of(v4(1).into()), network_of(v4(2).into()));
 }
+
+/// Credentials are copied page by page, so a user may appear at its new session before it has left the old one.
+#[test]
+fn user_that_moves_to_another_session_keeps_its_login() {
+    let logged = |session, user: &[u8; 6], hash: &[u8]| lockstep_core::Credential {
+        session: lockstep_record::SessionId(session),
+        user: *user,
+        password: lockstep_core::PasswordHash::new(hash)
+            .unwrap_or(lockstep_core::PasswordHash::NONE),
+        sequence: lockstep_record::Sequence(1),
+    };
+    let passwords = Passwords::default();
+    let session_of = |user| Some(passwords.find(&User::new(user).unwrap())?.session);
+    passwords.update(&logged(2, b"ALICE ", b"$a"));
+    passwords.update(&logged(1, b"ALICE ", b"$a"));
+    passwords.update(&logged(2, b"BOB   ", b"$b"));
+    assert_eq!(["ALICE", "BOB"].map(session_of), [Some(1), Some(2)]);
+    passwords.update(&logged(1, b"CAROL ", b"$a"));
+    passwords.update(&logged(2, b"BOB   ", b""));
+    assert_eq!(
+        ["ALICE", "BOB", "CAROL"].map(session_of),
+        [None, None, Some(1)]
+    );
+}

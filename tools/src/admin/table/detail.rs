@@ -93,6 +93,7 @@ pub fn session(detail: &SessionDetail) -> String {
         ("open orders", session.open_orders.to_string()),
         ("entry permitted", yes(session.order_entry)),
         ("order entry", session.entry.clone()),
+        ("has a password", yes(session.has_password)),
         ("cancel on disconnect", yes(session.cancel_on_disconnect)),
         ("self-trade group", limit(session.self_trade_group)),
         ("self-trade mode", session.self_trade_mode.clone()),

@@ -138,6 +138,8 @@ pub struct SessionView {
     pub firm: u32,
     pub firm_code: String,
     pub permitted_firms: Vec<u32>,
+    /// Without a password, the session cannot log in. No view contains the hash.
+    pub has_password: bool,
     pub connected: bool,
     pub epoch: u32,
     pub next_outbound: u64,

@@ -102,6 +102,16 @@ mod tests {
     }
 
     #[test]
+    fn redaction_removes_only_the_hash() {
+        let firm = (PartTag::PERMITTED_FIRM, 9u32.to_le_bytes().to_vec());
+        let with = |hash: &[u8]| {
+            let parts = [(PartTag::PASSWORD_HASH, hash.to_vec()), firm.clone()];
+            record(&DayClose { _reserved: 0 }, &parts, "alice")
+        };
+        assert_eq!(redacted(&with(b"$argon2id$secret")), with(b""));
+    }
+
+    #[test]
     fn record_parses_and_names_its_operator() {
         let bytes = record(&DayClose { _reserved: 0 }, &[], "alice");
         // The parser needs memory aligned to 8 bytes, which a ring provides.

@@ -50,6 +50,7 @@ fn session_view(entry: &SessionEntry) -> SessionView {
         firm: session.firm.0,
         firm_code: text(&entry.firm_code),
         permitted_firms: entry.permitted[..entry.permitted_count].to_vec(),
+        has_password: session.has_password,
         connected: session.connected,
         epoch: session.epoch.0,
         next_outbound: session.next_outbound.0,

@@ -8,7 +8,7 @@ use crate::mailbox::Requester;
 use crate::membership::change::{ChangeProgress, JoinRequest, SwitchProgress, SwitchRequest};
 use crate::membership::loss::{LossRefused, PromotionPreview};
 use crate::membership::promotion::{PromotionRefused, PromotionRequest};
-use crate::protocol::control::LogReport;
+use crate::protocol::control::{DamageReport, LogReport};
 use crate::replication::log::Lag;
 use crate::transport::LinkStatus;
 use lockstep_api::admin::protocol::AcceptedLoss;
@@ -87,6 +87,8 @@ pub struct ClusterStatus {
     /// What the journal of a new node must share with this one.
     pub ids: ClusterIds,
     pub segment_bytes: u64,
+    /// The state of this node's files, and what connected peers have reported about theirs.
+    pub damage: Vec<(NodeId, DamageReport)>,
     /// The journal was restored for a drill.
     pub is_drill: bool,
     /// The clock of `consensus.peers[].last_contact_ns`.

@@ -4,6 +4,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `file_exchange` | fetches and serves files while recovery cannot complete |
 //! | `startup` | derives the replica's initial state from the configuration and the recovered log |
 //! | `state_sync` | copies a peer's snapshot and segments before a new node's first start |
 //! | `replica` | the duty cycle, which drives all modules below |
@@ -27,6 +28,7 @@
 pub mod address;
 mod admin;
 pub mod fencing;
+mod file_exchange;
 pub mod forwarding;
 pub mod handshake;
 mod health;
@@ -41,6 +43,7 @@ pub mod state_sync;
 mod transport;
 
 pub use admin::{AdminRequest, AdminRequester, AdminResponse, ClusterStatus, ReplicaClient};
+pub use file_exchange::FileExchange;
 pub use health::cluster_time::{ClusterTime, TimeStep};
 pub use health::peer_reports::PeerReport;
 pub use lockstep_pipeline::keys;

@@ -21,7 +21,6 @@ use lockstep_journal::directory::{
 };
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
-use lockstep_journal::state_sync::StateSyncSender;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
 use lockstep_journal::{ClusterId, LogBuffer, LogTail, TimelineId};
 use lockstep_net::Waker;
@@ -154,14 +153,16 @@ pub fn prepare<S: Storage>(
         fenced,
         Arc::clone(&status),
     );
-    let offer = StateSyncSender::new(
-        log.storage.clone(),
-        log.streams.clone(),
+    let (reader, to_catch_up) = CatchUpReader::new(
+        (
+            log.storage.clone(),
+            log.archive.clone(),
+            log.streams.clone(),
+        ),
         log.meta,
         Arc::clone(&log.buffer),
+        Arc::clone(&status.repairs),
     );
-    let (reader, to_catch_up) =
-        CatchUpReader::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
     let (requests, from_admin) = mailbox::create();
     let (channel, relay) = crate::forwarding::create();
     let requests = AdminRequester { requests, channel };
@@ -352,7 +353,7 @@ fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, Re
 
 /// All members except this node. A joining node also uses the nodes of its configuration, until it
 /// has replicated the membership.
-fn peers(config: &Config, membership: &Membership) -> Vec<NodeId> {
+pub(crate) fn peers(config: &Config, membership: &Membership) -> Vec<NodeId> {
     let mut nodes = membership.nodes();
     let configured = &config.cluster.nodes;
     if !membership.is_member(NodeId(config.cluster.node)) {
@@ -365,7 +366,7 @@ fn peers(config: &Config, membership: &Membership) -> Vec<NodeId> {
 }
 
 /// See [`ReplicaParts::listen`]. The IPv6 wildcard accepts IPv4 connections too.
-fn listen_address(
+pub(crate) fn listen_address(
     configured: Option<SocketAddr>,
     advertised: &HostPort,
 ) -> (SocketAddr, Option<SocketAddr>) {

@@ -5,12 +5,14 @@ pub mod descriptors;
 pub mod host;
 pub mod path;
 pub mod pipeline;
+pub mod repair;
 pub mod replica;
 pub mod stage;
 pub mod stepped;
 
 use crate::host::run_thread;
 use crate::pipeline::{Parts, Pipeline, WorkerParts};
+use crate::repair::RepairingNode;
 use crate::stage::MakeAgent;
 use lockstep_api::config::{
     AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory,
@@ -22,7 +24,7 @@ use lockstep_order_entry::{Network, Sockets};
 use lockstep_pipeline::journal;
 use lockstep_pipeline::status::{FinalState, Status};
 use lockstep_pipeline::wakers::Wakers;
-use lockstep_runtime::agent::Stop;
+use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::capabilities::{self, Retain};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log;
@@ -36,7 +38,7 @@ use lockstep_runtime::worker::Worker;
 use lockstep_runtime::worker::start_worker;
 use lockstep_runtime::{affinity, mlock, signals};
 use lockstep_storage::archiver::ArchiverParts;
-use lockstep_storage::recovery::Finish;
+use lockstep_storage::recovery::{Finish, Recovered};
 use lockstep_storage::snapshot::SnapshotRequest;
 use lockstep_xdp::BypassRequests;
 use std::net::SocketAddr;
@@ -199,7 +201,7 @@ impl Node {
             lockstep_cluster::state_sync::run(config, &data, key, &platform, report)?;
         }
         lockstep_cluster::state_sync::refuse_incomplete(&data)?;
-        let mut recovered = parts.recover(config, &data)?;
+        let mut recovered = recover_and_repair(config, &mut parts, &data)?;
         recovered.streams.keep_open(descriptors.open_writers_max);
         let are_workers_isolated = keep_workers_off_pinned_cores(config);
         if let Err(error) = mlock::prefault_binary() {
@@ -208,10 +210,7 @@ impl Node {
         if config.memory.lock {
             mlock::lock().map_err(|e| Fatal::new(ExitCode::Setup, format!("memory.lock: {e}")))?;
         }
-        let counters = Counters::create(&counters_file(config)).map_err(|e| {
-            let error = StorageError::from_io("create", &counters_file(config), &e);
-            journal::storage_fatal(&error)
-        })?;
+        let counters = create_counters(config)?;
         parts.network.count(&counters);
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the main thread"))?;
         let worker_parts = WorkerParts {
@@ -307,6 +306,49 @@ impl Node {
                 Ok(self.status.final_state())
             }
         }
+    }
+}
+
+fn create_counters(config: &Config) -> Result<Counters, Fatal> {
+    Counters::create(&counters_file(config)).map_err(|e| {
+        let error = StorageError::from_io("create", &counters_file(config), &e);
+        journal::storage_fatal(&error)
+    })
+}
+
+/// Recovers, and repairs the files whenever that fails.
+fn recover_and_repair(
+    config: &Config,
+    parts: &mut Parts<Sockets>,
+    data: &DirectStorage,
+) -> Result<Recovered, Fatal> {
+    let mut repaired_files = 0;
+    loop {
+        let failure = match parts.try_recover(config, data) {
+            Ok(recovered) => {
+                return Ok(Recovered {
+                    repaired_files,
+                    ..recovered
+                });
+            }
+            Err(failure) if failure.missing.is_none() => return Err(failure.fatal),
+            Err(failure) => failure,
+        };
+        let archive = config.archive.directory.as_deref().map(DirectStorage::at);
+        let counters = create_counters(config)?;
+        let mut node = RepairingNode::new(config, parts, (data, archive), failure, &counters)?;
+        repaired_files += loop {
+            if parts.platform.must_stop() {
+                return Err(Fatal::stop(
+                    "stopped during the repair of the journal; the next start resumes it",
+                ));
+            }
+            let monotonic_ns = parts.platform.monotonic_ns();
+            match node.do_work(Now { monotonic_ns })? {
+                Some(count) => break count,
+                None => node.wait(),
+            }
+        };
     }
 }
 

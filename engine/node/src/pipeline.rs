@@ -91,6 +91,7 @@ impl<S: Storage> Pipeline<S> {
             reader,
             finish,
             unlogged,
+            repaired_files,
         } = recovered;
 
         let mut path = OrderPath::new(config, machine, log, 2, wakers, &platform, counters)?;
@@ -112,6 +113,7 @@ impl<S: Storage> Pipeline<S> {
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
         node.add_archiver(&path.log, archiver, streams.root().clone())?;
         node.add_backup(&path.log);
+        node.add_repair(&path.log, streams.live(), repaired_files);
         node.add_worker(SegmentWorker::new(
             path.log.preparer,
             worker_parts.segments_nice,

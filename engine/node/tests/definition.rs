@@ -152,7 +152,10 @@ fn different_and_empty_files_change_nothing() {
     assert!(can_log_in(&mut cluster, "ALICE"));
     set_password(&mut cluster, 1, &hash("other"));
     assert!(!can_log_in(&mut cluster, "ALICE"), "revoked at once");
-    cluster.admin(first, r#"{"define_session":{"id":2,"user":"CAROL","rename":true}}"#);
+    cluster.admin(
+        first,
+        r#"{"define_session":{"id":2,"user":"CAROL","rename":true}}"#,
+    );
     cluster.admin(first, r#"{"set_grace":{"grace_ns":0}}"#);
     remove_definition(&mut cluster.nodes[(first + 1) % 3].config);
     let check = |cluster: &mut Cluster, leader: usize| {

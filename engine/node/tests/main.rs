@@ -28,6 +28,7 @@ mod promotion;
 mod quick_close;
 mod raw_peer;
 mod recovery;
+mod repair;
 mod replacement;
 mod site;
 mod stepped;

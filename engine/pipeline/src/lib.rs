@@ -16,6 +16,7 @@ pub mod logins;
 pub mod pages;
 pub mod poison;
 pub mod queries;
+pub mod repairs;
 pub mod segments;
 pub mod sequencer;
 pub mod sink;

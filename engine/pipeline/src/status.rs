@@ -3,6 +3,7 @@
 use crate::addresses::Addresses;
 use crate::audit::PendingAudit;
 use crate::leader_history::LeaderHistory;
+use crate::repairs::Repairs;
 use crate::wakers::Wakers;
 use lockstep_api::config::AgentName;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
@@ -57,6 +58,8 @@ pub struct Status {
     pub leader_history: LeaderHistory,
     /// Cluster only: the addresses of the nodes.
     pub addresses: Addresses,
+    /// Damaged files, and the requests of the worker that repairs them.
+    pub repairs: Arc<Repairs>,
     /// Cluster only: the audit entry for an accepted data loss, until it is in the log.
     pub audit: PendingAudit,
     /// Cluster only: the disk is nearly full, so another node should lead.
@@ -110,6 +113,7 @@ impl Status {
             leader: AtomicU64::new(0),
             leader_history: LeaderHistory::default(),
             addresses: Addresses::default(),
+            repairs: Arc::default(),
             audit: PendingAudit::default(),
             disk_is_full: AtomicBool::new(false),
             client_interface_is_down: AtomicBool::new(false),

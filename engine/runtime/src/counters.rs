@@ -94,6 +94,10 @@ counter_ids! {
     UptimeMs = 73, "uptime_ms", "Time since the process started";
     DiskFreeBytes = 80, "disk_free_bytes", "Free space on the fuller of the journal and stream file systems";
     DiskDaysLeft = 81, "disk_remaining_days", "Time until the disk is full at the rate of the last 24 hours";
+    DamagedFiles = 120, "damaged_files", "Segments, snapshots and stream files that are known to be damaged or missing";
+    RepairedFiles = 121, "repaired_files_total", "Files that were restored from a peer, the archive or the log";
+    DiskScrubBytes = 122, "disk_scrub_read_bytes_total", "Bytes that the scrub and repairs have read";
+    DiskScrubPasses = 123, "disk_scrub_passes_total", "Completed scrubs of all files";
     LogLinesLost = 82, "log_lines_dropped_total", "Event log lines that could not be written";
 }
 

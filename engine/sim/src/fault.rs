@@ -14,6 +14,7 @@ pub enum FaultKind {
     SlowDisk,
     LyingDisk,
     DamagedStreams,
+    BitRot,
     FullDisk,
     Clock,
     Network,
@@ -47,6 +48,7 @@ impl FaultKind {
         Self::SlowDisk,
         Self::LyingDisk,
         Self::DamagedStreams,
+        Self::BitRot,
         Self::FullDisk,
         Self::Clock,
         Self::Network,
@@ -80,6 +82,7 @@ impl FaultKind {
             Self::SlowDisk => "slow-disk",
             Self::LyingDisk => "lying-disk",
             Self::DamagedStreams => "damaged-streams",
+            Self::BitRot => "bit-rot",
             Self::FullDisk => "full-disk",
             Self::Clock => "clock",
             Self::Network => "network",
@@ -114,6 +117,9 @@ impl FaultKind {
             Self::SlowDisk => "operations stall or hang",
             Self::LyingDisk => "writes to the journal are silently lost, misdirected or corrupted",
             Self::DamagedStreams => "the same with writes to the stream files",
+            Self::BitRot => {
+                "segments, snapshots and stream files at rest get a flipped bit, or are deleted"
+            }
             Self::FullDisk => "the disk fills up for a while",
             Self::Clock => "the wall clock drifts and steps",
             Self::Network => "links delay, trickle, are cut and reset connections",
@@ -174,6 +180,7 @@ impl FaultKind {
             Self::Kill => 9,
             Self::PowerCut => 11,
             Self::Stop => 31,
+            Self::BitRot => 1,
             Self::FullDisk => 37,
             Self::Clock => 7,
             Self::Network => 3,

@@ -15,8 +15,9 @@ use lockstep_journal::storage::{
     Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage,
 };
 use lockstep_journal::{ClusterId, JournalId, TimelineId};
-use lockstep_net::MemoryNetwork;
+use lockstep_net::{MemoryDriver, MemoryNetwork};
 use lockstep_node::pipeline::{Parts, Pipeline, WorkerParts};
+use lockstep_node::repair::RepairingNode;
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::addresses::NodeAddress;
@@ -82,6 +83,10 @@ pub struct Machine {
     pub binary: Installed,
     /// `None` while the node is down.
     pub node: Option<SteppedNode<FaultyStorage>>,
+    /// Whether a start may meet damage. Otherwise that is an exit, which the run must explain.
+    pub may_repair: bool,
+    /// Runs instead of the node after its recovery has failed.
+    repairing: Option<RepairingNode<FaultyStorage, MemoryDriver>>,
     /// The log of that node, in a cluster.
     pub log: Option<LogObserver>,
     /// Once the node has recovered a seeded venue, it starts with another definition, or with none.
@@ -179,6 +184,8 @@ impl Machine {
             disk: FaultyStorage::with_plan(storage, plan.clone()),
             binary: Installed::default(),
             node: None,
+            may_repair: false,
+            repairing: None,
             log: None,
             has_stale_file: false,
             fired: Vec::new(),
@@ -307,13 +314,13 @@ impl Machine {
         self.platform.install(release);
     }
 
-    /// Starts the node, as a supervisor does.
-    pub fn start(&mut self) -> Result<Recovery, Fatal> {
+    /// Starts the node, as a supervisor does. `None`: it must repair its files first, and then be started again.
+    pub fn start(&mut self) -> Result<Option<Recovery>, Fatal> {
         let started = catch_unwind(AssertUnwindSafe(|| self.start_node()));
         started.unwrap_or_else(|panic| Err(self.aborted(panic)))
     }
 
-    fn start_node(&mut self) -> Result<Recovery, Fatal> {
+    fn start_node(&mut self) -> Result<Option<Recovery>, Fatal> {
         let mut parts = Parts {
             platform: self.platform.clone(),
             network: MemoryHost {
@@ -328,7 +335,21 @@ impl Machine {
         };
         let counters = Counters::create(&self.memory.path().join("counters"))
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;
-        let recovered = parts.recover(&self.config, &self.disk)?;
+        let recovered = match parts.try_recover(&self.config, &self.disk) {
+            Ok(recovered) => recovered,
+            Err(failure) if self.may_repair => {
+                let files = (&self.disk, None);
+                self.repairing = Some(RepairingNode::new(
+                    &self.config,
+                    &parts,
+                    files,
+                    failure,
+                    &counters,
+                )?);
+                return Ok(None);
+            }
+            Err(failure) => return Err(failure.fatal),
+        };
         let machine = &recovered.machine;
         let sessions = machine.sessions().map(|s| (s.session.0, s.next_outbound.0));
         let recovery = Recovery {
@@ -353,12 +374,25 @@ impl Machine {
         self.node = Some(node);
         self.log = self.config.cluster.is_enabled().then_some(log);
         (self.preempted, self.awaits_leadership) = (None, false);
-        Ok(recovery)
+        Ok(Some(recovery))
+    }
+
+    pub fn is_repairing(&self) -> bool {
+        self.repairing.is_some()
+    }
+
+    pub fn step_repair(&mut self) -> Result<(), Fatal> {
+        if let Some(node) = &mut self.repairing
+            && node.do_work(self.platform.now())?.is_some()
+        {
+            self.repairing = None;
+        }
+        Ok(())
     }
 
     /// Kills the process. What was only in its memory is lost.
     pub fn kill(&mut self) {
-        (self.node, self.log) = (None, None);
+        (self.node, self.log, self.repairing) = (None, None, None);
     }
 
     /// Delays hard-state writes, so that a crash loses them. A stall of the disk cannot do that: it completes a blocking write at
@@ -543,6 +577,9 @@ impl Machine {
         } else {
             IDLE_CYCLES
         };
+        if let Some(repairing) = &self.repairing {
+            return repairing.is_idle();
+        }
         self.node.is_none() || self.idle_cycles.iter().all(|cycles| *cycles >= cycles_min)
     }
 

@@ -149,6 +149,14 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "bit-rot",
+        about: "files of three nodes rot and disappear, while nodes crash and links fail; all must be restored",
+        faults: &[BitRot, Kill, PowerCut, Stop, Network, Clients, Days],
+        essential: &[BitRot],
+        nodes: 3,
+        ..PLAIN
+    },
+    Scenario {
         name: "poison",
         about: "poison records abort every node of a cluster, and an operator skips them",
         faults: &[Kill, PowerCut, Stop, Clients, Operator, Poison],

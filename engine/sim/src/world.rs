@@ -12,6 +12,7 @@ mod links;
 mod poison;
 mod raft;
 mod releases;
+mod rot;
 mod sites;
 
 use crate::auditor::Auditor;
@@ -75,6 +76,7 @@ pub struct World {
     pub(crate) sites: sites::Sites,
     addresses: addresses::Addresses,
     has_lost_power: bool,
+    rotten: Vec<rot::Rotten>,
     meanings: Meanings,
     /// A power cut under `local` may have lost acknowledged batches, and the log has not grown
     /// beyond this index since.
@@ -117,6 +119,12 @@ impl World {
         if chosen.contains(&FaultKind::Operator) && random.happens(50) {
             // This needs an operator to resume trading.
             config.day.after_outage = AfterOutage::Halt;
+        }
+        if chosen.contains(&FaultKind::BitRot) {
+            (
+                config.journal.scrub_every_seconds,
+                config.journal.scrub_bytes_per_second,
+            ) = (8, 16 << 20);
         }
         let machine = |number| {
             let mut plan = faults::disk_plan(seed, &chosen, has_power);
@@ -174,6 +182,7 @@ impl World {
             is_over: false,
             addresses: addresses::Addresses::default(),
             has_lost_power: false,
+            rotten: Vec::new(),
             meanings: Meanings::default(),
             lost_after: None,
             leaders: BTreeMap::new(),
@@ -196,6 +205,7 @@ impl World {
                 machine.role = Role::Free;
             }
             machine.set_wall_ns(begin_ns);
+            machine.may_repair = chosen.contains(&FaultKind::BitRot);
             if chosen.contains(&FaultKind::Releases) {
                 machine.binary.release = some_release(&mut releases);
                 machine.install(machine.binary.release);
@@ -240,7 +250,8 @@ impl World {
         }
         work += self.step_clients()?;
         let nodes = self.machines.iter().filter_map(|m| m.node.as_ref());
-        self.operator.poll(nodes.map(|node| &node.commands), &self.trace);
+        self.operator
+            .poll(nodes.map(|node| &node.commands), &self.trace);
         if work > 0 {
             self.machines.iter_mut().for_each(Machine::disturb);
         }
@@ -292,6 +303,12 @@ impl World {
     }
 
     fn step_node(&mut self, at: usize) -> Result<usize, Violation> {
+        if self.machines[at].is_repairing() {
+            if let Err(fatal) = self.machines[at].step_repair() {
+                self.node_ended(at, &fatal)?;
+            }
+            return Ok(0);
+        }
         if self.machines[at].node.is_none() {
             if self.now_ns >= self.start_ns[at] && self.machines[at].role == Role::Node {
                 self.start(at)?;
@@ -321,7 +338,12 @@ impl World {
         self.machines[at].since_ns = self.now_ns;
         let silent_corruptions = self.machines[at].silent_corruptions();
         match self.machines[at].start() {
-            Ok(recovery) => {
+            Ok(None) => {
+                self.trace
+                    .note(format_args!("node {at} repairs its journal"));
+                Ok(())
+            }
+            Ok(Some(recovery)) => {
                 let hash = hex::encode(recovery.state_hash);
                 self.trace.note(format_args!(
                     "node {at} starts after batch {}, state {hash}",

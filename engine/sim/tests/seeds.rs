@@ -96,3 +96,11 @@ fn retried_commands_take_effect_once() {
     let has_retried = (1..=6).any(|seed| run(seed, "cluster", 20_000).deduplicated > 0);
     assert!(has_retried, "no retry followed an executed attempt");
 }
+
+/// Files of all three nodes are damaged while they run and while they are down. A run ends only when each is restored.
+#[test]
+fn rotten_files_are_restored() {
+    for seed in 1..=2 {
+        run(seed, "bit-rot", 30_000);
+    }
+}

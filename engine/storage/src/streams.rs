@@ -3,16 +3,19 @@
 
 mod day_end;
 mod history;
+mod live;
 mod owner;
 mod retention;
 
 pub use history::{Response, StreamCursor, StreamHistory};
+pub use live::LiveStreams;
 pub use owner::{StreamExtent, StreamOwner};
 pub use retention::{awaits_seal, date_count, day_bytes, day_directory, days as day_directories};
 
 use crate::stream_agent::StreamStore;
-use lockstep_api::config::StreamsConfig;
+use lockstep_api::config::{STREAM_DIRECTORY, StreamsConfig};
 use lockstep_journal::BootId;
+use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError, WriteMode, exists};
 use lockstep_journal::stream::{
     Begin, DayEnd, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX, StreamError, StreamMarks,
@@ -20,6 +23,7 @@ use lockstep_journal::stream::{
     truncate_to_mark,
 };
 use lockstep_pipeline::journal::{storage_code, storage_fatal};
+use lockstep_pipeline::repairs::Repairs;
 use lockstep_record::SessionId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::BTreeMap;
@@ -43,16 +47,28 @@ pub trait StreamSource {
 /// Number of sessions whose files a reader keeps open. Other files are opened when they are needed.
 pub const OPEN_READERS_MAX: usize = 128;
 
-/// Marker in the streams directory: a file of the open day is damaged, so the next start rebuilds
+/// Marker in the streams directory: a recovery has met damage in a file of the open day, so the next one rebuilds
 /// all of them from the log.
 const DAMAGED: &str = "damaged";
+
+/// Whether the next recovery rebuilds the stream files in the data directory, because an earlier one has met damage.
+pub fn is_marked_damaged<S: Storage>(data: &S) -> bool {
+    let root = data.open_directory(STREAM_DIRECTORY);
+    root.and_then(|root| exists(&root, DAMAGED)) == Ok(true)
+}
+
+/// The file of a session's stream, in the directory of `day`.
+fn stream_file(day: &str, session: u32) -> Option<FileName> {
+    let day = format!("{day:>10}").as_bytes().try_into().ok()?;
+    Some(FileName::Stream { day, session })
+}
 
 /// Like [`stream_fatal`], but marks damage so that the next start does not continue the files.
 fn stream_fatal_in<S: Storage>(root: &S, error: &StreamError) -> Fatal {
     let fatal = stream_fatal(error);
     match error {
         StreamError::Damaged { .. } if root.create(DAMAGED, WriteMode::Buffered).is_ok() => {
-            let message = format!("{}: the next start does", fatal.message);
+            let message = format!("{}; the next recovery rebuilds it", fatal.message);
             Fatal::new(fatal.code, message)
         }
         _ => fatal,
@@ -83,6 +99,7 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     directory: Option<S>,
     /// The trading session that is being written.
     session_name: [u8; 10],
+    open_day: live::OpenDay,
     /// Until [`DayStreams::settle`]: the retention of earlier days, which a replay rewrites and
     /// prunes as it proceeds.
     keep: Option<StreamsConfig>,
@@ -107,6 +124,7 @@ impl<S: Storage> DayStreams<S> {
             own_slots: Vec::new(),
             directory: None,
             session_name: [b' '; 10],
+            open_day: Arc::default(),
             keep: None,
             unwritten: false,
             continuing: false,
@@ -189,6 +207,7 @@ impl<S: Storage> DayStreams<S> {
         self.writer
             .begin_day(directory.clone(), Begin::Resume)
             .map_err(|e| stream_fatal(&e))?;
+        self.publish_day();
         for (session, mark) in marks.iter() {
             if !self.continuing {
                 truncate_to_mark(&directory, session, mark).map_err(|e| stream_fatal(&e))?;
@@ -291,12 +310,35 @@ impl<S: Storage> DayStreams<S> {
         self.own_slots.fill(None);
     }
 
+    fn publish_day(&self) {
+        let mut day = self
+            .open_day
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        *day = (self.writer.progress().day(), self.session_name);
+    }
+
+    /// Creates the view for the repair worker.
+    pub fn live(&self) -> LiveStreams<S> {
+        LiveStreams {
+            root: self.root.clone(),
+            day: Arc::clone(&self.open_day),
+            progress: Arc::clone(self.writer.progress()),
+        }
+    }
+
     /// Creates the readers for order entry. Do not call it while a day is being begun.
     pub fn readers(&self) -> DayReaders<S> {
         let progress = Arc::clone(self.writer.progress());
         DayReaders {
             root: self.root.clone(),
-            day: None,
+            day: self
+                .directory
+                .as_ref()
+                .map(|_| day_directory(&self.session_name)),
+            repairs: Arc::default(),
+            damaged: Vec::new(),
+            files_version: 0,
             directory: self.directory.clone(),
             expected_day: progress.day(),
             open: Vec::with_capacity(OPEN_READERS_MAX),
@@ -336,7 +378,9 @@ impl<S: Storage> StreamStore for DayStreams<S> {
         };
         self.writer
             .begin_day(directory, begin)
-            .map_err(|e| stream_fatal(&e))
+            .map_err(|e| stream_fatal(&e))?;
+        self.publish_day();
+        Ok(())
     }
 
     #[inline]
@@ -386,6 +430,11 @@ pub struct DayReaders<S: Storage = DirectStorage> {
     /// Name of the day's directory. It is opened once the writer has begun the day.
     day: Option<String>,
     directory: Option<S>,
+    repairs: Arc<Repairs>,
+    /// Sessions whose file awaits its repair.
+    damaged: Vec<SessionId>,
+    /// The [`StreamProgress::files_version`] of the open files and of `damaged`.
+    files_version: u64,
     /// The writer's day counter that this reader expects. Nothing is read while only one side has
     /// begun a day, so that a number of one day never returns a message of another.
     expected_day: u64,
@@ -398,6 +447,31 @@ pub struct DayReaders<S: Storage = DirectStorage> {
 const DAY_STEP: u64 = 2;
 
 impl<S: Storage> DayReaders<S> {
+    /// Sets where damaged files are reported.
+    pub fn reporting_to(mut self, repairs: Arc<Repairs>) -> Self {
+        self.repairs = repairs;
+        self
+    }
+
+    /// Makes the session's client wait until its file is repaired. All others are served meanwhile.
+    #[cold]
+    fn await_repair(&mut self, session: SessionId) -> (usize, u64) {
+        self.damaged.push(session);
+        if let Some(file) = self
+            .day
+            .as_ref()
+            .and_then(|day| stream_file(day, session.0))
+        {
+            self.repairs.report_unreadable(file);
+        }
+        (0, 0)
+    }
+
+    fn close_all(&mut self) {
+        self.open.clear();
+        self.damaged.clear();
+    }
+
     fn open_directory(&mut self) -> Result<(), Fatal> {
         if self.directory.is_none()
             && let Some(day) = &self.day
@@ -435,7 +509,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
         self.day = Some(day_directory(session_name));
         self.directory = None;
         self.expected_day += DAY_STEP;
-        self.open.clear();
+        self.close_all();
     }
 
     fn read(
@@ -445,6 +519,13 @@ impl<S: Storage> StreamSource for DayReaders<S> {
         out: &mut [u8],
     ) -> Result<(usize, u64), Fatal> {
         if self.progress.day() != self.expected_day || out.len() < STREAM_PACKET_LENGTH_MAX {
+            return Ok((0, 0));
+        }
+        let version = self.progress.files_version();
+        if std::mem::replace(&mut self.files_version, version) != version {
+            self.close_all();
+        }
+        if self.damaged.contains(&session) {
             return Ok((0, 0));
         }
         self.open_directory()?;
@@ -457,7 +538,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
                     self.close_oldest();
                     return Ok((0, 0));
                 }
-                Err(error) => return Err(stream_fatal(&error)),
+                Err(_) => return Ok(self.await_repair(session)),
             }
         }
         let Some((_, reader)) = self.open.iter_mut().find(|(id, _)| *id == session) else {
@@ -467,7 +548,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
             Ok(read) => Ok((read.length, read.count)),
             // The writer has begun the next day, and this reader will follow.
             Err(StreamError::DayOver) => Ok((0, 0)),
-            Err(error) => Err(stream_fatal_in(&self.root, &error)),
+            Err(_) => Ok(self.await_repair(session)),
         }
     }
 }

@@ -32,6 +32,7 @@ pub mod pace;
 mod position;
 pub mod reader;
 pub mod recovery;
+pub mod repair;
 pub mod seal;
 pub mod segment;
 pub mod snapshot;

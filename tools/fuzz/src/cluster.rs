@@ -124,7 +124,10 @@ pub mod peer_link {
             Content::Control(control) => {
                 assert_eq!(control.encode(), content[..MESSAGE_LENGTH]);
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
-                assert!(found.batches.is_empty() || matches!(control, ControlMessage::Chunk(_) | ControlMessage::Admin(_)));
+                assert!(
+                    found.batches.is_empty()
+                        || matches!(control, ControlMessage::Chunk(_) | ControlMessage::Admin(_))
+                );
                 if let ControlMessage::Admin(header) = control {
                     check_reassembly(header, found.batches);
                 }
@@ -143,14 +146,20 @@ pub mod peer_link {
         use lockstep_cluster::protocol::address::{Reassembly, fragments};
         use lockstep_pipeline::addresses::NodeAddress;
         let mut reassembly = Reassembly::default();
-        let received = data.as_chunks().0.iter().filter_map(|bytes| match ControlMessage::decode(bytes) {
-            Ok(ControlMessage::Address(fragment)) => reassembly.push(&fragment),
-            _ => None,
-        });
+        let received =
+            data.as_chunks()
+                .0
+                .iter()
+                .filter_map(|bytes| match ControlMessage::decode(bytes) {
+                    Ok(ControlMessage::Address(fragment)) => reassembly.push(&fragment),
+                    _ => None,
+                });
         let line = String::from_utf8_lossy(data).parse::<NodeAddress>();
         for address in received.chain(line) {
             let mut again = Reassembly::default();
-            let whole = fragments(&address).iter().find_map(|fragment| again.push(fragment));
+            let whole = fragments(&address)
+                .iter()
+                .find_map(|fragment| again.push(fragment));
             assert_eq!(whole, Some(address));
         }
     }

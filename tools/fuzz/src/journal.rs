@@ -211,6 +211,62 @@ fn overwrite(bytes: &mut [u8], offset: usize, with: &[u8]) {
     }
 }
 
+/// Repairs a damaged segment from a damaged copy, whose server also gets an arbitrary request. Each byte that the repair changes must get
+/// its original value.
+pub mod repair {
+    use super::*;
+    use lockstep_journal::repair::{Check, FileServer, LogEnd, Remote, SegmentCheck, Step, Window};
+    use lockstep_journal::state_sync::ChunkPosition;
+
+    pub fn run(bytes: &[u8]) {
+        let (crashed, mut script) = (crashed(), Script(bytes));
+        let [own, source] = [(); 2].map(|()| {
+            let copy = crashed.storage.copy();
+            damage(&copy, &mut [], &mut script);
+            copy
+        });
+        let mut server = FileServer::new(Some(source.clone()), Some(source), None, DATA_LENGTH);
+        let [list, file, offset] = [(); 3].map(|()| script.u64());
+        let all = LogPosition(u64::MAX);
+        let _ = server.read(ChunkPosition { list, file, offset }, 0, all);
+        let end = LogEnd::Stopped {
+            index: BATCHES - UNDRAINED,
+            position: LogPosition(0),
+            is_final: true,
+        };
+        let (name, mut window, mut remote) =
+            (segment_name(0), Window::default(), Remote::default());
+        let before = own.get(&name).expect("a segment");
+        let check = SegmentCheck::new(&own, &crashed.meta, 0, end, &mut window);
+        let mut check = check.expect("a read from memory");
+        loop {
+            match check
+                .step(&mut window, &mut remote)
+                .expect("a write to memory")
+            {
+                Step::Continue => {}
+                Step::Fetch(at) => {
+                    let chunk = server.read(at, COMMITTED, all);
+                    remote.handle_chunk(&chunk.expect("a read from memory"));
+                }
+                Step::SourceFailed(_) => break drop(check.missing(&mut window)),
+                Step::Intact | Step::Repaired => break,
+            }
+        }
+        let original = crashed.storage.get(&name).expect("a segment");
+        for (at, byte) in own.get(&name).expect("a segment").iter().enumerate() {
+            let is_unchanged = *byte == before.get(at).copied().unwrap_or(0);
+            assert!(is_unchanged || *byte == original[at], "offset {at}");
+        }
+    }
+
+    pub fn seeds() -> Vec<Vec<u8>> {
+        // One byte of the first batch is overwritten, here and then also in the source.
+        let flipped = [1, 0, 0x20, 0x10, 1, 0, 0xFF];
+        vec![flipped.to_vec(), flipped.repeat(2)]
+    }
+}
+
 /// Checks that a reader finds a prefix of the batches that were written, byte for byte.
 fn check_prefix(storage: &MemoryStorage, meta: &JournalMeta, options: ReadOptions) -> u64 {
     let mut reader = JournalReader::new(storage.clone(), meta, options);

@@ -48,6 +48,7 @@ targets! {
     journal::batch
     journal::headers
     journal::recovery
+    journal::repair
     journal::stream
     follower::received
     snapshot::snapshot_file

@@ -194,7 +194,7 @@ impl Membership<'_, '_> {
                 joining.needs_command &= view.state == ChangeState::Reconfiguring;
             }
             if view.state == ChangeState::Stuck {
-                let what = "cluster: the new node needs older batches than the leader's journal has (docs/cluster.md)";
+                let what = "cluster: the new node needs older batches than the leader has or can fetch from a connected node (docs/cluster.md, \"A node cannot catch up\")";
                 return Err(Fatal::new(ExitCode::CheckFailed, what));
             }
             if is_reached(view.state) {

@@ -4,7 +4,7 @@
 use crate::audit::replay;
 use crate::backup::{backed_up_cluster, trade_and_back_up};
 use crate::common::{
-    Fixture, TIMEOUT, assert_exit, binary, plan, run, segments, stop_cleanly, succeed, wait_until,
+    Fixture, TIMEOUT, assert_exit, binary, plan, segments, stop_cleanly, succeed, wait_until,
 };
 use crate::raw::{Raw, bid};
 use crate::replace::{NODES, cluster_command, status};
@@ -189,9 +189,9 @@ fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
 }
 
 /// Regression: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`, which refused
-/// because of the clean stop. The node had to be replaced.
+/// because of the clean stop. The node had to be replaced. It now fetches them.
 #[test]
-fn follower_with_damaged_tail_recovers_with_advised_repair() {
+fn follower_with_damaged_tail_repairs_it() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut cluster, leader) = backed_up_cluster(temporary.path());
     trade_and_back_up(&cluster.nodes[leader]);
@@ -204,23 +204,12 @@ fn follower_with_damaged_tail_recovers_with_advised_repair() {
         batches(&directory).iter().nth_back(10).expect("batches"),
     );
 
-    let config = directory.config();
-    let refused = run(&["serve", "--config", config.to_str().expect("UTF-8")]);
-    let error = String::from_utf8_lossy(&refused.stderr);
-    assert_eq!(refused.status.code(), Some(18), "{error}");
-    let remedy = error.split("run `lockstep ").nth(1).expect(&error);
-    let remedy = remedy.split('`').next().expect("a command");
-    let mut repair = Command::new(binary());
-    repair.args(remedy.replace("DIR", "data").split(' '));
-    let printed = succeed(repair.current_dir(&directory.path));
-    assert!(printed.contains("catches up"), "{printed}");
-
     cluster.start(follower).expect("the node listens");
     wait_until("it rejoins as a follower", || {
         let view = status(&directory);
         view.role == NodeRole::Follower && view.leader.is_some()
     });
-    // It can become leader, and serves the orders of the truncated batches.
+    // It can become leader, and serves the orders of the repaired batches.
     let transfer = ["transfer", &(follower + 1).to_string()];
     wait_until("its leadership", || {
         let leading = &cluster.nodes[status(&directory).leader.unwrap_or(1) as usize - 1];

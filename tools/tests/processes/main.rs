@@ -36,6 +36,7 @@ mod packets;
 mod poison;
 mod polling;
 mod raw;
+mod repair;
 mod replace;
 mod reset_watcher;
 mod resources;

@@ -7,6 +7,9 @@ use crate::raw::Raw;
 use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::snapshots::{fill, take};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_api::config::ClusterIds;
+use lockstep_journal::directory::read_meta;
+use lockstep_journal::storage::DirectStorage;
 use lockstep_testkit::child::WithDeadline;
 use std::fs;
 use std::io::{Read, Write};
@@ -238,6 +241,42 @@ fn new_node_may_start_before_it_is_added() {
     let added = cluster_command(&leading, &["add", "4"]).output_in_time();
     let added = added.expect("the binary runs");
     assert!(added.status.success(), "{added:?}");
+    assert!(has_printed(
+        &process,
+        "only the rest of the log is replicated"
+    ));
+    cluster.nodes[new].process = Some(process);
+    cluster.await_converged(TIMEOUT).expect("equal states");
+}
+
+/// Regression: a new node's network came up two seconds after the node. It gave up the state sync, started with an empty journal, and
+/// needed batches that the leader no longer had.
+#[test]
+fn joining_node_waits_for_its_peers() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let (mut cluster, leader) = venue(temporary.path());
+    let new = cluster.create_additional(4).expect("a new node");
+    let directory = cluster.nodes[new].directory.clone();
+    let journal = DirectStorage::open(&directory.journal()).expect("a journal");
+    let meta = read_meta(&journal).expect("its identity");
+    let ids = ClusterIds {
+        cluster_id: meta.cluster_id,
+        timeline_id: meta.timeline_id,
+    };
+    let text = fs::read_to_string(directory.config()).expect("its file");
+    let joining = text.replace("[cluster]\n", &format!("[cluster]\njoin = \"{ids}\"\n"));
+    fs::write(directory.config(), joining).expect("its file");
+    (0..NODES).for_each(|at| drop(cluster.stop(at).expect("an exit")));
+    let process = VenueProcess::spawn(binary(), &directory, &[]).expect("a process");
+    wait_until("its reason to wait", || {
+        has_printed(&process, "state sync waits: no peer responds (node ")
+    });
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let old = cluster.nodes[leader].directory.clone();
+    wait_until("a leader", || status(&old).leader.is_some());
+    let leader = status(&old).leader.expect("a leader") as usize - 1;
+    let adding = cluster_command(&cluster.nodes[leader].directory, &["add", "4"]).start();
+    assert_succeeds(adding.expect("the binary runs"));
     assert!(has_printed(
         &process,
         "only the rest of the log is replicated"

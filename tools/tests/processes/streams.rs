@@ -334,8 +334,8 @@ fn stream_of_earlier_day_can_be_fetched() {
     let venue = fixture.start();
     assert_eq!(all(venue.address), complete);
 
-    // If the file is damaged on disk, the request is refused. The client never receives a part of the stream or wrong
-    // messages.
+    // If the file is damaged on disk, the request is refused until it is rebuilt. The client never receives a part of the
+    // stream or wrong messages.
     let file = directory.data().join("streams/20260105/1.stream");
     wait_until("the day is sealed", || {
         let end = std::fs::read(directory.data().join("streams/20260105/ended"));
@@ -347,8 +347,10 @@ fn stream_of_earlier_day_can_be_fetched() {
     for damaged in [&wrong[..], &whole[..whole.len() / 2], &[]] {
         std::fs::write(&file, damaged).expect("write");
         assert_eq!(ask(venue.address, &login(monday, 1)), refused);
+        wait_until("the rebuild", || {
+            std::fs::read(&file).is_ok_and(|bytes| bytes == whole)
+        });
     }
-    std::fs::write(&file, &whole).expect("write");
     assert_eq!(all(venue.address), complete);
 
     // The venue keeps the two days before the current one.

@@ -78,6 +78,13 @@ pub struct JournalConfig {
     /// Number of concurrent journal writes, 1 to 4. More than 1 helps only if batches arrive faster than the disk can
     /// write them.
     pub writes_in_flight: u32,
+    /// Bytes per second that the scrub reads to verify segments, snapshots and stream files. Each small file counts as 512KiB.
+    /// 0 disables the scrub; damage is then repaired only when it is read.
+    #[serde(with = "Bytes")]
+    pub scrub_bytes_per_second: u64,
+    /// Time from the start of one scrub of all files to the start of the next, unless it takes longer. The first begins with the node.
+    #[serde(rename = "scrub_every", with = "Seconds")]
+    pub scrub_every_seconds: u64,
 }
 
 impl Default for JournalConfig {
@@ -88,6 +95,8 @@ impl Default for JournalConfig {
             batch_records_max: 4096,
             batch_bytes_max: 256 << 10,
             writes_in_flight: 1,
+            scrub_bytes_per_second: 1 << 20,
+            scrub_every_seconds: 3_600,
         }
     }
 }
@@ -249,6 +258,9 @@ impl JournalConfig {
             self.writes_in_flight,
             1..=LANE_DEPTH_MAX as u32,
         )?;
+        if self.scrub_every_seconds == 0 {
+            return Err("journal.scrub_every = 0s: must be at least 1s; `scrub_bytes_per_second = 0` disables the scrub".to_owned());
+        }
         let batch = u64::from(self.batch_bytes_max);
         // Includes the header: a payload of exactly a quarter of the log buffer does not fit.
         let length = lockstep_journal::batch_length(batch);

@@ -273,7 +273,7 @@ fn sync_progress(
     let peer = status.peers.iter().find(|peer| peer.node == new);
     let is_up = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
     match peer {
-        Some(peer) if peer.needs_state_sync && log.knows_archived_terms() => ChangeProgress::Stuck,
+        Some(peer) if peer.needs_state_sync && log.is_history_missing => ChangeProgress::Stuck,
         Some(peer) if peer.last_contact_ns.is_some_and(is_up) => ChangeProgress::CatchingUp {
             lag_batches: status.last.0.saturating_sub(peer.buffered.0),
         },

@@ -43,7 +43,7 @@ pub enum ControlMessage {
     /// Acknowledged batches of terms before this one may have been lost. It precedes the sender's
     /// votes on each connection, so any leader that they elect starts a new timeline.
     LossTerm(u64),
-    /// State sync: a new node requests a chunk of the receiver's files.
+    /// State sync and repair: requests a chunk of the receiver's files.
     ChunkRequest(ChunkPosition),
     /// The response to that request. The chunk's bytes follow the message.
     Chunk(ChunkHeader),
@@ -68,8 +68,18 @@ pub enum ControlMessage {
     Pong(u64),
     /// See [`lockstep_raft::RaftNode::acknowledged`].
     Acknowledged(Acknowledged),
+    Damage(DamageReport),
     /// The cluster keys that the sender accepts.
     Keys(Fingerprints),
+}
+
+/// The state of the sender's files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DamageReport {
+    /// Those that are damaged or missing now.
+    pub damaged_files: u64,
+    /// Those that it has repaired since its start.
+    pub repaired_files: u64,
 }
 
 /// The header that precedes the bytes of a chunk.
@@ -192,6 +202,7 @@ enum Kind {
     Pong = 151,
     Audit = 155,
     Admin = 160,
+    Damage = 170,
 }
 
 /// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
@@ -305,6 +316,9 @@ impl ControlMessage {
             Self::Ping(number) => Layout::of_numbers(Kind::Ping, &[number]),
             Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
             Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
+            Self::Damage(d) => {
+                Layout::of_numbers(Kind::Damage, &[d.damaged_files, d.repaired_files])
+            }
             Self::Unreached(nodes) => Layout::of_numbers(Kind::Unreached, &nodes),
             Self::SyncProgress(TransferProgress { done, all }) => {
                 Layout::of_numbers(Kind::SyncProgress, &[done, all])
@@ -426,6 +440,10 @@ impl ControlMessage {
             Kind::Acknowledged => Self::Acknowledged(Acknowledged {
                 term: words[0],
                 index: words[1],
+            }),
+            Kind::Damage => Self::Damage(DamageReport {
+                damaged_files: words[0],
+                repaired_files: words[1],
             }),
             Kind::Unreached => Self::Unreached(words),
             Kind::SyncProgress => Self::SyncProgress(TransferProgress {

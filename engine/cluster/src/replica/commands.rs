@@ -238,6 +238,11 @@ impl<D: Driver> Replica<D> {
                 },
                 segment_bytes: self.membership.meta.segment_data_length,
                 is_drill: self.peers.is_drill,
+                damage: [
+                    &self.repairs.reports[..],
+                    &[(self.node, self.damage_report())],
+                ]
+                .concat(),
                 now_ns: now.monotonic_ns,
                 silence_ns: self.admin.silence_ns,
             })),

@@ -83,6 +83,10 @@ impl<D: Driver> Replica<D> {
                     self.send_fenced_nodes(Some(node));
                     self.send_addresses(node);
                     self.update_routes();
+                    self.handle_link_for_repairs(node);
+                }
+                PeerEvent::Control(node, ControlMessage::Damage(report)) => {
+                    self.handle_damage_report(node, report)
                 }
                 PeerEvent::Control(from, ControlMessage::Audit(fragment)) => {
                     self.host.status.audit.handle_fragment(from.0, &fragment);

@@ -6,6 +6,7 @@ mod fence;
 mod gossip;
 pub mod parts;
 mod persist;
+mod repairs;
 mod site_switch;
 
 use crate::address::AddressBook;
@@ -17,7 +18,7 @@ use crate::replication::catch_up::{ReadBatches, ReadResponse};
 use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox;
 use crate::replication::window::Window;
-use crate::transport::{Callbacks, Peers, SPARE_CONNECTIONS};
+use crate::transport::{self, Callbacks, Peers};
 use lockstep_api::config::AgentName;
 use lockstep_journal::BatchView;
 use lockstep_net::{Driver, WaitSet};
@@ -54,6 +55,7 @@ pub struct Replica<D> {
     fencing: Fencing,
     health: HealthMonitor,
     standbys: StandbyMetrics,
+    repairs: repairs::RepairState,
     admin: AdminLink,
     host: Host,
 }
@@ -65,19 +67,12 @@ impl<D: Driver> Replica<D> {
             Fatal::new(ExitCode::Setup, format!("cluster: {what}: {e}"))
         };
         let (config, host, stored) = (parts.config, parts.host, parts.persistence.stored);
-        let (listen, alternative) = parts.listen;
-        let listening = match (driver.listen(listen, SPARE_CONNECTIONS), alternative) {
-            (Err(_), Some(alternative)) => driver.listen(alternative, SPARE_CONNECTIONS),
-            (listening, _) => listening,
-        };
-        listening.map_err(|e| {
-            let remedy = "if this node's address in `cluster.nodes` is not on this host, as behind NAT, set `cluster.listen`";
-            Fatal::new(ExitCode::Bind, format!("cluster: {e}; {remedy}"))
-        })?;
+        transport::listen(&mut driver, parts.listen)?;
         if let Some(waker) = host.status.wakers.of(AgentName::Consensus) {
             parts.persistence.writer.set_waker(&waker);
             parts.catch_up.set_waker(&waker);
             parts.addresses.names.set_waker(&waker);
+            host.status.repairs.set_waker(&waker);
         }
         let seed = host.platform.random_id();
         let seed = seed.map_err(|e| setup("random numbers", &e))?;
@@ -124,6 +119,7 @@ impl<D: Driver> Replica<D> {
                 position: parts.committed.position.0,
             },
             has_appended: false,
+            repairs: repairs::RepairState::default(),
             standbys: StandbyMetrics {
                 counters: parts.counters.standbys.clone(),
                 updated_ns: 0,
@@ -179,10 +175,11 @@ impl<D: Driver> Replica<D> {
 
     /// Maintains the connections and handles what has arrived. Returns the amount of work.
     fn poll_network(&mut self) -> usize {
-        self.peers.maintain(&mut self.log, &mut self.driver);
+        self.peers
+            .maintain(&mut Some(&mut self.log), &mut self.driver);
         self.driver.poll(&mut Callbacks {
             peers: &mut self.peers,
-            log: &mut self.log,
+            log: Some(&mut self.log),
         })
     }
 
@@ -243,11 +240,11 @@ impl<D: Driver> Replica<D> {
     fn handle_batches_read(&mut self, found: ReadBatches) {
         if let Some(oldest) = found.oldest {
             let node = self.peers.node(found.peer);
-            tracing::warn!(
+            tracing::info!(
                 %node,
                 needed = found.first,
                 oldest,
-                "cluster: a node needs older batches than this journal has, and cannot catch up while this node is the leader"
+                "cluster: a node needs older batches than this journal has; fetching them from the peers"
             );
             self.log.raft.handle_trimmed(LogIndex(oldest));
             self.log.raft.handle_messages_lost(node);
@@ -331,6 +328,7 @@ impl<D: Driver> Consensus for Replica<D> {
             Some(ReadResponse::Terms(_)) | None => {}
         }
         let work = self.send_admin_fragments() + self.poll_network();
+        self.poll_repairs(now);
         if self.lifecycle.is_awaiting_peers() && self.is_peer_wait_over(now) {
             self.lifecycle.finish_waiting();
         }

@@ -1,4 +1,4 @@
-//! The worker that reads old batches from the segments for lagging peers, and files for state sync. So neither holds up the log buffer.
+//! The worker that reads old batches from the segments for lagging peers, and files for state sync and repairs. So neither holds up the log buffer.
 
 use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::archive::{Archive, LayeredStorage};
@@ -6,12 +6,15 @@ use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::reader::{
     JournalReader, ReadError, ReadOptions, TermAt, oldest_index, terms_before,
 };
+use lockstep_journal::repair::{FileName, FileServer};
 use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncSender};
 use lockstep_journal::storage::Storage;
-use lockstep_journal::{Checksum, LogTail};
+use lockstep_journal::{Checksum, LogBuffer, LogPosition, LogTail};
+use lockstep_pipeline::repairs::Repairs;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::event_log::Warnings;
 use lockstep_runtime::worker::{Wake, Worker};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A response ends with the batch that reaches this size.
@@ -58,7 +61,7 @@ pub enum ReadRequest {
     Batches(BatchRange),
     /// The terms of all batches before this one, also of those in the archive. It is given by index and term.
     Terms(TermAt),
-    /// A state sync chunk, for a peer.
+    /// A chunk of a file, for a peer.
     Chunk(usize, ChunkPosition),
 }
 
@@ -82,6 +85,34 @@ pub struct ReadChunk {
     pub checksum: u32,
 }
 
+impl ReadChunk {
+    pub fn new(peer: usize, requested: ChunkPosition, chunk: Chunk) -> Self {
+        Self {
+            peer,
+            requested,
+            checksum: checksum(&chunk.bytes),
+            chunk,
+        }
+    }
+}
+
+/// Reads a chunk of a file that a peer requests by name. If that fails, the chunk is empty.
+pub fn read_file<S: Storage>(
+    files: &mut FileServer<S>,
+    at: ChunkPosition,
+    (commit_index, end): (u64, LogPosition),
+    (warnings, now_ns): (&mut Warnings, u64),
+) -> Chunk {
+    files.read(at, commit_index, end).unwrap_or_else(|error| {
+        let warning = format_args!("cluster: cannot read a file for a peer's repair: {error}");
+        warnings.warn(now_ns, warning);
+        Chunk {
+            at,
+            ..Chunk::default()
+        }
+    })
+}
+
 /// The worker that serves [`ReadRequest`]s.
 #[derive(Debug)]
 pub struct CatchUpReader<S: Storage> {
@@ -91,6 +122,13 @@ pub struct CatchUpReader<S: Storage> {
     meta: JournalMeta,
     requests: Responder<ReadRequest, ReadResponse>,
     offer: StateSyncSender<S>,
+    files: FileServer<S>,
+    /// When `files` was last used.
+    served_ns: Option<u64>,
+    /// Whether open files or memory must be released after [`IDLE_PAUSE`].
+    is_holding: bool,
+    buffer: Arc<LogBuffer>,
+    repairs: Arc<Repairs>,
     /// It continues after the last batch that was read.
     reader: Option<JournalReader<LayeredStorage<S>>>,
     /// Peers repeat a request for as long as it fails.
@@ -99,13 +137,21 @@ pub struct CatchUpReader<S: Storage> {
 
 impl<S: Storage> CatchUpReader<S> {
     pub fn new(
-        storage: S,
-        archive: Option<S>,
+        (storage, archive, streams): (S, Option<S>, Option<S>),
         meta: JournalMeta,
-        offer: StateSyncSender<S>,
+        buffer: Arc<LogBuffer>,
+        repairs: Arc<Repairs>,
     ) -> (Self, Requester<ReadRequest, ReadResponse>) {
         let (requester, requests) = mailbox::create();
+        let offer =
+            StateSyncSender::new(storage.clone(), streams.clone(), meta, Arc::clone(&buffer));
+        let length = meta.segment_data_length;
         let worker = Self {
+            files: FileServer::new(Some(storage.clone()), streams, archive.clone(), length),
+            served_ns: None,
+            is_holding: false,
+            buffer,
+            repairs,
             storage,
             archive,
             meta,
@@ -134,24 +180,41 @@ impl<S: Storage> CatchUpReader<S> {
     }
 
     fn find(&mut self, wanted: &BatchRange, now_ns: u64) -> Result<ReadBatches, ReadError> {
+        // Sampled before the read, because a batch after it may not be written yet.
+        let end = self
+            .buffer
+            .commit_position()
+            .min(self.buffer.durable_position());
         let journal = LayeredStorage::new(self.storage.clone());
-        let mut found = self.read(wanted, journal)?;
+        let (mut found, mut stop) = self.read(wanted, journal)?;
         if found.ends.is_empty() {
             let oldest = oldest_index(&self.storage, &self.meta)?;
             if oldest.is_some_and(|oldest| oldest > wanted.first) {
                 let storage = self.with_archive(now_ns);
-                found = self.read(wanted, storage)?;
+                let archived = self.read(wanted, storage);
+                // An archive that cannot be read is one that lacks the batches.
+                (found, stop) = archived.unwrap_or((found, stop));
                 found.oldest = oldest.filter(|_| found.ends.is_empty());
             }
+        }
+        // Batches before all that this node has are not damaged. The replica has them fetched.
+        let is_trimmed = found.oldest.is_some() && stop == LogPosition(0);
+        if found.ends.is_empty() && stop < end && !is_trimmed {
+            // The unreadable batch is there, or begins the next segment.
+            let number = stop.segment(self.meta.segment_data_length);
+            self.repairs.report_unreadable(FileName::Segment(number));
+            self.repairs
+                .report_unreadable(FileName::Segment(number + 1));
         }
         Ok(found)
     }
 
+    /// Also returns the position at which it has stopped.
     fn read(
         &mut self,
         wanted: &BatchRange,
         storage: LayeredStorage<S>,
-    ) -> Result<ReadBatches, ReadError> {
+    ) -> Result<(ReadBatches, LogPosition), ReadError> {
         let mut found = ReadBatches {
             peer: wanted.peer,
             first: wanted.first,
@@ -181,8 +244,9 @@ impl<S: Storage> CatchUpReader<S> {
         }
         // If the reader found nothing, the batch at its position may have been truncated. So it is
         // not reused.
+        let stop = reader.tail().position;
         self.reader = Some(reader).filter(|_| !found.ends.is_empty());
-        Ok(found)
+        Ok((found, stop))
     }
 
     fn serve(&mut self, request: &ReadRequest, now: Now) -> ReadResponse {
@@ -201,6 +265,12 @@ impl<S: Storage> CatchUpReader<S> {
                     }
                 }))
             }
+            ReadRequest::Chunk(peer, at) if FileName::of(*at).is_some() => {
+                self.served_ns = Some(now_ns);
+                let end = (self.buffer.commit_index(), self.buffer.durable_position());
+                let chunk = read_file(&mut self.files, *at, end, (&mut self.warnings, now_ns));
+                ReadResponse::Chunk(ReadChunk::new(*peer, *at, chunk))
+            }
             ReadRequest::Chunk(peer, at) => {
                 let chunk = self.offer.read(*peer, *at, now_ns);
                 let chunk = chunk.unwrap_or_else(|error| {
@@ -212,13 +282,7 @@ impl<S: Storage> CatchUpReader<S> {
                     );
                     None
                 });
-                let chunk = chunk.unwrap_or_default();
-                ReadResponse::Chunk(ReadChunk {
-                    peer: *peer,
-                    requested: *at,
-                    checksum: checksum(&chunk.bytes),
-                    chunk,
-                })
+                ReadResponse::Chunk(ReadChunk::new(*peer, *at, chunk.unwrap_or_default()))
             }
             ReadRequest::Terms(known) => {
                 let terms = terms_before(&self.with_archive(now_ns), &self.meta, *known);
@@ -248,11 +312,18 @@ where
             let response = self.serve(&request, now);
             self.requests.respond(response);
         }
-        if self.offer.close_idle(now.monotonic_ns) {
-            Wake::After(IDLE_PAUSE)
-        } else {
-            Wake::WhenWoken
+        let is_old =
+            |served_ns: &mut u64| now.monotonic_ns - *served_ns >= IDLE_PAUSE.as_nanos() as u64;
+        if self.served_ns.take_if(is_old).is_some() {
+            self.files.release();
         }
+        self.is_holding = self.offer.close_idle(now.monotonic_ns) || self.served_ns.is_some();
+        Wake::WhenWoken
+    }
+
+    /// A request ends the pause, so it is not returned as [`Wake::After`], which a stepped node would wait out.
+    fn sleep(&mut self, timeout: Duration) {
+        std::thread::park_timeout(if self.is_holding { IDLE_PAUSE } else { timeout });
     }
 }
 

@@ -87,6 +87,8 @@ pub struct ReplicatedLog {
     pub window: Window,
     catch_up: Requester<ReadRequest, ReadResponse>,
     archived_terms: ArchivedTerms,
+    /// A peer needs batches that this leader has failed to fetch.
+    pub is_history_missing: bool,
     /// The end of the last committed batch, and of each later one.
     tails: VecDeque<LogTail>,
     changes: Changes,
@@ -157,6 +159,7 @@ impl ReplicatedLog {
             window,
             catch_up,
             archived_terms: ArchivedTerms::Unknown,
+            is_history_missing: false,
             tails,
             changes: Changes::default(),
         }
@@ -463,6 +466,15 @@ impl ReplicatedLog {
             self.catch_up.send(ReadRequest::Terms(known));
             self.archived_terms = ArchivedTerms::Requested;
         }
+    }
+
+    /// Has the terms read again when a peer needs them, because the journal has gained batches. Returns false while they are being read.
+    pub fn forget_archived_terms(&mut self) -> bool {
+        let is_idle = self.archived_terms != ArchivedTerms::Requested;
+        if is_idle {
+            self.archived_terms = ArchivedTerms::Unknown;
+        }
+        is_idle
     }
 
     /// Whether this leader has searched the archive for older batches.

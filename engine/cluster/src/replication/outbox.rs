@@ -129,7 +129,7 @@ impl Outbox {
         fits
     }
 
-    /// Queues a new node's request for a chunk. A correct node never exceeds the limit.
+    /// Queues a peer's request for a chunk. A correct node never exceeds the limit.
     pub fn handle_chunk_request(&mut self, wanted: ChunkPosition) {
         if self.wanted.len() < CHUNKS_IN_FLIGHT_MAX {
             self.wanted.push_back(wanted);
@@ -148,20 +148,24 @@ impl Outbox {
         }
     }
 
-    /// Sends the next requested chunk, if it is ready. Returns the number of frames.
-    fn send_chunk(&mut self, peer: usize, log: &mut ReplicatedLog, wire: &mut Wire<'_>) -> usize {
+    /// Returns the next requested chunk, unless an earlier one is still being read or sent, or `read` does not accept it.
+    pub fn begin_chunk(
+        &mut self,
+        read: impl FnOnce(ChunkPosition) -> bool,
+    ) -> Option<ChunkPosition> {
+        let is_free = self.requested.is_none() && self.chunk.is_none();
+        self.wanted.front().filter(|next| is_free && read(**next))?;
+        self.requested = self.wanted.pop_front();
+        self.requested
+    }
+
+    /// Sends the chunk that was read, if there is space. Returns the number of frames.
+    pub fn send_chunk(&mut self, leads: bool, wire: &mut Wire<'_>) -> usize {
         let capacity = wire.capacity();
         let fits = |read: &mut ReadChunk| {
             HEAD_LENGTH + read.chunk.bytes.len() + SHORT_MESSAGES_BYTES <= capacity
         };
         let read = self.chunk.take_if(fits);
-        if self.requested.is_none()
-            && self.chunk.is_none()
-            && let Some(next) = self.wanted.front()
-            && log.read_chunk(peer, *next)
-        {
-            self.requested = self.wanted.pop_front();
-        }
         let Some(ReadChunk {
             chunk, checksum, ..
         }) = read
@@ -172,7 +176,7 @@ impl Outbox {
             at: chunk.at,
             list_length: chunk.length,
             checksum,
-            leads: log.raft.is_leader(),
+            leads,
         });
         self.sent_ns = self.now_ns;
         wire.begin_frame(&Content::Control(sent_part), chunk.bytes.len());
@@ -199,7 +203,8 @@ impl Outbox {
         log: &mut ReplicatedLog,
         wire: &mut Wire<'_>,
     ) -> usize {
-        let mut work = self.send_chunk(peer, log, wire);
+        let mut work = self.send_chunk(log.raft.is_leader(), wire);
+        self.begin_chunk(|at| log.read_chunk(peer, at));
         self.budget.refresh(self.now_ns);
         while !self.awaits_budget()
             && let Some((term, append)) = self.waiting.front().copied()

@@ -1,7 +1,8 @@
 //! State sync: before its first start, a new node copies the newest snapshot and segments of a peer (see
 //! [`lockstep_journal::state_sync`]), so that it need not replay the whole log.
 //!
-//! This only saves time. If no peer can help, the node starts with an empty journal and replicates the log from its beginning.
+//! It retries until it succeeds, because no node may have the beginning of the log any more. The node starts with an empty journal only if
+//! a peer has nothing worth copying, or if it may be bootstrapping a new cluster.
 #![expect(
     clippy::disallowed_methods,
     reason = "state sync runs before the node starts, on its own sockets and threads"
@@ -18,7 +19,9 @@ use crate::replication::outbox::CHUNKS_IN_FLIGHT_MAX;
 use link::{Link, LocalNode, Refusal, SharedProgress};
 use lockstep_api::config::{Config, HostPort, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::{LOCK_NAME, NodeStart, read_meta};
-use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncReceiver, is_unfinished};
+use lockstep_journal::state_sync::{
+    Chunk, ChunkPosition, StateSyncError, StateSyncReceiver, is_unfinished,
+};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_raft::NodeId;
@@ -29,19 +32,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-/// After this many failed attempts without progress, the node replicates the log from its
-/// beginning.
-const ATTEMPTS: u32 = 5;
-/// The attempt limit for a node that has a partial copy, which may have taken hours.
-const ATTEMPTS_WITH_FILES: u32 = 60;
+/// After this many refusals, a node that may bootstrap a cluster and was never offered a file starts empty. Its status then shows why
+/// its peers refuse it.
+const BOOTSTRAP_ATTEMPTS: u32 = 5;
+/// The pause between two attempts. It doubles up to [`PAUSE_MAX`] while they make no progress.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Like [`PAUSE`], for a node that has a partial copy.
-const PAUSE_WITH_FILES: Duration = Duration::from_secs(1);
-/// The retry delay for a node that is not a member yet. Each attempt adds a line to a peer's log.
-const PAUSE_NOT_A_MEMBER: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The interval between progress lines.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// The interval between reminders that this node is not a member yet.
+/// The interval at which an unchanged reason to wait is repeated.
 const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 
 /// The peers in the configuration.
@@ -97,8 +96,9 @@ pub fn run(
         platform: Arc::clone(platform),
         copied: SharedProgress::default(),
     };
-    let (mut attempt, mut most_done, mut has_reported) = (0, 0, false);
-    let mut reminded = None::<Instant>;
+    let mut must_copy = config.cluster.join.is_some();
+    let (mut failures, mut most_done) = (0, 0);
+    let mut reported = None::<(String, Instant)>;
     loop {
         // State sync applies only to a journal that never had a batch, or whose state sync was
         // interrupted.
@@ -112,72 +112,72 @@ pub fn run(
         };
         let outcome = sync_once(&mut receiver, &local, &peers, report);
         let done = receiver.copied().done;
-        let has_files = receiver.is_resumed() || done > 0;
-        let mut tries = 1;
+        must_copy |= receiver.is_resumed() || receiver.file_count() != 0;
         let why = match outcome {
             Ok(Outcome::Complete) => match receiver.finish() {
                 Ok(_) => return Ok(()),
-                Err(why) => {
-                    // A complete copy was wasted, so this counts as several attempts.
-                    tries = ATTEMPTS_WITH_FILES / ATTEMPTS;
-                    Some(why.to_string())
-                }
+                Err(StateSyncError::Storage(error)) => return Err(storage_fatal(&error)),
+                Err(why) => why.to_string(),
             },
-            Ok(Outcome::NothingOffered) => break,
-            Ok(Outcome::NoResponse) => None,
-            // The node could start with an empty journal. But retention may have removed the first
-            // batches by the time it is added.
+            Ok(Outcome::NothingOffered) => return receiver.clear().map_err(|e| storage_fatal(&e)),
+            Ok(Outcome::NoResponse) if must_copy => {
+                let peers = peers
+                    .iter()
+                    .map(|(node, address)| format!("node {node} at {address}"));
+                format!(
+                    "no peer responds ({})",
+                    peers.collect::<Vec<_>>().join(", ")
+                )
+            }
+            Ok(Outcome::NoResponse) => {
+                report(
+                    "cluster: no peer responds, so this node starts empty. This is normal when a new cluster bootstraps",
+                );
+                return Ok(());
+            }
             Err(Refusal::NotAMember) => {
-                if reminded.is_none_or(|at| at.elapsed() > REMINDER_PERIOD) {
-                    reminded = Some(Instant::now());
-                    report(&format!(
-                        "cluster: node {node} is not a member yet, so it waits. Run `lockstep cluster add {node}` on a running node, with \
-                        `--standby` if this node is to have no vote. If that command refuses the id, `lockstep cluster add` proposes one \
-                        for `cluster.node`"
-                    ));
-                }
-                std::thread::sleep(PAUSE_NOT_A_MEMBER);
-                if platform.must_stop() {
-                    return Err(stopped());
-                }
-                continue;
+                must_copy = true;
+                format!(
+                    "node {node} is not a member yet. Run `lockstep cluster add {node}` on a running node, with `--standby` if this node is \
+                    to have no vote. If that command refuses the id, `lockstep cluster add` proposes one for `cluster.node`"
+                )
             }
             Err(Refusal::Other(why)) => {
                 receiver.pause().map_err(|e| storage_fatal(&e))?;
-                Some(why)
+                why
             }
         };
         if platform.must_stop() {
             return Err(stopped());
         }
-        if let Some(why) = why {
-            attempt = if done > most_done { 0 } else { attempt } + tries;
-            most_done = most_done.max(done);
-            report(&format!("cluster: {why} (attempt {attempt})"));
-            // Try another peer first.
-            peers.rotate_left(1);
-        } else if !std::mem::replace(&mut has_reported, true) {
-            report("cluster: the state sync is incomplete, and no peer responds: waiting for one");
+        failures = if done > most_done { 1 } else { failures + 1 };
+        most_done = most_done.max(done);
+        if !must_copy && failures >= BOOTSTRAP_ATTEMPTS {
+            return Ok(());
         }
-        let (attempts, pause) = if has_files {
-            (ATTEMPTS_WITH_FILES, PAUSE_WITH_FILES)
-        } else {
-            (ATTEMPTS, PAUSE)
-        };
-        if attempt >= attempts {
-            break;
+        let is_known =
+            |(known, at): &(String, Instant)| *known == why && at.elapsed() < REMINDER_PERIOD;
+        if !reported.as_ref().is_some_and(is_known) {
+            report(&format!("cluster: state sync waits: {why}"));
+            reported = Some((why, Instant::now()));
         }
-        std::thread::sleep(pause);
+        // Try another peer first.
+        peers.rotate_left(1);
+        let doublings = if must_copy { (failures - 1).min(8) } else { 0 };
+        sleep((PAUSE * (1 << doublings)).min(PAUSE_MAX), platform)?;
+    }
+}
+
+/// Fails as soon as the process must stop.
+fn sleep(pause: Duration, platform: &SharedPlatform) -> Result<(), Fatal> {
+    let begun = Instant::now();
+    while begun.elapsed() < pause {
+        std::thread::sleep(PAUSE);
         if platform.must_stop() {
             return Err(stopped());
         }
     }
-    let begun = StateSyncReceiver::begin(&journal, &streams, &meta);
-    let emptied = begun.and_then(|begun| Ok(begun.map_or(Ok(()), |begun| begun.clear())?));
-    emptied.map_err(|why| {
-        let what = format!("cluster: the journal cannot be emptied: {why}");
-        Fatal::new(ExitCode::Io, what)
-    })
+    Ok(())
 }
 
 /// Refuses to start after an incomplete state sync, if the configuration has no peers from which to
@@ -203,9 +203,8 @@ fn stopped() -> Fatal {
 enum Outcome {
     /// All files are there.
     Complete,
-    /// No peer has files worth copying, or no peer responds and this node has no files.
+    /// No peer has files worth copying.
     NothingOffered,
-    /// No peer responds, and an interrupted transfer has left files.
     NoResponse,
 }
 
@@ -225,12 +224,12 @@ fn sync_once(
     report: fn(&str),
 ) -> Result<Outcome, Refusal> {
     let (mut leader, mut chosen, mut refusal) = (None, None, None);
-    let (mut has_no_peers, mut is_member) = (true, true);
+    // For each peer that has nothing worth copying, whether it leads.
+    let (mut empty, mut is_member) = (Vec::new(), true);
     for (node, address) in peers {
         let Some(opened) = Link::open(local, *node, address) else {
             continue; // The peer is down, or the cluster is bootstrapping.
         };
-        has_no_peers = false;
         let offered = opened.and_then(|mut link| {
             link.request(ChunkPosition::default())?;
             let (header, list) = link.next_chunk()?;
@@ -242,9 +241,12 @@ fn sync_once(
             })
         });
         match offered {
-            Ok(source) if source.header.list_length == 0 => {}
-            // Prefer a follower, to keep load off the leader.
-            Ok(source) if source.header.leads => leader = Some(source),
+            Ok(source) if source.header.at.list == 0 => {
+                refusal = Some(format!("node {node} cannot read its files"));
+            }
+            Ok(source) if source.header.list_length == 0 => empty.push(source.header.leads),
+            // Prefer a follower, to keep load off the leader, unless that has failed.
+            Ok(source) if source.header.leads && !receiver.is_resumed() => leader = Some(source),
             Ok(source) => {
                 chosen = Some(source);
                 break;
@@ -254,23 +256,16 @@ fn sync_once(
         }
     }
     let Some(source) = chosen.or(leader) else {
+        // A partial copy is given up only if the leader, or every peer, has the log from its beginning. Another peer may be new itself.
+        let is_certain =
+            !receiver.is_resumed() || empty.contains(&true) || empty.len() == peers.len();
         return match refusal {
             // The other peers may have a stale membership, or may be new themselves.
             _ if !is_member => Err(Refusal::NotAMember),
+            _ if !empty.is_empty() && is_certain => Ok(Outcome::NothingOffered),
             Some(refusal) => Err(refusal.into()),
-            None if has_no_peers && receiver.is_resumed() => Ok(Outcome::NoResponse),
-            // This node was offered files before. The peers that respond now may be new too, or
-            // cannot read their disks.
-            None if receiver.is_resumed() => Err("no node offers its files now".to_owned().into()),
-            None => {
-                if has_no_peers {
-                    report(
-                        "cluster: no peer responds. This is normal when a new cluster bootstraps. If this node joins an existing \
-                        cluster, restart it when it can reach its peers: state sync then copies only the newest part of the log",
-                    );
-                }
-                Ok(Outcome::NothingOffered)
-            }
+            None if empty.is_empty() => Ok(Outcome::NoResponse),
+            None => Err("no node offers its files now".to_owned().into()),
         };
     };
     let is_over = &AtomicBool::new(false);

@@ -3,7 +3,8 @@
 use super::probe::Contact;
 use super::rotation::LinkKeys;
 use super::{
-    Connection, FENCE_BACKOFF_NS, HANDSHAKE_NS_MAX, PeerEvent, Peers, REFUSED_RETRY_NS, Stage,
+    Connection, FENCE_BACKOFF_NS, HANDSHAKE_NS_MAX, MaybeLog, PeerEvent, Peers, REFUSED_RETRY_NS,
+    Stage,
 };
 use crate::handshake::{
     self, CONFIRMATION_LENGTH, HandshakeError, Hello, Initiator, OPENING_LENGTH, RESPONSE_LENGTH,
@@ -45,7 +46,7 @@ impl Peers {
         id: ConnectionId,
         bytes: &[u8],
         to: &mut Connections,
-        log: &mut ReplicatedLog,
+        log: &mut MaybeLog<'_>,
     ) -> usize {
         let slot = self.connections.iter().position(|c| c.id == id);
         let Some(slot) = slot.filter(|_| !self.is_isolated) else {
@@ -141,7 +142,7 @@ impl Peers {
         slot: usize,
         mut session: Session,
         to: &mut Connections,
-        log: &mut ReplicatedLog,
+        log: &mut MaybeLog<'_>,
     ) -> Stage {
         let Connection { id, peer, .. } = self.connections[slot];
         let at = peer.expect("this node connects only to its peers");
@@ -186,7 +187,7 @@ impl Peers {
         mut session: Session,
         message: &[u8; CONFIRMATION_LENGTH],
         to: &mut Connections,
-        log: &mut ReplicatedLog,
+        log: &mut MaybeLog<'_>,
     ) -> Stage {
         let (theirs, node) = (session.theirs, session.theirs.sender());
         let admitted = session.read_confirmation(message).and_then(|()| {
@@ -298,7 +299,7 @@ impl Peers {
         at: usize,
         session: Session,
         to: &mut Connections,
-        log: &mut ReplicatedLog,
+        log: &mut MaybeLog<'_>,
     ) -> Stage {
         assert!(!self.is_isolated, "a peer connected during a promotion");
         self.connections[slot].peer = Some(at);
@@ -320,7 +321,9 @@ impl Peers {
             self.log_refusal(format_args!("node {node}"), why);
             return Stage::Closing;
         }
-        self.check_rollback(&theirs, log);
+        if let Some(log) = log {
+            self.check_rollback(&theirs, log);
+        }
         self.retire_connection(at, id, is_initiator, to);
         let is_encrypted = channel.is_encrypted();
         let peer = &mut self.peers[at];
@@ -333,7 +336,9 @@ impl Peers {
         self.counters.up.set(self.up_count() as u64);
         tracing::info!(%node, %address, %key, encrypted = is_encrypted, "cluster: connected");
         // Messages on the old connection may be lost.
-        log.raft.handle_messages_lost(node);
+        if let Some(log) = log {
+            log.raft.handle_messages_lost(node);
+        }
         self.events.push(PeerEvent::Connection(node));
         Stage::Up
     }

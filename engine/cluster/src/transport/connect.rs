@@ -1,17 +1,17 @@
 //! Opens, supervises and closes connections, and receives the driver's callbacks.
 
 use super::{
-    Connection, FENCE_BACKOFF_NS, FENCE_RETRY_NS, HANDSHAKE_NS_MAX, PeerEvent, Peers, RETRY_NS,
-    REVERSE_RETRY_NS, SILENCE_NS_MAX, Stage, UNAUTHENTICATED_MAX,
+    Connection, FENCE_BACKOFF_NS, FENCE_RETRY_NS, HANDSHAKE_NS_MAX, MaybeLog, PeerEvent, Peers,
+    RETRY_NS, REVERSE_RETRY_NS, SILENCE_NS_MAX, Stage, UNAUTHENTICATED_MAX,
 };
-use crate::replication::log::{BufferSpace, ReplicatedLog};
+use crate::replication::log::BufferSpace;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
 use std::cmp::Reverse;
 use std::net::SocketAddr;
 
 impl Peers {
     /// Connects to disconnected peers, closes silent connections, and resumes paused ones.
-    pub fn maintain(&mut self, log: &mut ReplicatedLog, driver: &mut impl Driver) {
+    pub fn maintain(&mut self, log: &mut MaybeLog<'_>, driver: &mut impl Driver) {
         let now_ns = self.now_ns;
         for at in 0..self.peers.len() {
             let peer = &mut self.peers[at];
@@ -26,7 +26,10 @@ impl Peers {
             };
             if peer.is_paused {
                 peer.received_ns = now_ns;
-                match log.buffer_space() {
+                match log
+                    .as_mut()
+                    .map_or(BufferSpace::Enough, |log| log.buffer_space())
+                {
                     BufferSpace::Later => {}
                     BufferSpace::Enough => {
                         peer.is_paused = false;
@@ -133,7 +136,7 @@ impl Peers {
         }
     }
 
-    fn end(&mut self, id: ConnectionId, why: CloseReason, log: &mut ReplicatedLog) {
+    fn end(&mut self, id: ConnectionId, why: CloseReason, log: &mut MaybeLog<'_>) {
         let Some(at) = self.connections.iter().position(|c| c.id == id) else {
             return;
         };
@@ -180,7 +183,7 @@ impl Peers {
                 self.log_refusal(format_args!("node {node}"), "its last message is truncated");
             }
             // If this node has closed the connection, the other process still runs.
-            if why != CloseReason::Local {
+            if let Some(log) = log.as_mut().filter(|_| why != CloseReason::Local) {
                 log.raft.handle_link_lost(node);
             }
             self.events.push(PeerEvent::Connection(node));
@@ -192,7 +195,7 @@ impl Peers {
 #[derive(Debug)]
 pub struct Callbacks<'a> {
     pub peers: &'a mut Peers,
-    pub log: &'a mut ReplicatedLog,
+    pub log: MaybeLog<'a>,
 }
 
 impl Handler for Callbacks<'_> {
@@ -222,7 +225,7 @@ impl Handler for Callbacks<'_> {
     ) {
         match result {
             Ok(()) => self.peers.begin_handshake(id, to),
-            Err(_) => self.peers.end(id, CloseReason::Local, self.log),
+            Err(_) => self.peers.end(id, CloseReason::Local, &mut self.log),
         }
     }
 
@@ -233,9 +236,9 @@ impl Handler for Callbacks<'_> {
             let step = match self.peers.find(id).map(|c| (&c.stage, c.peer)) {
                 None | Some((Stage::Closing | Stage::Contested(_), _)) => return bytes.len(),
                 Some((Stage::Up, Some(at))) => {
-                    return taken + self.peers.receive_frames(at, rest, to, self.log);
+                    return taken + self.peers.receive_frames(at, rest, to, &mut self.log);
                 }
-                Some(_) => self.peers.advance_handshake(id, rest, to, self.log),
+                Some(_) => self.peers.advance_handshake(id, rest, to, &mut self.log),
             };
             taken += step;
             if step == 0 || taken == bytes.len() {
@@ -247,6 +250,6 @@ impl Handler for Callbacks<'_> {
     fn sendable(&mut self, _: &mut Connections, _: ConnectionId) {}
 
     fn closed(&mut self, _: &mut Connections, id: ConnectionId, why: CloseReason) {
-        self.peers.end(id, why, self.log);
+        self.peers.end(id, why, &mut self.log);
     }
 }

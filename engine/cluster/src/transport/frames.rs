@@ -1,6 +1,6 @@
 //! Sends and receives frames on the connections that are up.
 
-use super::{KEEPALIVE_NS, Peer, PeerEvent, Peers};
+use super::{KEEPALIVE_NS, MaybeLog, Peer, PeerEvent, Peers};
 use crate::forwarding::FragmentSent;
 use crate::protocol::control::{AdminFragment, ControlMessage};
 use crate::protocol::frame::{Content, Frame};
@@ -118,7 +118,7 @@ impl Peers {
         at: usize,
         bytes: &[u8],
         to: &mut Connections,
-        log: &mut ReplicatedLog,
+        log: &mut MaybeLog<'_>,
     ) -> usize {
         let peer = &mut self.peers[at];
         // The frames borrow the channel, so nothing can be sent to this peer while they are handled.
@@ -147,14 +147,19 @@ impl Peers {
         id: ConnectionId,
         frame: &Frame<'_>,
         to: &mut Connections,
-        log: &mut ReplicatedLog,
+        log: &mut MaybeLog<'_>,
     ) -> ControlFlow<()> {
         let (peer, now_ns) = (&mut self.peers[at], self.now_ns);
         let node = peer.node;
         let outcome = match frame.content {
             Content::Keepalive => None,
             Content::Message(message) => {
-                Some(log.handle_message(node, &message, frame.batches, now_ns))
+                let log = log.as_mut();
+                log.map(|log| log.handle_message(node, &message, frame.batches, now_ns))
+            }
+            Content::Control(ControlMessage::Chunk(header)) => {
+                self.handle_fetched(node, &header, frame.batches);
+                None
             }
             Content::Control(ControlMessage::ChunkRequest(wanted)) => {
                 peer.outbox.handle_chunk_request(wanted);
@@ -178,7 +183,9 @@ impl Peers {
                 // It takes effect at once: the next control message lets a sole voter elect
                 // itself.
                 let (term, index) = (Term(acknowledged.term), LogIndex(acknowledged.index));
-                log.raft.handle_committed_at_peer((term, index));
+                if let Some(log) = log {
+                    log.raft.handle_committed_at_peer((term, index));
+                }
                 None
             }
             // It takes effect at once: a vote in the same read may make this node the leader.

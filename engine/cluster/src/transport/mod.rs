@@ -5,6 +5,7 @@
 //! | `connect` | opens and closes connections, and receives the driver's callbacks |
 //! | `route` | the addresses at which a peer is dialled |
 //! | `authenticate` | drives the handshake on a connection |
+//! | `fetch` | requests chunks of files for a repair |
 //! | `frames` | sends and receives: Raft messages go to the log, and everything else to the replica as an event |
 //! | `rotation` | moves connections to another cluster key |
 //! | `probe` | checks that a peer is alive |
@@ -20,12 +21,14 @@ use crate::protocol::channel::Channel;
 use crate::protocol::control::{AdminFragment, ControlMessage};
 use crate::protocol::frame::{self, FRAME_LENGTH_MAX};
 use crate::protocol::members;
+use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox::{Outbox, SEND_BUFFER_BYTES};
 use lockstep_journal::directory::{Acknowledged, NodeStart, PeerJournals, StoredMembership};
 use lockstep_net::{Close, ConnectionId, Driver, Limits};
 use lockstep_raft::NodeId;
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::event_log::Warnings;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use rotation::LinkKeys;
 use route::Route;
@@ -33,6 +36,7 @@ use std::net::SocketAddr;
 
 mod authenticate;
 mod connect;
+mod fetch;
 mod frames;
 pub mod probe;
 mod rotation;
@@ -77,6 +81,9 @@ pub const SPARE_CONNECTIONS: u32 = 4 * UNAUTHENTICATED_MAX as u32;
 const BUDGET_BYTES: u32 = 256 << 10;
 /// The maximum number of peers, including former members since this process started.
 pub const PEERS_MAX: usize = 64;
+
+/// The log that Raft messages go to. A node that repairs its files before it starts has none, and drops them.
+pub type MaybeLog<'a> = Option<&'a mut ReplicatedLog>;
 
 #[derive(Debug)]
 enum Stage {
@@ -199,6 +206,7 @@ pub struct Peers {
     /// new timeline: it would exit as fenced, although a crash could undo the promotion.
     is_isolated: bool,
     events: Vec<PeerEvent>,
+    fetch: Option<fetch::Fetch>,
     /// The peer that is served first. It rotates after each read request, so that no peer starves.
     first: usize,
     platform: SharedPlatform,
@@ -208,6 +216,21 @@ pub struct Peers {
     warnings: Warnings,
     /// A separate limit for unauthenticated connections, so that a flood of them suppresses no warning about a peer.
     unauthenticated_warnings: Warnings,
+}
+
+/// Listens for peers at `address`, or else at `alternative`.
+pub fn listen(
+    driver: &mut impl Driver,
+    (address, alternative): (SocketAddr, Option<SocketAddr>),
+) -> Result<(), Fatal> {
+    let listening = match (driver.listen(address, SPARE_CONNECTIONS), alternative) {
+        (Err(_), Some(alternative)) => driver.listen(alternative, SPARE_CONNECTIONS),
+        (listening, _) => listening,
+    };
+    listening.map(drop).map_err(|e| {
+        let remedy = "if this node's address in `cluster.nodes` is not on this host, as behind NAT, set `cluster.listen`";
+        Fatal::new(ExitCode::Bind, format!("cluster: {e}; {remedy}"))
+    })
 }
 
 /// The limits of the driver for the connections to `peer_count` peers.
@@ -275,6 +298,7 @@ impl Peers {
             loss_term: 0,
             is_isolated: false,
             events: Vec::new(),
+            fetch: None,
             first: 0,
             platform,
             now_ns: 0,

@@ -72,6 +72,7 @@ impl CommandContext {
                 .map(|node| member_view(node, addresses, &status, applied, wall_ns))
                 .collect(),
             fenced: fenced_views(&status, addresses),
+            damage: self.status.repairs.damage(),
         };
         for member in &mut view.members {
             member
@@ -475,15 +476,22 @@ fn member_view(
         lag_ms: None,
         last_contact_ms: None,
         problems: Vec::new(),
+        repaired_files: 0,
         copied: None,
         quorum_survives: status.survives_loss_of(node),
         digest: None,
     };
     let names = |keys: Fingerprints| keys.iter().flatten().map(ToString::to_string).collect();
+    if let Some((_, report)) = status.damage.iter().find(|(other, _)| *other == node) {
+        view.repaired_files = report.repaired_files;
+        if report.damaged_files != 0 {
+            view.problems.push(MemberView::DAMAGED_FILES.to_owned());
+        }
+    }
     if node == consensus.node {
         view.accepted_keys = names(status.keys);
         (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));
-        view.problems = problems(consensus.health);
+        view.problems.extend(problems(consensus.health));
         add_position(&mut view, &status.position);
         view.digest = Some(DigestView {
             index: applied.index.0,

@@ -47,10 +47,11 @@ use lockstep_runtime::worker::Worker;
 use lockstep_storage::archiver::{ArchiverParts, ArchiverWorker};
 use lockstep_storage::backup::BackupWorker;
 use lockstep_storage::recovery::{Recovered, ReplicaLog};
+use lockstep_storage::repair::{RepairParts, RepairWorker};
 use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
 use lockstep_storage::stream_agent::StreamAgent;
 use lockstep_storage::streams::StreamHistory;
-use lockstep_storage::streams::{DayReaders, DayStreams};
+use lockstep_storage::streams::{DayReaders, DayStreams, LiveStreams};
 use lockstep_wire::soup::Timing;
 use lockstep_xdp::BypassRequests;
 use std::sync::Arc;
@@ -216,6 +217,31 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Adds the worker that scrubs and repairs files. `repaired_files`: how many the start has repaired.
+    pub fn add_repair<S: Storage>(
+        &mut self,
+        log: &LogAccess<S>,
+        streams: LiveStreams<S>,
+        repaired_files: u64,
+    ) {
+        let parts = RepairParts {
+            journal: log.storage.clone(),
+            meta: log.meta,
+            archive: log.archive.clone(),
+            is_clustered: self.config.cluster.is_enabled(),
+            capacity: self.platform.capacity(),
+            repairs: Arc::clone(&self.status.repairs),
+        };
+        let (files, config) = ((streams, Arc::clone(&log.buffer)), &self.config.journal);
+        self.add_worker(RepairWorker::new(
+            parts,
+            files,
+            config,
+            repaired_files,
+            self.counters,
+        ));
+    }
+
     /// Adds the snapshot agent, if a thread is configured for it.
     pub fn add_snapshots<S: Storage>(&mut self, log: &LogAccess<S>, pages: Arc<StatePages>) {
         if !self.has_snapshots() {
@@ -264,7 +290,7 @@ impl<'a> Builder<'a> {
         self.add_agent(AgentName::Stream, store);
 
         let (verifier, cache_checker, hashers) = Verifier::new(sessions.verifier);
-        self.add_worker(stream_loader);
+        self.add_worker(stream_loader.reporting_to(Arc::clone(&self.status.repairs)));
         self.add_worker(cache_checker);
         hashers
             .into_iter()
@@ -286,7 +312,7 @@ impl<'a> Builder<'a> {
             egress,
             verifier,
             logins: config.logins.clone(),
-            streams: reader,
+            streams: reader.reporting_to(Arc::clone(&self.status.repairs)),
             history,
             earlier_readers_max: config.streams.readers_max as usize,
             flush_wanted,

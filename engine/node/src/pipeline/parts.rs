@@ -13,7 +13,10 @@ use lockstep_runtime::clock::compare_with_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_storage::archiver::ArchiverParts;
-use lockstep_storage::recovery::{Recovered, RecoveryContext, host_of, recover_in};
+use lockstep_storage::recovery::{
+    Recovered, RecoveryContext, RecoveryFailure, host_of, try_recover,
+};
+use lockstep_storage::streams::is_marked_damaged;
 use std::sync::Arc;
 
 /// A node's external dependencies, other than its configuration and storage.
@@ -42,11 +45,23 @@ impl<N: Network> Parts<N> {
         config: &Config,
         data: &S,
     ) -> Result<Recovered<S>, Fatal> {
+        self.try_recover(config, data)
+            .map_err(|failure| failure.fatal)
+    }
+
+    /// Like [`Self::recover`]. Pass a failure to [`RepairingNode::new`](crate::repair::RepairingNode::new).
+    pub fn try_recover<S: Storage>(
+        &mut self,
+        config: &Config,
+        data: &S,
+    ) -> Result<Recovered<S>, RecoveryFailure> {
         if !config.cluster.is_enabled() {
             bootstrap::refuse_single_node_start(data)?;
         }
         let network = &mut self.network;
         let mut reserve = || {
+            // An earlier recovery may have reserved it.
+            network.release();
             let reserved = network.reserve(config.network.listen);
             reserved.map_err(|e| reserve_fatal(&e))
         };
@@ -62,7 +77,13 @@ impl<N: Network> Parts<N> {
                 CommitMode::SingleNode
             },
         };
-        let recovered = recover_in(data, config, &mut context)?;
+        let recovered = match try_recover(data, config, &mut context) {
+            Err(failure) if failure.fatal.code == ExitCode::Io && is_marked_damaged(data) => {
+                (self.report)(&format!("recovery: {}", failure.fatal.message));
+                try_recover(data, config, &mut context)?
+            }
+            recovered => recovered?,
+        };
         let log_ns = recovered.log.tail.timestamp;
         // A replica whose clock is behind the log can take cluster time from a peer, and writes
         // nothing until it has. A clock that is far ahead is still fatal, because retention would

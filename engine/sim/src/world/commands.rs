@@ -319,9 +319,15 @@ impl World {
             _ => operation.command.clone(),
         };
         let leader_id = self.machines[leader].config.cluster.node;
-        let staying = self.machines.iter().enumerate().filter(|(at, _)| Some(*at) != operation.leaving);
+        let staying = self
+            .machines
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| Some(*at) != operation.leaving);
         let running = staying.filter_map(|(_, machine)| machine.node.as_ref());
-        let nodes: Vec<_> = running.filter(|node| node.status.leader() == leader_id).collect();
+        let nodes: Vec<_> = running
+            .filter(|node| node.status.leader() == leader_id)
+            .collect();
         let node = nodes.get(random.below(nodes.len().max(1) as u64) as usize)?;
         Some(node.commands.give(command, "simulator"))
     }

@@ -201,6 +201,11 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
             world.stop(at);
             world.trace.count_fault(kind);
         }
+        FaultKind::BitRot => {
+            world.rot(at, random);
+            // So that the log has finished segments.
+            world.rush_until_ns = world.now_ns + RUSH_NS / 4;
+        }
         FaultKind::FullDisk => fill_disk(world, at, random),
         FaultKind::Clock => move_clock(world, at, random),
         FaultKind::Network => change_network(world, random),

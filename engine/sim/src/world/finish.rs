@@ -39,6 +39,10 @@ impl World {
             self.step_until(until_ns, what, Self::has_settled)?;
             let what = "every node has stored the addresses of all";
             self.step_until(until_ns, what, Self::have_moves_spread)?;
+            while let Some(file) = self.unrestored() {
+                let (what, next_ns) = (format!("{file} is restored"), self.now_ns + 500_000_000);
+                self.step_until(until_ns, &what, |world| world.now_ns >= next_ns)?;
+            }
             return self.compare_final_state();
         }
         self.trace.note("the node stops cleanly");

@@ -1,6 +1,7 @@
 //! Replays the log after the snapshot: one thread verifies the batches while the calling thread
 //! applies them.
 
+use super::RecoveryFailure;
 use crate::replay::Replayer;
 use crate::stream_agent::{StreamSink, StreamStore};
 use lockstep_core::StateMachine;
@@ -58,11 +59,11 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         directory: JournalDirectory<S>,
         options: &StartOptions,
         snapshot_ms: u64,
-    ) -> Result<Replayed<S>, Fatal> {
+    ) -> Result<Replayed<S>, RecoveryFailure> {
         self.begin_terms(&options.from);
-        let journal = Journal::start(directory, options, None).map_err(|e| open_fatal(&e))?;
+        let journal = Journal::start(directory, options, None)?;
         self.apply_rest(&journal, options.from)?;
-        self.finish(journal, snapshot_ms)
+        Ok(self.finish(journal, snapshot_ms)?)
     }
 
     /// Starts the journal, and applies its batches while they are being verified.
@@ -75,7 +76,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         directory: JournalDirectory<S>,
         options: &StartOptions,
         snapshot_ms: u64,
-    ) -> Result<Replayed<S>, Fatal> {
+    ) -> Result<Replayed<S>, RecoveryFailure> {
         self.begin_terms(&options.from);
         let verified = VerifiedPosition::new(options.from.position);
         let meta = *directory.meta();
@@ -101,14 +102,14 @@ impl<'a, T: StreamStore> Replay<'a, T> {
                 Err(
                     error @ (OpenError::NotApplied
                     | OpenError::Recovery(RecoveryError::Interrupted)),
-                ) => applied.and(Err(open_fatal(&error))),
-                Err(error) => Err(open_fatal(&error)),
-                Ok(journal) => applied.map(|()| journal),
+                ) => Ok(applied.and(Err(open_fatal(&error)))?),
+                Err(error) => Err(RecoveryFailure::from(error)),
+                Ok(journal) => Ok(applied.map(|()| journal)?),
             }
         });
         let journal = opened?;
         self.apply_rest(&journal, *reader.tail())?;
-        self.finish(journal, snapshot_ms)
+        Ok(self.finish(journal, snapshot_ms)?)
     }
 
     /// The snapshot stores only the term of its last batch.

@@ -11,6 +11,7 @@ mod poison;
 mod start_point;
 mod stream_pipe;
 
+use crate::repair::Missing;
 use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner, day_directory};
 use apply::{MembersRecord, Replay, Replayed};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
@@ -22,7 +23,7 @@ use lockstep_journal::directory::{
 };
 use lockstep_journal::journal::{Host, Journal, OpenError, StartOptions};
 use lockstep_journal::reader::terms_before;
-use lockstep_journal::recovery::CommitMode;
+use lockstep_journal::recovery::{CommitMode, RecoveryError};
 use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_journal::writer::JournalWriter;
@@ -35,7 +36,7 @@ use lockstep_pipeline::journal::{
 };
 use lockstep_pipeline::poison::Hold;
 use lockstep_record::LogIndex;
-use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::{SharedPlatform, Stopwatch, ThisMachine};
 pub use poison::{Unlogged, skip_while_stopped};
 use std::sync::Arc;
@@ -50,6 +51,8 @@ pub struct Recovered<S: Storage = DirectStorage> {
     pub finish: Finish<S>,
     /// Used only by a standalone node.
     pub unlogged: Unlogged<S>,
+    /// How many files had to be repaired before this recovery succeeded.
+    pub repaired_files: u64,
 }
 
 /// The log, ready for the agents.
@@ -200,16 +203,54 @@ const COPIED: &str = "this data directory was copied or restored here after its 
 const ROLLED_BACK: &str = "recovery: the stream files had messages that the log does not have: the journal has lost its tail, or was replaced by an \
                            older copy. A new timeline starts";
 
+/// Why a recovery has failed.
+#[derive(Debug)]
+pub struct RecoveryFailure {
+    pub fatal: Fatal,
+    /// What a [`crate::repair::StartupRepair`] must restore, if that can help.
+    pub missing: Option<Missing>,
+}
+
+impl From<Fatal> for RecoveryFailure {
+    fn from(fatal: Fatal) -> Self {
+        let missing = None;
+        Self { fatal, missing }
+    }
+}
+
+impl From<OpenError> for RecoveryFailure {
+    fn from(error: OpenError) -> Self {
+        let missing = match &error {
+            OpenError::Recovery(RecoveryError::Damaged(damage)) => Some(Missing::Log {
+                segment: damage.tail_segment,
+                end: damage.end(),
+            }),
+            _ => None,
+        };
+        let fatal = open_fatal(&error);
+        Self { fatal, missing }
+    }
+}
+
 /// Like [`recover`], on any storage. `data` is the node's data directory.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "spawns no thread if `uses_one_thread`"
-)]
 pub fn recover_in<S: Storage>(
     data: &S,
     config: &Config,
     context: &mut RecoveryContext<'_>,
 ) -> Result<Recovered<S>, Fatal> {
+    try_recover(data, config, context).map_err(|failure| failure.fatal)
+}
+
+/// Like [`recover_in`], for a caller that repairs what is missing.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "spawns no thread if `uses_one_thread`"
+)]
+pub fn try_recover<S: Storage>(
+    data: &S,
+    config: &Config,
+    context: &mut RecoveryContext<'_>,
+) -> Result<Recovered<S>, RecoveryFailure> {
     let (host, report) = (context.host.clone(), context.report);
     let begun = Stopwatch::start(&context.platform);
     let storage = data.open_directory(JOURNAL_DIRECTORY).map_err(|e| {
@@ -252,8 +293,11 @@ pub fn recover_in<S: Storage>(
         (context.commit_mode == CommitMode::SingleNode).then(|| owner.keep_extent(streams.root()));
     let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
     let capacity = context.platform.capacity();
-    let mut begin =
-        start_point::choose(&storage, directory.meta(), &mut streams, capacity, &report)?;
+    let begin = start_point::choose(&storage, directory.meta(), &mut streams, capacity, &report);
+    let mut begin = begin.map_err(|fatal| RecoveryFailure {
+        missing: (fatal.code == ExitCode::JournalDamaged).then_some(Missing::StartPoint),
+        fatal,
+    })?;
     let start = poison::Start {
         commit_mode: context.commit_mode,
         boot: host.boot_id,
@@ -298,7 +342,7 @@ pub fn recover_in<S: Storage>(
             let replayed = replay.run(directory, &options, snapshot_ms);
             drop(sender);
             match writing.join() {
-                Ok(written) => written.and(replayed),
+                Ok(written) => written.map_err(RecoveryFailure::from).and(replayed),
                 Err(panic) => std::panic::resume_unwind(panic),
             }
         })?
@@ -341,6 +385,7 @@ pub fn recover_in<S: Storage>(
         reader,
         finish: Finish { journal, owner },
         unlogged,
+        repaired_files: 0,
     })
 }
 

@@ -7,6 +7,7 @@ use crate::streams::{DayStreams, day_directory};
 use lockstep_core::image::LoadError;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::JournalMeta;
+use lockstep_journal::repair::first_header;
 use lockstep_journal::segment::segment_number;
 use lockstep_journal::snapshot::{self, SnapshotError, SnapshotFile};
 use lockstep_journal::storage::Storage;
@@ -33,7 +34,7 @@ pub(super) fn choose<S: Storage>(
     capacity: Capacity,
     report: &dyn Fn(&str),
 ) -> Result<StartPoint, Fatal> {
-    let first = first_segment(storage)?;
+    let first = first_segment(storage, meta)?;
     let index_max = rebuild_from(storage, meta, first, streams, report)?;
     match choose_at_most(storage, meta, (first, index_max), streams, capacity, report) {
         // The streams of an earlier day must not prevent the start.
@@ -281,9 +282,18 @@ fn resume_streams_of_earlier_day<S: Storage>(
     Ok(loaded)
 }
 
-fn first_segment<S: Storage>(storage: &S) -> Result<Option<u64>, Fatal> {
+/// A sole segment without a batch was only prepared. The log then ends in the one before, and the journal's recovery finds out what is
+/// missing of it.
+fn first_segment<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Option<u64>, Fatal> {
     let names = storage.list().map_err(|e| storage_fatal(&e))?;
-    Ok(names.iter().filter_map(|name| segment_number(name)).min())
+    let numbers: Vec<_> = names
+        .iter()
+        .filter_map(|name| segment_number(name))
+        .collect();
+    Ok(match numbers[..] {
+        [sole @ 1..] if first_header(storage, meta, sole) == Ok(None) => Some(sole - 1),
+        _ => numbers.into_iter().min(),
+    })
 }
 
 #[cfg(test)]

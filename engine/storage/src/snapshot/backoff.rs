@@ -36,6 +36,11 @@ impl Backoff {
         self.due_ns.is_some()
     }
 
+    /// The time of the next attempt, if the last one failed.
+    pub fn due_ns(&self) -> Option<u64> {
+        self.due_ns
+    }
+
     pub fn is_due(&self, now_ns: u64) -> bool {
         self.due_ns.is_some_and(|due_ns| now_ns >= due_ns)
     }

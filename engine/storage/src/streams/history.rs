@@ -10,9 +10,11 @@ use super::retention::{day_directory, days, prune};
 use lockstep_api::config::StreamsConfig;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamError, StreamScan, read_packets};
+use lockstep_pipeline::repairs::Repairs;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
 
@@ -97,6 +99,7 @@ impl StreamHistory {
         let worker = HistoryWorker {
             root,
             config: config.clone(),
+            repairs: Arc::default(),
             searches: VecDeque::new(),
             sealing: None,
             unsealable: BTreeSet::new(),
@@ -204,6 +207,7 @@ struct Search {
 pub struct HistoryWorker<S: Storage> {
     root: S,
     config: StreamsConfig,
+    repairs: Arc<Repairs>,
     searches: VecDeque<Search>,
     sealing: Option<Sealing<S>>,
     /// Days whose files do not match what was sent. Each is logged once.
@@ -263,6 +267,18 @@ impl<S: Storage> Worker for HistoryWorker<S> {
 }
 
 impl<S: Storage> HistoryWorker<S> {
+    /// Sets where damaged files are reported.
+    pub fn reporting_to(mut self, repairs: Arc<Repairs>) -> Self {
+        self.repairs = repairs;
+        self
+    }
+
+    fn report_unreadable(&self, day: &str, session: u32) {
+        if let Some(file) = super::stream_file(day, session) {
+            self.repairs.report_unreadable(file);
+        }
+    }
+
     /// Sends a response. If order entry is gone, the worker stops at its next poll.
     fn respond(&self, response: Response) {
         let _ = self.responses.send(response);
@@ -307,6 +323,7 @@ impl<S: Storage> HistoryWorker<S> {
                     }
                     Err(error) => {
                         tracing::warn!(day = day_name(&cursor), %error, "cannot read the rest of an earlier day's stream");
+                        self.report_unreadable(&day_name(&cursor), cursor.session);
                         0
                     }
                 };
@@ -328,6 +345,7 @@ impl<S: Storage> HistoryWorker<S> {
             Err(error) => {
                 let day = day_name(&search.cursor);
                 tracing::warn!(day, %error, "the stream of an earlier day does not match what was sent: the login is rejected");
+                self.report_unreadable(&day, search.cursor.session);
                 self.respond(Response::NotFound { reader });
             }
         }
@@ -433,7 +451,12 @@ impl<S: Storage> HistoryWorker<S> {
             Err(StreamError::Storage(error)) if !matches!(error, StorageError::NotFound { .. }) => {
                 tracing::warn!(day = sealing.day, %error, "cannot seal the stream files of an earlier day; retrying");
             }
-            Err(error) => self.mark_unsealable(&sealing.day, &error.to_string()),
+            // The next scan tries again, after the repair.
+            Err(_) => {
+                if let Some(session) = end.sessions().find(|session| *session > *after) {
+                    self.report_unreadable(&sealing.day, session);
+                }
+            }
         }
     }
 

@@ -2,15 +2,10 @@
 
 use lockstep_api::config::StreamsConfig;
 use lockstep_journal::BootId;
+pub use lockstep_journal::repair::day_directory;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::DayEnd;
 use lockstep_record::SessionName;
-
-/// Name of a trading day's directory.
-pub fn day_directory(session_name: &[u8; 10]) -> String {
-    let name = session_name.iter().map(|&b| char::from(b));
-    name.filter(char::is_ascii_alphanumeric).collect()
-}
 
 /// The latest day that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
 pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<String>, StorageError> {

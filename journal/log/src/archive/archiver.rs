@@ -28,8 +28,8 @@ pub struct Archiver<S: Storage, A: Storage> {
     meta: JournalMeta,
     archive: Option<Archive<A>>,
     retention: Retention,
-    /// Metadata of verified snapshots by index; `None` if the snapshot is damaged.
-    known: BTreeMap<u64, Option<SnapshotInfo>>,
+    /// Metadata of verified snapshots by index. A damaged one is verified again, because it may have been repaired.
+    known: BTreeMap<u64, SnapshotInfo>,
 }
 
 impl<S: Storage, A: Storage> Archiver<S, A> {
@@ -85,12 +85,13 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         let indices = snapshot::list(&self.storage)?;
         self.known.retain(|index, _| indices.contains(index));
         for index in indices {
-            if !self.known.contains_key(&index) {
-                let info = self.verified(index)?;
+            if !self.known.contains_key(&index)
+                && let Some(info) = self.verified(index)?
+            {
                 self.known.insert(index, info);
             }
         }
-        let whole: Vec<_> = self.known.values().flatten().cloned().collect();
+        let whole: Vec<_> = self.known.values().cloned().collect();
         let length = self.meta.segment_data_length;
         Ok(plan(&whole, self.retention, now_ns, length))
     }

@@ -175,7 +175,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         };
         let block = &mut self.bytes.get_mut()[..BLOCK_LENGTH as usize];
         source.read_at(0, block)?;
-        let (name, storage) = (end_name(number), self.archive.storage());
+        let (name, storage) = (open_segment_name(number), self.archive.storage());
         let file = match storage.open(&name, WriteMode::Buffered) {
             Err(StorageError::NotFound { .. }) => storage.create(&name, WriteMode::Buffered)?,
             file => file?,
@@ -255,14 +255,15 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         for number in ends(storage)? {
             let is_whole = self.archive.entry(ArchiveKind::Segment, number).is_some();
             if number < open && is_whole {
-                storage.delete(&end_name(number))?;
+                storage.delete(&open_segment_name(number))?;
             }
         }
         Ok(())
     }
 }
 
-fn end_name(number: u64) -> String {
+/// Name of the growing copy of segment `number` in the archive.
+pub(crate) fn open_segment_name(number: u64) -> String {
     segment_name(number) + OPEN
 }
 
@@ -303,7 +304,7 @@ pub fn restore_open_segment<A: Storage, J: Storage>(
         let preparing = format!("{name}.preparing");
         remove_file(journal, &preparing)?;
         let file = journal.create(&preparing, WriteMode::Buffered)?;
-        let bytes = storage.map(&end_name(number))?;
+        let bytes = storage.map(&open_segment_name(number))?;
         file.write_at(0, &bytes)?;
         // Recovery reports an unreadable header.
         if let Ok(header) = SegmentHeader::decode(&bytes) {

@@ -12,6 +12,7 @@ pub mod retention;
 mod store;
 
 pub use archiver::{Archiver, Removed};
+pub(crate) use backup::open_segment_name;
 pub use backup::{BackupProgress, ContinuousBackup, restore_open_segment};
 pub use layered::{ARCHIVE_LOCATION_NAME, LayeredStorage, archive_location, set_archive_location};
 pub use manifest::{ArchiveEntry, ArchiveKind, MANIFEST_NAME};

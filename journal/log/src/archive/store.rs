@@ -101,7 +101,10 @@ impl<A: Storage> Archive<A> {
             if known.hash == hash {
                 return Ok(known);
             }
-            if kind == ArchiveKind::Segment {
+            // A segment may have been archived between its damage and its repair.
+            if kind == ArchiveKind::Segment
+                && !crate::segment::is_damaged_copy(&self.content(kind, number)?, &original)
+            {
                 let directory = self.storage.describe();
                 return Err(ArchiveError::OtherLog { directory, name });
             }

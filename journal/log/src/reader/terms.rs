@@ -68,6 +68,10 @@ pub fn terms_before<S: Storage>(
             }
             reader.next_batch()?;
         }
+        // Damage may hide the start of a term, so only the terms after it are known.
+        if reader.tail().index + 1 < until {
+            terms = vec![pair[1]];
+        }
     }
     terms.retain(|(index, _)| *index < known.0);
     Ok(terms)

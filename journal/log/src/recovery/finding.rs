@@ -7,6 +7,8 @@ use crate::directory::{HardState, HardStateError};
 use crate::header_block::HeaderBlockError;
 use crate::header_block::remedy;
 use crate::reader::EndReason;
+use crate::repair::LogEnd;
+use crate::segment::segment_name;
 use crate::storage::StorageError;
 use crate::{LogBufferId, LogPosition, LogTail};
 use std::path::PathBuf;
@@ -104,6 +106,12 @@ pub enum Finding {
         segment: u64,
         /// The decoding error.
         error: HeaderBlockError,
+    },
+    /// A full segment was copied here from another node, and gets this journal's header block (R20).
+    #[error("segment {segment}: copied from another node; header block rewritten")]
+    SegmentOfPeer {
+        /// Number of the segment.
+        segment: u64,
     },
     /// A segment file has the wrong length and is resized (R12).
     #[error("segment {segment}: {length} bytes long instead of {expected}; length corrected")]
@@ -258,8 +266,10 @@ impl Witness {
 }
 
 /// Where the log is damaged, and why this cannot be a torn tail.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
+    /// Path of the journal directory.
+    pub directory: String,
     /// Number of the segment.
     pub segment: u64,
     /// Offset in the segment's file.
@@ -276,22 +286,78 @@ pub struct Damage {
     pub witness: Witness,
     /// Whether other nodes replicate this log.
     pub has_peers: bool,
+    /// Whether a snapshot covers the batch, so that the log cannot be truncated there.
+    pub is_in_snapshot: bool,
+    /// Whether the log has left the segment, so that a peer's file can replace it.
+    pub is_segment_full: bool,
+    /// Whether a clean stop or the log buffer shows where the log ended.
+    pub is_end_known: bool,
+    /// The segment in which the intact batches end; `segment` or the one before.
+    pub tail_segment: u64,
 }
 
 impl Damage {
-    /// Names `journal repair` only where that tool accepts the truncation.
-    fn remedy(&self) -> String {
-        let repair = format!("`lockstep journal repair DIR --cut-at {}`", self.sequence);
-        let restore = "restore the segment or the data directory from a copy";
-        let replace = "replace the node (`lockstep cluster replace`)";
-        match (self.witness, self.has_peers) {
-            (Witness::Given { .. }, true) => replace.to_owned(),
-            (_, true) => format!(
-                "run {repair} and start the node, which then catches up from its peers; or {replace}"
-            ),
-            (Witness::Given { .. } | Witness::Stopped { .. }, false) => restore.to_owned(),
-            (_, false) => format!("{restore}, or give up the rest of the log with {repair}"),
+    /// How far the log must be repaired before recovery can get past this damage.
+    pub fn end(&self) -> LogEnd {
+        let (index, position) = match self.witness {
+            Witness::LogBufferDurable { position } => (self.index, position),
+            Witness::HardState { commit_index }
+            | Witness::LogBufferCommit { commit_index }
+            | Witness::LaterBatch { commit_index, .. } => (commit_index, LogPosition(0)),
+            Witness::Stopped { index } | Witness::Given { index } => (index, LogPosition(0)),
+        };
+        LogEnd::Stopped {
+            index,
+            position,
+            is_final: self.is_end_known,
         }
+    }
+
+    /// Names only what recovery and `journal repair` accept.
+    fn remedy(&self) -> String {
+        let (directory, name) = (&self.directory, segment_name(self.segment));
+        let repair = format!(
+            "`lockstep journal repair {directory} --cut-at {}`",
+            self.sequence
+        );
+        let was_stopped = matches!(self.witness, Witness::Stopped { .. });
+        let may_cut = !self.is_in_snapshot && (self.has_peers || !was_stopped);
+        let remedies = if self.has_peers {
+            [
+                (
+                    self.is_segment_full,
+                    format!("put an intact {name} of any node into {directory}"),
+                ),
+                (
+                    may_cut,
+                    format!(
+                        "run {repair} and start the node, which then catches up from its peers"
+                    ),
+                ),
+                (
+                    true,
+                    "replace the node (`lockstep cluster replace`)".to_owned(),
+                ),
+            ]
+            .to_vec()
+        } else {
+            [
+                (
+                    true,
+                    "restore the segment or the data directory from a copy".to_owned(),
+                ),
+                (
+                    may_cut,
+                    format!("give up the rest of the log with {repair}"),
+                ),
+            ]
+            .to_vec()
+        };
+        let remedies = remedies.into_iter().filter(|(works, _)| *works);
+        remedies
+            .map(|(_, text)| text)
+            .collect::<Vec<_>>()
+            .join("; or ")
     }
 }
 
@@ -317,14 +383,16 @@ pub enum RecoveryError {
         version: u16,
     },
     /// A segment is missing before a later one (R10).
-    #[error("segment {number} is missing, but a later one exists; restore it from a copy")]
+    #[error(
+        "segment {number} is missing, but a later one exists; restore it from a copy of this data directory or, in a cluster, replace the node (`lockstep cluster replace`)"
+    )]
     SegmentMissing {
         /// Number of the missing segment.
         number: u64,
     },
     /// A segment's header names another journal or another segment number (R20).
     #[error(
-        "segment {segment} belongs to another journal or has another number; restore the correct file"
+        "segment {segment} belongs to another journal or has another number; restore the correct file, or delete this one if the node has peers or an archive to fetch it from"
     )]
     ForeignSegment {
         /// The number in the file's name.

@@ -24,7 +24,7 @@ use crate::journal::VerifiedPosition;
 use crate::log_buffer::LogBufferImage;
 use crate::position::BLOCK_LENGTH;
 use crate::reader::EndReason;
-use crate::segment::{SegmentHeader, SegmentSource, segment_file_length};
+use crate::segment::{SegmentHeader, SegmentSource, is_full, segment_file_length};
 use crate::storage::{Storage, StorageError};
 use crate::{BatchError, BatchHeader, BootId, LogBufferId, LogPosition, LogTail};
 use remains::Remains;
@@ -172,7 +172,25 @@ pub(crate) fn recover_with_progress<S: Storage>(
     recovery.hard_state = hard_state;
     recovery.has_lost_log_buffer = had_log_buffer && ring.is_none();
     let witness = witness(&mut recovery, ring.as_ref(), &remains, options);
-    decide(&mut recovery, meta, &numbers, &remains, stop, witness)?;
+    let damage = witness.map(|witness| {
+        let (segment, offset) = locate(stop.position, meta);
+        Damage {
+            directory: storage.describe(),
+            segment,
+            offset,
+            position: stop.position,
+            index: recovery.tail.index + 1,
+            sequence: recovery.tail.next_sequence,
+            reason: stop.reason,
+            witness,
+            has_peers: !hard_state.is_only_copy(),
+            is_end_known: ring.is_some() || hard_state.stopped_index != 0,
+            tail_segment: recovery.tail.position.segment(meta.segment_data_length),
+            is_in_snapshot: options.witness_index > recovery.tail.index,
+            is_segment_full: is_full(segment, numbers.last().copied().unwrap_or(0)),
+        }
+    });
+    decide(&mut recovery, meta, &numbers, &remains, stop, damage)?;
     // The log buffer or a clean stop proves where the synced log ended, so bytes after that were never acknowledged as durable.
     let is_end_proven = ring.is_some() || recovery.is_clean_stop();
     recovery.has_truncated_tail = hard_state.has_truncated_tail
@@ -202,7 +220,11 @@ fn witness(
     let (later, owed_index) = match (options.commit_mode, remains.witness) {
         // On a replica this proves nothing: a quorum may have committed the batch before this node
         // had stored it, and the last write was torn.
-        (CommitMode::Cluster, Some(_)) if !commits_locally => (None, remains.last_index),
+        (CommitMode::Cluster, Some(_))
+            if !commits_locally && !remains.is_beyond_last_write(&recovery.tail) =>
+        {
+            (None, remains.last_index)
+        }
         (_, later) => (later, 0),
     };
     recovery.owed_index = recovery.hard_state.owed_index.max(owed_index);
@@ -216,7 +238,7 @@ fn decide(
     numbers: &[u64],
     remains: &Remains,
     stop: Stop,
-    witness: Option<Witness>,
+    damage: Option<Damage>,
 ) -> Result<(), RecoveryError> {
     let (segment, offset) = locate(stop.position, meta);
     if let EndReason::Invalid(BatchError::OtherFormat { version }) = stop.reason {
@@ -226,17 +248,8 @@ fn decide(
             version,
         });
     }
-    if let Some(witness) = witness {
-        return Err(RecoveryError::Damaged(Box::new(Damage {
-            segment,
-            offset,
-            position: stop.position,
-            index: recovery.tail.index + 1,
-            sequence: recovery.tail.next_sequence,
-            reason: stop.reason,
-            witness,
-            has_peers: !recovery.hard_state.is_only_copy(),
-        })));
+    if let Some(damage) = damage {
+        return Err(RecoveryError::Damaged(Box::new(damage)));
     }
     refuse_missing_segment(recovery, meta, numbers)?;
     if recovery.is_clean_stop() {
@@ -374,11 +387,23 @@ fn check_headers<S: Storage>(
 ) -> Result<Vec<u64>, RecoveryError> {
     let expected_length = segment_file_length(meta.segment_data_length);
     let mut segments_to_repair = Vec::new();
+    let last = numbers.last().copied().unwrap_or(0);
     for &segment in numbers {
         let file = source.file(segment)?.unwrap_or_default();
         let length = file.len() as u64;
         match SegmentHeader::decode(file) {
             Ok(header) if header == meta.segment_header(segment) => {}
+            // The newest segments of a peer may lack batches that this node has acknowledged. Earlier ones are chained to them.
+            Ok(header)
+                if is_full(segment, last)
+                    && SegmentHeader {
+                        journal_id: meta.journal_id,
+                        ..header
+                    } == meta.segment_header(segment) =>
+            {
+                findings.push(Finding::SegmentOfPeer { segment });
+                segments_to_repair.push(segment);
+            }
             Ok(_) => return Err(RecoveryError::ForeignSegment { segment }),
             Err(HeaderBlockError::OtherFormat { version }) => {
                 return Err(RecoveryError::OtherFormat {

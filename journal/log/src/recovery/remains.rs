@@ -4,9 +4,10 @@
 use super::Witness;
 use crate::batch::BATCH_MAGIC;
 use crate::directory::JournalMeta;
-use crate::position::BATCH_ALIGNMENT;
+use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX};
 use crate::segment::SegmentSource;
-use crate::storage::{Storage, StorageError};
+use crate::storage::{LANE_DEPTH_MAX, Storage, StorageError};
+use crate::writer::WRITE_LENGTH_MAX;
 use crate::{BatchView, LogPosition, LogTail};
 
 #[derive(Debug, Default)]
@@ -20,6 +21,8 @@ pub(super) struct Remains {
     /// The valid batch with the highest commit index, if that index is past the tail. Even a stale
     /// batch counts, because committed batches are never truncated.
     pub(super) witness: Option<Witness>,
+    /// A later segment begins with a valid batch, and batches are missing before it.
+    pub(super) has_later_segment: bool,
 }
 
 impl Remains {
@@ -37,9 +40,21 @@ impl Remains {
             let begin = tail
                 .position
                 .max(LogPosition(number * meta.segment_data_length));
-            remains.scan_segment(source.log(begin)?, begin, meta, &mut proven_index);
+            let bytes = source.log(begin)?;
+            let batch = BatchView::verified(bytes, begin);
+            remains.has_later_segment |=
+                begin > tail.position && batch.is_ok_and(|b| b.header.index > tail.index + 1);
+            remains.scan_segment(bytes, begin, meta, &mut proven_index);
         }
         Ok(remains)
+    }
+
+    /// Whether the bytes at `tail` were written completely before the later ones, so that they cannot be a torn write. The writer has a
+    /// limited number of bytes in flight, and all in one segment.
+    pub(super) fn is_beyond_last_write(&self, tail: &LogTail) -> bool {
+        let in_flight_max = LANE_DEPTH_MAX as u64 * WRITE_LENGTH_MAX + BATCH_LENGTH_MAX;
+        let is_far = matches!(self.witness, Some(Witness::LaterBatch { position, .. }) if position > tail.position.plus(in_flight_max));
+        is_far || self.has_later_segment
     }
 
     fn scan_segment(

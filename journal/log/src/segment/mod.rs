@@ -11,7 +11,7 @@ use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageBytes, StorageError};
 use crate::writer::SEGMENTS_AHEAD;
-use crate::{Checksum, ClusterId, JournalId, LogPosition, TimelineId};
+use crate::{BatchView, Checksum, ClusterId, JournalId, LogPosition, TimelineId};
 use std::mem::offset_of;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -61,13 +61,42 @@ pub fn map_segment<S: Storage>(
 
 /// Whether the segment is complete and no longer written. This is certain if enough later segments
 /// exist, because only [`SEGMENTS_AHEAD`] are preallocated.
-fn is_full(number: u64, last: u64) -> bool {
+pub(crate) fn is_full(number: u64, last: u64) -> bool {
     number.saturating_add(SEGMENTS_AHEAD) < last
 }
 
 /// Length of a complete segment file.
 pub fn segment_file_length(data_length: u64) -> u64 {
     BLOCK_LENGTH + data_length
+}
+
+/// Whether the file `copy` is `intact` with damage: where they differ, `intact` has a header block, batches or a gap that verify, and
+/// `copy` has no batch that verifies. The segment of a diverged log has one.
+pub(crate) fn is_damaged_copy(copy: &[u8], intact: &[u8]) -> bool {
+    let Ok(header) = SegmentHeader::decode(intact) else {
+        return false;
+    };
+    if SegmentHeader::decode(copy).is_ok_and(|other| other != header) {
+        return false;
+    }
+    let (mut offset, mut position) = (BLOCK_LENGTH as usize, header.first_position());
+    loop {
+        let [other, own] = [copy, intact].map(|file| {
+            let batch = BatchView::verified(file.get(offset..).unwrap_or(&[]), position);
+            batch.ok().map(|batch| batch.header)
+        });
+        match own {
+            _ if other.is_some() && other != own => return false,
+            Some(own) => {
+                offset += own.length() as usize;
+                position = position.plus(own.length());
+            }
+            None => {
+                return position != header.first_position()
+                    && crate::bytes::all_zero(&intact[offset..]);
+            }
+        }
+    }
 }
 
 /// The fields of a segment's header block, and why each exists. All of them are known before the segment has a batch, because

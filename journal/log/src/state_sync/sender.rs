@@ -23,7 +23,7 @@ pub struct Chunk {
     /// Where the chunk begins.
     pub at: ChunkPosition,
     /// Bytes of the whole list; 0 if there is nothing to transfer and the log must be replicated
-    /// from its beginning.
+    /// from its beginning. For a file that is requested by name ([`crate::repair`]), the sender's commit index.
     pub length: u64,
     /// The data: at most [`CHUNK_LENGTH`] bytes.
     pub bytes: Vec<u8>,

@@ -207,7 +207,7 @@ impl Storage for DirectStorage {
 
     fn open(&self, name: &str, mode: WriteMode) -> Result<DirectFile, StorageError> {
         let file = self.open_with("open", name, mode, OpenOptions::new().write(true))?;
-        if mode != WriteMode::Buffered {
+        if matches!(mode, WriteMode::Direct | WriteMode::DirectSync) {
             file.lock_for_writes()?;
         }
         Ok(file)

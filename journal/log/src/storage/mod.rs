@@ -54,6 +54,8 @@ pub enum WriteMode {
     Direct,
     /// Like `Direct`, and a completed write is on disk.
     DirectSync,
+    /// Like `Direct`, without the lock of the journal's writer. Only for blocks that it never writes again.
+    DirectShared,
 }
 
 /// Properties of a file.

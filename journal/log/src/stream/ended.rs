@@ -81,6 +81,11 @@ impl DayEnd {
         self.marks.get(session)
     }
 
+    /// The sessions that were sent anything.
+    pub fn sessions(&self) -> impl Iterator<Item = u32> {
+        self.marks.iter().map(|(session, _)| session)
+    }
+
     /// Whether both have the same counts. Checksums are not compared.
     pub fn has_same_counts(&self, other: &Self) -> bool {
         let counts = |end: &Self| -> Vec<_> {

@@ -5,12 +5,14 @@
 //! needs them. There is one writer, and a reader never sees an incomplete packet. The layout is in
 //! docs/journal-format.md, "Stream files".
 
+mod check;
 mod ended;
 mod mark;
 mod progress;
 mod reader;
 mod writer;
 
+pub use check::StreamCheck;
 pub use ended::{DayEnd, StreamScan, read_packets};
 pub use mark::{StreamMark, StreamMarks, matches_mark, truncate_to_mark};
 pub use progress::{StreamProgress, Written};
@@ -62,7 +64,7 @@ pub enum StreamError {
         session: u32,
     },
     /// The stream or its index fails verification.
-    #[error("stream of session {session} is damaged at offset {offset}; rebuild it from the log")]
+    #[error("stream of session {session} is damaged at offset {offset}")]
     Damaged {
         /// The session id.
         session: u32,
@@ -80,7 +82,7 @@ pub enum StreamError {
     Storage(#[from] StorageError),
 }
 
-fn stream_name(session: u32) -> String {
+pub(crate) fn stream_name(session: u32) -> String {
     format!("{session}.stream")
 }
 

@@ -27,6 +27,7 @@ struct Slot {
 pub struct StreamProgress {
     /// Counts trading sessions. It is odd while one begins.
     day: AtomicU64,
+    files_version: AtomicU64,
     /// The writer allocates a page for its first stream. Pages never move, so the table grows while it is read.
     pages: Box<[OnceLock<Box<[Slot]>>]>,
 }
@@ -36,6 +37,7 @@ impl StreamProgress {
         let pages = (0..STREAM_SESSIONS_MAX / PAGE_SLOTS).map(|_| OnceLock::new());
         Arc::new(Self {
             day: AtomicU64::new(0),
+            files_version: AtomicU64::new(0),
             pages: pages.collect(),
         })
     }
@@ -47,6 +49,16 @@ impl StreamProgress {
             slot.bytes.store(0, Ordering::SeqCst);
         }
         self.day.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Makes the writer and the readers open their files again, because one was repaired. It may have been deleted before.
+    pub fn reopen_files(&self) {
+        self.files_version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Changes with each [`Self::reopen_files`].
+    pub fn files_version(&self) -> u64 {
+        self.files_version.load(Ordering::Acquire)
     }
 
     /// Identifies the trading session. It is 0 only before the first one.
@@ -62,6 +74,17 @@ impl StreamProgress {
         let slot = &page[session as usize % PAGE_SLOTS];
         slot.bytes.store(written.bytes, Ordering::Release);
         slot.count.store(written.count, Ordering::Release);
+    }
+
+    /// The sessions that have packets in their files.
+    pub fn sessions(&self) -> impl Iterator<Item = u32> {
+        let pages = (0u32..).step_by(PAGE_SLOTS).zip(&self.pages);
+        let pages = pages.filter_map(|(first, page)| Some((first..).zip(page.get()?)));
+        let has_packets = |(_, slot): &(u32, &Slot)| slot.count.load(Ordering::Relaxed) != 0;
+        pages
+            .flatten()
+            .filter(has_packets)
+            .map(|(session, _)| session)
     }
 
     /// Returns what is in the file of `session` in trading session `day`; `None` if that trading session is over.

@@ -76,6 +76,8 @@ pub struct StreamWriter<S: Storage> {
     slots: BTreeMap<u32, StreamSlot>,
     progress: Arc<StreamProgress>,
     open_count: usize,
+    /// The [`StreamProgress::files_version`] of the open files.
+    files_version: u64,
     /// The next stream whose files are closed if too many are open.
     close_hand: usize,
     /// Streams that have unwritten packets, each once, so that a flush need not search all streams.
@@ -97,6 +99,7 @@ impl<S: Storage> StreamWriter<S> {
             slots: BTreeMap::new(),
             progress: StreamProgress::new(),
             open_count: 0,
+            files_version: 0,
             close_hand: 0,
             unwritten: VecDeque::new(),
         }
@@ -338,6 +341,13 @@ impl<S: Storage> StreamWriter<S> {
     }
 
     fn open_files(&mut self, slot: usize) -> Result<(), StreamError> {
+        let version = self.progress.files_version();
+        if std::mem::replace(&mut self.files_version, version) != version {
+            self.streams
+                .iter_mut()
+                .for_each(|stream| stream.files = None);
+            self.open_count = 0;
+        }
         if self.streams[slot].files.is_some() {
             return Ok(());
         }
@@ -352,6 +362,8 @@ impl<S: Storage> StreamWriter<S> {
                 Err(error) if error.is_out_of_descriptors() && self.open_count > 0 => {
                     self.close_one();
                 }
+                // The file was deleted. Its beginning is restored by a repair.
+                Err(StorageError::NotFound { .. }) => break create_files(directory, session)?,
                 opened => break opened?,
             }
         };

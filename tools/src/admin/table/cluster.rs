@@ -23,12 +23,28 @@ pub fn status(view: &ClusterView) -> String {
     let mut table = Table::new(names).align_numbers();
     table.extend(view.members.iter().map(|member| row(view, member)));
     format!(
-        "{}{table}{}{}{}",
+        "{}{table}{}{}{}{}",
         headline(view),
         keys(view),
+        repairs(view),
         site::lines(view),
         hint(view)
     )
+}
+
+/// The files that nodes have repaired, and those that the responding node has yet to repair.
+fn repairs(view: &ClusterView) -> String {
+    let repaired = view
+        .members
+        .iter()
+        .filter(|member| member.repaired_files != 0);
+    let repaired = repaired.map(|member| {
+        let (node, count) = (member.node, member.repaired_files);
+        format!("files repaired on node {node} since its start: {count}. Check its disk\n")
+    });
+    let damaged = view.damage.iter();
+    let damaged = damaged.map(|line| format!("DAMAGED on node {}: {line}\n", view.node));
+    repaired.chain(damaged).collect()
 }
 
 fn headline(view: &ClusterView) -> String {
@@ -361,6 +377,7 @@ mod tests {
             lag_batches: Some(0),
             last_contact_ms: Some(3),
             problems: Vec::new(),
+            repaired_files: 0,
             copied: None,
             quorum_survives: Some(quorum_survives),
             digest: None,
@@ -385,6 +402,7 @@ mod tests {
             promotion: None,
             switch_refused: None,
             members: vec![member(1, false), member(2, false), dead],
+            damage: Vec::new(),
             fenced: Vec::new(),
         };
         let text = status(&view);
@@ -515,6 +533,7 @@ mod tests {
             promotion: None,
             switch_refused: None,
             members,
+            damage: Vec::new(),
             fenced: Vec::new(),
         };
         let text = status(&view);

@@ -191,7 +191,7 @@ pub enum ChangeState {
     CatchingUp,
     /// The new node has not connected to all voters yet.
     Connecting,
-    /// The new node needs older batches than the leader's journal has.
+    /// The new node needs older batches than the leader has or can fetch from a connected peer.
     Stuck,
     /// The cluster is committing the new membership.
     Reconfiguring,
@@ -297,6 +297,9 @@ pub struct ClusterView {
     /// The nodes of a fenced site, until an operator rejoins or removes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fenced: Vec<FencedView>,
+    /// The damaged files of the responding node, with what is missing from each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub damage: Vec<String>,
 }
 
 impl ClusterView {
@@ -417,9 +420,12 @@ pub struct MemberView {
     pub last_contact_ms: Option<u64>,
     /// Failed health checks, such as `engine lagging`, `disk failing`, `client interface down`, `no progress`, `clock skew`,
     /// `no cluster time`, `catching up`,
-    /// `bootstrapping`, `possible data loss`, `log tail truncated` or `behind the retained log`.
+    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files` or `behind the leader's oldest batch`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
+    /// The files that it has repaired since its start.
+    #[serde(default)]
+    pub repaired_files: u64,
     /// The progress of its state sync, if it is a new node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copied: Option<SyncProgress>,
@@ -448,8 +454,10 @@ impl MemberView {
     pub const TRUNCATED_TAIL: &str = "log tail truncated";
     /// The responding node's last lookup of the host in [`Self::address`] has failed.
     pub const UNRESOLVED: &str = "host name does not resolve";
-    /// The node needs batches that no journal retains.
-    pub const BEHIND_RETENTION: &str = "behind the retained log";
+    /// The node needs batches that the leader must first fetch from another node.
+    pub const BEHIND_RETENTION: &str = "behind the leader's oldest batch";
+    /// The node has files that it has not repaired yet.
+    pub const DAMAGED_FILES: &str = "damaged files";
 }
 
 /// The event digest that a node last reported.

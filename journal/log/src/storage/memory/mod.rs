@@ -384,7 +384,9 @@ impl StorageFile for MemoryFile {
         let mut content = guard(&self.content);
         let written = match self.mode {
             WriteMode::DirectSync => content.write_synced(offset as usize, bytes),
-            WriteMode::Buffered | WriteMode::Direct => content.write(offset as usize, bytes),
+            WriteMode::Buffered | WriteMode::Direct | WriteMode::DirectShared => {
+                content.write(offset as usize, bytes)
+            }
         };
         self.unless_full("write", written)
     }

@@ -1,0 +1,175 @@
+//! The connections of a node that cannot recover: it fetches the damaged parts of its files from its peers, and serves its own files to
+//! them. To its peers it is a member that sends no Raft message, like a new node during its state sync.
+
+use crate::address::{self, resolver::Names, resolver::Resolver};
+use crate::handshake::Identity;
+use crate::keys::ClusterKeys;
+use crate::membership::bootstrap::configured_membership;
+use crate::protocol::control::{ControlMessage, DamageReport};
+use crate::protocol::members;
+use crate::replication::catch_up::read_file;
+use crate::startup::{listen_address, peers};
+use crate::transport::{self, Callbacks, LinkCounters, LocalKeys, PeerEvent, Peers};
+use lockstep_api::config::{Config, HostPort};
+use lockstep_journal::LogPosition;
+use lockstep_journal::directory::{HardStateLoad, NodeStart, PeerJournals};
+use lockstep_journal::repair::FileServer;
+use lockstep_journal::storage::Storage;
+use lockstep_net::{Driver, Limits};
+use lockstep_pipeline::journal::storage_fatal;
+use lockstep_pipeline::repairs::Repairs;
+use lockstep_raft::NodeId;
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::counters::Counters;
+use lockstep_runtime::event_log::Warnings;
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::worker::Worker;
+use lockstep_storage::drill::Drill;
+use lockstep_storage::repair::RepairParts;
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub struct FileExchange<S: Storage, D> {
+    peers: Peers,
+    driver: D,
+    /// The stored and the configured addresses of the peers.
+    addresses: Vec<(NodeId, HostPort)>,
+    names: Names,
+    resolver: Resolver,
+    files: FileServer<S>,
+    /// The hard state's commit index. Later batches are served too, but prove nothing by themselves.
+    commit_index: u64,
+    repairs: Arc<Repairs>,
+    has_new_peer: bool,
+    warnings: Warnings,
+}
+
+impl<S: Storage, D: Driver> FileExchange<S, D> {
+    /// Listens for peers. `None`: this node has none.
+    pub fn new(
+        config: &Config,
+        parts: &RepairParts<S>,
+        (platform, keys): (SharedPlatform, ClusterKeys),
+        counters: &Counters,
+        driver: impl FnOnce(&Limits) -> Result<D, Fatal>,
+    ) -> Result<Option<Self>, Fatal> {
+        let (journal, meta) = (&parts.journal, &parts.meta);
+        let stored = HardStateLoad::read(journal, meta).map(|load| load.state);
+        let stored = stored.unwrap_or_default();
+        let membership = members::of_stored(&stored.membership);
+        let membership = membership.unwrap_or_else(|| configured_membership(config));
+        let nodes = peers(config, &membership);
+        let drill = Drill::read(journal).map_err(|e| storage_fatal(&e))?;
+        if nodes.is_empty() || drill.is_some() {
+            return Ok(None);
+        }
+        let identity = Identity {
+            node: NodeId(config.cluster.node),
+            cluster_id: meta.cluster_id,
+            journal_id: meta.journal_id,
+            segment_data_length: meta.segment_data_length,
+            ring_length: 0,
+            membership: members::to_stored(stored.membership.index, &membership),
+            // Without its log, this node cannot rank its timeline. So it neither fences a peer nor acknowledges being fenced.
+            timeline_id: None,
+            records_log2: 0,
+            start: NodeStart::default(),
+            allows_cleartext: !config.cluster.encryption,
+        };
+        let mut driver = driver(&transport::limits(nodes.len()))?;
+        let Some(this) = config.cluster.this_node() else {
+            unreachable!("the configuration was validated");
+        };
+        transport::listen(
+            &mut driver,
+            listen_address(config.cluster.listen, &this.address),
+        )?;
+        let known = address::file::read(journal).map_err(|e| storage_fatal(&e))?;
+        let known = known.into_iter().map(|known| (known.node, known.peer));
+        let configured = config.cluster.nodes.iter();
+        let addresses = known.chain(configured.map(|peer| (peer.node, peer.address.clone())));
+        let addresses = addresses.map(|(node, address)| (NodeId(node), address));
+        let (names, resolver) = Names::new(Arc::clone(&platform));
+        let (keys, counters) = (LocalKeys::new(keys, None), LinkCounters::new(counters));
+        let journals = PeerJournals::default();
+        let (archive, length) = (parts.archive.clone(), meta.segment_data_length);
+        let mut exchange = Self {
+            addresses: addresses.filter(|(node, _)| nodes.contains(node)).collect(),
+            names,
+            resolver,
+            peers: Peers::new(identity, keys, &nodes, journals, platform, counters),
+            driver,
+            files: FileServer::new(Some(journal.clone()), None, archive, length),
+            commit_index: stored.commit_index,
+            repairs: Arc::clone(&parts.repairs),
+            has_new_peer: false,
+            warnings: Warnings::default(),
+        };
+        exchange.update_routes();
+        Ok(Some(exchange))
+    }
+
+    fn update_routes(&mut self) {
+        let wanted = self.addresses.iter();
+        let wanted = wanted.map(|(node, address)| (address.clone(), !self.peers.is_up(*node)));
+        self.names.set(&wanted.collect::<Vec<_>>());
+        for (node, _) in &self.addresses {
+            let own = self.addresses.iter().filter(|(other, _)| other == node);
+            let route: Vec<_> = own
+                .flat_map(|(_, name)| self.names.addresses(name))
+                .collect();
+            self.peers.set_addresses(*node, &route);
+        }
+    }
+
+    /// Runs one duty cycle, which blocks while it reads files or resolves a name. Returns the amount of work.
+    pub fn do_work(&mut self, now: Now) -> usize {
+        self.peers.set_now(now.monotonic_ns);
+        self.peers.maintain(&mut None, &mut self.driver);
+        let mut work = self.driver.poll(&mut Callbacks {
+            peers: &mut self.peers,
+            log: None,
+        });
+        let events = self.peers.take_events();
+        let is_link = |event: &PeerEvent| matches!(event, PeerEvent::Connection(_));
+        if self.names.poll(now.monotonic_ns) || events.iter().any(is_link) {
+            self.update_routes();
+        }
+        self.resolver.do_work(now);
+        let connections = self.driver.connections();
+        for event in events {
+            if matches!(event, PeerEvent::Connection(node) if self.peers.is_up(node)) {
+                self.has_new_peer = true;
+                let report = ControlMessage::Damage(DamageReport {
+                    damaged_files: 1,
+                    repaired_files: 0,
+                });
+                self.peers.send_control(connections, |_| Some(report));
+            }
+        }
+        work += self.peers.poll_fetch(&self.repairs, connections);
+        let end = (self.commit_index, LogPosition(u64::MAX));
+        work += self.peers.serve_chunks(connections, |at| {
+            read_file(
+                &mut self.files,
+                at,
+                end,
+                (&mut self.warnings, now.monotonic_ns),
+            )
+        });
+        self.driver.flush();
+        work
+    }
+
+    /// Whether a peer has connected since the last call.
+    pub fn take_has_new_peer(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_peer)
+    }
+
+    /// Blocks until a connection has an event, at most `timeout`.
+    pub fn wait(&mut self, timeout: Duration) {
+        self.driver.wait(timeout);
+    }
+}

@@ -1,0 +1,159 @@
+//! Repairs the files of a node whose recovery has failed, so that it can try again.
+//!
+//! A single node has only its archive, and gives up if that does not help. A cluster node waits for a peer with an intact copy, and
+//! meanwhile serves its own intact parts: all nodes may be in this state at once.
+
+use crate::pipeline::Parts;
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
+use lockstep_cluster::FileExchange;
+use lockstep_journal::directory::{LOCK_NAME, read_meta};
+use lockstep_journal::storage::Storage;
+use lockstep_net::Driver;
+use lockstep_order_entry::Network;
+use lockstep_pipeline::journal::{directory_fatal, storage_fatal};
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::counters::{CounterId, Counters};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_storage::recovery::RecoveryFailure;
+use lockstep_storage::repair::{RepairParts, RepairProgress, StartupRepair};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause after a failed attempt doubles from the first of these to the second. A new connection ends it.
+const RETRY_NS: [u64; 2] = [500_000_000, 30_000_000_000];
+/// How long peers get to connect before the operator is told that none has a copy.
+const QUIET_NS: u64 = 3_000_000_000;
+/// The longest sleep, so that connections are opened and kept alive.
+const WAIT_MAX: Duration = Duration::from_millis(20);
+
+/// A node that repairs its files instead of running.
+#[derive(Debug)]
+pub struct RepairingNode<S: Storage, D> {
+    repair: StartupRepair<S>,
+    peers: Option<FileExchange<S, D>>,
+    /// Why recovery has failed.
+    cause: Fatal,
+    report: fn(&str),
+    repaired_files: u64,
+    is_idle: bool,
+    pause_ns: u64,
+    retry_ns: u64,
+    report_ns: u64,
+    _lock: S::Lock,
+}
+
+impl<S: Storage, D: Driver> RepairingNode<S, D> {
+    /// Returns the error of `failure` if no repair can help.
+    pub fn new<N: Network<Driver = D>>(
+        config: &Config,
+        parts: &Parts<N>,
+        (data, archive): (&S, Option<S>),
+        failure: RecoveryFailure,
+        counters: &Counters,
+    ) -> Result<Self, Fatal> {
+        let Some(missing) = failure.missing else {
+            return Err(failure.fatal);
+        };
+        let journal = data.open_directory(JOURNAL_DIRECTORY);
+        let journal = journal.map_err(|e| storage_fatal(&e))?;
+        let lock = journal.lock(LOCK_NAME).map_err(|e| storage_fatal(&e))?;
+        let mut files = RepairParts {
+            meta: read_meta(&journal).map_err(|e| directory_fatal(&e))?,
+            journal,
+            archive,
+            is_clustered: false,
+            capacity: parts.platform.capacity(),
+            repairs: Arc::default(),
+        };
+        let driver = |limits: &_| {
+            let driver = parts.network.for_nodes().driver(limits);
+            driver.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))
+        };
+        let peers = match &parts.cluster_key {
+            Some(keys) => {
+                let host = (Arc::clone(&parts.platform), keys.clone());
+                FileExchange::new(config, &files, host, counters, driver)?
+            }
+            None => None,
+        };
+        files.is_clustered = peers.is_some();
+        counters.counter(CounterId::DamagedFiles).set(1);
+        if files.is_clustered || files.archive.is_some() {
+            (parts.report)("recovery: the journal is damaged; looking for an intact copy");
+        }
+        Ok(Self {
+            repair: StartupRepair::new(files, missing),
+            peers,
+            cause: failure.fatal,
+            report: parts.report,
+            repaired_files: 0,
+            is_idle: false,
+            pause_ns: RETRY_NS[0],
+            retry_ns: 0,
+            report_ns: parts.platform.monotonic_ns() + QUIET_NS,
+            _lock: lock,
+        })
+    }
+
+    /// Runs one step. When the repair is over, returns the number of repaired files; then drop this value, and recover again.
+    pub fn do_work(&mut self, now: Now) -> Result<Option<u64>, Fatal> {
+        let now_ns = now.monotonic_ns;
+        let progress = if now_ns < self.retry_ns {
+            RepairProgress::Waiting
+        } else {
+            self.repair.step().map_err(|e| storage_fatal(&e))?
+        };
+        self.is_idle = progress == RepairProgress::Waiting;
+        match progress {
+            RepairProgress::Busy | RepairProgress::Waiting => {}
+            RepairProgress::Repaired(file, source) => {
+                self.repaired_files += 1;
+                (self.report)(&format!("recovery: restored {file} from {source}"));
+            }
+            RepairProgress::Done if self.repaired_files == 0 => {
+                return Err(Fatal::new(self.cause.code, self.cause.message.clone()));
+            }
+            RepairProgress::Done => return Ok(Some(self.repaired_files)),
+            RepairProgress::Failed(why) => self.handle_failure(&why, now_ns)?,
+        }
+        if let Some(peers) = &mut self.peers {
+            self.is_idle &= peers.do_work(now) == 0;
+            if peers.take_has_new_peer() {
+                (self.retry_ns, self.pause_ns) = (0, RETRY_NS[0]);
+            }
+        }
+        Ok(None)
+    }
+
+    fn handle_failure(&mut self, why: &str, now_ns: u64) -> Result<(), Fatal> {
+        let cause = &self.cause.message;
+        if self.peers.is_none() {
+            return Err(Fatal::new(
+                self.cause.code,
+                format!("cannot restore {why}. {cause}"),
+            ));
+        }
+        if now_ns >= self.report_ns {
+            self.report_ns = now_ns + RETRY_NS[1];
+            (self.report)(&format!(
+                "recovery: cannot restore {why}. This node waits for a peer with an intact copy: start all nodes. If none has one, stop \
+                 this node and follow this message: {cause}"
+            ));
+        }
+        self.retry_ns = now_ns + self.pause_ns;
+        self.pause_ns = (2 * self.pause_ns).min(RETRY_NS[1]);
+        Ok(())
+    }
+
+    /// Whether the last step had nothing to do.
+    pub fn is_idle(&self) -> bool {
+        self.is_idle
+    }
+
+    /// Blocks until there may be work.
+    pub fn wait(&mut self) {
+        if let Some(peers) = self.peers.as_mut().filter(|_| self.is_idle) {
+            peers.wait(WAIT_MAX);
+        }
+    }
+}

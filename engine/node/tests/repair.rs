@@ -1,0 +1,131 @@
+//! Running nodes repair the damage that a reader meets. The scrub is off here, so that it cannot get there first.
+
+use super::failures::stop_with_snapshot;
+use super::harness::{Cluster, Node};
+use super::stepped::Client;
+use lockstep_api::admin::protocol::MemberView;
+use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_journal::segment::segment_name;
+use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
+use lockstep_runtime::counters::CounterId;
+use std::time::Duration;
+
+fn without_scrub() -> Cluster {
+    Cluster::with(|config| config.journal.scrub_bytes_per_second = 0)
+}
+
+fn journal(node: &Node) -> MemoryStorage {
+    node.disk.open_directory(JOURNAL_DIRECTORY).unwrap()
+}
+
+fn flip(directory: &MemoryStorage, name: &str, offset: usize) {
+    let byte = directory.get(name).unwrap()[offset];
+    let file = directory.open(name, WriteMode::Buffered).unwrap();
+    file.write_at(offset as u64, &[byte ^ 1]).unwrap();
+}
+
+fn repaired(node: &Node) -> u64 {
+    node.counter(CounterId::RepairedFiles)
+}
+
+/// A cluster whose log has left its first segment while one node was down. Returns the leader, the follower and that node.
+fn with_absent_node() -> (Cluster, [usize; 3]) {
+    const ORDERS: u32 = 14_000;
+    let mut cluster = without_scrub();
+    let [mut buyer, _] = cluster.log_in(Default::default());
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
+    let nodes @ [_, _, absent] = [0, 1, 2].map(|after| (leader + after) % 3);
+    cluster.stop(absent);
+    (1..=ORDERS).for_each(|number| buyer.order(number, b'B'));
+    cluster.run("responses", |_| buyer.poll().len() > ORDERS as usize);
+    cluster.await_convergence();
+    (cluster, nodes)
+}
+
+/// Regression: one bit had flipped in an old batch on the leader's disk. A returning follower stopped there, although the other
+/// follower had the batch. Nothing was logged, and the status showed a healthy cluster.
+#[test]
+fn a_leader_repairs_a_batch_that_it_cannot_send() {
+    let (mut cluster, [leader, follower, absent]) = with_absent_node();
+    let name = segment_name(0);
+    let intact = journal(&cluster.nodes[leader]).get(&name);
+    for at in [leader, follower] {
+        flip(&journal(&cluster.nodes[at]), &name, 300_000);
+    }
+    cluster.nodes[absent].start();
+    cluster.run_for(Duration::from_secs(2));
+    let view = cluster.view(leader);
+    let [damage] = &view.damage[..] else {
+        panic!("{view:?}");
+    };
+    for part in [&name, "missing from batch", "has no intact copy"] {
+        assert!(damage.contains(part), "{damage}");
+    }
+    let problems = &cluster.view(follower).members[leader].problems;
+    assert!(problems.contains(&MemberView::DAMAGED_FILES.to_owned()));
+
+    flip(&journal(&cluster.nodes[follower]), &name, 300_000);
+    cluster.await_convergence();
+    assert!(journal(&cluster.nodes[leader]).get(&name) == intact);
+    let view = cluster.view(leader);
+    assert_eq!(
+        (view.damage.len(), view.members[leader].repaired_files),
+        (0, 1)
+    );
+}
+
+/// Regression: the leader had joined from a snapshot. A node that needed older batches never caught up, although a follower had them.
+#[test]
+fn a_leader_fetches_old_batches_for_a_lagging_node() {
+    let (mut cluster, [first, second, absent]) = with_absent_node();
+    stop_with_snapshot(&mut cluster, first);
+    journal(&cluster.nodes[first])
+        .delete(&segment_name(0))
+        .unwrap();
+    cluster.nodes[first].start();
+    if cluster.await_leader() == second {
+        cluster.await_convergence();
+        let to = cluster.nodes[first].id;
+        cluster.admin(
+            second,
+            &format!(r#"{{"transfer_leadership":{{"to":{to}}}}}"#),
+        );
+    }
+    cluster.run("its leadership", |cluster| cluster.leader() == Some(first));
+    cluster.nodes[absent].start();
+    cluster.await_convergence();
+    assert_eq!(cluster.leader(), Some(first));
+    assert_eq!(repaired(&cluster.nodes[first]), 1);
+}
+
+/// Regression: a client asked for a replay from a damaged stream file, and the leader exited.
+#[test]
+fn a_damaged_or_deleted_stream_is_repaired_for_the_client_that_reads_it() {
+    let mut cluster = without_scrub();
+    let mut clients = cluster.log_in(Default::default());
+    let leader = cluster.leader().unwrap();
+    let today = |node: &Node| {
+        let root = node.disk.open_directory(STREAM_DIRECTORY).unwrap();
+        root.open_directory("20261217").unwrap()
+    };
+    for round in 1..=3 {
+        cluster.trade(&mut clients, round);
+        cluster.run_for(Duration::from_millis(500));
+        match round {
+            1 => flip(&today(&cluster.nodes[leader]), "1.stream", 20),
+            2 => today(&cluster.nodes[leader]).delete("1.stream").unwrap(),
+            // No peer can help, so the stream is rebuilt from the log.
+            _ => (cluster.nodes.iter()).for_each(|node| flip(&today(node), "1.stream", 20)),
+        }
+        let address = cluster.nodes[leader].address();
+        let mut again = Client::connect(&cluster.network, address, "ALICE", Vec::new());
+        let sent = clients[0].messages.clone();
+        cluster.run("the replay", |_| again.poll().len() >= sent.len());
+        assert_eq!(again.messages, sent);
+        clients[0] = again;
+        assert_eq!(cluster.leader(), Some(leader));
+    }
+    // An open reader does not notice that its file was deleted.
+    assert!(repaired(&cluster.nodes[leader]) >= 2);
+}

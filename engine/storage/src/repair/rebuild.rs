@@ -1,0 +1,177 @@
+//! Derives a snapshot or the messages of one session from the log, in a state machine of its own. Both are functions of the log, so the
+//! result is what the file held.
+
+use super::RepairParts;
+use crate::replay::Replayer;
+use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, StreamMarkSink, load, save};
+use lockstep_core::StateMachine;
+use lockstep_journal::archive::LayeredStorage;
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::repair::{Check, FileName, day_directory};
+use lockstep_journal::snapshot::{self, SnapshotFile, read_back};
+use lockstep_journal::storage::Storage;
+use lockstep_journal::stream::StreamMarks;
+use lockstep_journal::{ClusterId, LogTail, TimelineId};
+use lockstep_pipeline::poison::Exclusions;
+use lockstep_record::event::{Control, Delivery, Event, EventSink};
+use lockstep_record::{Record, Sequence};
+use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
+
+/// A step ends with the batch that reaches this number of records or batches.
+const STEP_RECORDS: u64 = 16_384;
+
+#[derive(Debug)]
+pub(super) struct Rebuild<S: Storage> {
+    file: FileName,
+    journal: S,
+    reader: JournalReader<LayeredStorage<S>>,
+    replayer: Replayer,
+    streams: StreamMarkSink,
+    ids: (ClusterId, TimelineId),
+    /// No later batch is applied.
+    last_index: u64,
+}
+
+impl<S: Storage> Rebuild<S> {
+    /// Loads the newest snapshot before the damage, which in a stream is at `offset`. `None`: this kind of file cannot be derived.
+    pub fn begin(
+        parts: &RepairParts<S>,
+        file: FileName,
+        offset: u64,
+        commit_index: u64,
+    ) -> Option<Result<Self, String>> {
+        let last_index = match file {
+            FileName::Segment(_) => return None,
+            FileName::Snapshot(index) => index,
+            FileName::Stream { .. } => commit_index,
+        };
+        let (storage, meta) = (parts.with_archive(), &parts.meta);
+        let (replayer, streams, from, timeline_id) = match base(parts, &storage, file, offset) {
+            Some(LoadedSnapshot {
+                machine,
+                streams,
+                header,
+            }) => {
+                let replayer = Replayer::after_snapshot(machine);
+                (replayer, streams, header.info.tail, header.info.timeline_id)
+            }
+            None => {
+                let replayer = Replayer::new(StateMachine::new(parts.capacity));
+                let streams = StreamMarkSink::default();
+                (replayer, streams, LogTail::EMPTY, meta.timeline_id)
+            }
+        };
+        let options = ReadOptions {
+            from,
+            ..ReadOptions::ALL
+        };
+        let exclusions = Exclusions::read(&parts.journal).map_err(|fatal| fatal.message);
+        Some(exclusions.map(|exclusions| Self {
+            file,
+            journal: parts.journal.clone(),
+            reader: JournalReader::concurrent(storage, meta, options),
+            replayer: replayer.clustered(parts.is_clustered).excluding(exclusions),
+            streams,
+            ids: (meta.cluster_id, timeline_id),
+            last_index,
+        }))
+    }
+
+    /// Applies some batches, and offers a stream's messages to `check`. Returns true when a snapshot has been written.
+    pub fn step(&mut self, check: &mut dyn Check<S>) -> Result<bool, String> {
+        let mut records = 0;
+        while records < STEP_RECORDS {
+            let next = self.reader.next_committed(self.last_index);
+            let Some(batch) = next.map_err(|e| e.to_string())? else {
+                return if records == 0 {
+                    self.finish()
+                } else {
+                    Ok(false)
+                };
+            };
+            (self.ids.1, self.streams.index) = (batch.header.timeline_id, batch.header.index);
+            records += u64::from(batch.header.record_count).max(1);
+            let mut sink = Sink {
+                file: self.file,
+                streams: &mut self.streams,
+                check: &mut *check,
+            };
+            let applied = self.replayer.apply(&batch, &mut sink);
+            applied.map_err(|fatal| fatal.message)?;
+        }
+        Ok(false)
+    }
+
+    /// There is no further batch. A stream that was complete would have ended the job.
+    fn finish(&self) -> Result<bool, String> {
+        let tail = self.reader.tail();
+        if tail.index < self.last_index {
+            return Err(format!("batch {} cannot be read", tail.index + 1));
+        }
+        if !matches!(self.file, FileName::Snapshot(_)) {
+            return Err("the log does not have these messages".to_owned());
+        }
+        if let Some(difference) = self.replayer.difference() {
+            return Err(difference.to_string());
+        }
+        let machine = &self.replayer.machine;
+        let saved = save(&self.journal, machine, &self.streams, tail, self.ids);
+        let header = saved.map_err(|e| e.to_string())?;
+        read_back(&self.journal, &header).map_err(|e| e.to_string())?;
+        Ok(true)
+    }
+}
+
+/// The newest intact snapshot from which a replay reaches the damage.
+fn base<S: Storage>(
+    parts: &RepairParts<S>,
+    storage: &LayeredStorage<S>,
+    file: FileName,
+    offset: u64,
+) -> Option<LoadedSnapshot> {
+    let indices = snapshot::list(storage).ok()?.into_iter().rev();
+    let mut indices =
+        indices.filter(|index| !matches!(file, FileName::Snapshot(own) if *index >= own));
+    indices.find_map(|index| {
+        let snapshot = SnapshotFile::open(storage, index, parts.meta.cluster_id).ok()?;
+        if let FileName::Stream { day, session } = file {
+            let marks = StreamMarks::decode(snapshot.verified_section(STREAMS_TAG)?)?;
+            let mark = marks.iter().find(|(id, _)| *id == session);
+            let length = mark.map_or(0, |(_, mark)| mark.stored_length());
+            if (day_directory(marks.session_name()), length) > (day_directory(&day), offset) {
+                return None;
+            }
+        }
+        load(&snapshot, parts.capacity).ok()
+    })
+}
+
+/// Keeps the marks for a snapshot, or passes on the messages of one stream.
+struct Sink<'a, S: Storage> {
+    file: FileName,
+    streams: &'a mut StreamMarkSink,
+    check: &'a mut dyn Check<S>,
+}
+
+impl<S: Storage> EventSink for Sink<'_, S> {
+    fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
+        self.streams.record(sequence, record);
+    }
+
+    fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        let FileName::Stream { day, session } = self.file else {
+            return self.streams.deliver(to, event);
+        };
+        if to.session.0 == session
+            && self.streams.marks.session_name().trim_ascii() == day.trim_ascii()
+        {
+            let mut packet = [0; SEQUENCED_LENGTH_MAX];
+            let length = encode_sequenced(to, &event, &mut packet);
+            self.check.handle_packet(to.number.0, &packet[..length]);
+        }
+    }
+
+    fn control(&mut self, control: &Control) {
+        self.streams.control(control);
+    }
+}

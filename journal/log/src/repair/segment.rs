@@ -1,0 +1,475 @@
+//! Verifies a segment batch by batch, and takes the batches that are damaged from another copy.
+//!
+//! A fetched batch must verify and continue the log. That alone does not make it the right one: a peer may hold a batch that was never
+//! committed. So it is written only with a proof: the next intact batch of this journal chains to it, which makes it the very batch that
+//! was here, or its source has committed it.
+
+mod patch;
+
+use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
+use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader};
+use crate::bytes::all_zero;
+use crate::directory::{HardStateFile, JournalMeta, OWED_UNKNOWN};
+use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH};
+use crate::reader::check;
+use crate::segment::{SegmentSource, segment_file_length, segment_name, segment_number};
+use crate::state_sync::ChunkPosition;
+use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
+use crate::{BatchView, LogPosition, LogTail};
+use patch::Patches;
+
+const OTHER_LOG: &str = "has other batches than those that this journal continues";
+
+/// How far the log must be intact.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LogEnd {
+    /// The journal is in use. A batch that is committed and durable ends at this position, and only the journal's writer may write
+    /// from its block on.
+    Running(LogPosition),
+    /// Nothing writes to the journal. The log is known to have reached both this batch and this position.
+    Stopped {
+        /// Index of the batch.
+        index: u64,
+        /// The log position.
+        position: LogPosition,
+        /// Whether recovery will notice if the log is shorter than it was, from a clean stop or from the log buffer.
+        is_final: bool,
+    },
+}
+
+impl LogEnd {
+    fn is_open(self) -> bool {
+        matches!(
+            self,
+            Self::Stopped {
+                is_final: false,
+                ..
+            }
+        )
+    }
+
+    /// Whether a log that ends with batch `last` at `end` is long enough.
+    fn is_reached(self, last: u64, end: LogPosition) -> bool {
+        match self {
+            Self::Running(position) => end >= position,
+            Self::Stopped {
+                index, position, ..
+            } => last >= index && end >= position,
+        }
+    }
+}
+
+/// A place in the segment, between two batches.
+#[derive(Clone, Copy, Debug)]
+struct Cursor {
+    /// `None` at the start of the segment.
+    tail: Option<LogTail>,
+    /// The number of patches before it.
+    patches: usize,
+}
+
+/// Verifies and repairs one segment.
+#[derive(Debug)]
+pub struct SegmentCheck<S: Storage> {
+    journal: S,
+    meta: JournalMeta,
+    number: u64,
+    end: LogEnd,
+    /// The length of the file; `None` if it is missing.
+    length: Option<u64>,
+    tail: Option<LogTail>,
+    /// After the last batch that is intact here.
+    local: Cursor,
+    /// After the last batch that is intact here, or committed at its source.
+    proven: Cursor,
+    patches: Patches,
+    /// The first header of the next segment in this journal, once it was read.
+    next: Option<Option<BatchHeader>>,
+    /// The current source has no batch after `tail` in this segment.
+    is_source_at_gap: bool,
+}
+
+impl<S: Storage> SegmentCheck<S> {
+    /// Begins the check of segment `number`, in which the log must have at least one batch before `end`.
+    pub fn new(
+        journal: &S,
+        meta: &JournalMeta,
+        number: u64,
+        end: LogEnd,
+        window: &mut Window<S::File>,
+    ) -> Result<Self, StorageError> {
+        let file = if_exists(journal.open_to_read(&segment_name(number)))?;
+        let length = file.as_ref().map(StorageFile::length).transpose()?;
+        window.open(file);
+        let (header, mut patches) = (meta.segment_header(number).encode(), Patches::default());
+        if !window.get(0, header.len())?.starts_with(&header) {
+            patches.push(0, header.to_vec());
+        }
+        let start = Cursor {
+            tail: None,
+            patches: patches.len(),
+        };
+        Ok(Self {
+            journal: journal.clone(),
+            meta: *meta,
+            number,
+            end,
+            length,
+            tail: None,
+            local: start,
+            proven: start,
+            patches,
+            next: None,
+            is_source_at_gap: false,
+        })
+    }
+
+    fn first_position(&self) -> LogPosition {
+        LogPosition(self.number * self.meta.segment_data_length)
+    }
+
+    fn next_position(&self) -> LogPosition {
+        self.first_position().plus(self.meta.segment_data_length)
+    }
+
+    fn position(&self) -> LogPosition {
+        self.tail.map_or(self.first_position(), |t| t.position)
+    }
+
+    /// The offset of `position` in the file.
+    fn offset(&self, position: LogPosition) -> u64 {
+        BLOCK_LENGTH + position.0 - self.first_position().0
+    }
+
+    /// Bytes from the cursor to the end of the segment.
+    fn left(&self) -> u64 {
+        self.next_position().0 - self.position().0
+    }
+
+    fn follows(&self, header: &BatchHeader) -> bool {
+        let cluster_id = self.meta.cluster_id;
+        match &self.tail {
+            Some(tail) => header.follows(tail, cluster_id).is_ok(),
+            None => header.cluster_id == cluster_id,
+        }
+    }
+
+    /// Whether the last batch was fetched, and an intact batch of this journal with the next index does not chain to it.
+    fn contradicts(&self, local: &BatchHeader) -> bool {
+        let is_next = self.tail.is_some_and(|tail| tail.index + 1 == local.index);
+        is_next && self.tail != self.local.tail && !self.follows(local)
+    }
+
+    /// The header at the start of `bytes`, if it verifies and belongs at the cursor.
+    fn header_in(&self, bytes: &[u8]) -> Option<BatchHeader> {
+        let header = BatchHeader::decode(bytes).ok()?;
+        let fits = header.position == self.position() && header.length() <= self.left();
+        fits.then_some(header)
+    }
+
+    /// Returns the intact batch of this file at the cursor, and whether its padding is zero.
+    fn local_batch(
+        &self,
+        window: &mut Window<S::File>,
+    ) -> Result<Option<(BatchHeader, bool)>, StorageError> {
+        let offset = self.offset(self.position());
+        let Some(header) = self.header_in(window.get(offset, BATCH_HEADER_LENGTH)?) else {
+            return Ok(None);
+        };
+        let bytes = window.get(offset, header.length() as usize)?;
+        let batch = BatchView::verified(bytes, header.position).ok();
+        Ok(batch.map(|batch| (header, all_zero(padding(&batch)))))
+    }
+
+    /// Returns the source's batch at the cursor, if it is intact and continues the log.
+    fn remote_batch(
+        &self,
+        remote: &mut Remote,
+    ) -> Result<Option<(BatchHeader, Vec<u8>)>, ChunkPosition> {
+        let (name, offset) = (FileName::Segment(self.number), self.offset(self.position()));
+        let header = self.header_in(remote.get(name, offset, BATCH_HEADER_LENGTH)?);
+        let Some(header) = header.filter(|header| self.follows(header)) else {
+            return Ok(None);
+        };
+        let bytes = remote.get(name, offset, header.length() as usize)?;
+        let batch = BatchView::verified(bytes, header.position).ok();
+        let batch = batch.filter(|batch| all_zero(padding(batch)));
+        Ok(batch.map(|batch| (header, batch.bytes().to_vec())))
+    }
+
+    fn cursor(&self) -> Cursor {
+        Cursor {
+            tail: self.tail,
+            patches: self.patches.len(),
+        }
+    }
+
+    fn take_local(&mut self, header: &BatchHeader, is_padded: bool) {
+        if !is_padded {
+            let content = BATCH_HEADER_LENGTH as u64 + u64::from(header.body_length);
+            let zeros = vec![0; (header.length() - content) as usize];
+            self.patches
+                .push(self.offset(header.position) + content, zeros);
+        }
+        self.tail = Some(LogTail::after(header, header.position));
+        (self.local, self.proven) = (self.cursor(), self.cursor());
+    }
+
+    /// Discards what was fetched after `to`.
+    fn fail(&mut self, to: Cursor, why: &'static str) -> Step {
+        (self.tail, self.proven, self.is_source_at_gap) = (to.tail, to, false);
+        self.patches.truncate(to.patches);
+        Step::SourceFailed(why)
+    }
+
+    /// Continues where this file has no batch: at the gap that ends the segment, or at damage. `None`: a batch was fetched.
+    fn step_without_batch(
+        &mut self,
+        window: &mut Window<S::File>,
+        remote: &mut Remote,
+    ) -> Result<Option<Step>, RepairError> {
+        let may_be_gap = self.tail.is_some() && self.left() <= BATCH_LENGTH_MAX;
+        let next = if may_be_gap { self.next()? } else { None };
+        match next {
+            Some(next) if self.follows(&next) => return self.finish_segment(window).map(Some),
+            Some(next) if self.contradicts(&next) => {
+                return Ok(Some(self.fail(self.local, OTHER_LOG)));
+            }
+            _ => {}
+        }
+        // The next segment is damaged, so only the zeros suggest that this one ends here. It is checked again after that repair.
+        let continues = matches!(self.end, LogEnd::Running(end) if end > self.next_position());
+        let is_undecided = may_be_gap && next.is_none();
+        if is_undecided && continues && self.tail == self.local.tail && self.is_gap_zero(window)? {
+            return self.finish_segment(window).map(Some);
+        }
+        if !self.is_source_at_gap {
+            match self.remote_batch(remote) {
+                Err(chunk) => return Ok(Some(Step::Fetch(chunk))),
+                Ok(None) => self.is_source_at_gap = true,
+                Ok(Some((header, bytes))) => {
+                    self.patches.push(self.offset(header.position), bytes);
+                    self.tail = Some(LogTail::after(&header, header.position));
+                    if header.index <= remote.commit_index() {
+                        self.proven = self.cursor();
+                    }
+                    return Ok(None);
+                }
+            }
+        }
+        if is_undecided && self.tail == self.proven.tail {
+            let name = FileName::Segment(self.number + 1);
+            match remote.get(name, BLOCK_LENGTH, BATCH_HEADER_LENGTH) {
+                Err(chunk) => return Ok(Some(Step::Fetch(chunk))),
+                Ok(bytes) => {
+                    let next = BatchHeader::decode(bytes).ok();
+                    let next = next.filter(|next| next.position == self.next_position());
+                    if next.is_some_and(|next| self.follows(&next)) {
+                        return self.finish_segment(window).map(Some);
+                    }
+                }
+            }
+        }
+        let failed = self.fail(self.proven, NO_COPY);
+        if self.has_reached_end() {
+            return self.write(window).map(Some);
+        }
+        Ok(Some(failed))
+    }
+
+    fn next(&mut self) -> Result<Option<BatchHeader>, StorageError> {
+        if self.next.is_none() {
+            self.next = Some(first_header(&self.journal, &self.meta, self.number + 1)?);
+        }
+        Ok(self.next.flatten())
+    }
+
+    fn is_gap_zero(&self, window: &mut Window<S::File>) -> Result<bool, StorageError> {
+        let (offset, left) = (self.offset(self.position()), self.left());
+        let gap = window.get(offset, left as usize)?.get(..left as usize);
+        Ok(gap.is_some_and(all_zero) && !window.is_unreadable(offset, offset + left))
+    }
+
+    /// All batches of the segment are known.
+    fn finish_segment(&mut self, window: &mut Window<S::File>) -> Result<Step, RepairError> {
+        if !self.is_gap_zero(window)? {
+            let zeros = vec![0; self.left() as usize];
+            self.patches.push(self.offset(self.position()), zeros);
+        }
+        let (journal, meta) = (&self.journal, &self.meta);
+        if self
+            .patches
+            .breaks_seal(journal, meta, self.number, window)?
+        {
+            return Ok(self.fail(self.local, "does not match the segment's seal"));
+        }
+        self.write(window)
+    }
+
+    fn write(&self, window: &mut Window<S::File>) -> Result<Step, RepairError> {
+        let length = segment_file_length(self.meta.segment_data_length);
+        if self.patches.is_empty() && self.length == Some(length) {
+            return Ok(Step::Intact);
+        }
+        let writable = match self.end {
+            LogEnd::Running(end) if end < self.next_position() => self.offset(end.block_floor()),
+            _ => length,
+        };
+        if self.may_be_short() {
+            self.record_possible_loss()?;
+        }
+        let name = segment_name(self.number);
+        match self.length {
+            Some(found) if found == length || writable == length => {
+                (self.patches).apply(&self.journal, &name, (writable, length), window)?
+            }
+            None if writable == length => {
+                (self.patches).create(&self.journal, &name, length, window)?
+            }
+            // The writer would continue in the deleted file. After a power failure, the new one would look like a complete log.
+            _ => return Err(RepairError::InUse),
+        }
+        Ok(Step::Repaired)
+    }
+
+    /// Whether the damage may have taken further batches, of which nothing is known.
+    fn may_be_short(&self) -> bool {
+        self.end.is_open() && self.tail != self.local.tail
+    }
+
+    /// If the repaired batches end the log, it will look complete, although later ones may have been acknowledged. The node is then
+    /// treated as after a truncation by an operator.
+    fn record_possible_loss(&self) -> Result<(), RepairError> {
+        let (journal, meta) = (&self.journal, &self.meta);
+        for number in journal
+            .list()?
+            .iter()
+            .filter_map(|name| segment_number(name))
+        {
+            if number > self.number && first_header(journal, meta, number)?.is_some() {
+                return Ok(());
+            }
+        }
+        let mut file = HardStateFile::open(journal, meta)?;
+        let mut state = *file.state();
+        state.loss_term = state.loss_term_after_repair();
+        if state.membership.is_cluster() {
+            state.owed_index = OWED_UNKNOWN;
+        }
+        Ok(file.store(&state)?)
+    }
+
+    /// The end of the intact batches of the previous segment.
+    fn previous_tail(&self) -> Option<LogTail> {
+        let Some(number) = self.number.checked_sub(1) else {
+            return Some(LogTail::EMPTY);
+        };
+        let data_length = self.meta.segment_data_length;
+        let mut source = SegmentSource::concurrent(self.journal.clone(), data_length);
+        let (mut position, mut tail) = (LogPosition(number * data_length), None);
+        while position < self.first_position()
+            && let Ok(header) = check(source.log(position).ok()?, position, true)
+        {
+            position = tail.insert(LogTail::after(&header, position)).position;
+        }
+        tail
+    }
+
+    /// The first intact batch after the damage, in this segment or at the start of the next.
+    fn next_intact(&mut self, window: &mut Window<S::File>) -> Option<BatchHeader> {
+        let after = self.tail.map_or(0, |tail| tail.index + 1);
+        let positions =
+            (self.position().0..self.next_position().0).step_by(BATCH_ALIGNMENT as usize);
+        for position in positions.map(LogPosition) {
+            let offset = self.offset(position);
+            let header = BatchHeader::decode(window.get(offset, BATCH_HEADER_LENGTH).ok()?);
+            if let Some(header) = header.ok().filter(|header| header.index > after)
+                && BatchView::verified(window.get(offset, header.length() as usize).ok()?, position)
+                    .is_ok()
+            {
+                return Some(header);
+            }
+        }
+        self.next().ok()?
+    }
+}
+
+impl<S: Storage> Check<S> for SegmentCheck<S> {
+    fn step(
+        &mut self,
+        window: &mut Window<S::File>,
+        remote: &mut Remote,
+    ) -> Result<Step, RepairError> {
+        loop {
+            // If it is unknown where the log ended, everything that the source has is taken.
+            if self.has_reached_end() && !self.may_be_short() {
+                return self.write(window);
+            }
+            if window.take_has_read() {
+                return Ok(Step::Continue);
+            }
+            match self.local_batch(window)? {
+                Some((header, is_padded)) if self.follows(&header) => {
+                    self.take_local(&header, is_padded)
+                }
+                Some((header, _)) if self.contradicts(&header) => {
+                    return Ok(self.fail(self.local, OTHER_LOG));
+                }
+                _ => {
+                    if let Some(step) = self.step_without_batch(window, remote)? {
+                        return Ok(step);
+                    }
+                }
+            }
+        }
+    }
+
+    fn has_reached_end(&self) -> bool {
+        let proven = self.tail.filter(|_| self.tail == self.proven.tail);
+        proven.is_some_and(|tail| self.end.is_reached(tail.index, tail.position))
+    }
+
+    fn progress(&self) -> u64 {
+        self.proven
+            .tail
+            .map_or(0, |tail| self.offset(tail.position))
+    }
+
+    fn missing(&mut self, window: &mut Window<S::File>) -> String {
+        let from = match self.tail.or_else(|| self.previous_tail()) {
+            Some(tail) => format!("batch {} (record {})", tail.index + 1, tail.next_sequence),
+            None => "its first batch".to_owned(),
+        };
+        let (to, end) = match self.next_intact(window) {
+            Some(next) => {
+                let (index, sequence) = (next.index - 1, next.first_sequence.saturating_sub(1));
+                let to = format!("batch {index} (record {sequence})");
+                (to, next.position)
+            }
+            None => ("its last batch".to_owned(), self.next_position()),
+        };
+        let (begin, end) = (self.offset(self.position()), self.offset(end));
+        format!("the log is missing from {from} to {to}, at offsets {begin} to {end}")
+    }
+}
+
+fn padding<'a>(batch: &BatchView<'a>) -> &'a [u8] {
+    &batch.bytes()[BATCH_HEADER_LENGTH + batch.body().len()..]
+}
+
+/// The header of the first batch in segment `number`; `None` if it is missing or damaged.
+pub fn first_header<S: Storage>(
+    journal: &S,
+    meta: &JournalMeta,
+    number: u64,
+) -> Result<Option<BatchHeader>, StorageError> {
+    let Some(file) = if_exists(journal.open_to_read(&segment_name(number)))? else {
+        return Ok(None);
+    };
+    let mut block = AlignedBuffer::new(BLOCK_LENGTH as usize);
+    // A bad sector there is the damage of that segment.
+    let length = file.read_at(BLOCK_LENGTH, block.get_mut()).unwrap_or(0);
+    let position = LogPosition(number * meta.segment_data_length);
+    let header = BatchHeader::decode(block.get(length)).ok();
+    Ok(header.filter(|header| header.position == position && header.cluster_id == meta.cluster_id))
+}

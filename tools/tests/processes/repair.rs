@@ -1,0 +1,281 @@
+//! Nodes repair damaged and missing files without an operator.
+
+use crate::cluster::Cluster;
+use crate::common::{
+    Fixture, LAYOUT, TIMEOUT, binary, plan, segments, stop_cleanly, succeed, wait_until,
+};
+use crate::raw::{Raw, bid};
+use crate::replace::{CLUSTER, NODES, status};
+use crate::snapshots::{fill, take};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_runtime::counters::CounterId;
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// What [`fill`] enters: enough for three full segments.
+const ORDERS: u32 = 22_000;
+
+/// Small segments, and a scrub that passes every second.
+fn scrubbing(more: &str) -> VenueOptions {
+    VenueOptions {
+        segment_bytes: 1 << 20,
+        more: format!(
+            "batch_bytes_max = 65536\nscrub_every = \"1s\"\nscrub_bytes_per_second = \"32MiB\"\n{LAYOUT}\n{more}"
+        ),
+        ..plan()
+    }
+}
+
+fn leader(cluster: &Cluster) -> usize {
+    let serves = |at: &usize| {
+        cluster.nodes[*at].process.is_some() && status(&cluster.nodes[*at].directory).serving
+    };
+    wait_until("a leader", || (0..NODES).any(|at| serves(&at)));
+    (0..NODES).find(serves).expect("a leader")
+}
+
+fn traded(path: &Path) -> Cluster {
+    let cluster = Cluster::create(binary(), path, NODES, &scrubbing(""), CLUSTER);
+    let mut cluster = cluster.expect("three nodes");
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let node = &cluster.nodes[leader(&cluster)];
+    fill(&mut Raw::logged_in(node.clients, &node.directory, 1, 1), 1);
+    cluster.await_converged(TIMEOUT).expect("equal states");
+    assert!(
+        segments(&cluster.nodes[0].directory).len() >= 5,
+        "fewer than three full segments"
+    );
+    cluster
+}
+
+/// A file that was damaged, and what it held.
+struct Damaged {
+    path: PathBuf,
+    intact: Vec<u8>,
+}
+
+impl Damaged {
+    fn flipped(path: PathBuf) -> Self {
+        let intact = fs::read(&path).expect("a file");
+        let (file, at) = (
+            fs::File::options().write(true).open(&path),
+            intact.len() / 2,
+        );
+        let flipped = file.and_then(|file| file.write_all_at(&[intact[at] ^ 0x10], at as u64));
+        flipped.expect("a write");
+        Self { path, intact }
+    }
+
+    fn deleted(path: PathBuf) -> Self {
+        let intact = fs::read(&path).expect("a file");
+        fs::remove_file(&path).expect("a removal");
+        Self { path, intact }
+    }
+
+    fn await_repair(&self) {
+        wait_until(&format!("{} is restored", self.path.display()), || {
+            fs::read(&self.path).is_ok_and(|bytes| bytes.starts_with(&self.intact))
+        });
+    }
+}
+
+fn segment(directory: &VenueDir, number: usize) -> PathBuf {
+    directory.journal().join(format!("{number:016}.segment"))
+}
+
+fn snapshot(directory: &VenueDir) -> PathBuf {
+    let (code, _, printed) = take(directory, &["--in-process"]);
+    assert_eq!(code, 0, "{printed}");
+    let files = fs::read_dir(directory.journal()).expect("a journal");
+    let files = files.map(|entry| entry.expect("an entry").path());
+    let snapshots = files.filter(|path| path.extension().is_some_and(|end| end == "snapshot"));
+    snapshots.max().expect("a snapshot")
+}
+
+/// The complete stream of session 1.
+fn stream(directory: &VenueDir) -> PathBuf {
+    let mut days = fs::read_dir(directory.data().join("streams")).expect("streams");
+    let path = days
+        .next()
+        .expect("a day")
+        .expect("an entry")
+        .path()
+        .join("1.stream");
+    let mut length = 0;
+    wait_until("the stream is written", || {
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        let now = fs::metadata(&path).expect("a stream").len();
+        std::mem::replace(&mut length, now) == now
+    });
+    path
+}
+
+/// A different segment on each node: one is deleted, and a bit flips in the others.
+fn damage_segments(cluster: &Cluster) -> Vec<Damaged> {
+    let path = |at: usize| segment(&cluster.nodes[at].directory, at);
+    vec![
+        Damaged::deleted(path(0)),
+        Damaged::flipped(path(1)),
+        Damaged::flipped(path(2)),
+    ]
+}
+
+/// The client gets every response again and can go on, and each journal verifies.
+fn assert_nothing_lost(mut cluster: Cluster) {
+    let node = &cluster.nodes[leader(&cluster)];
+    let mut client = Raw::logged_in(node.clients, &node.directory, 1, 1);
+    (1..=ORDERS).for_each(|user_ref| drop(client.receive_for(b'C', user_ref)));
+    client.message(&bid(ORDERS + 1));
+    client.receive_for(b'A', ORDERS + 1);
+    for at in 0..NODES {
+        wait_until("no damage", || {
+            cluster.nodes[at].counter(CounterId::DamagedFiles) == 0
+        });
+    }
+    for at in 0..NODES {
+        cluster.stop(at).expect("an exit");
+        let data = cluster.nodes[at].directory.data();
+        succeed(Command::new(binary()).args(["journal", "verify"]).arg(data));
+    }
+}
+
+fn spawn(cluster: &mut Cluster, at: usize) {
+    let process = VenueProcess::spawn(binary(), &cluster.nodes[at].directory, &[]);
+    cluster.nodes[at].process = Some(process.expect("a process"));
+}
+
+fn await_listening(cluster: &mut Cluster, at: usize) {
+    let process = cluster.nodes[at].process.as_mut().expect("a process");
+    process.wait_listening().expect("the node listens");
+}
+
+#[test]
+fn three_running_nodes_repair_segments_snapshots_and_streams() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let cluster = traded(temporary.path());
+    let directories = || cluster.nodes.iter().map(|node| &node.directory);
+    let files: Vec<_> = directories()
+        .flat_map(|node| [snapshot(node), stream(node)])
+        .collect();
+    let mut damaged = damage_segments(&cluster);
+    // The same bit on every node, so that at least one must rebuild each file from its log.
+    damaged.extend(files.into_iter().map(Damaged::flipped));
+    damaged.iter().for_each(Damaged::await_repair);
+    wait_until("the status shows all repairs", || {
+        let members = status(&cluster.nodes[0].directory).members;
+        members
+            .iter()
+            .all(|member| member.repaired_files == 3 && member.problems.is_empty())
+    });
+    assert_nothing_lost(cluster);
+}
+
+/// No node can recover before it has a part that only the other two have, which cannot recover either.
+#[test]
+fn three_stopped_nodes_repair_each_other() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let mut cluster = traded(temporary.path());
+    let streams: Vec<_> = cluster
+        .nodes
+        .iter()
+        .map(|node| stream(&node.directory))
+        .collect();
+    cluster.stop(0).expect("an exit");
+    cluster.kill(1).expect("an exit");
+    cluster.stop(2).expect("an exit");
+    let snapshots: Vec<_> = cluster
+        .nodes
+        .iter()
+        .map(|node| snapshot(&node.directory))
+        .collect();
+    let mut damaged = damage_segments(&cluster);
+    damaged.extend(snapshots.into_iter().chain(streams).map(Damaged::flipped));
+    (0..NODES).for_each(|at| spawn(&mut cluster, at));
+    for at in 0..NODES {
+        await_listening(&mut cluster, at);
+        let lines = cluster.nodes[at]
+            .process
+            .as_ref()
+            .expect("a process")
+            .lines();
+        let restored = format!("recovery: restored {at:016}.segment from node");
+        assert!(
+            lines.iter().any(|line| line.contains(&restored)),
+            "{lines:#?}"
+        );
+    }
+    damaged.iter().for_each(Damaged::await_repair);
+    assert_nothing_lost(cluster);
+}
+
+/// Regression: the message had a literal `DIR`, and both of its remedies were refused.
+#[test]
+fn a_node_without_a_source_names_the_missing_range_and_remedies_that_work() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let mut cluster = traded(temporary.path());
+    (0..NODES).for_each(|at| drop(cluster.stop(at).expect("an exit")));
+    let mut advice = |at: usize| {
+        Damaged::flipped(segment(&cluster.nodes[at].directory, 1));
+        spawn(&mut cluster, at);
+        let line = || {
+            let lines = cluster.nodes[at]
+                .process
+                .as_ref()
+                .expect("a process")
+                .lines();
+            lines
+                .into_iter()
+                .find(|line| line.contains("cannot restore"))
+        };
+        wait_until("the node's advice", || line().is_some());
+        let line = line().expect("a line");
+        assert!(line.contains("the log is missing from batch"), "{line}");
+        cluster.stop(at).expect("an exit");
+        line
+    };
+    let (copy, cut) = (advice(0), advice(1));
+    assert!(
+        copy.contains("put an intact 0000000000000001.segment of any node into"),
+        "{copy}"
+    );
+    let [own, peers] = [0, 2].map(|at| segment(&cluster.nodes[at].directory, 1));
+    fs::copy(peers, own).expect("a copy");
+    cluster.start(0).expect("the node listens");
+    let command = cut.split("run `lockstep ").nth(1).expect(&cut);
+    let arguments = command.split('`').next().expect("a command").split(' ');
+    succeed(
+        Command::new(binary())
+            .args(arguments)
+            .current_dir(&cluster.nodes[1].directory.path),
+    );
+    (1..NODES).for_each(|at| cluster.start(at).expect("the node listens"));
+    cluster.await_converged(TIMEOUT).expect("equal states");
+    assert_nothing_lost(cluster);
+}
+
+#[test]
+fn a_single_node_repairs_from_its_archive_and_its_log() {
+    let archive = "[archive]\ndirectory = \"archive\"\ncontinuous = true";
+    let (fixture, venue) = Fixture::serving(scrubbing(archive));
+    let directory = &fixture.directory;
+    fill(&mut Raw::logged_in(venue.address, directory, 1, 1), 1);
+    wait_until("the backup", || {
+        fixture.counter(CounterId::BackupSequence) >= 2 * u64::from(ORDERS)
+    });
+    let running = [
+        Damaged::flipped(segment(directory, 1)),
+        Damaged::deleted(stream(directory)),
+    ];
+    running.iter().for_each(Damaged::await_repair);
+    stop_cleanly(venue);
+    let stopped = [
+        Damaged::deleted(segment(directory, 0)),
+        Damaged::flipped(segment(directory, 2)),
+    ];
+    let venue = fixture.start();
+    stopped.iter().for_each(Damaged::await_repair);
+    assert_eq!(fixture.counter(CounterId::RepairedFiles), 2);
+    stop_cleanly(venue);
+}

@@ -243,6 +243,10 @@ fn no_tool_prints_a_password_hash() {
     check("a refused hash", admin(directory, &refused));
     bad(directory, &refused, 2, "at most m=262144");
     assert!(is_accepted(venue.address, "T2", "new"));
+    let exported = good(directory, &["export"]);
+    let applied = crate::admin::apply(directory, &[]);
+    assert!(exported.contains("T2") && applied.contains("password"));
+    assert!(!reveals((exported + &applied).as_bytes(), &hashes));
 
     let text = |path: PathBuf| path.to_str().expect("UTF-8").to_owned();
     let (data, out) = (text(directory.data()), text(directory.path.join("export")));

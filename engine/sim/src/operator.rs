@@ -24,8 +24,11 @@ pub struct Operator {
     waiting: Vec<Pending>,
     last_key: u64,
     pub completed: u64,
-    /// How often capacities were raised.
+    /// How often the operator has asked for higher capacities.
     raises: u32,
+    /// Raises that took effect, and those that were refused because a node lacks the memory.
+    pub raised: u64,
+    pub raises_refused: u64,
     /// Retries that got the result of an earlier attempt.
     pub deduplicated: u64,
 }
@@ -47,6 +50,8 @@ impl Operator {
             last_key: 0,
             completed: 0,
             raises: 0,
+            raised: 0,
+            raises_refused: 0,
             deduplicated: 0,
         }
     }
@@ -106,6 +111,13 @@ impl Operator {
         if let Some(fault) = pending.fault.take_if(|_| matches!(outcome, Outcome::Ok(_))) {
             trace.count_fault(fault);
         }
+        if matches!(pending.request.command, Command::SetCapacity(_)) {
+            match &outcome {
+                Outcome::Ok(Reply::Records(it)) => self.raised += u64::from(it.count(RecordOutcome::Applied) > 0),
+                Outcome::Error(it) if it.message.contains("can hold") => self.raises_refused += 1,
+                _ => {}
+            }
+        }
         let (end, is_unknown) = match outcome {
             Outcome::Ok(Reply::Records(result)) if result.count(RecordOutcome::Unknown) > 0 => ("unknown".to_owned(), true),
             Outcome::Ok(Reply::Records(result)) if result.records.iter().any(|it| it.record.is_empty()) && pending.attempts > 1 => {
@@ -162,7 +174,7 @@ impl Operator {
                 let mut raised = |first: u32| {
                     random
                         .happens(60)
-                        .then_some(first + first * self.raises / 2)
+                        .then_some(first + first * self.raises)
                 };
                 Command::SetCapacity(SetCapacity {
                     open_orders_max: raised(2_000),

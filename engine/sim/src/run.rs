@@ -92,6 +92,9 @@ pub struct Summary {
     pub commands: u64,
     /// Retried commands that got the result of an earlier attempt.
     pub deduplicated: u64,
+    /// Raises of the capacities that took effect, and those that were refused because a node lacks the memory.
+    pub raised: u64,
+    pub raises_refused: u64,
     pub events: u64,
     /// How often each fault took effect. Those that never did have no entry.
     pub fired: BTreeMap<FaultKind, u64>,
@@ -112,6 +115,8 @@ impl Summary {
         self.states += other.states;
         self.commands += other.commands;
         self.deduplicated += other.deduplicated;
+        self.raised += other.raised;
+        self.raises_refused += other.raises_refused;
         self.events += other.events;
         for (fault, count) in &other.fired {
             *self.fired.entry(*fault).or_default() += count;

@@ -52,6 +52,8 @@ fn summary(world: &World) -> Summary {
         states: world.auditor.compared_states,
         commands: world.operator.completed,
         deduplicated: world.operator.deduplicated,
+        raised: world.operator.raised,
+        raises_refused: world.operator.raises_refused,
         events: world.trace.event_count(),
         fired: world.trace.fired(),
         aimed: world.trace.aimed(),

@@ -10,9 +10,10 @@ pub const BEGIN_NS: u64 = 1_797_501_600_000_000_000;
 /// Half a minute before the day ends and the next one begins.
 pub const LATE_NS: u64 = BEGIN_NS + (14 * 3_600 - 30) * 1_000_000_000;
 
-/// The memory of each node. The operator's third raise of the capacities usually needs more. If the leader accepted it,
+/// The memory of each node. The operator's second raise of the capacities usually needs more. If the leader accepted it,
 /// the nodes would exit, which is a violation.
-pub const STATE_BYTES_MAX: u64 = 1 << 20;
+pub const STATE_BYTES_MAX: u64 = 5 << 18;
+
 pub const CLIENTS: u32 = 4;
 pub const SYMBOLS: [&str; 2] = ["AAAA", "BBBB"];
 pub const PASSWORD: &str = "secret";

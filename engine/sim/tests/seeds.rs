@@ -104,3 +104,18 @@ fn rotten_files_are_restored() {
         run(seed, "bit-rot", 30_000);
     }
 }
+
+/// Capacities grow under load and across crashes, until the nodes could not hold more. A node that exits because it is
+/// too small is a violation.
+#[test]
+fn capacities_grow_up_to_the_memory_of_the_nodes() {
+    let mut without = FaultKind::ALL.to_vec();
+    without.retain(|kind| ![FaultKind::Operator, FaultKind::Kill].contains(kind));
+    let scenario = Scenario::named("cluster").unwrap();
+    let seeds = (1..).filter(|seed| scenario.choose(*seed, &without).len() == 2);
+    let has_both = seeds.take(4).any(|seed| {
+        let summary = run_without(seed, "cluster", 40_000, &without);
+        summary.raised > 0 && summary.raises_refused > 0
+    });
+    assert!(has_both, "no run had both an accepted and a refused raise");
+}

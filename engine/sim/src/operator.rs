@@ -6,8 +6,9 @@ use crate::random::Random;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_api::admin::protocol::{
-    Auction, Command, IdempotencyKey, MassCancel, Outcome, ProblemCode, RecordOutcome, Reply, Request, Scope, SetCapacity, SetGrace, SetLimits, SetPosition,
-    SetState, SetThrottle, StartAuction, State,
+    Auction, Command, IdempotencyKey, MassCancel, Outcome, ProblemCode, RecordOutcome, Reply,
+    Request, Scope, SetCapacity, SetGrace, SetLimits, SetPosition, SetState, SetThrottle,
+    StartAuction, State,
 };
 use lockstep_api::config::Config;
 use lockstep_api::config::definition::{AllocationMethod, CollarAction};
@@ -75,7 +76,12 @@ impl Operator {
             ..Request::new(command)
         };
         let outcome = commands.request(request.clone(), "simulator");
-        self.waiting.push(Pending { request, fault, outcome, attempts: 1 });
+        self.waiting.push(Pending {
+            request,
+            fault,
+            outcome,
+            attempts: 1,
+        });
     }
 
     /// Collects results. A command that appends records is retried, on one of `nodes`, if its outcome is unknown or its node has
@@ -83,7 +89,9 @@ impl Operator {
     pub fn poll<'a>(&mut self, nodes: impl Iterator<Item = &'a Commands> + Clone, trace: &Trace) {
         for mut pending in std::mem::take(&mut self.waiting) {
             let is_unknown = match pending.outcome.try_recv() {
-                Ok(outcome) => self.handle_outcome(&mut pending, outcome, trace) || self.random.happens(20),
+                Ok(outcome) => {
+                    self.handle_outcome(&mut pending, outcome, trace) || self.random.happens(20)
+                }
                 Err(TryRecvError::Disconnected) => true,
                 Err(TryRecvError::Empty) => {
                     self.waiting.push(pending);
@@ -113,21 +121,30 @@ impl Operator {
         }
         if matches!(pending.request.command, Command::SetCapacity(_)) {
             match &outcome {
-                Outcome::Ok(Reply::Records(it)) => self.raised += u64::from(it.count(RecordOutcome::Applied) > 0),
+                Outcome::Ok(Reply::Records(it)) => {
+                    self.raised += u64::from(it.count(RecordOutcome::Applied) > 0)
+                }
                 Outcome::Error(it) if it.message.contains("can hold") => self.raises_refused += 1,
                 _ => {}
             }
         }
         let (end, is_unknown) = match outcome {
-            Outcome::Ok(Reply::Records(result)) if result.count(RecordOutcome::Unknown) > 0 => ("unknown".to_owned(), true),
-            Outcome::Ok(Reply::Records(result)) if result.records.iter().any(|it| it.record.is_empty()) && pending.attempts > 1 => {
+            Outcome::Ok(Reply::Records(result)) if result.count(RecordOutcome::Unknown) > 0 => {
+                ("unknown".to_owned(), true)
+            }
+            Outcome::Ok(Reply::Records(result))
+                if result.records.iter().any(|it| it.record.is_empty()) && pending.attempts > 1 =>
+            {
                 self.deduplicated += 1;
                 ("done before".to_owned(), false)
             }
             Outcome::Ok(_) => ("done".to_owned(), false),
             Outcome::Error(problem) => (problem.message, problem.code == ProblemCode::TimedOut),
         };
-        trace.note(format_args!("result of {:?}: {end}", pending.request.command));
+        trace.note(format_args!(
+            "result of {:?}: {end}",
+            pending.request.command
+        ));
         is_unknown
     }
 
@@ -171,11 +188,8 @@ impl Operator {
             }),
             11 => {
                 self.raises += 1;
-                let mut raised = |first: u32| {
-                    random
-                        .happens(60)
-                        .then_some(first + first * self.raises)
-                };
+                let mut raised =
+                    |first: u32| random.happens(60).then_some(first + first * self.raises);
                 Command::SetCapacity(SetCapacity {
                     open_orders_max: raised(2_000),
                     instruments_max: raised(4),

@@ -1,6 +1,8 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
-use lockstep_api::config::{AcknowledgementPolicy, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening};
+use lockstep_api::config::{
+    AcknowledgementPolicy, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening,
+};
 use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
 use std::net::SocketAddr;

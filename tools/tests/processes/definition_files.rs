@@ -244,7 +244,7 @@ fn no_tool_prints_a_password_hash() {
     bad(directory, &refused, 2, "at most m=262144");
     assert!(is_accepted(venue.address, "T2", "new"));
     let exported = good(directory, &["export"]);
-    let applied = crate::admin::apply(directory, &[]);
+    let applied = crate::admin::apply(directory, &["--yes"]);
     assert!(exported.contains("T2") && applied.contains("password"));
     assert!(!reveals((exported + &applied).as_bytes(), &hashes));
 

@@ -341,13 +341,14 @@ proptest! {
 /// Every key of `[day]` must reach the log, or nodes with different files would disagree about it.
 #[test]
 fn calendar_survives_its_record() {
-    let day = "[day]\nopening = \"operator\"\ntime_zone = \"America/Chicago\"\nopen_at = \"17:00\"\n\
+    let day = "opening = \"operator\"\ntime_zone = \"America/Chicago\"\nopen_at = \"17:00\"\n\
         close_at = \"16:00\"\nclosed_weekdays = [\"monday\", \"sunday\"]\nholidays = [\"2026-12-25\", \"2027-01-01\"]\n\
         half_days = { 2026-12-24 = \"12:00\" }\nafter_outage = \"trade\"\n";
-    let full: DayConfig = toml::from_str(day.trim_start_matches("[day]\n")).unwrap();
-    let mut machine = StateMachine::new(Capacity::default());
-    for calendar in [full, DayConfig::default()] {
-        apply(&mut machine, &[calendar.record("test")]);
-        assert_eq!(at_once(VenueState::calendar(&machine)), Some(calendar));
+    let mut venue = Venue::new();
+    for text in [day, ""] {
+        let calendar: crate::config::DayConfig = toml::from_str(text).unwrap();
+        venue.send(&[calendar.record("test")]);
+        let logged = crate::config::DayConfig::of(venue.0.calendar().unwrap());
+        assert_eq!(logged, Ok(calendar));
     }
 }

@@ -1,7 +1,9 @@
 //! Checks of single values. Each error names the key, the value and the limit.
 
 use super::units::{Bytes, Unit};
-use std::fmt::Display;
+use std::collections::HashSet;
+use std::fmt::{Debug, Display};
+use std::hash::Hash;
 use std::ops::RangeInclusive;
 
 pub(super) fn range<T: PartialOrd + Display + Copy>(
@@ -45,6 +47,19 @@ pub(super) fn name(
         return Err(format!(
             "{key} = {value:?}: must be 1 to {length_max} {allowed}"
         ));
+    }
+    Ok(())
+}
+
+pub(super) fn unique<T: Eq + Hash + Debug>(
+    key: &str,
+    values: impl Iterator<Item = T>,
+) -> Result<(), String> {
+    let mut seen = HashSet::new();
+    for value in values {
+        if let Some(value) = seen.replace(value) {
+            return Err(format!("{key} {value:?} is defined twice"));
+        }
     }
     Ok(())
 }

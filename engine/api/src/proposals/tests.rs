@@ -346,9 +346,9 @@ fn calendar_survives_its_record() {
         half_days = { 2026-12-24 = \"12:00\" }\nafter_outage = \"trade\"\n";
     let mut venue = Venue::new();
     for text in [day, ""] {
-        let calendar: crate::config::DayConfig = toml::from_str(text).unwrap();
+        let calendar: DayConfig = toml::from_str(text).unwrap();
         venue.send(&[calendar.record("test")]);
-        let logged = crate::config::DayConfig::of(venue.0.calendar().unwrap());
+        let logged = DayConfig::of(venue.0.calendar().unwrap());
         assert_eq!(logged, Ok(calendar));
     }
 }

@@ -21,6 +21,8 @@ const ORDERS: u32 = 22_000;
 fn scrubbing(more: &str) -> VenueOptions {
     VenueOptions {
         segment_bytes: 1 << 20,
+        // So that recovery cannot take the old segments from it.
+        log_buffer_bytes: 1 << 20,
         more: format!(
             "batch_bytes_max = 65536\nscrub_every = \"1s\"\nscrub_bytes_per_second = \"32MiB\"\n{LAYOUT}\n{more}"
         ),

@@ -2,6 +2,8 @@
 //! client requests, which it must always apply.
 
 use crate::bytes::{Aligned, Script};
+use lockstep_api::config::{DayConfig, definition};
+use lockstep_api::day::date_of;
 use lockstep_core::{ApplyError, Bounds, Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
@@ -96,7 +98,8 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
             order_entry: 1,
             _reserved: [0; 8],
         };
-        all.push(record(&body, operator));
+        let password = (PartTag::PASSWORD_HASH, b"$hash".to_vec());
+        all.push(definition::record(&body, &[password], ""));
     }
     for (instrument, symbol) in (1..).zip(SYMBOLS) {
         let body = DefineInstrument {
@@ -128,6 +131,11 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
         _reserved: [0; 4],
     };
     all.push(record(&bounds, operator));
+    let calendar = DayConfig {
+        holidays: date_of(20_261_225).into_iter().collect(),
+        ..DayConfig::default()
+    };
+    all.push(calendar.record(""));
     all.push(day_open(1));
     all.extend((1..=SESSIONS).map(login));
     all
@@ -248,7 +256,7 @@ pub mod apply_raw {
 
     const KINDS: &[u16] = &[
         1, 2, 3, 16, 17, 18, 19, 20, 21, 22, 23, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 79, 80,
-        81, 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 99,
+        81, 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 99, 102,
     ];
 
     fn body_length(kind: u16) -> usize {
@@ -258,7 +266,7 @@ pub mod apply_raw {
             17 => ReplaceOrder::LENGTH,
             64 | 67 | 68 | 72 => SetBounds::LENGTH,
             66 => DefineSession::LENGTH,
-            3 | 19 | 20 | 71 | 73 | 81 | 83 | 85 | 88 | 90 => ModifyOrder::LENGTH,
+            3 | 19 | 20 | 71 | 73 | 81 | 83 | 85 | 88 | 90 | 102 => ModifyOrder::LENGTH,
             82 => OperatorCancel::LENGTH,
             84 => SetLimits::LENGTH,
             86 => SetProtection::LENGTH,
@@ -279,7 +287,9 @@ pub mod apply_raw {
         body_bytes.resize(body, 0);
         out.extend_from_slice(&body_bytes);
         for _ in 0..shape >> 6 {
-            let (tag, value) = (u16::from(script.u8()), script.u8() % 10);
+            // Logins and operators' records have tags from 256 on.
+            let first_tag = if kind == 1 || kind >= 64 { 256 } else { 0 };
+            let (tag, value) = (first_tag + u16::from(script.u8()), script.u8() % 10);
             let mut part = [0; 32];
             let policy = script.pick(&[Policy::Ignore, Policy::Reject, Policy::Halt]);
             let value = script.take(usize::from(value));

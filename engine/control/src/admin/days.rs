@@ -162,7 +162,7 @@ impl CommandContext {
     ) -> Result<CommandResult, Problem> {
         if request.delay_ms > CLOSE_DELAY_MS_MAX {
             return Err(malformed(format!(
-                "close_day_in: {} ms: at most an hour is allowed; for a later close, set day.half_days in the configuration",
+                "close_day_in: {} ms: at most an hour is allowed; for a later close, set day.half_days with `lockstep admin apply`",
                 request.delay_ms
             )));
         }

@@ -2,7 +2,7 @@
 //!
 //! An entry is the HMAC of the user, the password and the configured hash, under a random key. Key
 //! and entries are in a file in shared memory (`/dev/shm`, mode 0600), which survives the process
-//! but not a reboot; they are never on disk. A new hash in the configuration invalidates the entry,
+//! but not a reboot; they are never on disk. A new password hash invalidates the entry,
 //! and an entry expires when unused for [`AGE_MAX_S`]. Read access to the file allows fast password
 //! guessing, but only the node's own user has it, and that user can also read the process's memory.
 //!

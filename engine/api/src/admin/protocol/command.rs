@@ -71,7 +71,7 @@ commands! {
         #[command(skip)]
         DefineFirm(DefineFirm) -> CommandResult, OPERATE;
 
-        /// Define a session, or change the given fields of one. Its password is only in the configuration file.
+        /// Define a session, or change the given fields of one.
         #[command(skip)]
         DefineSession(DefineSession) -> CommandResult, OPERATE;
 

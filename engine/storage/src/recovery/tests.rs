@@ -304,7 +304,7 @@ fn session_name(date: u32) -> [u8; 10] {
 }
 
 /// The records that the state lacks of the configuration's definition.
-fn definitions(config: &Config, machine: &lockstep_core::StateMachine) -> Vec<Vec<u8>> {
+fn definitions(config: &Config, machine: &StateMachine) -> Vec<Vec<u8>> {
     let venue = proposals::VenueDefinition::of(machine);
     let plan = proposals::plan(&config.definition(), &venue, false).unwrap();
     plan.records().map(<[u8]>::to_vec).collect()

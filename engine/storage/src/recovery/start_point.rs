@@ -291,7 +291,7 @@ fn first_segment<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Option<u
         .filter_map(|name| segment_number(name))
         .collect();
     Ok(match numbers[..] {
-        [sole @ 1..] if first_header(storage, meta, sole) == Ok(None) => Some(sole - 1),
+        [sole] if sole > 0 && first_header(storage, meta, sole) == Ok(None) => Some(sole - 1),
         _ => numbers.into_iter().min(),
     })
 }

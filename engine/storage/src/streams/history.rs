@@ -453,7 +453,8 @@ impl<S: Storage> HistoryWorker<S> {
             }
             // The next scan tries again, after the repair.
             Err(_) => {
-                if let Some(session) = end.sessions().find(|session| *session > *after) {
+                let session = end.sessions().find(|session| *session > *after);
+                if let Some(session) = session {
                     self.report_unreadable(&sealing.day, session);
                 }
             }

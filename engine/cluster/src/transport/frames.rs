@@ -159,7 +159,7 @@ impl Peers {
             }
             Content::Control(ControlMessage::Chunk(header)) => {
                 self.handle_fetched(node, &header, frame.batches);
-                None
+                return ControlFlow::Continue(());
             }
             Content::Control(ControlMessage::ChunkRequest(wanted)) => {
                 peer.outbox.handle_chunk_request(wanted);

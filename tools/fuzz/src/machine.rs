@@ -317,8 +317,24 @@ pub mod apply_raw {
         while !script.is_empty() {
             let (mut records, mut count) = (Vec::new(), 0);
             let batch = script.u8();
+            let is_staged = batch & 12 == 4;
             for _ in 0..=batch & 3 {
-                records.extend_from_slice(&framed(&mut script));
+                let record = framed(&mut script);
+                records.extend(if is_staged {
+                    definition::staged(&record, count)
+                } else {
+                    record
+                });
+                count += 1;
+            }
+            if is_staged {
+                // The commit asserts that every record that passed its check can be applied.
+                let commit = CommitDefinition {
+                    revision: run.machine.definition_revision().0,
+                    records: count,
+                    _reserved: 0,
+                };
+                records.extend(record(&commit, Source::default()));
                 count += 1;
             }
             if batch & 4 != 0 && batch & 8 != 0 {

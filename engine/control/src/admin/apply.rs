@@ -100,7 +100,7 @@ impl CommandContext {
 
     /// The page of the export that begins at the byte `offset`, and the offset of the next one.
     pub(super) async fn export_definition(
-        &self,
+        &mut self,
         offset: u32,
     ) -> Result<(ExportedDefinition, Option<u32>), Problem> {
         let venue = read_definition(&self.queries).await?;

@@ -341,27 +341,18 @@ fn starts_auctions_and_reports_refusals() {
     venue.accepts(&schedule(
         r#""trading":"00:00:00.005","closed":"23:59:59.999","random_end":"7ms""#,
     ));
-    let known = at_once(VenueState::schedule(&venue.machine, 2)).unwrap();
-    assert_eq!(
-        (
-            known.trading_ms,
-            known.closed_ms,
-            known.pre_open_ms,
-            known.random_end_ms
-        ),
-        (5, 86_399_999, u32::MAX, 7)
-    );
+    let known = |venue: &Venue| {
+        let schedule = venue.machine.schedule(lockstep_record::InstrumentId(2));
+        schedule.map(|it| (it.times(), it.random_end_ms))
+    };
+    let times = [None, None, Some(5), None, Some(86_399_999)];
+    assert_eq!(known(&venue), Some((times, 7)));
     venue.refuses(
         &schedule(r#""trading":"09:00","closed":"09:00""#),
         Refusal::Value,
     );
     venue.accepts(r#"{"set_schedule":{"symbol":"MSFT","none":true}}"#);
-    assert_eq!(
-        at_once(VenueState::schedule(&venue.machine, 2))
-            .unwrap()
-            .trading_ms,
-        u32::MAX
-    );
+    assert_eq!(known(&venue), Some(([None; 5], 0)));
     let close = lockstep_record::command::DayClose { _reserved: 0 };
     venue.put(&[definition::record(&close, &[], "")]);
     venue.refuses(&start("MSFT", "volatility", ""), Refusal::NoDay);

@@ -200,8 +200,9 @@ impl<S: Storage> Node<S> {
 
     /// Begins a leadership transfer to the other node, unless a request is still open.
     pub fn transfer_leadership(&mut self) {
-        if self.requests.poll().is_none() && !self.requests.is_waiting() {
-            self.requests.send(AdminRequest::Transfer(None));
+        let requests = &mut self.requests.requests;
+        if requests.poll().is_none() && !requests.is_waiting() {
+            requests.send(AdminRequest::Transfer(None));
         }
     }
 

@@ -30,6 +30,7 @@ use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
     Appender, Follower, LogBuffer, LogBufferId, LogBufferReader, LogTail, TimelineId,
 };
+use lockstep_journal::{LogPosition, repair};
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_pipeline::journal::{
     directory_fatal, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
@@ -224,6 +225,15 @@ impl From<OpenError> for RecoveryFailure {
             OpenError::Recovery(RecoveryError::Damaged(damage)) => Some(Missing::Log {
                 segment: damage.tail_segment,
                 end: damage.end(),
+            }),
+            // Nothing shows how far the log went in that segment.
+            OpenError::Recovery(RecoveryError::SegmentMissing { number }) => Some(Missing::Log {
+                segment: *number,
+                end: repair::LogEnd::Stopped {
+                    index: 1,
+                    position: LogPosition(0),
+                    is_final: false,
+                },
             }),
             _ => None,
         };

@@ -7,7 +7,6 @@ use lockstep_control::admin::Followed;
 use lockstep_control::admin::seed::warn_if_file_differs;
 use lockstep_control::disk_space::SpaceMonitor;
 use lockstep_control::schedule::Schedule;
-use lockstep_core::StateMachine;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
 use lockstep_order_entry::passwords::{LoginCache, Passwords, VerifierParts};

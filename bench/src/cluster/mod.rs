@@ -183,6 +183,8 @@ fn measure(
             let directory = directory.join(format!("node-{cluster}-{}", at + 1));
             let mut config = config(&directory, at + 1, addresses, policy)?;
             config.cluster.encryption = cluster == 0;
+            // The first thread must lead both clusters.
+            config.cluster.election_timeout_ms *= 1 + 9 * at as u64;
             let disk = DirectStorage::create(&directory)?;
             let sockets = Sockets::new(&config.network);
             nodes.push(Node::new(
@@ -246,13 +248,6 @@ impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
                     return self.lead(stream, rounds).map(Some);
                 }
                 FOLLOW => {
-                    // One thread must lead both clusters.
-                    if let [first, second] = &mut self.nodes[..]
-                        && second.leads()
-                        && ![0, self.at as u64 + 1].contains(&first.ends.status.leader())
-                    {
-                        second.transfer_leadership();
-                    }
                     self.follow(0..self.nodes.len(), &mut workers_ran)?;
                     if begun.elapsed() > TIMEOUT {
                         bail!(NO_LEADER);

@@ -6,7 +6,7 @@ use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::protocol::capabilities;
 use lockstep_cluster::startup::{LogEnds, SharedParts};
-use lockstep_cluster::{AdminRequest, AdminRequester, ClusterTime, LinkCounters};
+use lockstep_cluster::{AdminRequester, ClusterTime, LinkCounters};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::directory::{FormatOptions, format};
 use lockstep_journal::seal::SealKey;
@@ -71,7 +71,8 @@ pub(super) struct Node<S: Storage> {
     pub buffer: Arc<LogBuffer>,
     workers: Vec<Box<dyn Worker>>,
     platform: SharedPlatform,
-    requests: AdminRequester,
+    /// Never used, but consensus polls the other end.
+    _requests: AdminRequester,
     /// Holds the journal's lock.
     _finish: Finish<S>,
 }
@@ -157,7 +158,7 @@ impl<S: Storage> Node<S> {
             buffer,
             workers,
             platform,
-            requests: built.requests,
+            _requests: built.requests,
             _finish: recovered.finish,
         };
         // Finishes the workers' I/O now, so that it does not compete with the measured writes.
@@ -196,14 +197,6 @@ impl<S: Storage> Node<S> {
         let work = self.journal.do_work(now)? + self.engine.do_work(now)?;
         self.ends.drain();
         Ok(work)
-    }
-
-    /// Begins a leadership transfer to the other node, unless a request is still open.
-    pub fn transfer_leadership(&mut self) {
-        let requests = &mut self.requests.requests;
-        if requests.poll().is_none() && !requests.is_waiting() {
-            requests.send(AdminRequest::Transfer(None));
-        }
     }
 
     pub fn leads(&self) -> bool {

@@ -126,7 +126,7 @@ impl ClusterStatus {
 /// The admin server's ends of the queues to the replica.
 #[derive(Debug)]
 pub struct AdminRequester {
-    pub requests: Requester<AdminRequest, AdminResponse>,
+    pub(crate) requests: Requester<AdminRequest, AdminResponse>,
     pub(crate) channel: AdminChannel,
 }
 

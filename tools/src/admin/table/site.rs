@@ -35,7 +35,7 @@ pub fn lines(view: &ClusterView) -> String {
         text = view
             .promotion
             .as_ref()
-            .map(promotion_preview)
+            .map(|promotion| promotion_preview(promotion, None))
             .unwrap_or_default();
     }
     view.fenced

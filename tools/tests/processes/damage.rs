@@ -4,7 +4,7 @@
 use crate::audit::replay;
 use crate::backup::{backed_up_cluster, trade_and_back_up};
 use crate::common::{
-    Fixture, TIMEOUT, assert_exit, binary, plan, segments, stop_cleanly, succeed, wait_until,
+    Fixture, TIMEOUT, assert_exit, binary, plan, run, segments, stop_cleanly, succeed, wait_until,
 };
 use crate::raw::{Raw, bid};
 use crate::replace::{NODES, cluster_command, status};

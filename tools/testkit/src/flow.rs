@@ -10,8 +10,8 @@ use crate::model::{Flow as Model, FlowAction, FlowEvent};
 use crate::random::Random;
 use lockstep_client::request::symbol;
 use lockstep_client::{
-    Cause, Change, NewOrder, Order, OrderId, Phase, RequestError, SendError, Trader, TraderError,
-    TraderLimits, Traders,
+    Cause, Change, NewOrder, Order, OrderId, RequestError, SendError, TraderError, TraderLimits,
+    Traders,
 };
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
 use lockstep_record::{Price, Side};
@@ -336,7 +336,11 @@ impl Flow {
                 break Err(FlowError::Interrupted);
             } else if Instant::now() >= until {
                 let (what, state) = ("the cluster has no leader", self.state());
-                break Err(FlowError::Timeout { what, timeout, state });
+                break Err(FlowError::Timeout {
+                    what,
+                    timeout,
+                    state,
+                });
             }
             if self.poll()? == 0 {
                 self.traders.wait(WAIT_MAX);

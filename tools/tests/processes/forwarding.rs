@@ -69,7 +69,7 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     };
     let mut halt = Command::new(binary());
     halt.args(["admin", "halt", symbol, "--timeout", "600s", "--socket"]);
-    let halt = halt.arg(&path).start().expect("the binary runs");
+    let mut halt = halt.arg(&path).start().expect("the binary runs");
     let mut first = accept();
     relay(&mut first, &follower);
     assert_eq!(state(), "halted");
@@ -128,7 +128,7 @@ fn bench_order_follows_a_redirect_and_a_failover() {
     let bench = bench
         .args(["--address", &follower.clients.to_string()])
         .start();
-    let bench = bench.expect("the binary runs");
+    let mut bench = bench.expect("the binary runs");
     wait_until("load", || {
         follower.counter(CounterId::AppliedIndex) > before + 20
     });

@@ -1,6 +1,6 @@
 //! The admin socket of a running venue, tested through `lockstep admin`.
 
-use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_cleanly, wait_until};
+use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_cleanly};
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::client::AdminClient;

@@ -145,8 +145,8 @@ fn result_requires_request_number_and_changes_digest() {
 
 #[test]
 fn refusals_keep_their_numbers() {
-    // The numbers 37 to 39 are unassigned.
-    let numbers = (1..=36_usize).chain(40..);
+    // The numbers 37 to 39 and 47 to 49 are unassigned.
+    let numbers = (1..=36_usize).chain(40..=46).chain(50..);
     for (number, refusal) in numbers.zip(Refusal::ALL) {
         assert_eq!(*refusal as usize, number);
         assert_eq!(Refusal::from_u16(*refusal as u16), Some(*refusal));
@@ -155,14 +155,18 @@ fn refusals_keep_their_numbers() {
 }
 
 /// `position` is the record's index in its command, and the number of records.
-fn with_key(command: Command, key: u64, position: (u32, u32)) -> Command {
+fn with_key(mut command: Command, key: u64, position: (u32, u32)) -> Command {
     let part = Idempotency {
         key,
         fingerprint: 7,
         is_first: position.0 == 0,
         is_last: position.0 + 1 == position.1,
     };
-    command.option(PartTag::IDEMPOTENCY_KEY, part.encode())
+    let value = part.encode().to_vec();
+    command
+        .parts
+        .push((PartTag::IDEMPOTENCY_KEY.0, Policy::Ignore, value));
+    command
 }
 
 /// A retried halt must not undo the resume that another operator has sent in the meantime.

@@ -577,7 +577,7 @@ mod tests {
         let bytes = messages().map(|message| message.encode()).concat();
         assert_eq!(
             lockstep_journal::Checksum::of(&bytes).0[..4],
-            0x99f0_61d7_u32.to_le_bytes()
+            0xce71_c1e0_u32.to_le_bytes()
         );
     }
 

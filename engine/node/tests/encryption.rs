@@ -176,8 +176,10 @@ fn keys_rotate_without_an_election_or_a_lost_connection() {
                 cluster.nodes[at].set_keys(current, new);
                 trades += 1;
                 // The orders are in flight while connections are replaced.
-                clients[0].order(trades, b'B');
-                clients[1].order(trades, b'S');
+                for (client, side) in clients.iter_mut().zip(*b"BS") {
+                    client.order(trades, side);
+                    client.poll();
+                }
                 run_undisturbed(&mut cluster, leader, 100);
                 let executions = clients[0]
                     .poll()

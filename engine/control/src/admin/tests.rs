@@ -172,7 +172,7 @@ fn instrument_change_keeps_omitted_fields() {
     let change = |field: &str| format!(r#"{{"define_instrument":{{"id":1,{field}}}}}"#);
     // Sets one field at a time. Only this field may change, and it must get the given value.
     let fields = [
-        (r#""symbol":"AAPB""#, 1),
+        (r#""symbol":"AAPB","rename":true"#, 1),
         (r#""tick_size":"0.001""#, 1),
         (r#""lot_size":20"#, 1),
         (r#""tick_bands":[]"#, 1),
@@ -554,9 +554,9 @@ fn every_operators_kind_has_a_command() {
         given.extend(records.iter().map(|r| super::records::kind_of(r).0));
         venue.put(&records);
     }
-    // Capacities come from the file; days, membership and skips have their own handlers; capability
+    // Capacities, definition files, days, membership and skips have their own handlers; capability
     // reports and timelines are written by the nodes.
-    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 110]);
+    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 102, 103, 110]);
     given.sort_unstable();
     let known = (64..=u16::MAX).filter(|kind| lockstep_record::Kind(*kind).name().is_some());
     assert_eq!(given, known.collect::<Vec<u16>>());

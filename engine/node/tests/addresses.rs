@@ -268,9 +268,14 @@ fn late_bytes_of_a_dead_process_are_no_duplicate() {
     // From a new host, its handshake overtakes what the old process has sent.
     relocate(&mut cluster, 2, ip(7, 3), Some("10.7.0.3"));
     cluster.nodes[2].start();
-    cluster.run("the new connection", |cluster| {
+    let waited = cluster.run("the new connection", |cluster| {
         cluster.view(2).members[0].connected
     });
+    // The old connection is closed a second after its last bytes.
+    assert!(
+        waited > Duration::from_millis(1_300),
+        "no late bytes: {waited:?}"
+    );
     assert_eq!(
         cluster.nodes[0].counter(CounterId::PeerRejections),
         refusals

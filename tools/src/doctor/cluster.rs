@@ -218,6 +218,26 @@ mod tests {
     use super::super::finding::Status;
     use super::*;
 
+    #[test]
+    fn reports_isolation_and_stalled_replicas() {
+        let view = |leader: Option<u64>, connected: bool| -> ClusterView {
+            let view = serde_json::json!({
+                "node": 1, "role": "follower", "term": 1, "leader": leader, "policy": "durable", "committed": 1, "applied": 1,
+                "members": [
+                    { "node": 1, "clients": "", "voter": true, "connected": true, "quorum_survives": false },
+                    { "node": 2, "clients": "", "voter": true, "connected": connected, "problems": ["no progress"] },
+                ],
+            });
+            serde_json::from_value(view).unwrap()
+        };
+        let is_isolated = |view| format!("{:?}", quorum(&view)).contains("this node is isolated");
+        assert!(is_isolated(view(None, false)) && !is_isolated(view(None, true)));
+        let stalled = view(Some(1), true);
+        assert_eq!(quorum(&stalled).status, Status::Warn);
+        let finding = format!("{:?}", unhealthy(&stalled.members[1]));
+        assert!(finding.contains("does not advance"), "{finding}");
+    }
+
     /// Regression (Tokyo, 1 October 2020): a standby existed, but failover had been disabled for
     /// five years and was never tested.
     #[test]

@@ -64,9 +64,8 @@ pub struct HealthMonitor {
     /// When this node last had a leader.
     led_ns: u64,
     warn_ns: u64,
-    /// When this node was last connected to a peer.
-    connected_ns: u64,
-    isolation_warning_ns: u64,
+    /// When [`Self::poll_leaderless`] is next due.
+    leaderless_poll_ns: u64,
     /// Set while this node is held before a record that a quorum has applied or skipped: the last
     /// index of one of those peers.
     held_end: Option<u64>,
@@ -117,8 +116,7 @@ impl HealthMonitor {
             verdict: Verdict::Same,
             led_ns: now.monotonic_ns,
             warn_ns: 0,
-            connected_ns: now.monotonic_ns,
-            isolation_warning_ns: 0,
+            leaderless_poll_ns: 0,
             held_end: None,
             voters: Vec::new(),
             stalled: Vec::new(),
@@ -414,17 +412,19 @@ impl HealthMonitor {
         peers.send_control(to, |node| peer_reports.state_for(node, digests, applied));
     }
 
-    /// Warns periodically while this node has no leader and no connected peer. Returns whether it has just warned.
-    pub fn poll_isolation(&mut self, now: Now, log: &ReplicatedLog, peers: &Peers) -> bool {
+    /// Returns true periodically while this node has no leader. It then warns if it is also connected to no peer.
+    pub fn poll_leaderless(&mut self, now: Now, peers: &Peers) -> bool {
         let now_ns = now.monotonic_ns;
-        if peers.up_count() > 0 || log.raft.leader().is_some() || peers.is_drill {
-            (self.connected_ns, self.isolation_warning_ns) = (now_ns, 0);
+        if now_ns.saturating_sub(self.led_ns) <= LEADERLESS_NS {
+            self.leaderless_poll_ns = 0;
+            return false;
         }
-        let is_due = now_ns.saturating_sub(self.connected_ns) > LEADERLESS_NS
-            && now_ns >= self.isolation_warning_ns;
+        let is_due = now_ns >= self.leaderless_poll_ns && !peers.is_drill;
         if is_due {
-            self.isolation_warning_ns = now_ns + WARNING_PERIOD_NS;
-            tracing::warn!("cluster: {}", ClusterView::ISOLATED);
+            self.leaderless_poll_ns = now_ns + WARNING_PERIOD_NS;
+            if peers.up_count() == 0 {
+                tracing::warn!("cluster: {}", ClusterView::ISOLATED);
+            }
         }
         is_due
     }

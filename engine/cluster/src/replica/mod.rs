@@ -187,16 +187,18 @@ impl<D: Driver> Replica<D> {
         self.update_timeline_rank();
         self.peers.checkpoint_acknowledged_if_due();
         self.poll_addresses(now.monotonic_ns);
-        if self.health.poll_isolation(now, &self.log, &self.peers) {
-            self.dial_later_nodes();
-        }
         let is_bootstrapping = self.is_bootstrapping();
         // A peer has a later membership, which this node has yet to replicate.
         let is_joining =
             is_bootstrapping && self.peers.peer_membership_index() > self.membership.current.index;
         let is_refused = self.peers.is_refused();
         self.health
-            .check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)
+            .check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)?;
+        // The members that this node knows may all have been replaced.
+        if self.health.poll_leaderless(now, &self.peers) {
+            self.dial_later_nodes();
+        }
+        Ok(())
     }
 
     /// A node that was absent during `cluster recover` may have applied batches that the cluster has given up. Its state

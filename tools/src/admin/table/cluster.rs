@@ -329,6 +329,9 @@ fn hint(view: &ClusterView) -> String {
     hints.extend(restriction_hints(view));
     if view.is_isolated() {
         hints.push(format!("Node {}: {}.", view.node, ClusterView::ISOLATED));
+    } else if view.leader.is_none() {
+        let removed = "If other nodes are trading, this node may have been removed: `lockstep cluster status` there shows the members.";
+        hints.push(removed.to_owned());
     }
     match view.leader {
         Some(leader) if leader != view.node => {

@@ -151,8 +151,12 @@ pub fn remedy(problem: &str) -> &'static str {
         MemberView::BOOTSTRAPPING => {
             "Start the peers that it has not connected to yet, or repair the network to them"
         }
-        MemberView::DATA_LOSS => "Leave it connected until it has caught up",
-        _ => "Replace it with a new node (docs/cluster.md)",
+        MemberView::DATA_LOSS | MemberView::TRUNCATED_TAIL => {
+            "Leave it connected until it has caught up"
+        }
+        MemberView::UNRESOLVED => "Correct DNS, or /etc/hosts on this host",
+        MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/cluster.md",
+        _ => "See its event log, and \"Check cluster health\" in docs/cluster.md",
     }
 }
 

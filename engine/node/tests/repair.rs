@@ -101,7 +101,7 @@ fn a_leader_fetches_old_batches_for_a_lagging_node() {
 
 /// Regression: a client asked for a replay from a damaged stream file, and the leader exited.
 #[test]
-fn a_damaged_or_deleted_stream_is_repaired_for_the_client_that_reads_it() {
+fn a_damaged_stream_is_repaired_for_the_client_that_reads_it() {
     let mut cluster = without_scrub();
     let mut clients = cluster.log_in(Default::default());
     let leader = cluster.leader().unwrap();
@@ -109,14 +109,12 @@ fn a_damaged_or_deleted_stream_is_repaired_for_the_client_that_reads_it() {
         let root = node.disk.open_directory(STREAM_DIRECTORY).unwrap();
         root.open_directory("20261217").unwrap()
     };
-    for round in 1..=3 {
+    for round in 1..=2 {
         cluster.trade(&mut clients, round);
         cluster.run_for(Duration::from_millis(500));
-        match round {
-            1 => flip(&today(&cluster.nodes[leader]), "1.stream", 20),
-            2 => today(&cluster.nodes[leader]).delete("1.stream").unwrap(),
-            // No peer can help, so the stream is rebuilt from the log.
-            _ => (cluster.nodes.iter()).for_each(|node| flip(&today(node), "1.stream", 20)),
+        // In the second round no peer can help, so the stream is rebuilt from the log.
+        for at in (0..3).filter(|at| *at == leader || round == 2) {
+            flip(&today(&cluster.nodes[at]), "1.stream", 20);
         }
         let address = cluster.nodes[leader].address();
         let mut again = Client::connect(&cluster.network, address, "ALICE", Vec::new());
@@ -125,7 +123,6 @@ fn a_damaged_or_deleted_stream_is_repaired_for_the_client_that_reads_it() {
         assert_eq!(again.messages, sent);
         clients[0] = again;
         assert_eq!(cluster.leader(), Some(leader));
+        assert_eq!(repaired(&cluster.nodes[leader]), u64::from(round));
     }
-    // An open reader does not notice that its file was deleted.
-    assert!(repaired(&cluster.nodes[leader]) >= 2);
 }

@@ -418,16 +418,17 @@ fn interrupted_truncation_restricts_replica() {
 /// with the shorter log.
 #[test]
 fn r07_the_only_node_of_a_cluster_refuses_to_truncate_committed_batches() {
-    for (voters, is_refused) in [(1, true), (3, false)] {
+    // Batch 11 is in the last segment, where a write may be torn. Batch 6 is not.
+    for (voters, index, is_refused) in [(1, 11, true), (3, 11, false), (3, 6, true)] {
         let crashed = crashed_with_voters(voters);
-        crashed.damage(crashed.position(6), |byte| !byte);
+        crashed.damage(crashed.position(index), |byte| !byte);
         let options = RecoveryOptions {
             commit_mode: CommitMode::Cluster,
             ..crashed.options(None)
         };
         match recover(&crashed.storage, &crashed.meta, &options) {
-            Err(RecoveryError::Damaged(damage)) => assert!(is_refused && damage.index == 6),
-            recovery => assert!(!is_refused && recovery.unwrap().tail.index == 5),
+            Err(RecoveryError::Damaged(damage)) => assert!(is_refused && damage.index == index),
+            recovery => assert!(!is_refused && recovery.unwrap().tail.index == index - 1),
         }
     }
 }

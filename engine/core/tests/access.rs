@@ -33,7 +33,7 @@ fn login_verified_against_a_replaced_password_is_rejected() {
     assert!(same.last().unwrap().contains("accepted"), "{same:?}");
 
     let stale = lines(&driver.send(&[bob("$second"), verified_login(first)]));
-    assert_eq!(stale, ["login on connection 2 rejected A"]);
+    assert_eq!(stale, ["-: login on connection 2 rejected A"]);
     assert!(is_connected(&driver), "a new password ends no connection");
     driver.reload().unwrap();
     let second = credential_sequence(&driver);
@@ -69,7 +69,7 @@ fn removed_password_stays_removed_in_a_snapshot() {
     let credential = driver.machine.credential(SessionId(2)).unwrap();
     assert!(!credential.password.is_set() && credential.sequence > first);
     let stale = lines(&driver.send(&[verified_login(first)]));
-    assert_eq!(stale, ["login on connection 2 rejected A"]);
+    assert_eq!(stale, ["-: login on connection 2 rejected A"]);
 }
 
 #[test]

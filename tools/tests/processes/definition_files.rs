@@ -92,37 +92,24 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
     let standby = add_standby(&mut cluster, first, 4);
     let directories: Vec<_> = cluster.nodes.iter().map(|n| n.directory.clone()).collect();
     let (leading, old) = (&directories[first], directories[0].password.clone());
-    let new = hash("new");
-    good(
-        leading,
-        &[
-            "define",
-            "session",
-            "--id",
-            "1",
-            "--password-argon2id",
-            &new,
-        ],
-    );
-    good(
-        leading,
-        &[
-            "define",
-            "session",
-            "--id",
-            "2",
-            "--password-argon2id",
-            "none",
-        ],
-    );
-    good(
-        leading,
-        &["define", "instrument", "--id", "1", "--lot-size", "5"],
-    );
+    cluster.await_converged(TIMEOUT).expect("equal states");
+    for directory in &directories {
+        // A node compares its file with the seeded venue before it serves the next request.
+        status(directory);
+        status(directory);
+        assert_eq!(warnings(directory), 0);
+    }
+    for change in [
+        &*format!("session --id 1 --password-argon2id {}", hash("new")),
+        "session --id 2 --password-argon2id none",
+        "instrument --id 1 --lot-size 5",
+    ] {
+        let words: Vec<_> = ["define"].into_iter().chain(change.split(' ')).collect();
+        good(leading, &words);
+    }
     good(leading, &["--yes", "retire", "MSFT"]);
     let expected = definition(leading);
     cluster.await_converged(TIMEOUT).expect("equal states");
-    assert!(directories.iter().all(|it| warnings(it) == 0));
 
     // One voter has no definition. The other files have the old passwords, and differ in everything else too.
     let empty = (first + 1) % 3;
@@ -258,8 +245,8 @@ fn no_tool_prints_a_password_hash() {
         "{log}"
     );
     let commands = [
-        &["journal", "inspect", &data][..],
-        &["journal", "inspect", &data, "--json"],
+        &["journal", "inspect", &data, "--show=records"][..],
+        &["journal", "inspect", &data, "--show=records", "--json"],
         &["journal", "replay", &data, "--json"],
         &["journal", "trace", &data, "1"],
         &["journal", "export", &data, "--format", "csv", "--out", &out],

@@ -614,9 +614,14 @@ fn a_login_to_an_earlier_day_waits_for_a_reader() {
 }
 
 /// Regression: the only voter was restored from a backup and recovered. Its standby returned with a longer log, and exited with
-/// the request to report a bug.
+/// the request to report a bug, or waited for as long as the leader's log was the shorter one.
 #[test]
 fn a_standby_ahead_of_a_recovered_voter_exits_and_names_the_loss() {
+    standby_returns_after_recovery(0);
+    standby_returns_after_recovery(8);
+}
+
+fn standby_returns_after_recovery(trades_since: u32) {
     let mut cluster = Cluster::of(&[1, 2], |config| config.cluster.standbys = vec![2]);
     cluster.await_leader();
     trade(&mut cluster, 1);
@@ -632,6 +637,7 @@ fn a_standby_ahead_of_a_recovered_voter_exits_and_names_the_loss() {
     let accepted = cluster.command(0, ACCEPT_ANY_LOSS);
     assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
     let new = session(&mut cluster);
+    (10..10 + trades_since).for_each(|user_ref| drop(trade(&mut cluster, user_ref)));
     cluster.nodes[1].may_exit = true;
     cluster.nodes[1].start();
     cluster.run("its exit", |cluster| cluster.nodes[1].exit.is_some());

@@ -201,12 +201,15 @@ impl<D: Driver> Replica<D> {
         Ok(())
     }
 
-    /// A node that was absent during `cluster recover` may have applied batches that the cluster has given up. Its state
-    /// then differs, but not because of a bug, and no restart helps.
-    #[cold]
-    fn explain_exit(&self, why: Fatal) -> Fatal {
-        if why.code != ExitCode::Diverged || self.log.last_tail().term >= self.peers.loss_term {
-            return why;
+    /// Stops this node if it was absent during `cluster recover`, and has applied batches that the cluster has given up.
+    /// It can never follow again, and if its state differs, that is no bug. `failed`: the result of the health check.
+    fn check_accepted_loss(&self, failed: Option<&Fatal>) -> Result<(), Fatal> {
+        let has_diverged = failed.is_some_and(|why| why.code == ExitCode::Diverged);
+        let loss_term = self.peers.loss_term;
+        let has_missed_recovery =
+            self.log.last_tail().term < loss_term && loss_term <= self.log.raft.term().0;
+        if !has_missed_recovery || !(has_diverged || self.log.is_ahead_of_leader()) {
+            return Ok(());
         }
         let node = self.node;
         let what = format!(
@@ -214,7 +217,7 @@ impl<D: Driver> Replica<D> {
             absent. `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster replace {node}` on the cluster \
             (docs/disaster.md, \"A node is ahead of a recovered cluster\")"
         );
-        Fatal::new(ExitCode::Removed, what)
+        Err(Fatal::new(ExitCode::Removed, what))
     }
 
     /// Stops this node if the cluster has removed it. It learns this from the log, or from a peer
@@ -309,8 +312,9 @@ impl<D: Driver> Consensus for Replica<D> {
         }
         self.handle_peer_events()?;
         if self.health.is_due(now) {
-            self.check_health(now)
-                .map_err(|why| self.explain_exit(why))?;
+            let checked = self.check_health(now);
+            self.check_accepted_loss(checked.as_ref().err())?;
+            checked?;
         }
         let has_standbys = !self.log.raft.membership().standbys.is_empty();
         if (has_standbys || self.standbys.had_standbys)

@@ -81,6 +81,8 @@ pub struct ReplicatedLog {
     truncate_after: Option<LogIndex>,
     /// Whether the node stops or is fenced, so that the journal writes no new batches.
     is_stopping: bool,
+    /// The last term whose leader has shown that it lacks the last batch that is committed here.
+    contradicted_in: Option<Term>,
     buffer: Arc<LogBuffer>,
     /// The last batch that did not fit.
     waiting: Option<BatchHeader>,
@@ -155,6 +157,7 @@ impl ReplicatedLog {
             is_truncating: false,
             truncate_after,
             is_stopping: false,
+            contradicted_in: None,
             waiting: None,
             window,
             catch_up,
@@ -367,6 +370,9 @@ impl ReplicatedLog {
         if self.is_stopping && !batches.is_empty() {
             return Ok(MessageOutcome::Whole);
         }
+        if self.contradicts_commit(message) {
+            self.contradicted_in = self.contradicted_in.max(Some(message.term));
+        }
         let wanted = self.raft.handle_message(from, message, now_ns)?;
         let (Some(wanted), Body::Append(append)) = (wanted, message.body) else {
             return Ok(MessageOutcome::Whole);
@@ -401,6 +407,24 @@ impl ReplicatedLog {
             }
         }
         Ok(MessageOutcome::Whole)
+    }
+
+    #[inline]
+    fn contradicts_commit(&self, message: &Message) -> bool {
+        self.tails
+            .front()
+            .is_some_and(|committed| match message.body {
+                Body::Heartbeat(heartbeat) => heartbeat.last.0 < committed.index,
+                Body::Append(append) => {
+                    append.previous.0 == committed.index && append.previous_term.0 != committed.term
+                }
+                _ => false,
+            })
+    }
+
+    /// Whether the current term's leader lacks a batch that is committed here.
+    pub fn is_ahead_of_leader(&self) -> bool {
+        self.contradicted_in == Some(self.raft.term())
     }
 
     pub fn buffer_space(&mut self) -> BufferSpace {

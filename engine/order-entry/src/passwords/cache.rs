@@ -479,8 +479,13 @@ mod tests {
         // A replicated entry is useless without the cluster key.
         let other = SealKey::new(b"the key of another cluster").unwrap();
         let cache = LoginCache::ephemeral(ThisMachine::shared()).unwrap();
-        let other = cache.share(&ClusterKeys::new(other), Arc::clone(&logins[1]));
-        assert_eq!(other.check(&alice, &password("secret"), HOME), Lookup::Miss);
+        let keys = ClusterKeys::new(other);
+        let other = cache.share(&keys, Arc::clone(&logins[1]));
+        let check = || other.check(&alice, &password("secret"), HOME);
+        assert_eq!(check(), Lookup::Miss);
+        // The cache follows a key rotation without a restart.
+        keys.set(ClusterKeys::new(key).keyring());
+        assert_eq!(check(), Lookup::HitFromUsualNetwork);
     }
 
     /// Regression: after a restart every participant needed a hash again, which took minutes.

@@ -421,6 +421,17 @@ mod tests {
         );
         assert!(check_leader(&view).is_ok());
 
+        let mut keyed = view.clone();
+        keyed.members[0].accepted_keys = vec!["old".to_owned()];
+        let peer = &mut keyed.members[1];
+        (peer.accepted_keys, peer.key) = (vec!["old".to_owned()], Some("old".to_owned()));
+        assert_eq!(keys(&keyed), "cluster key old\n");
+        keyed.members[1].accepted_keys.insert(0, "new".to_owned());
+        keyed.members[1].encrypted = Some(false);
+        let expected = "node 1 accepts key old\nnode 2 accepts key new and old; its connection uses old\n\
+            the connection to node 2 is NOT ENCRYPTED (`cluster.encryption`)\n";
+        assert_eq!(keys(&keyed), expected);
+
         // Regression: a standby existed, but failover had been disabled for five years (Tokyo, 1
         // October 2020).
         let mut with_standby = view.clone();

@@ -439,10 +439,9 @@ fn show_book_paginates_to_last_level() {
     stop_cleanly(venue);
 }
 
-/// Regression: when the state machine rejected a definition from the configuration at start-up, only a
-/// counter showed it.
+/// Regression: when the configuration contradicted the venue at start-up, only a counter showed it.
 #[test]
-fn start_up_logs_rejected_definitions() {
+fn start_up_logs_a_conflicting_definition() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
     stop_cleanly(venue);
@@ -460,14 +459,6 @@ fn start_up_logs_rejected_definitions() {
         3
     );
     let ended = stop_cleanly(venue);
-    assert!(
-        ended.log.contains("a definition was refused"),
-        "{}",
-        ended.log
-    );
-    assert!(
-        ended.log.contains("the name is already in use"),
-        "{}",
-        ended.log
-    );
+    let conflict = "instrument MSFT: id = 9: the venue has this instrument under id 2";
+    assert!(ended.log.contains(conflict), "{}", ended.log);
 }

@@ -203,7 +203,7 @@ fn instrument_change_keeps_omitted_fields() {
         ];
         let found = found.iter().filter(|differs| **differs).count();
         assert_eq!(found, differences, "{field}");
-        venue.accepts(&change(r#""symbol":"AAPL""#));
+        venue.accepts(&change(r#""symbol":"AAPL","rename":true"#));
         venue.accepts(ALL_RULES);
         assert_eq!(
             at_once(VenueState::instrument(&venue.machine, 1)),

@@ -1,7 +1,8 @@
 //! The exported tables that an auditor needs: firms, users, logins, rejects, operators' commands and broken trades.
 
 use crate::common::{
-    Command, command, define_instrument, enter, login, open_day, operator, risk_bounds, small_venue,
+    Command, Request, command, define_instrument, enter, login, open_day, operator, risk_bounds,
+    small_venue,
 };
 use crate::export::csv;
 use crate::feed_book::put;
@@ -10,7 +11,7 @@ use crate::itch_reader::{Reader, messages};
 use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder, Records};
 use lockstep_record::PartTag;
 use lockstep_record::batch::BatchKind;
-use lockstep_record::command::BreakTrade;
+use lockstep_record::command::{BreakTrade, CommitDefinition};
 use lockstep_record::event::NullSink;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -160,4 +161,52 @@ fn tables_identify_firms_operators_and_broken_trades() {
     let reader = Reader::read(&messages(&directory.path().join("20250101.itch")).0);
     assert_eq!(reader.broken, [1]);
     assert!(reader.matches.contains(&1));
+}
+
+/// Regression: a refused definition got a row in the table of instruments.
+#[test]
+fn definitions_are_exported_when_they_take_effect() {
+    let staged = |id, symbol, position: u32| {
+        define_instrument(id, symbol, 100, 1).option(PartTag::STAGED, position.to_le_bytes())
+    };
+    let is_definition = |command: &Command| {
+        matches!(
+            command.request,
+            Request::DefineInstrument(_) | Request::DefineSession(_)
+        )
+    };
+    let revision = small_venue().iter().rposition(is_definition).unwrap() as u64 + 1;
+    let commit = |records| {
+        operator(CommitDefinition {
+            revision,
+            records,
+            _reserved: 0,
+        })
+    };
+    let fixture = journal(&[
+        small_venue(),
+        vec![define_instrument(1, b"BBBB    ", 100, 1)],
+        vec![staged(3, b"LOST    ", 0), staged(4, b"AAAA    ", 1)],
+        vec![commit(2)],
+        vec![staged(3, b"CCCC    ", 0)],
+        vec![commit(1)],
+    ]);
+    let directory = TempDir::new().unwrap();
+    let out = directory.path().to_str().unwrap();
+    for format in [&["csv"][..], &["itch", "--day", "20250101"]] {
+        let output =
+            fixture.run(&[&["export", "{dir}", "--out", out, "--format"], format].concat());
+        assert_eq!(output.code, 0, "{}", output.err);
+    }
+    let instruments = rows(directory.path(), "instruments");
+    let symbols: Vec<_> = instruments.iter().map(|row| &row["symbol"]).collect();
+    assert_eq!(symbols, ["AAAA", "BBBB", "CCCC"]);
+    let committed = fixture.machine.last_sequence().to_string();
+    assert_eq!(instruments[2]["sequence"], committed);
+    let commands = rows(directory.path(), "operator");
+    let staged = commands.iter().filter(|row| row["outcome"] == "staged");
+    assert_eq!(staged.count(), 3);
+    let (feed, _) = messages(&directory.path().join("20250101.itch"));
+    let stock_directory = feed.iter().filter(|message| message.kind() == b'R');
+    assert_eq!(stock_directory.count(), 3);
 }

@@ -36,6 +36,8 @@ struct Command {
     name: String,
     arguments: String,
     outcome: Option<Option<Refusal>>,
+    /// The outcome of the next `commit_definition` decides whether it takes effect.
+    is_staged: bool,
 }
 
 #[derive(Default)]
@@ -75,6 +77,7 @@ impl AuditTrail {
                     ],
                 ),
                 outcome: None,
+                is_staged: record.parts().find(PartTag::STAGED).is_some(),
             });
         }
         if let Some(gone) = record.body::<Disconnect>() {
@@ -263,6 +266,7 @@ impl AuditTrail {
                 _ if Kind::CLUSTER_COMMAND.name() == Some(&*command.name) => {
                     Some("requested".to_owned())
                 }
+                _ if command.is_staged => Some("staged".to_owned()),
                 Some(None) => Some("done".to_owned()),
                 None => none_refused.then(|| "done".to_owned()),
             };

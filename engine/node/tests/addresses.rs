@@ -1,6 +1,6 @@
 //! Host names, nodes that move, and nodes whose files are out of date.
 
-use super::harness::Cluster;
+use super::harness::{Cluster, Node};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{AcceptedLoss, Command, MemberView, Outcome, PromoteNode};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
@@ -33,8 +33,12 @@ fn set_records(cluster: &Cluster, records: &[(&str, IpAddr)]) {
 
 /// Stops a node and moves it to `ip`. `host` is advertised in its own file, unless that is to stay as it is.
 fn relocate(cluster: &mut Cluster, at: usize, ip: IpAddr, host: Option<&str>) {
-    let node = &mut cluster.nodes[at];
-    cluster.network.power_off(node.host.address);
+    cluster.network.power_off(cluster.nodes[at].host.address);
+    kill_and_readdress(&mut cluster.nodes[at], ip, host);
+}
+
+/// Like [`relocate`], but the old host stays up and delivers what the process has sent.
+fn kill_and_readdress(node: &mut Node, ip: IpAddr, host: Option<&str>) {
     node.running = None;
     node.host.address = ip;
     node.config.network.listen.set_ip(ip);
@@ -266,16 +270,12 @@ fn late_bytes_of_a_dead_process_are_no_duplicate() {
     cluster.run_for(Duration::from_millis(700));
     let refusals = cluster.nodes[0].counter(CounterId::PeerRejections);
     // From a new host, its handshake overtakes what the old process has sent.
-    relocate(&mut cluster, 2, ip(7, 3), Some("10.7.0.3"));
+    kill_and_readdress(&mut cluster.nodes[2], ip(7, 3), Some("10.7.0.3"));
     cluster.nodes[2].start();
     let waited = cluster.run("the new connection", |cluster| {
         cluster.view(2).members[0].connected
     });
-    // The old connection is closed a second after its last bytes.
-    assert!(
-        waited > Duration::from_millis(1_300),
-        "no late bytes: {waited:?}"
-    );
+    assert!(waited >= slow.delay, "no late bytes: {waited:?}");
     assert_eq!(
         cluster.nodes[0].counter(CounterId::PeerRejections),
         refusals

@@ -101,7 +101,8 @@ fn retried_commands_take_effect_once() {
 #[test]
 fn rotten_files_are_restored() {
     for seed in 1..=2 {
-        run(seed, "bit-rot", 30_000);
+        let fired = run(seed, "bit-rot", 30_000).fired;
+        assert!(fired[&FaultKind::BitRot] >= 5, "{fired:?}");
     }
 }
 

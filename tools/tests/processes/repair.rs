@@ -10,12 +10,19 @@ use crate::snapshots::{fill, take};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
 use std::fs;
+use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What [`fill`] enters: enough for three full segments.
-const ORDERS: u32 = 22_000;
+/// Twice what [`fill`] enters: enough for four full segments.
+const ORDERS: u32 = 44_000;
+
+fn trade(address: SocketAddr, directory: &VenueDir) {
+    let mut client = Raw::logged_in(address, directory, 1, 1);
+    fill(&mut client, 1);
+    fill(&mut client, ORDERS / 2 + 1);
+}
 
 /// Small segments, and a scrub that passes every second.
 fn scrubbing(more: &str) -> VenueOptions {
@@ -43,7 +50,7 @@ fn traded(path: &Path) -> Cluster {
     let mut cluster = cluster.expect("three nodes");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
     let node = &cluster.nodes[leader(&cluster)];
-    fill(&mut Raw::logged_in(node.clients, &node.directory, 1, 1), 1);
+    trade(node.clients, &node.directory);
     cluster.await_converged(TIMEOUT).expect("equal states");
     assert!(
         segments(&cluster.nodes[0].directory).len() >= 5,
@@ -262,7 +269,7 @@ fn a_single_node_repairs_from_its_archive_and_its_log() {
     let archive = "[archive]\ndirectory = \"archive\"\ncontinuous = true";
     let (fixture, venue) = Fixture::serving(scrubbing(archive));
     let directory = &fixture.directory;
-    fill(&mut Raw::logged_in(venue.address, directory, 1, 1), 1);
+    trade(venue.address, directory);
     wait_until("the backup", || {
         fixture.counter(CounterId::BackupSequence) >= 2 * u64::from(ORDERS)
     });

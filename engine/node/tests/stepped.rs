@@ -2,7 +2,7 @@
 //! network, and simulated clocks.
 
 use lockstep_api::admin::protocol::{Command, Outcome, Reply};
-use lockstep_api::config::{Config, HashCost, JOURNAL_DIRECTORY, hash_password};
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::keys::ClusterKeys;
 use lockstep_core::StateMachine;
 use lockstep_journal::directory::{self, FormatOptions};
@@ -18,9 +18,7 @@ use lockstep_runtime::counters::Counters;
 use lockstep_runtime::platform::SimulatedMachine;
 use lockstep_wire::ouch::inbound::EnterOrder;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
-use lockstep_wire::soup::{
-    ClientSession, ClientTiming, Login, Password, encode_unsequenced, split_server,
-};
+use lockstep_wire::soup::{ClientSession, ClientTiming, Login, encode_unsequenced, split_server};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -34,7 +32,8 @@ pub const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
 
 /// Returns the text of a configuration file, with `more` appended.
 pub fn config_text(host: IpAddr, more: &str) -> String {
-    let hash = hash_password(&Password::new("secret").unwrap(), HashCost::CHEAP).unwrap();
+    // The hash of `secret`. It is part of the state, so a random salt would change the state hash of each run.
+    let hash = "$argon2id$v=19$m=64,t=1,p=1$H8Q1MFWgDGm+uSFWaI+5sQ$9NiQeKLbRdmna59WBPZhJQlZF4ckgR0Ln7qNsq+wa3I";
     let session = |id, user, firm| {
         format!(
             "[[session]]\nid = {id}\nuser = {user:?}\nfirm = {firm:?}\npassword_argon2id = {hash:?}\n"

@@ -272,7 +272,7 @@ fn no_tool_prints_a_password_hash() {
 
     // Only the journal and the snapshot have hashes, and other users cannot read them.
     let has_hash =
-        |path: &PathBuf| path.is_file() && reveals(&fs::read(path).expect("read"), &hashes[1..]);
+        |path: &PathBuf| path.is_file() && reveals(&fs::read(path).expect("read"), &hashes);
     let secret: Vec<_> = files(&directory.data())
         .into_iter()
         .filter(has_hash)

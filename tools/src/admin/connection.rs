@@ -7,7 +7,7 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub struct NodeConnection<'a> {
     options: &'a ClientOptions,
@@ -53,16 +53,22 @@ impl<'a> NodeConnection<'a> {
             request.idempotency_key = Some(key);
             self.options.sent_key.set(Some(key));
         }
-        let result = client.request_with_retries(&request);
+        let deadline = Instant::now() + self.timeout;
+        let mut result = client.request_with_retries(&request);
+        // A change of several steps is not abandoned during a long election. The node waits before each refusal.
+        while has_acted.get()
+            && result.as_ref().is_err_and(has_no_leader)
+            && Instant::now() < deadline
+        {
+            result = client.request_with_retries(&request);
+        }
         // Other errors have the exit code for an unknown result already, or mean that the node did not execute the request.
         if has_effect && matches!(result, Ok(_) | Err(ClientError::InvalidResponse(_))) {
             has_acted.set(true);
         }
         result.map_err(|error| {
             let mut why = client_fatal(&error);
-            let is_deposed =
-                matches!(&error, ClientError::Problem(it) if it.code == ProblemCode::NotLeader);
-            if is_deposed && has_acted.get() {
+            if has_no_leader(&error) && has_acted.get() {
                 // The next leader may complete what this one has begun.
                 why.code = ExitCode::Unconfirmed;
             }
@@ -83,6 +89,10 @@ impl<'a> NodeConnection<'a> {
         T::try_from(self.execute(command)?)
             .map_err(|e| client_fatal(&ClientError::InvalidResponse(e.to_string())))
     }
+}
+
+fn has_no_leader(error: &ClientError) -> bool {
+    matches!(error, ClientError::Problem(it) if it.code == ProblemCode::NotLeader)
 }
 
 /// Annotates the error of a preliminary lookup: if the firm or session does not exist, the command

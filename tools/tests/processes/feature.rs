@@ -90,7 +90,7 @@ fn change_can_be_scheduled_and_guard_reverts_it() {
     good(directory, &["revert", "post_only_reprice"]);
     // Regression: the history showed only "dropped: off -> off".
     let changes = good(directory, &["history"]);
-    let dropped = "post_only_reprice dropped: on was planned by uid ";
+    let dropped = "post_only_reprice dropped: on was planned by ";
     assert!(changes.contains(dropped), "{changes}");
     // One reject is permitted; the second reverts the feature.
     good(
@@ -132,7 +132,7 @@ fn feature_activates_between_orders_and_reverts() {
     client.message(&bid(2));
     client.receive_for(b'J', 2);
     // A second operator, or a retry, gets an error that names the earlier activation.
-    let done = ["already", "since record", "by uid"];
+    let done = ["already", "since record", "(uid "];
     bad(directory, &["activate", "quantity_max=99"], 1, &done);
     bad(
         directory,
@@ -260,7 +260,10 @@ fn activation_waits_for_second_operator() {
     let output = good(directory, &["activate", "quantity_max=99"]);
     assert!(output.contains("feature confirm quantity_max"), "{output}");
     let waits = good(directory, &["operators"]);
-    assert!(waits.contains("quantity_max: 99 by uid"), "{waits}");
+    assert!(
+        waits.contains("quantity_max: 99 by ") && waits.contains("(uid "),
+        "{waits}"
+    );
     // Regression: the audit export showed "done" for a change that never took effect.
     let data = directory.data();
     let data = data.to_str().expect("UTF-8");
@@ -285,7 +288,10 @@ fn activation_waits_for_second_operator() {
         &["another user"],
     );
     let shown = good(directory, &["show", "quantity_max"]);
-    assert!(shown.contains("99 by uid"), "{shown}");
+    assert!(
+        shown.contains("99 by ") && shown.contains("(uid "),
+        "{shown}"
+    );
     assert!(shown.contains("999999"), "{shown}");
     // Regression: a second request silently dropped the first.
     let output = good(directory, &["operators", "1"]);

@@ -62,7 +62,7 @@ impl fmt::Display for UnreachableVoters {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PromotionRefused {
     #[error(
-        "node {0} is the leader, and this node reaches it: a forced promotion is not needed. `lockstep cluster switch-site STANDBY` on node {0} moves \
+        "node {0} is the leader, and this node reaches it: a forced promotion is not needed. `lockstep cluster switch-site STANDBY` moves \
         the cluster to its standbys"
     )]
     HasLeader(NodeId),

@@ -142,18 +142,14 @@ fn run_undisturbed(cluster: &mut Cluster, leader: usize, steps: u32) {
     }
 }
 
-/// The leader is the initiator of none, one and both of its connections. The network is slower in one direction than in the other.
+/// The leader is the initiator of none, one and both of its connections. Jitter lets the close of one connection overtake the bytes of another.
 #[test]
 fn keys_rotate_without_an_election_or_a_lost_connection() {
     let mut cluster = Cluster::new();
-    let hosts = [0, 1, 2].map(|at| cluster.nodes[at].address().ip());
-    for (from, to, ms) in [(1, 0, 4), (2, 0, 3), (1, 2, 5)] {
-        let link = Link {
-            delay: Duration::from_millis(ms),
-            ..Link::default()
-        };
-        cluster.network.set_link(hosts[from], hosts[to], link);
-    }
+    cluster.network.set_default_link(Link {
+        jitter: Duration::from_millis(8),
+        ..Link::default()
+    });
     let keys = [KEY, NEW_KEY, b"the key after that one", KEY];
     let mut trades = 0;
     for leader in 0..3 {

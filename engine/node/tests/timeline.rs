@@ -614,7 +614,8 @@ fn a_login_to_an_earlier_day_waits_for_a_reader() {
 }
 
 /// Regression: the only voter was restored from a backup and recovered. Its standby returned with a longer log, and exited with
-/// the request to report a bug, or waited for as long as the leader's log was the shorter one.
+/// the request to report a bug, or waited for as long as the leader's log was the shorter one. It also reported the voter's rollback
+/// once more, which stopped the venue.
 #[test]
 fn a_standby_ahead_of_a_recovered_voter_exits_and_names_the_loss() {
     standby_returns_after_recovery(0);

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 /// Interval between progress lines during state sync.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a change that has begun waits for a new leader.
+const ELECTION_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub struct RejoinArguments {
@@ -204,8 +206,27 @@ impl Membership<'_, '_> {
         }
     }
 
+    /// The command may wait for an operator for hours, so it outlasts an election. Each request is safe to repeat.
     fn request(&mut self, command: Command) -> Result<MembershipChange, Fatal> {
-        self.connection.view(command)
+        let until = Instant::now() + ELECTION_WAIT;
+        loop {
+            match self.connection.view(command.clone()) {
+                Err(why) if why.code == ExitCode::Unconfirmed && self.awaits_leader(until) => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Whether the node responds, and has a leader again before `until`.
+    fn awaits_leader(&mut self, until: Instant) -> bool {
+        while Instant::now() < until {
+            std::thread::sleep(POLL_INTERVAL);
+            match self.connection.view::<ClusterView>(Command::ShowCluster) {
+                Ok(view) if view.leader.is_none() => {}
+                result => return result.is_ok(),
+            }
+        }
+        false
     }
 }
 

@@ -291,6 +291,7 @@ fn loss_lists_the_orders_of_a_standby_that_is_ahead_of_a_restored_voter() {
     let standby = VenueProcess::spawn(binary(), &cluster.nodes[1].directory, &[]);
     let ended = standby.expect("a process").ended(TIMEOUT).expect("an exit");
     assert_exit(&ended, 29, &["records that its cluster has lost"]);
+    assert!(status(&voter).serving);
     run("cp -r ../node-2/data old-data");
     let listed = run_page("A node is ahead of a recovered cluster", &voter.path);
     assert!(listed.contains("7 accepted orders"), "{listed}");

@@ -367,6 +367,12 @@ impl Peers {
 
     /// Compares this node's disk with what the peer has seen of it.
     fn check_rollback(&self, theirs: &Hello, log: &mut ReplicatedLog) {
+        let [term, index] = theirs.acknowledged.map(|number| number.get());
+        // A peer that was absent during `cluster recover` reports the rollback that the operator has accepted. Acting on it would
+        // stop the recovered cluster again.
+        if (1..self.loss_term).contains(&term) && self.loss_term <= log.last_tail().term {
+            return;
+        }
         if theirs.known_start().is_later_than(&self.identity.start) {
             let node = theirs.sender();
             tracing::error!(
@@ -376,7 +382,6 @@ impl Peers {
             );
             log.raft.handle_disk_rollback();
         }
-        let [term, index] = theirs.acknowledged.map(|number| number.get());
         if log.raft.is_behind((Term(term), LogIndex(index))) {
             tracing::error!(
                 "cluster: node {} saw this node acknowledge batch {index} of term {term}, but the log here (last batch {}) does not \

@@ -284,7 +284,9 @@ fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command,
         })?;
     }
     let text = crate::venue::text(&world.machines[0].config);
-    let (apply, uploads) = ApplyDefinition::new("venue.toml", &text);
+    // The node's settings have temporary paths, which would reach the log through the command's fingerprint.
+    let entries = &text[text.find("[[firm]]").expect("the venue has firms")..];
+    let (apply, uploads) = ApplyDefinition::new("venue.toml", entries);
     assert!(uploads.is_empty(), "the simulated venue is small");
     let dry_run = random.happens(20);
     Ok(Command::ApplyDefinition(ApplyDefinition {

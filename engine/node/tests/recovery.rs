@@ -132,7 +132,8 @@ fn start_copy(cluster: &mut Cluster, disk: MemoryStorage, address: u8, peers: &[
 fn a_restored_backup_is_not_promoted_while_production_is_alive() {
     for (is_original_up, expected) in [
         (true, "does not accept this one"),
-        (false, "is alive and may be serving"),
+        // The copy connects like a node that has moved.
+        (false, "a forced promotion is not needed"),
     ] {
         let (mut venue, backup) = production();
         let cluster = &mut venue.cluster;
@@ -161,6 +162,9 @@ fn a_promotion_probes_configured_nodes_that_joined_after_the_backup() {
     let refused = promote(cluster, copy, AcceptedLoss::Unknown).unwrap_err();
     assert!(refused.contains("node 5 is alive"), "{refused}");
     cluster.network.partition(&[host(9)], &[host(5)]);
+    // The copy has connected to node 5 and seen a later membership, so it would wait to catch up.
+    cluster.nodes[copy].running = None;
+    cluster.nodes[copy].start();
     promote(cluster, copy, AcceptedLoss::Unknown).unwrap();
     leads(cluster, copy);
 }

@@ -9,6 +9,9 @@ use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, NodeRole, Outcome, PromoteNode, PromotionView,
     RemoveNode, SwitchView,
 };
+use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_cluster::address;
+use lockstep_journal::storage::Storage;
 use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -639,6 +642,9 @@ fn a_node_is_not_promoted_while_it_has_no_address_for_a_member() {
         .nodes
         .iter_mut()
         .for_each(|node| node.running = None);
+    // Only the stored address table has node 4.
+    let journal = cluster.nodes[0].disk.open_directory(JOURNAL_DIRECTORY);
+    address::file::write(&journal.unwrap(), &[]).unwrap();
     cluster.nodes[0].start();
     cluster.run_for(2 * LONG);
     let refused = promote(&mut cluster, 0, AcceptedLoss::Unknown).unwrap_err();

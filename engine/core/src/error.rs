@@ -4,7 +4,6 @@
 //! requests are rejected with events and counted. After an error the state must not be used, and
 //! the node stops.
 
-use crate::state::bounds::TooSmall;
 use core::fmt;
 use lockstep_record::{
     InstrumentId, Kind, LogIndex, Partition, RecordError, Sequence, Term, Timestamp,
@@ -133,4 +132,17 @@ pub enum InvariantError {
     },
     #[error("{what}")]
     State { what: &'static str },
+}
+
+/// The venue's capacities need more memory than a node has for its state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error(
+    "the capacities need {} MiB, but the node can hold {} MiB: restart it with more memory, or with a higher \
+     memory.state_bytes_max",
+    needed_bytes.div_ceil(1 << 20),
+    held_bytes >> 20
+)]
+pub struct TooSmall {
+    pub needed_bytes: u64,
+    pub held_bytes: u64,
 }

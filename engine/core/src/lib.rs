@@ -42,14 +42,14 @@ mod state;
 mod table;
 mod view;
 
-pub use error::{ApplyError, InvariantError, ShortText};
+pub use error::{ApplyError, InvariantError, ShortText, TooSmall};
 pub use rules::confirmation::CONFIRMATION_TIME;
 pub use rules::feature::Changes;
 pub use rules::revert::UNDO_TIME;
 pub use state::active::{
     AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,
 };
-pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, TooSmall, state_bytes};
+pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, state_bytes};
 pub use state::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
 pub use state::confirmation::UnconfirmedChange;
 pub use state::credential::{Credential, PASSWORD_HASH_MAX, PasswordHash};

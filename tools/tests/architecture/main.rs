@@ -25,7 +25,7 @@ const CRATES: &[Crate] = &[
     ("engine/prefetch",    "lockstep-prefetch",    ""),
     ("journal/random",     "lockstep-random",      ""),
     ("journal/record",     "lockstep-record",      ""),
-    ("engine/core",        "lockstep-core",        "prefetch random record"),
+    ("engine/core",        "lockstep-core",        "prefetch random record testkit-alloc"),
     ("engine/raft",        "lockstep-raft",        "random record testkit-alloc"),
     ("journal/log",        "lockstep-journal",     "random testkit-alloc"),
     ("net/wire",           "lockstep-wire",        "record"),

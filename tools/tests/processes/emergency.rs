@@ -277,7 +277,10 @@ fn capacity_error_names_key_value_and_remedy() {
         let text = out + &log;
         assert_eq!(output.status.code(), Some(1), "{command}: {text}");
         let is_named = text.contains(&format!("capacity.{capacity}"));
-        assert!(is_named && text.contains("restart"), "{command}: {text}");
+        assert!(
+            is_named && text.contains("set-capacity"),
+            "{command}: {text}"
+        );
     }
     good(directory, &["--yes", "break-trade", "2"]);
     stop_cleanly(venue);

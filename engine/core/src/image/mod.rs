@@ -142,7 +142,7 @@ pub enum LoadError {
         what: &'static str,
     },
     #[error(transparent)]
-    Capacity(#[from] crate::TooSmall),
+    Capacity(#[from] crate::error::TooSmall),
     #[error(
         "the feature {name} (number {number}) is active since record {since}, and this binary does not have it: run \
          release {release} or a newer one"

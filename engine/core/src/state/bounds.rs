@@ -2,10 +2,10 @@
 //! this process, which is not in the log.
 
 use crate::book::{LEVELS_MAX, ORDERS_MAX};
+use crate::error::TooSmall;
 use crate::state::registry::{Feature, REGISTRY};
 use crate::state::risk::RiskBounds;
 use lockstep_record::command::ArchivedSetBounds;
-use thiserror::Error;
 
 /// Highest instrument id: the ITCH stock locate is a u16.
 pub const INSTRUMENTS_MAX: u32 = 65_535;
@@ -35,19 +35,6 @@ impl Default for Capacity {
             features_max: REGISTRY.len() as u32,
         }
     }
-}
-
-/// The venue's capacities need more memory than a node has for its state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error(
-    "the capacities need {} MiB, but the node can hold {} MiB: restart it with more memory, or with a higher \
-     memory.state_bytes_max",
-    needed_bytes.div_ceil(1 << 20),
-    held_bytes >> 20
-)]
-pub struct TooSmall {
-    pub needed_bytes: u64,
-    pub held_bytes: u64,
 }
 
 /// An upper estimate of the bytes in the tables of one state machine with these limits. `tests/capacity.rs` compares

@@ -191,14 +191,14 @@ fn three_stopped_nodes_repair_each_other() {
         .iter()
         .map(|node| stream(&node.directory))
         .collect();
-    cluster.stop(0).expect("an exit");
-    cluster.kill(1).expect("an exit");
-    cluster.stop(2).expect("an exit");
     let snapshots: Vec<_> = cluster
         .nodes
         .iter()
         .map(|node| snapshot(&node.directory))
         .collect();
+    cluster.stop(0).expect("an exit");
+    cluster.kill(1).expect("an exit");
+    cluster.stop(2).expect("an exit");
     let mut damaged = damage_segments(&cluster);
     damaged.extend(snapshots.into_iter().chain(streams).map(Damaged::flipped));
     (0..NODES).for_each(|at| spawn(&mut cluster, at));

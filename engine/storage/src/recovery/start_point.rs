@@ -7,12 +7,11 @@ use crate::streams::{DayStreams, day_directory};
 use lockstep_core::image::LoadError;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::JournalMeta;
-use lockstep_journal::repair::first_header;
-use lockstep_journal::segment::segment_number;
+use lockstep_journal::segment::{SegmentSource, segment_number};
 use lockstep_journal::snapshot::{self, SnapshotError, SnapshotFile};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::StreamMarks;
-use lockstep_journal::{HeaderBlockError, LogTail};
+use lockstep_journal::{BATCH_HEADER_LENGTH, HeaderBlockError, LogPosition, LogTail};
 use lockstep_pipeline::journal::{storage_code, storage_fatal};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
@@ -290,8 +289,13 @@ fn first_segment<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Option<u
         .iter()
         .filter_map(|name| segment_number(name))
         .collect();
+    let is_empty = |number: u64| {
+        let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
+        let log = source.log(LogPosition(number * meta.segment_data_length));
+        log.is_ok_and(|log| log.starts_with(&[0; BATCH_HEADER_LENGTH]))
+    };
     Ok(match numbers[..] {
-        [sole] if sole > 0 && first_header(storage, meta, sole) == Ok(None) => Some(sole - 1),
+        [sole] if sole > 0 && is_empty(sole) => Some(sole - 1),
         _ => numbers.into_iter().min(),
     })
 }

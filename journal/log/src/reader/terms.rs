@@ -1,6 +1,6 @@
 //! Finds the term boundaries of a log without reading all batches.
 
-use super::{JournalReader, ReadError, ReadOptions, check};
+use super::{EndReason, JournalReader, ReadError, ReadOptions, check};
 use crate::directory::JournalMeta;
 use crate::segment::SegmentSource;
 use crate::storage::Storage;
@@ -68,8 +68,9 @@ pub fn terms_before<S: Storage>(
             }
             reader.next_batch()?;
         }
-        // Damage may hide the start of a term, so only the terms after it are known.
-        if reader.tail().index + 1 < until {
+        // Damage may hide the start of a term, so only the terms after it are known. `known` may not be on disk yet.
+        let is_at_end = pair[1] == known && reader.end_reason() == Some(EndReason::Zeros);
+        if reader.tail().index + 1 < until && !is_at_end {
             terms = vec![pair[1]];
         }
     }

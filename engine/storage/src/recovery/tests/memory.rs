@@ -4,6 +4,7 @@ use super::*;
 use lockstep_journal::journal::Host;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::{BootId, LogBufferId};
+use lockstep_pipeline::repairs::Repairs;
 pub(super) use lockstep_random::Random;
 use lockstep_runtime::platform::SimulatedMachine;
 
@@ -155,7 +156,7 @@ fn replay_stops_on_request() {
 /// Regression: one byte in a stream file of the open day was damaged. A client that requested those
 /// messages stopped the venue, again after each restart, until an operator removed the files.
 #[test]
-fn next_start_rebuilds_damaged_stream_files() {
+fn a_reader_reports_a_damaged_stream_file_and_waits_for_its_repair() {
     let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let mut machine = Machine::new(formatted());
     let mut node = machine.start();
@@ -169,16 +170,20 @@ fn next_start_rebuilds_damaged_stream_files() {
     let day = streams.open_directory("DAY0000001").unwrap();
     day.put("1.stream", &damaged);
 
-    let read = |node: &mut NodeRun<MemoryStorage>| {
-        let mut out = vec![0; 8192];
-        node.recovered.reader.read(SessionId(1), 1, &mut out)
-    };
-    let mut node = machine.start();
-    let fatal = read(&mut node).unwrap_err();
-    assert!(fatal.message.contains("the next start"), "{fatal}");
+    let (node, repairs) = (machine.start(), Arc::<Repairs>::default());
+    let streams = &node.recovered.streams;
+    let mut reader = streams.readers().reporting_to(Arc::clone(&repairs));
+    let mut read = || reader.read(SessionId(1), 1, &mut [0; 8192]).unwrap().1;
+    assert_eq!(read(), 0);
+    let reported = repairs.take_reports().unwrap().suspects.pop_first();
+    assert_eq!(reported.unwrap().to_string(), "DAY0000001/1.stream");
+    day.put("1.stream", &whole);
+    assert_eq!(
+        read(),
+        0,
+        "the file is read again before its repair has ended"
+    );
+    streams.live().reopen_files();
+    assert!(read() > 50);
     node.kill();
-    let mut node = machine.start();
-    assert!(read(&mut node).unwrap().1 > 50);
-    node.kill();
-    assert_eq!(machine.stream(), Some(whole));
 }

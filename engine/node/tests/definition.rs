@@ -134,7 +134,7 @@ fn leader_without_a_definition_does_not_seed() {
 fn venue_defined_by_commands_is_not_seeded() {
     let mut cluster = Cluster::with(remove_definition);
     let leader = cluster.await_leader();
-    cluster.admin(leader, r#"{"define_firm":{"id":1,"code":"HAND"}}"#);
+    cluster.admin(leader, r#"{"define_firm":{"id":3,"code":"HAND"}}"#);
     add_definition(&mut cluster);
     let leader = restart_all(&mut cluster);
     let status = cluster.admin(leader, r#""show_status""#);
@@ -144,6 +144,8 @@ fn venue_defined_by_commands_is_not_seeded() {
 
 /// Regression: a failover revived a revoked password and moved the day's close, because both came from the new
 /// leader's file. A restart of all nodes applied the file over an operator's changes.
+///
+/// No file contradicts the venue's ids or names. Such a file could not be applied anyway, and would hide the fault.
 #[test]
 fn different_and_empty_files_change_nothing() {
     let mut cluster = Cluster::with(mark_with_node_id);
@@ -152,16 +154,12 @@ fn different_and_empty_files_change_nothing() {
     assert!(can_log_in(&mut cluster, "ALICE"));
     set_password(&mut cluster, 1, &hash("other"));
     assert!(!can_log_in(&mut cluster, "ALICE"), "revoked at once");
-    cluster.admin(
-        first,
-        r#"{"define_session":{"id":2,"user":"CAROL","rename":true}}"#,
-    );
     cluster.admin(first, r#"{"set_grace":{"grace_ns":0}}"#);
     remove_definition(&mut cluster.nodes[(first + 1) % 3].config);
     let check = |cluster: &mut Cluster, leader: usize| {
         assert_eq!(marks(cluster, leader), seeded, "at node {}", leader + 1);
-        let logins = ["ALICE", "BOB", "CAROL"].map(|user| can_log_in(cluster, user));
-        assert_eq!(logins, [false, false, true], "at node {}", leader + 1);
+        let logins = ["ALICE", "BOB"].map(|user| can_log_in(cluster, user));
+        assert_eq!(logins, [false, true], "at node {}", leader + 1);
         assert_eq!(cluster.admin(leader, r#""show_status""#)["grace_ns"], 0);
     };
     let next = fail_over(&mut cluster);
@@ -182,7 +180,7 @@ fn different_and_empty_files_change_nothing() {
     set_password(&mut cluster, 1, &hash("secret"));
     set_password(&mut cluster, 2, "none");
     for _ in 0..2 {
-        let logins = ["ALICE", "CAROL"].map(|user| can_log_in(&mut cluster, user));
+        let logins = ["ALICE", "BOB"].map(|user| can_log_in(&mut cluster, user));
         assert_eq!(logins, [true, false]);
         let dead = cluster.await_leader();
         fail_over(&mut cluster);

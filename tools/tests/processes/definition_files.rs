@@ -83,7 +83,7 @@ fn await_leader(cluster: &Cluster) -> usize {
     leader.expect("a leader")
 }
 
-/// Regressions: a restart relisted retired contracts, a failover revived a revoked password and changed the calendar,
+/// Regressions: a restart listed the instruments of its file again, a failover revived a revoked password and changed the calendar,
 /// and a promotion applied the standby's stale file.
 #[test]
 fn definition_survives_restart_failover_and_promotion_with_other_files() {
@@ -107,11 +107,11 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
         let words: Vec<_> = ["define"].into_iter().chain(change.split(' ')).collect();
         good(leading, &words);
     }
-    good(leading, &["--yes", "retire", "MSFT"]);
     let expected = definition(leading);
     cluster.await_converged(TIMEOUT).expect("equal states");
 
-    // One voter has no definition. The other files have the old passwords, and differ in everything else too.
+    // One voter has no definition. The other files have the old passwords, another lot size and calendar, and one more
+    // instrument. None contradicts an id or a name, because such a file could not be applied anyway.
     let empty = (first + 1) % 3;
     for (at, directory) in directories.iter().enumerate() {
         cluster.stop(at).expect("an exit");
@@ -119,28 +119,17 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
             true => without_definition(text),
             false => {
                 let text = text.replace("\"AAPL\"", "\"AAPL\"\nlot_size = 100");
-                let text = text.replace("\"T3\"", "\"X3\"").replace("AMZN", "RAIN");
+                let text = text + "[[instrument]]\nid = 4\nsymbol = \"RAIN\"\n";
                 text + "[day]\ntime_zone = \"Asia/Tokyo\"\nopening = \"operator\"\n"
             }
         });
     }
     let check = |cluster: &Cluster, at: usize| {
         assert_eq!(definition(&directories[at]), expected, "node {}", at + 1);
-        let logins = [
-            ("T1", "new"),
-            ("T3", &old),
-            ("T1", &old),
-            ("T2", &old),
-            ("X3", &old),
-        ];
+        let logins = [("T1", "new"), ("T3", &old), ("T1", &old), ("T2", &old)];
         let address = cluster.nodes[at].clients;
         let accepted = logins.map(|(user, password)| is_accepted(address, user, password));
-        assert_eq!(
-            accepted,
-            [true, true, false, false, false],
-            "node {}",
-            at + 1
-        );
+        assert_eq!(accepted, [true, true, false, false], "node {}", at + 1);
     };
     (0..4).for_each(|at| cluster.start(at).expect("a node listens"));
     let leader = await_leader(&cluster);

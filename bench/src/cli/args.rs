@@ -105,7 +105,7 @@ pub struct ServerArgs {
 #[derive(Clone, Debug, Args)]
 pub struct OrderArgs {
     /// OUCH address of the venue, or of any nodes of a cluster, separated by commas; sessions follow the leader.
-    #[arg(long = "address", value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = parse_address)]
+    #[arg(long = "address", value_name = "ADDRESS", required = true, value_delimiter = ',', value_parser = parse_address)]
     pub addresses: Vec<SocketAddr>,
     /// USER:PASSWORD of a session that sends; can be repeated.
     #[arg(long = "login", value_name = "USER:PASSWORD", required_unless_present = "sessions", value_parser = parse_login)]

@@ -6,6 +6,9 @@ use crate::state::executions::{EXECUTIONS_MAX, Execution};
 use lockstep_record::event::Refusal;
 use lockstep_record::{Kind, Sequence};
 
+/// The bytes that `walk_execution` covers.
+const EXECUTION_LENGTH: usize = 25;
+
 impl StateMachine {
     pub(super) fn write_executions(&self, writer: &mut Writer<'_>) {
         for execution in &self.executions.0 {
@@ -14,7 +17,7 @@ impl StateMachine {
     }
 
     pub(super) fn read_executions(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
-        while !reader.is_at_section_end() {
+        while reader.remaining() >= EXECUTION_LENGTH {
             let mut execution = Execution {
                 key: 0,
                 fingerprint: 0,

@@ -149,8 +149,9 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    pub fn is_at_section_end(&self) -> bool {
-        self.rest.is_empty()
+    /// The number of unread bytes in this section.
+    pub fn remaining(&self) -> usize {
+        self.rest.len()
     }
 
     /// Checks that the image ends here.

@@ -4,6 +4,7 @@ use crate::state::active::{FeatureState, Override};
 use crate::state::bounds::Bounds;
 use crate::state::calendar::Calendar;
 use crate::state::credential::Credential;
+use crate::state::executions::Execution;
 use crate::state::features::Features;
 use crate::state::handover::Handover;
 use crate::state::machine::{Counters, StateMachine};
@@ -88,8 +89,8 @@ impl StateMachine {
         self.handover
     }
 
-    /// The result of the admin command with this idempotency key, if it is among the last [`crate::EXECUTIONS_MAX`].
-    pub fn execution(&self, key: u64) -> Option<crate::Execution> {
+    /// The result of the admin command with this idempotency key, if it is among the last `EXECUTIONS_MAX`.
+    pub fn execution(&self, key: u64) -> Option<Execution> {
         self.executions.completed(key)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Days are compared by date, because the date of a timestamp depends on the time zone.
 
-use crate::config::{DayConfig, TimeOfDay, Weekday};
+use crate::config::{DayConfig, TimeOfDay, Weekday, date_of, number_of};
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
@@ -117,20 +117,6 @@ pub fn clock_text(config: &DayConfig, at_ns: u64) -> String {
 fn calendar_date(config: &DayConfig, now_ns: u64) -> Option<u32> {
     let now = Timestamp::from_nanosecond(i128::from(now_ns)).ok()?;
     Some(number_of(now.to_zoned(config.time_zone.zone()).date()))
-}
-
-/// Converts a YYYYMMDD date. `None` if it is invalid.
-pub fn date_of(number: u32) -> Option<Date> {
-    let (year, month, day) = (number / 10_000, number / 100 % 100, number % 100);
-    Date::new(year.try_into().ok()?, month as i8, day as i8).ok()
-}
-
-/// Converts a date to YYYYMMDD.
-pub fn number_of(date: Date) -> u32 {
-    let (year, month, day) = (date.year(), date.month(), date.day());
-    u32::from(year.unsigned_abs()) * 10_000
-        + u32::from(month.unsigned_abs()) * 100
-        + u32::from(day.unsigned_abs())
 }
 
 /// The timestamp of local time `at`. A time in a DST gap is shifted forward by the length of the

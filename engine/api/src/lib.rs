@@ -6,4 +6,5 @@
 pub mod admin;
 pub mod config;
 pub mod day;
+mod load;
 pub mod proposals;

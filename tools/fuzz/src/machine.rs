@@ -2,8 +2,8 @@
 //! client requests, which it must always apply.
 
 use crate::bytes::{Aligned, Script};
+use lockstep_api::config::date_of;
 use lockstep_api::config::{DayConfig, definition};
-use lockstep_api::day::date_of;
 use lockstep_core::{ApplyError, Bounds, Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;

@@ -242,3 +242,17 @@ fn check_dates<'a>(
         None => Ok(()),
     }
 }
+
+/// Converts a YYYYMMDD date. `None` if it is invalid.
+pub fn date_of(number: u32) -> Option<Date> {
+    let (year, month, day) = (number / 10_000, number / 100 % 100, number % 100);
+    Date::new(year.try_into().ok()?, month as i8, day as i8).ok()
+}
+
+/// Converts a date to YYYYMMDD.
+pub fn number_of(date: Date) -> u32 {
+    let (year, month, day) = (date.year(), date.month(), date.day());
+    u32::from(year.unsigned_abs()) * 10_000
+        + u32::from(month.unsigned_abs()) * 100
+        + u32::from(day.unsigned_abs())
+}

@@ -1,7 +1,7 @@
 //! A venue's definition as a file: what `lockstep admin apply` reads, and the part of a configuration that seeds a venue.
 
 use super::{Config, DayConfig, FirmConfig, InstrumentConfig, Invalid, SessionConfig, explain};
-use crate::admin::protocol::SetCapacity;
+use super::{SetCapacity, capacity_fields};
 use lockstep_runtime::notation::{escaped, without_hashes};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -25,7 +25,7 @@ pub struct DefinitionFile {
 }
 
 impl DefinitionFile {
-    /// Parses TOML text. [`plan`](crate::proposals::plan) checks the values, because their limits depend on the venue.
+    /// Parses TOML text. `proposals::plan` checks the values, because their limits depend on the venue.
     pub fn parse(text: &str) -> Result<Self, String> {
         let file: Self = toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
         let schema = schemars::schema_for!(Config);
@@ -51,7 +51,7 @@ impl Config {
     pub fn definition(&self) -> DefinitionFile {
         let (bounds, risk) = self.capacity.bounds();
         DefinitionFile {
-            capacity: crate::proposals::capacity_fields(&bounds, &risk),
+            capacity: capacity_fields(&bounds, &risk),
             day: Some(self.day.clone()),
             firms: self.firms.clone(),
             sessions: self.sessions.clone(),

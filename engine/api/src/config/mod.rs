@@ -6,6 +6,7 @@
 //! docs/configuration.md is generated from the doc comments of these types, so write them for operators.
 
 mod admin;
+mod capacity_fields;
 mod check;
 mod cluster;
 mod cluster_ids;
@@ -29,9 +30,10 @@ mod validate;
 pub use admin::{
     AdminConfig, OPERATOR_NAME_MAX, OperatorName, Peer, Role, SOCKET_PATH_MAX, is_operator_name,
 };
+pub use capacity_fields::{SetCapacity, capacity_fields};
 pub use cluster::{ClusterConfig, ClusterNode};
 pub use cluster_ids::ClusterIds;
-pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName};
+pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName, date_of, number_of};
 use definition::{InstrumentFields, SessionFields};
 pub use definition_file::DefinitionFile;
 pub use instrument::InstrumentConfig;
@@ -39,7 +41,6 @@ pub use invalid::{Entry, Invalid};
 pub use limits::{LimitsConfig, ThrottleConfig};
 pub use lockstep_journal::directory::AcknowledgementPolicy;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
-use lockstep_runtime::fatal::{ExitCode, Fatal};
 pub use lockstep_runtime::host_port::HostPort;
 pub use lockstep_runtime::notation::TimeOfDay;
 use lockstep_runtime::notation::without_hashes;
@@ -108,26 +109,6 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads, parses and checks a file. Relative paths in it are resolved against the file's directory.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the configuration file is not part of the node's data"
-    )]
-    pub fn load(path: &Path) -> Result<Self, Fatal> {
-        let text = std::fs::read_to_string(path).map_err(|e| {
-            let what = format!(
-                "configuration {}: {e}; specify a readable file",
-                path.display()
-            );
-            Fatal::new(ExitCode::Configuration, what)
-        })?;
-        let config = Self::parse(&text).map_err(|e| {
-            let what = format!("configuration {}: {e}", path.display());
-            Fatal::new(ExitCode::Configuration, what)
-        })?;
-        Ok(config.located(path))
-    }
-
     /// Resolves the relative paths, for a configuration in the file `path`.
     pub fn located(mut self, path: &Path) -> Self {
         let base = path.parent().unwrap_or(Path::new("."));
@@ -142,8 +123,8 @@ impl Config {
         self
     }
 
-    /// Parses and checks TOML text. The error names the line, the key and the allowed values.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    /// Like [`Self::parse`], but does not check the definition.
+    pub(crate) fn parse_settings(text: &str) -> Result<Self, String> {
         let mut config: Self =
             toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
         let needs_snapshot =

@@ -2,7 +2,7 @@
 //!
 //! The entries are `Copy`, so that the engine's thread can read them without allocating.
 
-use crate::admin::protocol::SetCapacity;
+use crate::config::capacity_fields;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition, trimmed};
 use crate::config::{
     DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, SessionConfig, ThrottleConfig,
@@ -208,19 +208,5 @@ fn write_table(text: &mut String, header: &str, fields: &impl Serialize) {
     let _ = writeln!(text, "\n{header}");
     for (key, value) in table {
         let _ = writeln!(text, "{key} = {value}");
-    }
-}
-
-/// The keys of `[capacity]`, each of them set.
-pub fn capacity_fields(bounds: &Bounds, risk: &RiskBounds) -> SetCapacity {
-    SetCapacity {
-        open_orders_max: Some(bounds.open_orders_max),
-        instruments_max: Some(bounds.instruments_max),
-        sessions_max: Some(bounds.sessions_max),
-        firms_max: Some(bounds.firms_max),
-        price_levels_max: Some(bounds.price_levels_max),
-        positions_max: Some(risk.positions_max),
-        trades_max: Some(risk.trades_max),
-        protections_max: Some(risk.protections_max),
     }
 }

@@ -10,10 +10,11 @@ mod ids;
 mod venue_state;
 
 use crate::admin::protocol::{Change, ChangeKind, SetCapacity};
+use crate::config::capacity_fields;
 use crate::config::definition::{self, record};
 use crate::config::{DayConfig, DefinitionFile, Entry, Invalid};
 use crate::day;
-pub use current::{Firm, Instrument, Session, Settings, VenueDefinition, capacity_fields};
+pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
 pub use ids::free_ids;
 use lockstep_core::{Bounds, RiskBounds};
 use lockstep_record::Sequence;

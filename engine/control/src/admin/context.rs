@@ -1,12 +1,12 @@
 //! The state that all command handlers share.
 
-use super::apply::Uploads;
 use super::bypass_control::BypassControl;
-use super::command_log::RepeatFilter;
-use super::forward::Forwarder;
+use super::followed::Followed;
+use super::forwarder::Forwarder;
 use super::monitor::ClusterMonitor;
-use super::state_follower::Followed;
+use super::repeat_filter::RepeatFilter;
 use super::submit::Submitter;
+use super::uploads::Uploads;
 use crate::disk_space::SpaceMonitor;
 use crate::schedule::Schedule;
 use lockstep_api::admin::protocol::{Command, Reply};

@@ -9,7 +9,7 @@
 )]
 
 use super::context::CommandContext;
-use super::forward::{Call, Ticket};
+use super::forwarder::{Call, Ticket};
 use super::identity::identity;
 use super::{command_log, os, request};
 use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
@@ -255,7 +255,7 @@ impl Connection {
                 Ok(None) => return,
                 Err(too_long) => {
                     let problem = Problem::new(ProblemCode::Malformed, too_long.to_string());
-                    write_frame(&mut self.out, &request::error(0, problem));
+                    write_frame(&mut self.out, &response::error(0, problem));
                     self.ending = true;
                     return;
                 }
@@ -269,7 +269,7 @@ impl Connection {
                 Ok(call) => self.forwarded = Some(context.handle_call(call).await),
                 Err((id, problem)) => {
                     command_log::not_permitted(context, &self.peer, &problem);
-                    write_frame(&mut self.out, &request::error(id, problem));
+                    write_frame(&mut self.out, &response::error(id, problem));
                 }
             }
         }

@@ -2,60 +2,10 @@
 //! schedule. Every node does this, so a new leader has both at once.
 
 use super::context::CommandContext;
-use lockstep_api::config::{DayConfig, DayOpening};
+use super::followed::Followed;
 use lockstep_core::{Calendar, Credential, StateMachine};
-use lockstep_order_entry::passwords::Passwords;
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::{Sequence, SessionId};
-
-/// The state that the copies reflect.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Followed {
-    /// [`StateMachine::access_sequence`].
-    sequence: Sequence,
-    /// [`StateMachine::is_seeded`].
-    pub(super) is_seeded: bool,
-}
-
-impl Followed {
-    /// Makes the first copies, from the recovered state.
-    pub fn start(machine: &StateMachine) -> (Self, Passwords, DayConfig) {
-        let passwords = Passwords::default();
-        let credentials = machine.sessions();
-        let credentials = credentials.filter_map(|session| machine.credential(session.session));
-        credentials.for_each(|credential| passwords.update(&credential));
-        let followed = Self::of(machine);
-        (followed, passwords, followed.calendar(machine.calendar()))
-    }
-
-    fn of(machine: &StateMachine) -> Self {
-        Self {
-            sequence: machine.access_sequence(),
-            is_seeded: machine.is_seeded(),
-        }
-    }
-
-    /// The calendar to run. A venue without any definition opens no day, because its time zone and hours are not known
-    /// yet; neither does a node that cannot read the logged calendar.
-    fn calendar(&self, logged: Option<&Calendar>) -> DayConfig {
-        let manual = || DayConfig {
-            opening: DayOpening::Operator,
-            ..DayConfig::default()
-        };
-        match logged.map(DayConfig::of) {
-            Some(Ok(calendar)) => calendar,
-            Some(Err(error)) => {
-                tracing::error!(
-                    error,
-                    "cannot read the venue's calendar, so this node opens and closes no trading day; upgrade its binary"
-                );
-                manual()
-            }
-            None if self.is_seeded => DayConfig::default(),
-            None => manual(),
-        }
-    }
-}
 
 impl CommandContext {
     /// Refreshes the copies if the engine has reported a change. Otherwise it does not query the engine.

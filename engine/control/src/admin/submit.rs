@@ -116,7 +116,11 @@ impl Submitter {
         let (status, tag) = (Arc::clone(&self.status), self.status.term_tag());
         let gives_up = |waited_ns| {
             let is_deposed = status.term_tag() != tag;
-            let timeout = if is_deposed { DEPOSED_TIMEOUT } else { RESULT_TIMEOUT };
+            let timeout = if is_deposed {
+                DEPOSED_TIMEOUT
+            } else {
+                RESULT_TIMEOUT
+            };
             Duration::from_nanos(waited_ns) >= timeout
         };
         self.submit_until(records, identity, gives_up).await

@@ -1,12 +1,12 @@
 //! Checks the sender of a record and dispatches it to its rule in `rules`.
 
 use crate::error::ApplyError;
+use crate::rules::operator_parts::is_operator_part;
 use crate::rules::options::{Halt, Options};
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::{is_definition, is_staged};
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
-use crate::state::schedule::AuctionRules;
 use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CommitDefinition, ConfirmFeature,
     DayClose, DayOpen, DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect,
@@ -525,39 +525,3 @@ impl StateMachine {
 fn idempotency(record: &Record<'_>) -> Option<Idempotency> {
     Idempotency::of(record).filter(|_| record.header().source.session == SessionId::NONE)
 }
-
-/// Returns whether an operator's record may carry this part.
-pub(crate) fn is_operator_part(tag: PartTag) -> bool {
-    OPERATOR_PARTS.contains(&tag) || AuctionRules::tags().any(|rule| rule == tag)
-}
-
-/// The parts of operators' records, except those of [`AuctionRules`].
-const OPERATOR_PARTS: &[PartTag] = &[
-    PartTag::OPERATOR,
-    PartTag::OPERATOR_REQUEST,
-    PartTag::PERMITTED_FIRM,
-    PartTag::TICK_BAND,
-    PartTag::SELF_TRADE_GROUP,
-    PartTag::SELF_TRADE_MODE,
-    PartTag::ALLOCATION,
-    PartTag::ALLOCATION_MINIMUM,
-    PartTag::TOP_SHARE,
-    PartTag::RANDOM_SEED,
-    PartTag::AFTER_OUTAGE,
-    PartTag::PASSWORD_HASH,
-    PartTag::TIME_ZONE,
-    PartTag::HOLIDAYS,
-    PartTag::HALF_DAYS,
-    PartTag::FEATURE_NAME,
-    PartTag::FEATURE_TEXT,
-    PartTag::FEATURE_RELEASE,
-    PartTag::FEATURE_AT,
-    PartTag::FEATURE_GUARD,
-    PartTag::FEATURE_NO_GUARDS,
-    PartTag::FEATURE_EXEMPT_NODE,
-    PartTag::FEATURE_PLAN,
-    PartTag::FEATURE_LAST,
-    PartTag::FEATURE_LETTERS,
-    PartTag::FEATURE_VALUE,
-    PartTag::FENCING,
-];

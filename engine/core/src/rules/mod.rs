@@ -31,6 +31,7 @@ pub(crate) mod minimum;
 pub(crate) mod modify;
 pub(crate) mod notional;
 pub(crate) mod operator_cancel;
+pub(crate) mod operator_parts;
 pub(crate) mod options;
 pub(crate) mod outbox;
 pub(crate) mod peg;

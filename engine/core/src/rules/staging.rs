@@ -5,8 +5,8 @@
 //! ordinary rules. Those share their `check_*` functions with the first pass, so they cannot fail: the only effect of
 //! a definition that [`Pending`] does not model is that it cancels orders, which never turns a pass into a refusal.
 
-use crate::apply::records::is_operator_part;
 use crate::error::ApplyError;
+use crate::rules::operator_parts::is_operator_part;
 use crate::rules::outbox::Outbox;
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;

@@ -741,44 +741,6 @@ pub struct SetGrace {
     pub grace_ns: u64,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[serde(deny_unknown_fields)]
-#[group(required = true, multiple = true)]
-pub struct SetCapacity {
-    /// Open orders of all sessions.
-    #[arg(long, value_name = "COUNT")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub open_orders_max: Option<u32>,
-    /// Highest instrument id.
-    #[arg(long, value_name = "COUNT")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub instruments_max: Option<u32>,
-    /// Highest session id.
-    #[arg(long, value_name = "COUNT")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sessions_max: Option<u32>,
-    /// Highest firm id.
-    #[arg(long, value_name = "COUNT")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub firms_max: Option<u32>,
-    /// Price levels of all order books.
-    #[arg(long, value_name = "COUNT")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub price_levels_max: Option<u32>,
-    /// Tracked positions (pairs of firm and instrument).
-    #[arg(long, value_name = "COUNT")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub positions_max: Option<u32>,
-    /// The day's most recent trades that can be broken.
-    #[arg(long, value_name = "COUNT")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trades_max: Option<u32>,
-    /// Market-maker protections of all sessions.
-    #[arg(long, value_name = "COUNT")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub protections_max: Option<u32>,
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetProtocolLevel {

@@ -14,6 +14,7 @@ mod query;
 mod reply;
 mod view;
 
+pub use crate::config::SetCapacity;
 pub use apply::*;
 pub use cluster::*;
 pub use command::*;

@@ -1,8 +1,8 @@
 //! Converts the calendar between the `[day]` section and its record.
 
 use super::record::record;
+use crate::config::day::{date_of, number_of};
 use crate::config::{AfterOutage, DayConfig, DayOpening, TimeOfDay, Weekday};
-use crate::day::{date_of, number_of};
 use lockstep_core::Calendar;
 use lockstep_record::PartTag;
 use lockstep_record::command::SetCalendar;

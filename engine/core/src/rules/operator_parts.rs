@@ -1,0 +1,40 @@
+//! The extension parts that an operator's record may carry.
+
+use crate::state::schedule::AuctionRules;
+use lockstep_record::PartTag;
+
+/// Returns whether an operator's record may carry this part.
+pub(crate) fn is_operator_part(tag: PartTag) -> bool {
+    OPERATOR_PARTS.contains(&tag) || AuctionRules::tags().any(|rule| rule == tag)
+}
+
+/// The parts of operators' records, except those of [`AuctionRules`].
+const OPERATOR_PARTS: &[PartTag] = &[
+    PartTag::OPERATOR,
+    PartTag::OPERATOR_REQUEST,
+    PartTag::PERMITTED_FIRM,
+    PartTag::TICK_BAND,
+    PartTag::SELF_TRADE_GROUP,
+    PartTag::SELF_TRADE_MODE,
+    PartTag::ALLOCATION,
+    PartTag::ALLOCATION_MINIMUM,
+    PartTag::TOP_SHARE,
+    PartTag::RANDOM_SEED,
+    PartTag::AFTER_OUTAGE,
+    PartTag::PASSWORD_HASH,
+    PartTag::TIME_ZONE,
+    PartTag::HOLIDAYS,
+    PartTag::HALF_DAYS,
+    PartTag::FEATURE_NAME,
+    PartTag::FEATURE_TEXT,
+    PartTag::FEATURE_RELEASE,
+    PartTag::FEATURE_AT,
+    PartTag::FEATURE_GUARD,
+    PartTag::FEATURE_NO_GUARDS,
+    PartTag::FEATURE_EXEMPT_NODE,
+    PartTag::FEATURE_PLAN,
+    PartTag::FEATURE_LAST,
+    PartTag::FEATURE_LETTERS,
+    PartTag::FEATURE_VALUE,
+    PartTag::FENCING,
+];

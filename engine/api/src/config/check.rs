@@ -12,6 +12,6 @@ impl Config {
         self.cluster.check(self.acknowledge.policy)?;
         self.day.check()?;
         self.logins.check()?;
-        self.streams.check()
+        Ok(self.streams.check()?)
     }
 }

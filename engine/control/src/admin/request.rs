@@ -1,7 +1,7 @@
 //! Executes a request on this node, at most once per idempotency key, and encodes its response (decision 0072).
 
 use super::context::CommandContext;
-use super::response::{error, response};
+use super::response::response;
 use super::{command_log, feature, views};
 use lockstep_api::admin::protocol::{
     Applied, Command, CommandResult, Outcome, Problem, ProblemCode, RecordOutcome, Request,

@@ -11,7 +11,7 @@
 use super::context::CommandContext;
 use super::forwarder::{Call, Ticket};
 use super::identity::identity;
-use super::{command_log, os, request};
+use super::{command_log, os, response};
 use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
 use lockstep_api::admin::protocol::{Problem, ProblemCode, Request};
 use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};

@@ -3,7 +3,7 @@
 
 use super::context::CommandContext;
 use super::followed::Followed;
-use lockstep_core::{Calendar, Credential, StateMachine};
+use lockstep_core::{Credential, StateMachine};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::{Sequence, SessionId};
 

@@ -9,13 +9,11 @@ use lockstep_api::admin::protocol::{
     ReplaceNode, TransferLeadership,
 };
 use lockstep_api::config::JOURNAL_DIRECTORY;
-use lockstep_cluster::fencing::marker::Marker;
-use lockstep_cluster::fencing::timeline::{TimelineRank, next_timeline};
+use lockstep_cluster::fencing::marker;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::storage::Storage;
+use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_pipeline::status::Status;
-use lockstep_raft::NodeId;
 use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -307,29 +305,38 @@ fn a_replacement_at_the_same_address_is_not_contacted_under_the_old_id() {
 #[test]
 fn a_fenced_node_accepts_no_batches() {
     let mut venue = Venue::with_standby();
-    let fenced = (venue.cluster.await_leader() + 1) % STANDBY;
-    venue.cluster.stop(fenced);
-    venue.trade();
-    let cluster = &mut venue.cluster;
-    let node = &mut cluster.nodes[fenced];
-    let journal = node.disk.open_directory(JOURNAL_DIRECTORY).unwrap();
-    let end = || {
-        let meta = read_meta(&journal).unwrap();
+    let leader = venue.cluster.await_leader();
+    let (fenced, other) = ((leader + 1) % STANDBY, (leader + 2) % STANDBY);
+    let hosts = |nodes: &[usize]| {
+        nodes
+            .iter()
+            .map(|at| host(*at as u8 + 1))
+            .collect::<Vec<_>>()
+    };
+    let network = venue.cluster.network.clone();
+    network.partition(&hosts(&[STANDBY]), &hosts(&[0, 1, 2]));
+    venue.cluster.run_for(Duration::from_millis(300));
+    venue.promote("the operator is mistaken").unwrap();
+    venue.await_standby();
+    let disk = &venue.cluster.nodes[fenced].disk;
+    let journal = disk.open_directory(JOURNAL_DIRECTORY).unwrap();
+    let end = |journal: &MemoryStorage| {
+        let meta = read_meta(journal).unwrap();
         let mut reader = JournalReader::new(journal.clone(), &meta, ReadOptions::ALL);
         while reader.next_batch().unwrap().is_some() {}
         reader.tail().index
     };
-    let before = end();
-    let by = TimelineRank::new(next_timeline(0, 1 << 60, 1), 1);
-    drop(Marker::new(&journal).end(NodeId(node.id.into()), by));
-    node.start();
-    cluster
-        .nodes
-        .iter_mut()
-        .for_each(|node| node.may_exit = true);
-    // Only a connection to this node can fence its peers.
-    cluster.run("all to exit", |cluster| {
-        cluster.nodes.iter().all(|node| node.exit.is_some())
-    });
-    assert_eq!(end(), before);
+    let before = end(&journal);
+
+    // The leader's next batches are in flight while the promoted node fences the follower.
+    network.heal_all();
+    network.partition(&hosts(&[STANDBY, fenced]), &hosts(&[leader, other]));
+    venue.trade();
+    let cluster = &mut venue.cluster;
+    cluster.run("its fencing", |_| marker::read(&journal).unwrap().is_some());
+    assert!(serves(cluster, leader));
+    (0..STANDBY).for_each(|at| cluster.nodes[at].may_exit = true);
+    network.heal_all();
+    cluster.run("its exit", |cluster| cluster.nodes[fenced].exit.is_some());
+    assert_eq!(end(&journal), before);
 }

@@ -422,6 +422,12 @@ impl ReplicatedLog {
             })
     }
 
+    /// Whether a peer acknowledges a batch after the end of this log.
+    #[inline]
+    pub fn is_acknowledged_beyond_end(&self, message: &Message) -> bool {
+        matches!(message.body, Body::AppendReply(reply) if reply.buffered > self.raft.last_index())
+    }
+
     /// Whether the current term's leader lacks a batch that is committed here.
     pub fn is_ahead_of_leader(&self) -> bool {
         self.contradicted_in == Some(self.raft.term())

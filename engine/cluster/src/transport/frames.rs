@@ -154,7 +154,16 @@ impl Peers {
         let outcome = match frame.content {
             Content::Keepalive => None,
             Content::Message(message) => {
-                let log = log.as_mut();
+                // A peer that was absent during `cluster recover` may acknowledge batches that the cluster has given up. A sole voter
+                // would take that for another rollback of its disk, and stop serving. The peer exits at the next heartbeat.
+                let (loss_term, journals) = (self.loss_term, &self.journals);
+                let is_obsolete = |log: &ReplicatedLog| {
+                    let stored = || journals.acknowledged(node.0);
+                    log.is_acknowledged_beyond_end(&message)
+                        && peer.acknowledged.unwrap_or_else(stored).term < loss_term
+                        && loss_term <= log.last_tail().term
+                };
+                let log = log.as_mut().filter(|log| !is_obsolete(log));
                 log.map(|log| log.handle_message(node, &message, frame.batches, now_ns))
             }
             Content::Control(ControlMessage::Chunk(header)) => {

@@ -221,7 +221,10 @@ pub fn run_with_neighbours(
     }
     if !neighbours.is_empty() {
         let address = load.client.leader().unwrap_or(options.address);
-        let at_leader = LoadOptions { address, ..options.clone() };
+        let at_leader = LoadOptions {
+            address,
+            ..options.clone()
+        };
         load.neighbours = Some(Neighbours::enter(&at_leader, neighbours)?);
     }
     let sampler = options.counters.as_deref().map(ServerSampler::start);
@@ -325,7 +328,11 @@ impl Load {
                     user_ref: written.user_ref,
                     due_ns: now_ns,
                 };
-                let request = Held { pending, length: written.length, message };
+                let request = Held {
+                    pending,
+                    length: written.length,
+                    message,
+                };
                 if self.transmit(session, &request, now_ns).is_err() {
                     return self.drain(options);
                 }
@@ -524,9 +531,11 @@ impl Load {
         if self.recorder.recovering.contains_key(&session) {
             return Err(SendError::NotLoggedIn { session });
         }
-        self.client.send(session, &request.message[..request.length], now_ns)?;
+        self.client
+            .send(session, &request.message[..request.length], now_ns)?;
         let in_flight = self.recorder.in_flight[session].len();
-        self.sent.push(session, in_flight, request.message, request.length);
+        self.sent
+            .push(session, in_flight, request.message, request.length);
         self.recorder.handle_sent(session, request.pending, now_ns);
         Ok(())
     }

@@ -22,7 +22,8 @@ use crate::common::*;
 use crate::scenarios;
 use lockstep_core::{Capacity, StateMachine, supported_features};
 use lockstep_record::command::{
-    ClusterCommand, CommitDefinition, ConfirmFeature, Handover, ReportMember, SetFeatureOperators, SkipRecord,
+    ClusterCommand, CommitDefinition, ConfirmFeature, Handover, ReportMember, SetFeatureOperators,
+    SkipRecord,
 };
 use lockstep_record::event::NullSink;
 use lockstep_record::{BatchInfo, Kind, PartTag, Record};

@@ -19,8 +19,8 @@ use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BatchView, LogTail};
 use lockstep_pipeline::poison::{Exclusions, Skip, mark, read_skips};
 use lockstep_pipeline::status::AppliedDigest;
-use lockstep_record::{Idempotency, Kind, PartTag, Record, Sequence};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange, Refusal};
+use lockstep_record::{Idempotency, Kind, PartTag, Record, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_storage::replay::Replayer;
 use lockstep_wire::ouch::{Outbound, SEQUENCED_LENGTH_MAX, encode_sequenced};
@@ -159,9 +159,18 @@ impl EventSink for Streams {
     }
 
     fn control(&mut self, control: &Control) {
-        if let (Control::OperatorResult { sequence, refusal, .. }, Some(command)) = (control, self.command) {
+        if let (
+            Control::OperatorResult {
+                sequence, refusal, ..
+            },
+            Some(command),
+        ) = (control, self.command)
+        {
             if *refusal != Some(Refusal::Duplicate) && self.executed.contains(&command.key) {
-                let what = format!("record {sequence} executes the command with key {} again", command.key);
+                let what = format!(
+                    "record {sequence} executes the command with key {} again",
+                    command.key
+                );
                 self.executed_twice.get_or_insert(what);
             }
             self.executed.extend(command.is_last.then_some(command.key));

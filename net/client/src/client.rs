@@ -109,16 +109,22 @@ impl<C: TimeSource> Sessions<C> {
         let redirect = entry.session.redirect();
         let may_help = match why {
             SessionEnd::LoginRejected(b'S') => redirect.is_some() && self.nodes.count() > 0,
-            SessionEnd::ConnectFailed(_) | SessionEnd::Closed(_) | SessionEnd::TimedOut => self.nodes.count() > 1,
+            SessionEnd::ConnectFailed(_) | SessionEnd::Closed(_) | SessionEnd::TimedOut => {
+                self.nodes.count() > 1
+            }
             _ => false,
         };
         let since_ns = entry.searching_since_ns.take().unwrap_or(now_ns);
-        let Some(address) = entry.address.filter(|_| may_help && now_ns - since_ns < FAILOVER_NS_MAX) else {
+        let Some(address) = entry
+            .address
+            .filter(|_| may_help && now_ns - since_ns < FAILOVER_NS_MAX)
+        else {
             return false;
         };
         self.nodes.handle_failure(address, redirect);
         entry.searching_since_ns = Some(since_ns);
-        self.reconnects.push_back((session, now_ns + RECONNECT_PAUSE_NS));
+        self.reconnects
+            .push_back((session, now_ns + RECONNECT_PAUSE_NS));
         true
     }
 }

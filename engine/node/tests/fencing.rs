@@ -248,6 +248,26 @@ fn fenced_node_fences_peers_that_start_later() {
     restart_and_assert_fenced(cluster, &[0, 1, 2]);
 }
 
+/// Regression: an old node stated no timeline while it repaired its files. The new site took it for a foreign service and paused for
+/// ten seconds, which is longer than the old site waits before it serves.
+#[test]
+fn a_node_that_stated_no_timeline_is_fenced_in_time() {
+    let mut venue = promoted_and_replaced();
+    let cluster = &mut venue.cluster;
+    // An empty node states none either.
+    cluster.add(1, &[1, 2, 3]);
+    cluster.run_for(Duration::from_secs(1));
+    assert!(
+        cluster
+            .nodes
+            .pop()
+            .unwrap()
+            .counter(CounterId::PeerRejections)
+            >= 2
+    );
+    restart_and_assert_fenced(cluster, &[0]);
+}
+
 /// Asserts that no running node refuses a handshake, or is refused, once the cluster has settled.
 #[track_caller]
 fn assert_no_refusals(cluster: &mut Cluster) {

@@ -90,7 +90,7 @@ impl Hello {
         NodeStart { generation, id }
     }
 
-    fn timeline_id(&self) -> Option<u64> {
+    pub(super) fn timeline_id(&self) -> Option<u64> {
         self.timeline.get().checked_sub(1)
     }
 

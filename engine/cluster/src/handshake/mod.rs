@@ -299,9 +299,12 @@ impl Session {
     fn decode_refusal(&self, number: u8) -> Option<HandshakeError> {
         // Both ranks are those sent on this connection, so both sides come to the same result.
         let (ours, theirs) = (self.ours.timeline_rank(), self.theirs.timeline_rank());
+        // Membership indices of two timelines are unrelated. A fenced node that repairs its files states no timeline.
+        let timeline_id = self.ours.timeline_id();
+        let is_comparable = timeline_id.is_none() || timeline_id == self.theirs.timeline_id();
         match number {
             0 => None,
-            5 => Some(HandshakeError::Removed(self.theirs.membership_index.get())),
+            5 if is_comparable => Some(HandshakeError::Removed(self.theirs.membership_index.get())),
             13 if theirs.supersedes(&ours) => Some(HandshakeError::Superseded(theirs)),
             _ => Some(HandshakeError::ByPeer(number)),
         }

@@ -116,3 +116,17 @@ fn only_an_authenticated_refusal_reports_a_removal() {
     let session = initiator.read_response(&response).unwrap().unwrap();
     assert_eq!(session.refusal(), Some(HandshakeError::Removed(77)));
 }
+
+/// Regression: a node of a lost site repaired its files, and so stated no timeline. Its membership had a higher index than that of the
+/// promoted site, so each node that connected to fence it exited as removed.
+#[test]
+fn a_node_without_a_timeline_removes_no_member() {
+    let mut repairing = identity(1);
+    (repairing.timeline_id, repairing.membership.index) = (None, 77);
+    let (mut initiator, opening) = open(&identity(5), &[1]);
+    let responder = read(&opening, &[1]).unwrap().unwrap();
+    let verdict = repairing.check(&responder.theirs);
+    let (_, response) = responder.respond(hello(&repairing, 5), verdict).unwrap();
+    let session = initiator.read_response(&response).unwrap().unwrap();
+    assert_eq!(session.refusal(), Some(HandshakeError::ByPeer(5)));
+}

@@ -251,7 +251,10 @@ impl Peers {
         self.record_error(at, why);
         self.log_refusal(address, why);
         let peer = &mut self.peers[at];
-        let pause_ns = if peer.is_fenced && why != HandshakeError::OlderTimeline {
+        // A fenced node that repairs its files states no timeline, so one side takes the other for a non-member. It may start at any moment.
+        let is_old_node = why == HandshakeError::OlderTimeline
+            || why.number() == HandshakeError::NotAMember(peer.node).number();
+        let pause_ns = if peer.is_fenced && !is_old_node {
             FENCE_BACKOFF_NS
         } else {
             REFUSED_RETRY_NS

@@ -147,6 +147,23 @@ fn a_restored_backup_is_not_promoted_while_production_is_alive() {
     }
 }
 
+/// Regression: a refused copy kept dialling, and took the place of the original when that was restarted. With only some of the
+/// connections, each of the two would have counted in a quorum of its own.
+#[test]
+fn a_refused_copy_does_not_take_over_when_the_original_restarts() {
+    let (mut venue, backup) = production();
+    let cluster = &mut venue.cluster;
+    let copy = start_copy(cluster, backup, 9, &[2, 3]);
+    cluster.run_for(LONG);
+    cluster.stop(0);
+    cluster.run_for(LONG);
+    assert_eq!(cluster.nodes[copy].counter(CounterId::PeersConnected), 0);
+    cluster.nodes[0].start();
+    cluster.run("the original's connections", |cluster| {
+        cluster.nodes[0].counter(CounterId::PeersConnected) == 3
+    });
+}
+
 /// Regression: the only node of production that a restored backup could reach had joined after the backup. It was not probed, although
 /// `cluster.nodes` listed it.
 #[test]

@@ -67,6 +67,11 @@ pub enum HandshakeError {
     Tampered,
     #[error("this node has no random numbers for a handshake")]
     NoRandomness,
+    #[error(
+        "this process connects to no peer, because another one was connected with its id. Stop the copy; if this is the real node, then \
+        restart it"
+    )]
+    Duplicate,
     #[error("it refused this node: {}; see its log for details", reason(*.0))]
     ByPeer(u8),
     /// An authenticated peer has refused this node as a non-member. The number is the index of that
@@ -94,6 +99,7 @@ impl HandshakeError {
             Self::OlderTimeline | Self::Superseded(_) => 13,
             Self::Tampered => 15,
             Self::NoRandomness => 16,
+            Self::Duplicate => 17,
             Self::ByPeer(number) => *number,
             Self::Removed(_) => 5,
         }
@@ -124,6 +130,7 @@ fn reason(number: u8) -> &'static str {
         }
         15 => "this node's handshake message was altered in transit",
         16 => "it has no random numbers",
+        17 => "it was a second process with its id, and connects to no peer until it is restarted",
         _ => "unknown reason",
     }
 }

@@ -107,6 +107,7 @@ impl Peers {
         };
         let theirs = &responder.theirs;
         let verdict = self.identity.check(theirs);
+        let verdict = verdict.and_then(|()| self.check_duplicate(theirs));
         // A node of a later timeline may have the id of one of our peers.
         if verdict.is_ok() && self.identity.has_timeline_of(theirs) && self.is_contested(theirs) {
             return (Stage::Contested(Box::new(responder)), OPENING_LENGTH);
@@ -151,8 +152,13 @@ impl Peers {
             Some(why) => Err(why),
             None => self
                 .identity
-                .check_response(&session.ours.timeline_rank(), &theirs),
+                .check_response(&session.ours.timeline_rank(), &theirs)
+                .and_then(|()| self.check_duplicate(&theirs)),
         };
+        // Of two processes, one that has a leader goes on.
+        let duplicate = HandshakeError::DuplicateNodeId(self.identity.node).number();
+        self.is_duplicate |= verdict == Err(HandshakeError::ByPeer(duplicate))
+            && log.as_ref().is_none_or(|log| log.raft.leader().is_none());
         if verdict.is_ok() {
             self.peers[at].probe.authenticated_ns = Some(self.now_ns);
             if self.peers[at].is_fenced {
@@ -194,6 +200,7 @@ impl Peers {
             if !self.identity.has_timeline_of(&theirs) {
                 return Err(HandshakeError::OtherTimeline);
             }
+            self.check_duplicate(&theirs)?;
             // Another process with the same id may have completed its handshake meanwhile.
             let at = self.index_of_authenticated(node);
             let at = at.filter(|_| !self.is_contested(&theirs));
@@ -205,6 +212,14 @@ impl Peers {
             Ok(at) => self.establish(slot, at, session, to, log),
             Err(why) => self.fail(slot, Some(node), why, to),
         }
+    }
+
+    /// See [`Peers::is_duplicate`]. Another timeline can still fence this process.
+    fn check_duplicate(&self, theirs: &Hello) -> Result<(), HandshakeError> {
+        if self.is_duplicate && self.identity.has_timeline_of(theirs) {
+            return Err(HandshakeError::Duplicate);
+        }
+        Ok(())
     }
 
     /// Whether both nodes have dialled at the same time, and this accepted connection is the one to drop. Without a rule, each node

@@ -44,7 +44,7 @@ impl Peers {
             }
             let is_silent = now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
             let has_left = !self.identity.admits(peer.node, peer.membership_index);
-            if peer.is_up && (is_silent || has_left) {
+            if peer.is_up && (is_silent || has_left || self.is_duplicate) {
                 driver.close(connection, Close::Now);
             }
         }

@@ -205,6 +205,9 @@ pub struct Peers {
     /// This node is force-promoted, and that is not on its disk yet. Until then no peer may see the
     /// new timeline: it would exit as fenced, although a crash could undo the promotion.
     is_isolated: bool,
+    /// A peer has found another live process with this node's id. If this one took over whenever a connection of the other one ends,
+    /// each could end up with some of the peers, and the id would count in two quorums.
+    is_duplicate: bool,
     events: Vec<PeerEvent>,
     fetch: Option<fetch::Fetch>,
     /// The peer that is served first. It rotates after each read request, so that no peer starves.
@@ -297,6 +300,7 @@ impl Peers {
             is_drill: false,
             loss_term: 0,
             is_isolated: false,
+            is_duplicate: false,
             events: Vec::new(),
             fetch: None,
             first: 0,
@@ -373,7 +377,7 @@ impl Peers {
     /// Closes all connections for a forced promotion, and discards their pending input. No peer
     /// connects before [`Self::set_timeline`].
     pub fn isolate(&mut self, driver: &mut impl Driver) {
-        self.is_isolated = true;
+        (self.is_isolated, self.is_duplicate) = (true, false);
         for connection in &mut self.connections {
             connection.stage = Stage::Closing;
             driver.close(connection.id, Close::Now);

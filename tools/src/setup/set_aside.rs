@@ -11,10 +11,14 @@ use std::path::{Path, PathBuf};
 /// Comes between the name of what was set aside and the id of its node.
 pub const ASIDE: &str = ".aside-";
 
-/// Where `path` is kept after node `node` was succeeded.
+/// An unused name under which `path` is kept after node `node` was succeeded. The first one is in use if that node has run again after
+/// an interrupted `join`.
 pub fn aside(path: &Path, node: u64) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!("{ASIDE}{node}"));
+    while Path::new(&name).symlink_metadata().is_ok() {
+        name.push(".again");
+    }
     name.into()
 }
 

@@ -147,6 +147,19 @@ fn interrupted_join_resumes() {
     }
 }
 
+/// Regression: the old node ran again after an interrupted command. The next one overwrote the log buffer that was set aside, and then
+/// failed for ever on the streams.
+#[test]
+fn nothing_that_was_set_aside_is_overwritten() {
+    let machine = Machine::new();
+    let at = |name| machine.directory.path().join(name);
+    fs::write(at("buffer.aside-3"), "earlier orders").unwrap();
+    fs::create_dir_all(at("data/streams.aside-3/day")).unwrap();
+    machine.join(Some(3)).unwrap();
+    assert_eq!(fs::read(at("buffer.aside-3")).unwrap(), b"earlier orders");
+    assert_eq!(fs::read(at("buffer.aside-3.again")).unwrap(), b"orders");
+}
+
 /// The command may stay in a unit file. It must not give a node that has voted an empty journal.
 #[test]
 fn repeated_join_does_not_replace_a_lost_journal() {

@@ -93,7 +93,8 @@ impl<S: Storage> StartupRepair<S> {
                 return Ok(RepairProgress::Busy);
             }
             Outcome::Failed(why) => {
-                self.plan.take_if(|_| self.missing == Missing::StartPoint);
+                // A peer's uncommitted batch may have made the previous segment look complete, so the next attempt starts over.
+                self.plan = None;
                 return Ok(RepairProgress::Failed(format!("{}: {why}", job.file)));
             }
             Outcome::Intact => RepairProgress::Busy,

@@ -3,8 +3,8 @@
 //! A check reads one file from its start, one disk read per step. Where the file is damaged, it continues in a [`Remote`] copy, whose
 //! chunks the caller fetches from a [`FileServer`]: the archive's, or a peer's. So a scrub is a repair that finds nothing to fetch.
 //!
-//! **Invariant:** only verified bytes are written, and only over bytes that failed verification. A crash or a bad source leaves the
-//! file no worse than it was.
+//! **Invariant:** only verified bytes are written, and only over bytes that failed verification or batches that a later term has
+//! replaced. A crash or a bad source leaves the file no worse than it was.
 
 mod remote;
 mod segment;

@@ -160,6 +160,42 @@ impl<S: Storage> SegmentCheck<S> {
         is_next && self.tail != self.local.tail && !self.follows(local)
     }
 
+    /// The first intact batch of this file that begins in the `length` bytes at the cursor, and for which `is_wanted` holds.
+    fn find_local(
+        &self,
+        length: u64,
+        window: &mut Window<S::File>,
+        is_wanted: impl Fn(&BatchHeader) -> bool,
+    ) -> Result<Option<BatchHeader>, StorageError> {
+        for distance in (0..length).step_by(BATCH_ALIGNMENT as usize) {
+            let position = self.position().plus(distance);
+            let offset = self.offset(position);
+            if let Ok(header) = BatchHeader::decode(window.get(offset, BATCH_HEADER_LENGTH)?)
+                && header.cluster_id == self.meta.cluster_id
+                && is_wanted(&header)
+                && BatchView::verified(window.get(offset, header.length() as usize)?, position)
+                    .is_ok()
+            {
+                return Ok(Some(header));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the `length` bytes at the cursor hold an intact batch that a log with the batch `fetched` may not replace. As in Raft, only
+    /// a later term of the same timeline may.
+    fn would_overwrite(
+        &self,
+        fetched: &BatchHeader,
+        length: u64,
+        window: &mut Window<S::File>,
+    ) -> Result<bool, StorageError> {
+        let is_kept = |local: &BatchHeader| {
+            local.timeline_id != fetched.timeline_id || local.term >= fetched.term
+        };
+        Ok(self.find_local(length, window, is_kept)?.is_some())
+    }
+
     /// The header at the start of `bytes`, if it verifies and belongs at the cursor.
     fn header_in(&self, bytes: &[u8]) -> Option<BatchHeader> {
         let header = BatchHeader::decode(bytes).ok()?;
@@ -247,6 +283,11 @@ impl<S: Storage> SegmentCheck<S> {
             match self.remote_batch(remote) {
                 Err(chunk) => return Ok(Some(Step::Fetch(chunk))),
                 Ok(None) => self.is_source_at_gap = true,
+                Ok(Some((header, _)))
+                    if self.would_overwrite(&header, header.length(), window)? =>
+                {
+                    return Ok(Some(self.fail(self.local, OTHER_LOG)));
+                }
                 Ok(Some((header, bytes))) => {
                     self.patches.push(self.offset(header.position), bytes);
                     self.tail = Some(LogTail::after(&header, header.position));
@@ -259,15 +300,14 @@ impl<S: Storage> SegmentCheck<S> {
         }
         if is_undecided && self.tail == self.proven.tail {
             let name = FileName::Segment(self.number + 1);
-            match remote.get(name, BLOCK_LENGTH, BATCH_HEADER_LENGTH) {
+            let next = match remote.get(name, BLOCK_LENGTH, BATCH_HEADER_LENGTH) {
                 Err(chunk) => return Ok(Some(Step::Fetch(chunk))),
-                Ok(bytes) => {
-                    let next = BatchHeader::decode(bytes).ok();
-                    let next = next.filter(|next| next.position == self.next_position());
-                    if next.is_some_and(|next| self.follows(&next)) {
-                        return self.finish_segment(window).map(Some);
-                    }
-                }
+                Ok(bytes) => BatchHeader::decode(bytes).ok(),
+            };
+            if let Some(next) = next
+                && self.proves_gap(&next, remote.commit_index(), window)?
+            {
+                return self.finish_segment(window).map(Some);
             }
         }
         let failed = self.fail(self.proven, NO_COPY);
@@ -275,6 +315,24 @@ impl<S: Storage> SegmentCheck<S> {
             return self.write(window).map(Some);
         }
         Ok(Some(failed))
+    }
+
+    /// Whether `next`, the first batch of the source's next segment, shows that this segment ends at the cursor.
+    ///
+    /// If it is not committed, this log may have shorter batches in its place. Then nothing is zeroed, and recovery has the last word.
+    fn proves_gap(
+        &self,
+        next: &BatchHeader,
+        commit_index: u64,
+        window: &mut Window<S::File>,
+    ) -> Result<bool, StorageError> {
+        if next.position != self.next_position() || !self.follows(next) {
+            return Ok(false);
+        }
+        if next.index <= commit_index {
+            return Ok(!self.would_overwrite(next, self.left(), window)?);
+        }
+        Ok(matches!(self.end, LogEnd::Stopped { .. }) && self.is_gap_zero(window)?)
     }
 
     fn next(&mut self) -> Result<Option<BatchHeader>, StorageError> {
@@ -378,19 +436,8 @@ impl<S: Storage> SegmentCheck<S> {
     /// The first intact batch after the damage, in this segment or at the start of the next.
     fn next_intact(&mut self, window: &mut Window<S::File>) -> Option<BatchHeader> {
         let after = self.tail.map_or(0, |tail| tail.index + 1);
-        let positions =
-            (self.position().0..self.next_position().0).step_by(BATCH_ALIGNMENT as usize);
-        for position in positions.map(LogPosition) {
-            let offset = self.offset(position);
-            let header = BatchHeader::decode(window.get(offset, BATCH_HEADER_LENGTH).ok()?);
-            if let Some(header) = header.ok().filter(|header| header.index > after)
-                && BatchView::verified(window.get(offset, header.length() as usize).ok()?, position)
-                    .is_ok()
-            {
-                return Some(header);
-            }
-        }
-        self.next().ok()?
+        let found = self.find_local(self.left(), window, |header| header.index > after);
+        found.ok()?.or_else(|| self.next().ok()?)
     }
 }
 

@@ -20,10 +20,16 @@ struct Log {
 impl Log {
     /// Logs with different `diverging_at` have the same batches before the lower of both, and other ones from there on.
     fn new(diverging_at: u64) -> Self {
+        Self::of(40, |index| (1 + u64::from(index >= diverging_at), 1_496))
+    }
+
+    /// `batch` returns the term of a batch, and the length of its record.
+    fn of(last: u64, batch: impl Fn(u64) -> (u64, usize)) -> Self {
         let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
-        for index in 1..=40 {
-            harness.term = if index < diverging_at { 1 } else { 2 };
-            harness.append(1, &[1_496], index - 1);
+        for index in 1..=last {
+            let (term, length) = batch(index);
+            harness.term = term;
+            harness.append(1, &[length], index - 1);
             harness.drain().unwrap();
         }
         Self {
@@ -169,6 +175,48 @@ fn batches_of_a_diverged_log_are_refused() {
         );
         assert!(own.get(&name) == log.storage.get(&name));
     }
+}
+
+fn stopped_at(index: u64) -> LogEnd {
+    LogEnd::Stopped {
+        index,
+        position: LogPosition(0),
+        is_final: true,
+    }
+}
+
+/// Regression: a deposed leader's uncommitted batch had not fitted into the segment. Its gap was copied over the damaged batch, and over
+/// the acknowledged ones after it.
+#[test]
+fn the_gap_before_an_uncommitted_batch_is_not_copied() {
+    let log = Log::of(17, |index| (1 + u64::from(index >= 15), 1_496));
+    let deposed = Log::of(15, |index| (1, if index == 15 { 8_000 } else { 1_496 }));
+    assert_eq!(deposed.tail.position.segment(DATA_LENGTH), 2);
+    let name = segment_name(1);
+    for end in [log.end(), stopped_at(17)] {
+        // A node of another timeline may even have committed it.
+        for commit_index in [14, ALL] {
+            let own = flipped(&log.storage, &name, 13_000);
+            let sources = [(&deposed.storage, commit_index), (&log.storage, 17)];
+            assert_eq!(log.repair(&own, (1, end), &sources), Ok(Step::Repaired));
+            assert!(own.get(&name) == log.storage.get(&name));
+        }
+    }
+}
+
+/// Regression: a diverged log was noticed only if its batches had the same lengths. Otherwise they overwrote intact ones.
+#[test]
+fn only_a_later_term_overwrites_intact_batches() {
+    let (earlier, name) = (Log::new(ALL), segment_name(1));
+    let later = Log::of(40, |index| if index < 11 { (1, 1_496) } else { (2, 2_000) });
+    let own = flipped(&later.storage, &name, 6_100);
+    let before = own.get(&name);
+    let refused = later.repair(&own, (1, stopped_at(13)), &[(&earlier.storage, ALL)]);
+    assert!(refused.unwrap_err().starts_with("has other batches"));
+    assert!(own.get(&name) == before);
+    let own = flipped(&earlier.storage, &name, 6_100);
+    let step = earlier.repair(&own, (1, stopped_at(13)), &[(&later.storage, ALL)]);
+    assert_eq!(step, Ok(Step::Repaired));
 }
 
 /// With the next segment missing too, no batch of this journal contradicts the other log.

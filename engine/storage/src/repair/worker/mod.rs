@@ -138,11 +138,13 @@ impl<S: Storage> RepairWorker<S> {
         }
     }
 
-    /// The next file that must be checked at once.
+    /// The next file that must be checked at once. Retries come first: while a segment is damaged, its reader keeps reporting the
+    /// intact one next to it.
     fn next_suspect(&mut self, now_ns: u64) -> Option<FileName> {
         let mut damaged = self.damaged.iter();
         let due = damaged.find(|(_, damaged)| damaged.backoff.is_due(now_ns));
-        self.suspects.pop_first().or(due.map(|(file, _)| *file))
+        let due = due.map(|(file, _)| *file);
+        due.or_else(|| self.suspects.pop_first())
     }
 
     /// Begins the next job, if one is due. Returns whether there was anything to do.

@@ -257,16 +257,8 @@ fn sync_once(
     }
     let Some(source) = chosen.or(leader) else {
         // A partial copy is given up only if the leader, or every peer, has the log from its beginning. Another peer may be new itself.
-        let is_certain =
-            !receiver.is_resumed() || empty.contains(&true) || empty.len() == peers.len();
-        return match refusal {
-            // The other peers may have a stale membership, or may be new themselves.
-            _ if !is_member => Err(Refusal::NotAMember),
-            _ if !empty.is_empty() && is_certain => Ok(Outcome::NothingOffered),
-            Some(refusal) => Err(refusal.into()),
-            None if empty.is_empty() => Ok(Outcome::NoResponse),
-            None => Err("no node offers its files now".to_owned().into()),
-        };
+        let is_certain = !receiver.is_resumed() || empty.len() == peers.len();
+        return without_source(&empty, is_member, is_certain, refusal);
     };
     let is_over = &AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -278,6 +270,26 @@ fn sync_once(
         copied
     })?;
     Ok(Outcome::Complete)
+}
+
+/// The result of an attempt in which no peer has offered files. `empty`: for each peer that has none worth copying, whether it leads.
+/// `is_certain`: followers among them suffice.
+fn without_source(
+    empty: &[bool],
+    is_member: bool,
+    is_certain: bool,
+    refusal: Option<String>,
+) -> Result<Outcome, Refusal> {
+    match refusal {
+        // The leader has admitted this node, so a peer that refuses it has a stale membership.
+        _ if empty.contains(&true) => Ok(Outcome::NothingOffered),
+        // The other peers may have a stale membership, or may be new themselves.
+        _ if !is_member => Err(Refusal::NotAMember),
+        _ if !empty.is_empty() && is_certain => Ok(Outcome::NothingOffered),
+        Some(refusal) => Err(refusal.into()),
+        None if empty.is_empty() => Ok(Outcome::NoResponse),
+        None => Err("no node offers its files now".to_owned().into()),
+    }
 }
 
 /// Reports the progress to a peer until the copy is over. So `cluster add` on a running node can show
@@ -352,4 +364,17 @@ fn copy(
         begun.elapsed().as_millis()
     ));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a follower that had missed `cluster add` kept the new node waiting, although the leader had admitted it.
+    #[test]
+    fn the_leader_overrules_a_peer_with_a_stale_membership() {
+        let outcome = |leads| without_source(&[leads], false, true, None);
+        assert!(matches!(outcome(true), Ok(Outcome::NothingOffered)));
+        assert!(matches!(outcome(false), Err(Refusal::NotAMember)));
+    }
 }

@@ -151,10 +151,12 @@ impl Submitter {
         identity: &str,
         gives_up: impl Fn(u64) -> bool,
     ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
+        // All records get the same tag, so only a prefix of them reaches the log. Otherwise a leader that is re-elected
+        // meanwhile could lose some and apply the last one, which marks the command as complete.
+        let tag = self.status.term_tag();
         // Request ids start with the term, so they differ from those of other nodes and of earlier
         // runs.
-        let term = u64::from(self.status.term_tag());
-        self.last_request = self.last_request.max(term << 32);
+        self.last_request = self.last_request.max(u64::from(tag) << 32);
         let first = self.last_request + 1;
         let mut sent: Vec<(Vec<u8>, Option<RecordResult>)> = Vec::with_capacity(records.len());
         let (mut known, key) = (0, self.key.take());
@@ -175,7 +177,7 @@ impl Submitter {
                         },
                     );
                 }
-                if !self.ring.push(self.status.term_tag(), &record) {
+                if !self.ring.push(tag, &record) {
                     self.last_request -= 1;
                     break;
                 }
@@ -235,10 +237,43 @@ mod tests {
     use lockstep_pipeline::status::AppliedDigest;
     use lockstep_record::command::DayClose;
     use lockstep_record::event::Control;
-    use lockstep_record::{LogIndex, Record, Sequence};
+    use lockstep_record::{LogIndex, Record, Sequence, Term};
     use lockstep_runtime::agent::Now;
     use lockstep_runtime::task::Task;
     use lockstep_runtime::worker::Wake;
+
+    /// Regression: the last records of a long command were sent in the next term, so it counted as complete although
+    /// the sequencer had dropped those before them.
+    #[test]
+    fn command_does_not_continue_in_a_later_term() {
+        let (ring, mut out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
+        let mut out = out.remove(0);
+        let (mut sender, results, _) = queries::create().unwrap();
+        let steps = Steps::default();
+        let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+        status.set_leading(Some(Term(1)));
+        let shared = Arc::clone(&status);
+        let mut submitter = Submitter::new(ring, results, Arc::default(), steps.clone(), shared);
+        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "");
+        let mut operator = Task::new(steps, async move {
+            let records = vec![record; IN_FLIGHT_MAX + 1];
+            submitter.submit(&records, "anna").await;
+        });
+        operator.do_work(Now { monotonic_ns: 0 });
+        status.set_leading(Some(Term(2)));
+        sender.send(&Control::OperatorResult {
+            request: (1 << 32) + 1,
+            sequence: Sequence(1),
+            refusal: None,
+        });
+        operator.do_work(Now { monotonic_ns: 0 });
+        let mut tags = Vec::new();
+        while let Some(frame) = out.peek() {
+            tags.push(frame.tag);
+            out.advance();
+        }
+        assert_eq!(tags, [1; IN_FLIGHT_MAX + 1]);
+    }
 
     /// With more records than may be in flight, each gets its own result, and each has the identity.
     #[test]

@@ -223,6 +223,28 @@ fn retry_behind_its_first_attempt_reports_the_first_result() {
     );
 }
 
+/// Regression: both got the same free id, so the second renamed the first.
+#[test]
+fn definition_waits_for_an_earlier_one_that_has_timed_out() {
+    let (mut cluster, leader, _) = started();
+    let raise = r#"{"set_capacity":{"instruments_max":2000}}"#;
+    applied(&mut cluster, leader, raise, 9);
+    let define = |symbol| format!(r#"{{"define_instrument":{{"symbol":"{symbol}"}}}}"#);
+    cluster.nodes[leader].hanging = Some(AgentName::Sequencer);
+    let first = execute(&mut cluster, leader, &define("FIRST"), 1).unwrap();
+    assert_eq!(first.count(RecordOutcome::Unknown), 1);
+    let second = execute(&mut cluster, leader, &define("SECOND"), 2).unwrap_err();
+    assert_eq!(second.code, ProblemCode::TimedOut);
+    cluster.nodes[leader].hanging = None;
+    cluster.run_for(Duration::from_millis(100));
+    applied(&mut cluster, leader, &define("SECOND"), 2);
+    let shown = cluster.admin(leader, r#""show_instruments""#).to_string();
+    assert!(
+        shown.contains("FIRST") && shown.contains("SECOND"),
+        "{shown}"
+    );
+}
+
 #[test]
 fn long_request_does_not_disturb_trading() {
     let (mut cluster, leader, follower) = started();

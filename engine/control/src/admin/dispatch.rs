@@ -6,8 +6,8 @@ use super::records::{kind_name, malformed};
 use super::views::Page;
 use super::{feature, translate, views};
 use lockstep_api::admin::protocol::{
-    Applied, Command, CommandResult, CounterView, Outcome, Problem, RecordOutcome, Reply, SetState,
-    SnapshotState, SnapshotView, StatusView,
+    Applied, Command, CommandResult, CounterView, Outcome, Problem, ProblemCode, RecordOutcome,
+    Reply, SetState, SnapshotState, SnapshotView, StatusView,
 };
 use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
@@ -136,6 +136,10 @@ impl CommandContext {
         command: &Command,
         identity: &str,
     ) -> Result<Vec<Applied>, Problem> {
+        if translate::merges_with_state(command) && self.submitter.has_records_in_flight() {
+            let what = "an earlier command has timed out and may still take effect, and this one depends on its result";
+            return Err(Problem::new(ProblemCode::TimedOut, what));
+        }
         let state = EngineState::new(&self.queries);
         let records = translate::records(command, &state).await;
         if state.has_failed() {

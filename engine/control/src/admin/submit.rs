@@ -32,6 +32,8 @@ pub struct Submitter {
     steps: Steps,
     status: Arc<Status>,
     last_request: u64,
+    /// The highest request id whose result has arrived.
+    last_result: u64,
     /// The idempotency key and fingerprint of the current command, until its records are submitted.
     key: Option<(u64, u32)>,
     /// The state machine has refused a record of the current command as a duplicate.
@@ -53,6 +55,7 @@ impl Submitter {
             steps,
             status,
             last_request: 0,
+            last_result: 0,
             key: None,
             is_duplicate: false,
         }
@@ -102,9 +105,22 @@ impl Submitter {
 
     /// Logs refusals of records whose results were not awaited.
     pub fn report_late(&mut self) {
-        while let Some(result) = self.results.next_result() {
+        while let Some(result) = self.next_result() {
             report(&result);
         }
+    }
+
+    /// Whether a record of this term has timed out and may still take effect.
+    pub(super) fn has_records_in_flight(&mut self) -> bool {
+        self.report_late();
+        let term_start = u64::from(self.status.term_tag()) << 32;
+        self.last_request > self.last_result.max(term_start)
+    }
+
+    fn next_result(&mut self) -> Option<RecordResult> {
+        let result = self.results.next_result()?;
+        self.last_result = self.last_result.max(result.request);
+        Some(result)
     }
 
     /// Sends records with this identity and waits for their results, in order. `None`: the result did not come in time.
@@ -184,7 +200,7 @@ impl Submitter {
                 self.status.wakers.wake(AgentName::Sequencer);
                 sent.push((record, None));
             }
-            match self.results.next_result() {
+            match self.next_result() {
                 // The result of a record that is not awaited, or of another node's.
                 Some(result) if !(first..first + sent.len() as u64).contains(&result.request) => {
                     report(&result);

@@ -13,6 +13,18 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::proposals::{self, VenueState};
 use lockstep_record::command as body;
 
+/// Whether the command's record takes a free id or omitted fields from the state. It would overwrite the effect of an
+/// earlier record that is not applied yet.
+pub(super) fn merges_with_state(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::DefineFirm(_)
+            | Command::DefineSession(_)
+            | Command::DefineInstrument(_)
+            | Command::SetLimits(_)
+    )
+}
+
 /// The records of a command. `None` for a command that has its own handler in `dispatch.rs`.
 pub async fn records(
     command: &Command,

@@ -245,6 +245,21 @@ fn definition_waits_for_an_earlier_one_that_has_timed_out() {
     );
 }
 
+/// Regression: the schedule did not learn of the day, and so did not close it.
+#[test]
+fn day_that_opens_after_a_timeout_is_in_the_schedule() {
+    let (mut cluster, leader, _) = started();
+    applied(&mut cluster, leader, r#""close_day""#, 1);
+    cluster.nodes[leader].hanging = Some(AgentName::Sequencer);
+    let first = execute(&mut cluster, leader, r#""reopen_day""#, 2).unwrap();
+    assert_eq!(first.count(RecordOutcome::Unknown), 2);
+    cluster.nodes[leader].hanging = None;
+    cluster.run_for(Duration::from_millis(100));
+    applied(&mut cluster, leader, r#""reopen_day""#, 2);
+    let day = cluster.admin(leader, r#""show_day""#);
+    assert!(day["open"] == true && day["opens_at"].is_null(), "{day}");
+}
+
 #[test]
 fn long_request_does_not_disturb_trading() {
     let (mut cluster, leader, follower) = started();

@@ -76,10 +76,12 @@ impl CommandContext {
             .apply(&records[usize::from(is_refused)..], identity)
             .await;
         // The last record is the one that opens the day.
-        if records
-            .last()
-            .is_none_or(|r| r.outcome != RecordOutcome::Applied)
-        {
+        let outcome = records.last().map(|record| record.outcome);
+        if outcome == Some(RecordOutcome::Unknown) && !is_refused {
+            // It takes effect unless the term ends, and the next term reads the day from the state.
+            self.schedule.note_opened(day.date);
+        }
+        if outcome != Some(RecordOutcome::Applied) {
             let why = if last.open {
                 format!("a day is open ({}); close it first", last.date)
             } else if day.date <= last.date {

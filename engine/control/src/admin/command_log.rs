@@ -5,7 +5,7 @@ use super::identity::operator_name;
 use super::views;
 use lockstep_api::admin::protocol::{Command, Outcome, Problem, ProblemCode, RecordOutcome, Reply};
 use lockstep_api::config::Peer;
-use lockstep_runtime::notation::without_hashes;
+use lockstep_runtime::notation::{WITHHELD, without_hashes};
 
 /// Rate limit for logging denied requests: this burst, then one per period. Any local user can
 /// cause them.
@@ -16,13 +16,8 @@ const COMMAND_LENGTH_MAX: usize = 500;
 
 /// Logs a command and its result.
 pub fn command(identity: &str, command: &Command, outcome: &Outcome) {
-    let text = match command {
-        Command::UploadDefinition(_) | Command::ApplyDefinition(_) if !command.has_effect() => {
-            return;
-        }
-        // The changes are logged instead of the file.
-        Command::ApplyDefinition(apply) => format!("apply {}", apply.file),
-        _ => without_hashes(&serde_json::to_string(command).unwrap_or_default()),
+    let Some(text) = text(command) else {
+        return;
     };
     let text: String = text.chars().take(COMMAND_LENGTH_MAX).collect();
     match refusal(outcome) {
@@ -36,6 +31,26 @@ pub fn command(identity: &str, command: &Command, outcome: &Outcome) {
             tracing::warn!(identity, command = text, reason, "admin command refused");
         }
     }
+}
+
+/// The command without secrets. `None` if it is not logged.
+fn text(command: &Command) -> Option<String> {
+    let mut command = match command {
+        Command::UploadDefinition(_) | Command::ApplyDefinition(_) if !command.has_effect() => {
+            return None;
+        }
+        // The changes are logged instead of the file.
+        Command::ApplyDefinition(apply) => return Some(format!("apply {}", apply.file)),
+        _ => command.clone(),
+    };
+    // An invalid value may be a hash of another algorithm, or the password itself.
+    if let Command::DefineSession(define) = &mut command
+        && let Some(hash) = &mut define.password_argon2id
+        && hash.expose() != "none"
+    {
+        *hash = WITHHELD.to_owned().into();
+    }
+    Some(without_hashes(&serde_json::to_string(&command).ok()?))
 }
 
 /// The progress of a membership change or snapshot, or that a feature change awaits confirmation.
@@ -87,5 +102,25 @@ pub fn not_permitted(context: &mut CommandContext, peer: &Peer, problem: &Proble
             suppressed,
             "admin command denied: user lacks permission"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: only argon2 hashes were withheld.
+    #[test]
+    fn invalid_password_hash_is_not_logged() {
+        let json =
+            |hash| format!(r#"{{"define_session":{{"id":1,"password_argon2id":"{hash}"}}}}"#);
+        for (given, logged) in [
+            ("hunter2", WITHHELD),
+            ("$2b$12$abc", WITHHELD),
+            ("none", "none"),
+        ] {
+            let command = serde_json::from_str(&json(given)).unwrap();
+            assert_eq!(text(&command), Some(json(logged)));
+        }
     }
 }

@@ -335,7 +335,7 @@ fn a_fenced_node_accepts_no_batches() {
     };
     let network = venue.cluster.network.clone();
     network.partition(&hosts(&[STANDBY]), &hosts(&[0, 1, 2]));
-    venue.cluster.run_for(Duration::from_millis(300));
+    venue.cluster.run_for(Duration::from_secs(2));
     venue.promote("the operator is mistaken").unwrap();
     venue.await_standby();
     let disk = &venue.cluster.nodes[fenced].disk;

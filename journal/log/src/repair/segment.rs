@@ -5,14 +5,14 @@
 //! was here, or its source has committed it.
 
 mod patch;
+mod search;
 
 use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
 use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader};
 use crate::bytes::all_zero;
 use crate::directory::{HardStateFile, JournalMeta, OWED_UNKNOWN};
-use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, BLOCK_LENGTH};
-use crate::reader::check;
-use crate::segment::{SegmentSource, segment_file_length, segment_name, segment_number};
+use crate::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
+use crate::segment::{segment_file_length, segment_name, segment_number};
 use crate::state_sync::ChunkPosition;
 use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
 use crate::{BatchView, LogPosition, LogTail};
@@ -158,42 +158,6 @@ impl<S: Storage> SegmentCheck<S> {
     fn contradicts(&self, local: &BatchHeader) -> bool {
         let is_next = self.tail.is_some_and(|tail| tail.index + 1 == local.index);
         is_next && self.tail != self.local.tail && !self.follows(local)
-    }
-
-    /// The first intact batch of this file that begins in the `length` bytes at the cursor, and for which `is_wanted` holds.
-    fn find_local(
-        &self,
-        length: u64,
-        window: &mut Window<S::File>,
-        is_wanted: impl Fn(&BatchHeader) -> bool,
-    ) -> Result<Option<BatchHeader>, StorageError> {
-        for distance in (0..length).step_by(BATCH_ALIGNMENT as usize) {
-            let position = self.position().plus(distance);
-            let offset = self.offset(position);
-            if let Ok(header) = BatchHeader::decode(window.get(offset, BATCH_HEADER_LENGTH)?)
-                && header.cluster_id == self.meta.cluster_id
-                && is_wanted(&header)
-                && BatchView::verified(window.get(offset, header.length() as usize)?, position)
-                    .is_ok()
-            {
-                return Ok(Some(header));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Whether the `length` bytes at the cursor hold an intact batch that a log with the batch `fetched` may not replace. As in Raft, only
-    /// a later term of the same timeline may.
-    fn would_overwrite(
-        &self,
-        fetched: &BatchHeader,
-        length: u64,
-        window: &mut Window<S::File>,
-    ) -> Result<bool, StorageError> {
-        let is_kept = |local: &BatchHeader| {
-            local.timeline_id != fetched.timeline_id || local.term >= fetched.term
-        };
-        Ok(self.find_local(length, window, is_kept)?.is_some())
     }
 
     /// The header at the start of `bytes`, if it verifies and belongs at the cursor.
@@ -415,29 +379,6 @@ impl<S: Storage> SegmentCheck<S> {
             state.owed_index = OWED_UNKNOWN;
         }
         Ok(file.store(&state)?)
-    }
-
-    /// The end of the intact batches of the previous segment.
-    fn previous_tail(&self) -> Option<LogTail> {
-        let Some(number) = self.number.checked_sub(1) else {
-            return Some(LogTail::EMPTY);
-        };
-        let data_length = self.meta.segment_data_length;
-        let mut source = SegmentSource::concurrent(self.journal.clone(), data_length);
-        let (mut position, mut tail) = (LogPosition(number * data_length), None);
-        while position < self.first_position()
-            && let Ok(header) = check(source.log(position).ok()?, position, true)
-        {
-            position = tail.insert(LogTail::after(&header, position)).position;
-        }
-        tail
-    }
-
-    /// The first intact batch after the damage, in this segment or at the start of the next.
-    fn next_intact(&mut self, window: &mut Window<S::File>) -> Option<BatchHeader> {
-        let after = self.tail.map_or(0, |tail| tail.index + 1);
-        let found = self.find_local(self.left(), window, |header| header.index > after);
-        found.ok()?.or_else(|| self.next().ok()?)
     }
 }
 

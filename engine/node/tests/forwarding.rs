@@ -250,6 +250,7 @@ fn definition_waits_for_an_earlier_one_that_has_timed_out() {
 fn day_that_opens_after_a_timeout_is_in_the_schedule() {
     let (mut cluster, leader, _) = started();
     applied(&mut cluster, leader, r#""close_day""#, 1);
+    assert!(!cluster.admin(leader, r#""show_day""#)["opens_at"].is_null());
     cluster.nodes[leader].hanging = Some(AgentName::Sequencer);
     let first = execute(&mut cluster, leader, r#""reopen_day""#, 2).unwrap();
     assert_eq!(first.count(RecordOutcome::Unknown), 2);

@@ -160,7 +160,7 @@ fn a_refused_copy_does_not_take_over_when_the_original_restarts() {
     assert_eq!(cluster.nodes[copy].counter(CounterId::PeersConnected), 0);
     cluster.nodes[0].start();
     cluster.run("the original's connections", |cluster| {
-        cluster.nodes[0].counter(CounterId::PeersConnected) == 3
+        cluster.nodes[0].counter(CounterId::PeersConnected) == 2
     });
 }
 

@@ -59,9 +59,9 @@ pub(crate) fn use_built_in_name_services() {
             fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
         }
         static ONCE: std::sync::Once = std::sync::Once::new();
-        // SAFETY: both are static C strings, and `ONCE` keeps the call from overlapping a lookup through `resolve`.
         ONCE.call_once(|| {
-            _ = unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) }
+            // SAFETY: both are static C strings, and `ONCE` keeps the call from overlapping a lookup through `resolve`.
+            unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
         });
     }
 }

@@ -136,6 +136,9 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     if arguments.check_config {
         config.check_seed()?;
         print_line(&effective);
+        if let Some(warning) = config.redirect_warning() {
+            eprintln!("warning: {warning}");
+        }
         return Ok(());
     }
     lockstep_node::refuse_second_start(&config)?;
@@ -144,6 +147,9 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let _ = JOURNAL.set(config::journal_directory(&config));
     abort_on_panic();
     event_log::print(&effective);
+    if let Some(warning) = config.redirect_warning() {
+        event_log::print(&format!("warning: {warning}"));
+    }
     let preloaded = std::env::var_os("LD_PRELOAD");
     if let Some(line) = preload_line(preloaded.as_deref(), cfg!(target_feature = "crt-static")) {
         event_log::print(&line);

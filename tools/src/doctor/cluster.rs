@@ -30,11 +30,12 @@ const DRILL_AGE_DAYS_MAX: u64 = 40;
 const SWITCHOVER_BATCHES_MAX: u64 = 1 << 14;
 const DAY_NS: u64 = 86_400_000_000_000;
 
-/// The paths of a cluster node.
+/// What the checks need from the configuration of a cluster node.
 #[derive(Debug)]
 pub struct ClusterPlan {
     socket: PathBuf,
     journal: PathBuf,
+    redirect_warning: Option<String>,
 }
 
 impl ClusterPlan {
@@ -43,6 +44,7 @@ impl ClusterPlan {
         config.cluster.is_enabled().then(|| Self {
             socket: config.admin.socket_path(data),
             journal: data.join(JOURNAL_DIRECTORY),
+            redirect_warning: config.redirect_warning(),
         })
     }
 }
@@ -51,6 +53,10 @@ pub fn check(plan: Option<&ClusterPlan>, findings: &mut Vec<Finding>) {
     let Some(plan) = plan else {
         return;
     };
+    if let Some(warning) = &plan.redirect_warning {
+        let remedy = "without NAT, set both to the same address and restart the node";
+        findings.push(Finding::warn("client address", warning.clone(), remedy));
+    }
     let client = AdminClient::connect_within(&plan.socket, TIMEOUT);
     let view = client.and_then(|mut node| node.ask::<ClusterView>(Command::ShowCluster, None));
     let view = match view {

@@ -3,6 +3,18 @@
 use super::{Config, Invalid, threads};
 
 impl Config {
+    /// A warning if clients are redirected to an IP address on which this node does not listen. That is no error, because of NAT.
+    pub fn redirect_warning(&self) -> Option<String> {
+        let (listen, clients) = (self.network.listen, &self.cluster.this_node()?.clients);
+        let [local, advertised] = [listen, clients.socket_addr()?].map(|it| it.ip().to_canonical());
+        (!local.is_unspecified() && local != advertised).then(|| {
+            format!(
+                "network.listen is {listen}, but this node's entry in cluster.nodes has clients = \"{clients}\": unless that address is \
+                 forwarded here, as by NAT, redirected clients cannot trade while this node is the leader"
+            )
+        })
+    }
+
     pub(super) fn check(&self) -> Result<(), Invalid> {
         threads::check(&self.threads)?;
         self.admin.check()?;

@@ -209,6 +209,27 @@ mod tests {
         }
     }
 
+    /// Regression: only `network.listen` was changed for a move, and clients were redirected to the old address.
+    #[test]
+    fn warns_if_clients_are_redirected_to_another_ip_address() {
+        for (listen, clients, warns) in [
+            ("127.0.0.33:1", "127.0.0.3:1", true),
+            ("127.0.0.3:1", "127.0.0.3:1", false),
+            ("0.0.0.0:1", "127.0.0.3:1", false),
+            ("[::]:1", "127.0.0.3:1", false),
+            ("127.0.0.33:1", "a:1", false),
+        ] {
+            let text = format!("node = 1\nkey_file = \"k\"\n{NODES}").replace("a:1", clients);
+            let mut config = parse(&text, "durable").unwrap();
+            config.network.listen = listen.parse().unwrap();
+            assert_eq!(
+                config.redirect_warning().is_some(),
+                warns,
+                "{listen} {clients}"
+            );
+        }
+    }
+
     #[test]
     fn rejects_invalid_clusters() {
         let key = "key_file = \"k\"\n";

@@ -114,30 +114,30 @@ fn effects(view: &PromotionView) -> String {
 
 /// The data loss of a promotion, as far as the node can determine it.
 fn loss(view: &PromotionView) -> String {
-    let known = match view.lag_records {
-        0 => "No record that a peer reported is lost".to_owned(),
-        lag => format!(
-            "{lag} records ({} ms) that peers reported are lost",
-            view.lag_ms
-        ),
-    };
-    let known = format!("{}. {known}", time_step(view));
-    let end = Utc(view.timestamp);
-    match view.last_contact_ms {
-        _ if view.loss_known => {
-            format!(
-                "{known}, and no other acknowledged record. The last local record is from {end}"
-            )
+    let (step, end) = (time_step(view), Utc(view.timestamp));
+    let (lag, lag_ms) = (view.lag_records, view.lag_ms);
+    if view.loss_known {
+        let known = match lag {
+            0 => "No record that a peer reported is lost".to_owned(),
+            _ => format!("{lag} records ({lag_ms} ms) that peers reported are lost"),
+        };
+        return format!(
+            "{step}. {known}, and no other acknowledged record. The last local record is from {end}"
+        );
+    }
+    let contact = match view.last_contact_ms {
+        Some(ms) if view.unreachable.is_empty() => {
+            format!("The last contact with a voter was {ms} ms ago")
         }
         Some(ms) => format!(
-            "{known}. The last local record is from {end}. The last contact with a voter was {ms} ms ago; anything acknowledged after that is lost \
-             too"
+            "This node is disconnected from voters, and its last contact with any voter was {ms} ms ago"
         ),
-        None => format!(
-            "{known}. The last local record is from {end}. This node has had no contact with a voter since it started, so any further \
-             loss is unknown"
-        ),
-    }
+        None => "This node has had no contact with a voter since it started".to_owned(),
+    };
+    format!(
+        "{step}. THE LOSS IS UNKNOWN. {contact}. Everything acknowledged after its last record, which is from {end}, is lost: at least \
+         {lag} records, and possibly many more"
+    )
 }
 
 /// Shows the expected loss, and prompts for the fencing method and for confirmation. Returns the
@@ -185,4 +185,36 @@ fn confirmed(
         return Ok(fenced_by);
     }
     Err(Fatal::new(ExitCode::Usage, "cluster: nothing was done"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a disconnected standby began with "6 records that peers reported are lost", and 750 were.
+    #[test]
+    fn reported_lag_is_only_a_minimum_of_an_unknown_loss() {
+        let text = loss(&PromotionView {
+            sequence: 9,
+            timestamp: 0,
+            time_step_ns: 0,
+            clock_skew_ns: None,
+            lag_records: 6,
+            lag_ms: 1,
+            loss_known: false,
+            unreachable: vec![1, 2, 3],
+            last_contact_ms: Some(7_500),
+            unapplied: 0,
+            synced: true,
+            becomes_durable: false,
+        });
+        for part in [
+            "UNKNOWN",
+            "disconnected",
+            "7500 ms ago",
+            "at least 6 records",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
 }

@@ -22,6 +22,7 @@ mod identity;
 mod joint_consensus;
 mod links;
 mod long_batch;
+mod missed_rotation;
 mod poison;
 mod policy;
 mod promotion;

@@ -16,7 +16,7 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(2);
 
 /// Force-promotes the node at `at`, accepting any loss. Returns the reason if it is refused.
-fn promote(cluster: &mut Cluster, at: usize) -> Option<String> {
+pub fn promote(cluster: &mut Cluster, at: usize) -> Option<String> {
     let request = Command::PromoteNode(PromoteNode {
         fenced_by: "a test".to_owned(),
         accept_loss: AcceptedLoss::Unknown,

@@ -81,6 +81,11 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
+    /// Whether the two nodes share no key, whichever of them has found that.
+    pub fn is_other_key(&self) -> bool {
+        self.number() == Self::OtherKey.number()
+    }
+
     pub fn number(&self) -> u8 {
         match self {
             Self::NotANode => 1,

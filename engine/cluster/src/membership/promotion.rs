@@ -97,6 +97,12 @@ pub enum PromotionRefused {
     )]
     Refused { node: NodeId, why: String },
     #[error(
+        "node {0} had another cluster key when this node last reached it, so it could not be fenced if it returns, and both sites would \
+         acknowledge orders. Copy its key to this node as `cluster.key.new` (no restart is needed), and repeat the command. Only if \
+         that key is lost: make sure that node {0} never starts again, and generate a new key in that file (docs/disaster.md)"
+    )]
+    OtherKey(NodeId),
+    #[error(
         "venue time would step by {} from the last record to this host's clock, which no peer confirms; the limit is {}. Correct the \
          clock (`date -u`, `chronyc tracking`), or confirm that it is right with `--accept-clock`",
         signed_span(*.step_ns),
@@ -219,7 +225,7 @@ impl ClusterState {
 
     /// Refuses unless each peer is unreachable, or has confirmed that it has no leader.
     fn check_contacts(&self, contacts: &[(NodeId, Contact)]) -> Result<(), PromotionRefused> {
-        let mut pending = None;
+        let (mut pending, mut other_key) = (None, None);
         for (node, contact) in contacts.iter().copied() {
             let position = self.connected.iter().find(|(other, _)| *other == node);
             let leader = position.map(|(_, position)| NodeId(position.leader));
@@ -233,6 +239,7 @@ impl ClusterState {
                 (Contact::Responded, Some(leader)) if leader.0 != 0 => {
                     return Err(PromotionRefused::LeaderReported { node, leader });
                 }
+                (Contact::OtherKey, _) => other_key = other_key.or(Some(node)),
                 (Contact::NoAddress, _) => return Err(PromotionRefused::NoAddress(node)),
                 (Contact::Responded, Some(_)) | (Contact::Unreachable, _) => {}
                 (Contact::Alive, _) => pending = Some(PromotionRefused::Alive(node)),
@@ -241,7 +248,9 @@ impl ClusterState {
                 }
             }
         }
-        pending.map_or(Ok(()), Err)
+        // A peer that is alive is the more important reason.
+        let refused = pending.or(other_key.map(PromotionRefused::OtherKey));
+        refused.map_or(Ok(()), Err)
     }
 
     /// Whether the node may be force-promoted. `contacts`: the results of probing the peers.

@@ -147,6 +147,7 @@ impl Peers {
     ) -> Stage {
         let Connection { id, peer, .. } = self.connections[slot];
         let at = peer.expect("this node connects only to its peers");
+        self.peers[at].has_other_key = false;
         let theirs = session.theirs;
         let mut verdict = match session.refusal() {
             Some(why) => Err(why),
@@ -263,11 +264,15 @@ impl Peers {
             return self.log_unauthenticated(address, format_args!("{claim}{why}"));
         };
         // This node chose the address. The response from there is the only evidence of a wrong key, which cannot be authenticated.
+        if why.is_other_key() {
+            self.handle_other_key(at, self.connections[slot].since_ns);
+        }
         self.record_error(at, why);
         self.log_refusal(address, why);
         let peer = &mut self.peers[at];
         // A fenced node that repairs its files states no timeline, so one side takes the other for a non-member. It may start at any moment.
         let is_old_node = why == HandshakeError::OlderTimeline
+            || why.is_other_key()
             || why.number() == HandshakeError::NotAMember(peer.node).number();
         let pause_ns = if peer.is_fenced && !is_old_node {
             FENCE_BACKOFF_NS
@@ -347,7 +352,7 @@ impl Peers {
         let peer = &mut self.peers[at];
         (peer.connection, peer.is_up, peer.received_ns) = (Some(id), true, self.now_ns);
         (peer.channel, peer.keys) = (Some(channel), Some(LinkKeys::new(key, is_initiator)));
-        (peer.is_paused, peer.last_error) = (false, None);
+        (peer.is_paused, peer.has_other_key, peer.last_error) = (false, false, None);
         (peer.membership_index, peer.start) = (membership_index, theirs.start());
         peer.ring_length = theirs.ring_length();
         peer.outbox.begin(self.now_ns);

@@ -16,6 +16,7 @@
 
 use crate::fencing::timeline::TimelineRank;
 use crate::handshake::{HandshakeError, Hello, Identity, Initiator, Responder, Session};
+use crate::keys::Fingerprints;
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::channel::Channel;
 use crate::protocol::control::{AdminFragment, ControlMessage};
@@ -128,6 +129,11 @@ struct Peer {
     /// Encodes and decodes the bytes of `connection` while it is up.
     channel: Option<Channel>,
     keys: Option<LinkKeys>,
+    /// The keys that it has last reported, on any connection.
+    last_keys: Fingerprints,
+    /// It has refused this node's keys when this node dialled it. That outlasts its death, because it could not be fenced when it
+    /// returns. It ends when the peer authenticates itself, or this node's keys change.
+    has_other_key: bool,
     /// The peer is a former member that must be notified that it is fenced.
     is_fenced: bool,
     /// When to connect again; 0 = not scheduled.
@@ -259,6 +265,8 @@ impl Peer {
             is_up: false,
             channel: None,
             keys: None,
+            last_keys: Fingerprints::default(),
+            has_other_key: false,
             is_fenced: false,
             retry_ns: 0,
             membership_index: 0,

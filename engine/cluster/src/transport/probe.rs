@@ -21,6 +21,8 @@ pub enum Contact {
     Refused(HandshakeError),
     /// A new attempt at each of its addresses has failed.
     Unreachable,
+    /// It is unreachable, and had another cluster key when this node last reached it.
+    OtherKey,
     NoAddress,
 }
 
@@ -67,7 +69,11 @@ impl Peers {
         let redialed_ns = peer.probe.redialed_ns.filter(|at_ns| *at_ns >= since_ns);
         if peer.route.is_exhausted(redialed_ns.unwrap_or(since_ns)) {
             if redialed_ns.is_some() || peer.probe.abandoned_ns < Some(since_ns) {
-                return Contact::Unreachable;
+                return if peer.has_other_key {
+                    Contact::OtherKey
+                } else {
+                    Contact::Unreachable
+                };
             }
             // A live peer closes the connection without a response if it still has a dead one under this node's id.
             peer.probe.redialed_ns = Some(self.now_ns);

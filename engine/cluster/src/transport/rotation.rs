@@ -7,6 +7,7 @@ use super::{MS, Peers};
 use crate::handshake::HandshakeError;
 use crate::keys::{ClusterKeys, Fingerprint, Fingerprints, Keyring};
 use crate::protocol::control::ControlMessage;
+use crate::protocol::members;
 use lockstep_net::{Close, Driver};
 use lockstep_storage::drill::Drill;
 
@@ -95,15 +96,61 @@ impl Peers {
         self.keys.fingerprints
     }
 
+    /// Handles a peer's refusal of this node's keys, on a connection that this node made at `dialed_ns`.
+    pub(super) fn handle_other_key(&mut self, at: usize, dialed_ns: u64) {
+        if dialed_ns < self.keys.changed_ns {
+            return;
+        }
+        let last_error = self.last_error_of(&self.peers[at]);
+        let peer = &mut self.peers[at];
+        let is_known = peer.has_other_key && last_error.is_some_and(|why| why.is_other_key());
+        peer.has_other_key = true;
+        if peer.is_fenced && !is_known {
+            let node = peer.node;
+            tracing::error!(
+                "cluster: node {node} is running and CANNOT BE FENCED, because it has another cluster key: both sites may acknowledge \
+                 orders. Stop it, or copy its key to this node as `cluster.key.new`; no restart is needed (docs/disaster.md)"
+            );
+        }
+    }
+
+    /// Takes over changed keys. If the old key is gone, logs each member that may have no other.
+    fn refresh_keys(&mut self) {
+        let before = self.keys.fingerprints;
+        self.keys.refresh(self.now_ns);
+        let ours = self.keys.fingerprints;
+        if ours == before {
+            return;
+        }
+        // The key in `cluster.key_file` is the last one.
+        let old = before.into_iter().flatten().last();
+        for peer in &mut self.peers {
+            peer.has_other_key = false;
+            let is_shared =
+                |key: Option<Fingerprint>| key.is_some() && peer.last_keys.contains(&key);
+            if !ours.contains(&old)
+                && !ours.into_iter().any(is_shared)
+                && members::is_member(&self.identity.membership, peer.node)
+            {
+                let node = peer.node;
+                tracing::error!(
+                    "cluster: this node has dropped its old key, but node {node} has not reported the new one. Without it, that node \
+                     cannot connect, and neither can fence the other after a promotion: copy the key to node {node} (docs/cluster.md)"
+                );
+            }
+        }
+    }
+
     /// Reports changed keys, and replaces or closes the connections that they affect.
     pub(super) fn rotate_keys(&mut self, driver: &mut impl Driver) {
-        self.keys.refresh(self.now_ns);
+        self.refresh_keys();
         let ours = self.keys.fingerprints;
         for at in 0..self.peers.len() {
             let peer = &mut self.peers[at];
             let (Some(keys), Some(id)) = (peer.keys, peer.connection) else {
                 continue;
             };
+            peer.last_keys = keys.theirs.unwrap_or(peer.last_keys);
             if keys.reported != Some(ours)
                 && let Some((outbox, mut wire)) = peer.wire(driver.connections())
                 && outbox.send_control(&ControlMessage::Keys(ours), &mut wire)

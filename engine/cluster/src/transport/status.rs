@@ -61,9 +61,15 @@ impl LinkCounters {
 }
 
 impl Peers {
-    fn last_error_of(&self, peer: &Peer) -> Option<HandshakeError> {
-        let is_present =
-            |(_, at_ns): &(_, u64)| self.now_ns.saturating_sub(*at_ns) < ERROR_VISIBLE_NS;
+    pub(super) fn last_error_of(&self, peer: &Peer) -> Option<HandshakeError> {
+        let is_present = |(_, at_ns): &(_, u64)| {
+            if peer.is_fenced {
+                // It may be dialled rarely, so an error holds until later attempts have ended without one.
+                !peer.route.is_exhausted(at_ns + 1)
+            } else {
+                self.now_ns.saturating_sub(*at_ns) < ERROR_VISIBLE_NS
+            }
+        };
         peer.last_error.filter(is_present).map(|(why, _)| why)
     }
 

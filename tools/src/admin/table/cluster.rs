@@ -239,6 +239,17 @@ pub fn log_ends(view: &ClusterView) -> String {
     ends.join("; ")
 }
 
+/// What makes the correction of these members' handshake errors take effect.
+fn after_fix(members: &[&MemberView]) -> &'static str {
+    let has_other_key =
+        |member: &&MemberView| member.error.as_deref().is_some_and(site::is_other_key);
+    if members.iter().all(has_other_key) {
+        " by copying the cluster key; no restart is needed"
+    } else {
+        ", then restart it"
+    }
+}
+
 /// The hint for a node that has no connected peer and at least one failed handshake.
 fn handshake_hint(view: &ClusterView) -> Option<String> {
     let node = view.node;
@@ -247,15 +258,16 @@ fn handshake_hint(view: &ClusterView) -> Option<String> {
         return None;
     }
     let rejected: Vec<_> = peers().filter(|m| m.error.is_some()).collect();
+    let then = after_fix(&rejected);
     Some(match rejected[..] {
         [] => return None,
         // With a single failing peer, either side may be misconfigured.
         [other] => format!(
-            "The handshake between node {node} and node {} fails: fix the node that is new or was changed, then restart it.\n",
+            "The handshake between node {node} and node {} fails: fix the node that is new or was changed{then}.\n",
             other.node
         ),
         _ => format!(
-            "The handshakes between this node and its peers fail for the reasons above: fix node {node}, then restart it. \
+            "The handshakes between this node and its peers fail for the reasons above: fix node {node}{then}. \
              For the state of the cluster, run `lockstep cluster status` on another node.\n"
         ),
     })
@@ -316,7 +328,7 @@ fn hint(view: &ClusterView) -> String {
                 }
             };
             match member.error {
-                Some(_) => format!("Node {node}: fix the error above, then restart it."),
+                Some(_) => format!("Node {node}: fix the error above{}.", after_fix(&[member])),
                 None if member.problems.iter().any(|p| p == MemberView::UNRESOLVED) => format!(
                     "Node {node}: the host in {} does not resolve here: correct DNS or /etc/hosts.",
                     member.address
@@ -552,6 +564,7 @@ mod tests {
         };
         let text = status(&view);
         assert!(text.contains("fix node 6"), "{text}");
+        assert!(!text.contains("restart it"), "keys are reloaded: {text}");
         assert!(!text.contains("Node 1:"), "{text}");
 
         // One peer is down, so either the responding node or the remaining peer may be

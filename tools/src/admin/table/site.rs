@@ -51,6 +51,11 @@ pub fn reaches_quorum(view: &ClusterView) -> bool {
     voters().filter(|member| member.connected).count() > voters().count() / 2
 }
 
+/// Whether a handshake error says that two nodes share no key.
+pub fn is_other_key(error: &str) -> bool {
+    error.contains("another cluster key")
+}
+
 /// The state of a fenced node, and the operator's next step.
 fn fenced_node(view: &FencedView) -> String {
     let FencedView { node, notified, .. } = view;
@@ -60,13 +65,21 @@ fn fenced_node(view: &FencedView) -> String {
              returns: `lockstep cluster remove {node}`.\n"
         );
     }
+    if view.error.as_deref().is_some_and(is_other_key) {
+        return format!(
+            "NODE {node} IS RUNNING AND CANNOT BE FENCED, because it has another cluster key: BOTH SITES MAY ACKNOWLEDGE ORDERS. Stop \
+             it, or copy its key to this node as `cluster.key.new`; no restart is needed.\n"
+        );
+    }
     let when = match (&view.address, &view.error) {
         (None, _) => {
             "its address is unknown, so it cannot be notified; make sure that it does not start"
                 .to_owned()
         }
         (Some(address), None) => {
-            format!("{address} does not respond; it will be notified as soon as it does")
+            format!(
+                "{address} does not respond; it will be notified as soon as it does, if this node has its key"
+            )
         }
         (Some(address), Some(why)) => format!("{address} responds, but {why}"),
     };
@@ -108,7 +121,12 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
     if !standby.connected {
         let why = standby.error.clone();
         let why = why.unwrap_or_else(|| "it is not connected".to_owned());
-        add(why, "Start it, or repair the network to it");
+        let remedy = if is_other_key(&why) {
+            "Copy this node's key to it; no restart is needed"
+        } else {
+            "Start it, or repair the network to it"
+        };
+        add(why, remedy);
         return all;
     }
     for problem in &standby.problems {
@@ -220,6 +238,22 @@ fn promotion_preview(promotion: &PromotionView, leader: Option<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: during a split brain, the only advice was `cluster remove`.
+    #[test]
+    fn fenced_node_with_another_key_gets_the_remedy() {
+        let text = fenced_node(&FencedView {
+            node: 1,
+            address: Some("10.0.0.1:9100".to_owned()),
+            notified: false,
+            error: Some(lockstep_cluster::handshake::HandshakeError::ByPeer(8).to_string()),
+        });
+        assert!(
+            text.contains("CANNOT BE FENCED") && text.contains("cluster.key.new"),
+            "{text}"
+        );
+        assert!(!text.contains("cluster remove"), "{text}");
+    }
 
     /// Regression: after an ordinary failover, the standby warned that the killed voter may be trading.
     #[test]

@@ -6,7 +6,8 @@ use super::{ClientOptions, print, site, table};
 use crate::setup::join::command_line;
 use clap::Args;
 use lockstep_api::admin::protocol::{
-    AddNode, ChangeState, ClusterView, Command, MembershipChange, RemoveNode, ReplaceNode,
+    AddNode, ChangeState, ClusterView, Command, MemberView, MembershipChange, RemoveNode,
+    ReplaceNode,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::time::{Duration, Instant};
@@ -24,7 +25,7 @@ pub struct RejoinArguments {
     /// Once they have caught up, switch over to their site, as `switch-site` does
     #[arg(long)]
     switch_site: bool,
-    /// To resume an interrupted command: the new id of the first node
+    /// To resume an interrupted command: the lowest of the new ids
     #[arg(long, value_name = "NODE")]
     by: Option<u64>,
 }
@@ -78,51 +79,77 @@ impl Membership<'_, '_> {
         self.join_one(Role::Standby, by, Some(node))
     }
 
-    /// Adds a standby for each fenced node, with consecutive ids.
+    /// Adds a standby for each fenced node. The ids are consecutive and in the order of the old ones, so that a resumed
+    /// command gives each machine the same id.
     pub fn rejoin(&mut self, arguments: &RejoinArguments) -> Result<(), Fatal> {
+        let mut nodes = arguments.nodes.clone();
+        nodes.sort_unstable();
+        nodes.dedup();
+        let view: ClusterView = self.connection.view(Command::ShowCluster)?;
         let first = match arguments.by {
             Some(first) => first,
-            None => self.propose_successors(arguments)?,
+            None => self.first_successor(&view, &nodes, arguments.switch_site)?,
         };
         let successor = |(offset, old): (u64, &u64)| {
             Joining::new(first.saturating_add(offset), Role::Standby, Some(*old))
         };
-        let mut all: Vec<_> = (0..).zip(&arguments.nodes).map(successor).collect();
-        self.complete(&mut all)?;
+        let mut all: Vec<_> = (0..).zip(&nodes).map(successor).collect();
+        let votes = |new: &Joining| {
+            view.members
+                .iter()
+                .any(|it| it.node == new.node && it.voter)
+        };
+        if !all.iter().all(votes) {
+            self.complete(&mut all)?;
+        } else if !arguments.switch_site {
+            return print(self.options, &view, || {
+                format!("node {first} is already a voter: nothing was changed\n")
+            });
+        }
         if arguments.switch_site {
             site::switch(self.options, self.connection, first)?;
         }
         Ok(())
     }
 
-    /// Checks the request, and returns the first new id.
-    fn propose_successors(&mut self, arguments: &RejoinArguments) -> Result<u64, Fatal> {
-        let view: ClusterView = self.connection.view(Command::ShowCluster)?;
-        let mut fenced: Vec<_> = view.fenced.iter().map(|it| it.node).collect();
-        for node in &arguments.nodes {
-            let Some(at) = fenced.iter().position(|it| it == node) else {
-                return Err(refused(&format!(
-                    "node {node} is named twice, or `lockstep cluster status` does not list it as fenced. Run this command on the \
-                     promoted site; to resume it, add --by"
-                )));
-            };
-            fenced.swap_remove(at);
+    /// Checks the request, and returns the first new id: that of an interrupted command, or else the next free one.
+    fn first_successor(
+        &mut self,
+        view: &ClusterView,
+        nodes: &[u64],
+        switch_site: bool,
+    ) -> Result<u64, Fatal> {
+        let names: Vec<_> = nodes.iter().map(u64::to_string).collect();
+        let switch = if switch_site { " --switch-site" } else { "" };
+        let resume = |first| format!("rejoin {}{switch} --by {first}", names.join(" "));
+        let fenced: Vec<_> = view.fenced.iter().map(|it| it.node).collect();
+        if let Some(first) = earlier_successor(&view.members, &fenced, nodes) {
+            // The cluster does not record for which machine a standby was added, so it must have no other candidate.
+            if !fenced.is_empty() && fenced.iter().all(|node| nodes.contains(node)) {
+                return Ok(first);
+            }
+            return Err(refused(&format!(
+                "node {first} may be from an earlier `rejoin`. If that named the same nodes, resume it with `lockstep cluster {}`; \
+                 otherwise repeat it with its own nodes",
+                resume(first)
+            )));
+        }
+        let remedy = "To resume an interrupted `rejoin`, name all its nodes, and add --by with the lowest of its new ids";
+        if let Some(node) = nodes.iter().find(|node| !fenced.contains(node)) {
+            return Err(refused(&format!(
+                "`lockstep cluster status` does not list node {node} as fenced: run this command on the promoted site. {remedy}"
+            )));
         }
         let proposed = self.propose(Role::Standby)?;
         let first = proposed.node;
         if view.members.iter().any(|member| member.node == first) {
             return Err(refused(&format!(
-                "standby {first} has not caught up. Resume the command that added it (with --by), start it, or remove it"
+                "standby {first} has not caught up: start it, or remove it. {remedy}"
             )));
         }
-        let nodes: Vec<_> = arguments.nodes.iter().map(u64::to_string).collect();
-        let switch = if arguments.switch_site {
-            " --switch-site"
-        } else {
-            ""
-        };
-        let resume = format!("rejoin {}{switch} --by {first}", nodes.join(" "));
-        print(self.options, &proposed, || resume_hint(first, &resume))?;
+        print(self.options, &proposed, || {
+            resume_hint(first, &resume(first))
+        })?;
         Ok(first)
     }
 
@@ -292,6 +319,20 @@ impl Joining {
     }
 }
 
+/// The first new id of an earlier `rejoin` of `nodes` (ascending), if the newest members fit one: a standby that has never
+/// connected for each node that is still fenced, and a connected member for each of the others.
+fn earlier_successor(members: &[MemberView], fenced: &[u64], nodes: &[u64]) -> Option<u64> {
+    let member = |node| members.iter().find(|it| it.node == node);
+    let last = members.iter().map(|it| it.node).max()?;
+    let first = last.checked_sub(nodes.len() as u64)? + 1;
+    let fits = |(new, old): (u64, &u64)| match member(new) {
+        Some(new) if fenced.contains(old) => table::site::is_awaited(new),
+        Some(new) => new.connected && member(*old).is_none(),
+        None => false,
+    };
+    (first > *nodes.last()? && (first..=last).zip(nodes).all(fits)).then_some(first)
+}
+
 fn resume_hint(node: u64, arguments: &str) -> String {
     format!(
         "the new node is node {node}. If this command is interrupted, resume with `lockstep cluster {arguments}`\n"
@@ -303,4 +344,32 @@ fn refused(why: &str) -> Fatal {
         ExitCode::CheckFailed,
         format!("cluster: {why}; nothing was done"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: an interrupted `rejoin` could not be repeated.
+    #[test]
+    fn finds_the_ids_of_an_interrupted_rejoin() {
+        let member = |(node, connected): (u64, bool)| -> MemberView {
+            let view = serde_json::json!({
+                "node": node, "clients": "", "voter": node == 4, "standby": node != 4, "connected": connected
+            });
+            serde_json::from_value(view).unwrap()
+        };
+        let mut members = [(4, true), (6, false), (7, false), (8, false)].map(member);
+        let all = [1, 2, 5];
+        assert_eq!(earlier_successor(&members[..1], &all, &all), None);
+        assert_eq!(earlier_successor(&members[..3], &all, &all), None);
+        assert_eq!(earlier_successor(&members, &all, &all), Some(6));
+        members[3].connected = true;
+        assert_eq!(earlier_successor(&members, &[1, 2], &all), Some(6));
+        // Node 8 is the machine of node 5.
+        assert_eq!(earlier_successor(&members, &[1, 2], &[1, 2]), None);
+        // A standby that has run and is down belongs to another machine.
+        members[1].version = Some("0.1.0".to_owned());
+        assert_eq!(earlier_successor(&members[..2], &[2], &[2]), None);
+    }
 }

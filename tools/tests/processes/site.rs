@@ -265,6 +265,10 @@ fn two_site_runbooks_work_as_written() {
         (0..NODES).any(|at| status(&sites.directory(at)).serving)
     });
     wait_until("no fenced node", || status(&promoted).fenced.is_empty());
+    // Regression: after its success, the command to resume was refused.
+    let resume = "lockstep cluster rejoin 3 2 1 --switch-site --by 5 --config venue.toml";
+    let printed = succeed(&mut shell(resume, &promoted.path));
+    assert!(printed.contains("nothing was changed"), "{printed}");
 
     // The journal that was set aside gives the same report as the copy.
     let aside = old

@@ -38,10 +38,16 @@ pub fn lines(view: &ClusterView) -> String {
             .map(|promotion| promotion_preview(promotion, None))
             .unwrap_or_default();
     }
+    let is_rejoining = view.members.iter().any(is_awaited);
     view.fenced
         .iter()
-        .for_each(|node| text += &fenced_node(node));
+        .for_each(|node| text += &fenced_node(node, is_rejoining));
     text
+}
+
+/// Whether this is a standby that has never connected to the responding node.
+pub fn is_awaited(member: &MemberView) -> bool {
+    member.standby && !member.connected && member.version.is_none()
 }
 
 /// Whether the responding node is connected to a quorum. Without a leader, the remedy is then `recover`, and otherwise
@@ -57,11 +63,16 @@ pub fn is_other_key(error: &str) -> bool {
 }
 
 /// The state of a fenced node, and the operator's next step.
-fn fenced_node(view: &FencedView) -> String {
+fn fenced_node(view: &FencedView, is_rejoining: bool) -> String {
     let FencedView { node, notified, .. } = view;
     if *notified {
+        let remedy = if is_rejoining {
+            "A new standby has not started yet: if `lockstep cluster rejoin` was interrupted, repeat it with the same nodes".to_owned()
+        } else {
+            format!("To bring it back, run `lockstep cluster rejoin {node}` here")
+        };
         return format!(
-            "Node {node} is fenced and has been notified. To bring it back, run `lockstep cluster rejoin {node}` here. If it never \
+            "Node {node} is fenced and has been notified. {remedy}. If it never \
              returns: `lockstep cluster remove {node}`.\n"
         );
     }

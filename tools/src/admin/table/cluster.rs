@@ -316,6 +316,8 @@ fn hint(view: &ClusterView) -> String {
     if let Some(hint) = handshake_hint(view) {
         return hint;
     }
+    let learners = || view.members.iter().filter(|it| !it.voter && !it.standby);
+    let successor = learners().rfind(|it| it.connected && view.leader.is_some());
     let away = view.members.iter().filter(|member| !member.connected);
     let mut hints: Vec<_> = away
         .map(|member| {
@@ -327,7 +329,7 @@ fn hint(view: &ClusterView) -> String {
                     format!("`lockstep cluster remove {node}`, then `lockstep cluster add`")
                 }
             };
-            match member.error {
+            let hint = match member.error {
                 Some(_) => format!("Node {node}: fix the error above{}.", after_fix(&[member])),
                 None if member.problems.iter().any(|p| p == MemberView::UNRESOLVED) => format!(
                     "Node {node}: the host in {} does not resolve here: correct DNS or /etc/hosts.",
@@ -335,9 +337,18 @@ fn hint(view: &ClusterView) -> String {
                 ),
                 None if view.leader.is_none() => start,
                 None => format!("{start} If its disk is lost: {remedy}."),
+            };
+            match successor.filter(|_| member.voter) {
+                Some(MemberView { node: new, .. }) => format!(
+                    "If node {new} replaces node {node}, finish with `lockstep cluster replace {node} --by {new}`. Otherwise:\n{hint}"
+                ),
+                None => hint,
             }
         })
         .collect();
+    hints.extend(learners().map(|MemberView { node, .. }| {
+        format!("Node {node} becomes a voter only while `lockstep cluster add` or `replace` runs: if that was interrupted, repeat it.")
+    }));
     hints.extend(restriction_hints(view));
     if view.is_isolated() {
         hints.push(format!("Node {}: {}.", view.node, ClusterView::ISOLATED));
@@ -432,6 +443,13 @@ mod tests {
             "{text}"
         );
         assert!(check_leader(&view).is_ok());
+
+        // Regression: after an interrupted `replace`, the only advice was to restart the old node.
+        let mut replacing = view.clone();
+        replacing.members.push(member(4, true));
+        replacing.members[3].voter = false;
+        let text = status(&replacing);
+        assert!(text.contains("cluster replace 3 --by 4`"), "{text}");
 
         let mut keyed = view.clone();
         keyed.members[0].accepted_keys = vec!["old".to_owned()];

@@ -108,7 +108,10 @@ fn describe(difference: &Difference, notes: &[String]) -> String {
         let (verb, effect) = match (change.kind, change.section.as_str()) {
             (ChangeKind::Add, _) => ("add", ""),
             (ChangeKind::Change, _) => ("change", ""),
-            (ChangeKind::Remove, "session") => ("remove", ": it is disconnected and cannot log in"),
+            (ChangeKind::Remove, "session") => (
+                "remove",
+                ": it is disconnected and loses its password, which an export does not restore",
+            ),
             (ChangeKind::Remove, _) => ("remove", ": it is retired and its orders are cancelled"),
         };
         text += &format!("{verb} {}{effect}\n", escaped(&change.title()));

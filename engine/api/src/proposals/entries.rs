@@ -80,12 +80,13 @@ impl Plan {
         let users = configs
             .iter()
             .map(|it| (it.id, it.user.to_ascii_uppercase()));
+        let mut without_password = Vec::new();
         for (config, (entry, id)) in configs.iter().zip(names.resolve(users)?) {
             let before = current.remove(&id);
             let changed = session(config, id, before, firms);
             let (after, records) = changed.map_err(|e| entry.invalid(e))?;
-            if before.is_none() && !after.definition.password.is_set() {
-                self.note_once("a new session without password_argon2id cannot log in");
+            if !after.definition.password.is_set() {
+                without_password.push(trimmed(&after.definition.user));
             }
             let fields = |before: &Session| {
                 let [old, new] = [before, &after].map(|it| it.config(&firms.codes));
@@ -95,6 +96,13 @@ impl Plan {
                 fields
             };
             self.define(entry, id, records, || before.map(fields));
+        }
+        if !without_password.is_empty() {
+            let count = without_password.len();
+            let first = without_password[..count.min(10)].join(" ");
+            self.notes.push(format!(
+                "sessions in the file that have no password and cannot log in: {count}, first {first}; set their password_argon2id"
+            ));
         }
         // Its streams, orders and trades refer to a session, so only its login can be removed.
         let omitted = current.into_values().map(|it| it.definition);
@@ -204,12 +212,6 @@ impl Plan {
                 entry: None,
                 records: vec![record],
             });
-        }
-    }
-
-    fn note_once(&mut self, note: &str) {
-        if !self.notes.iter().any(|other| other == note) {
-            self.notes.push(note.to_owned());
         }
     }
 }

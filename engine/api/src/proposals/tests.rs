@@ -163,6 +163,10 @@ fn removals_need_prune() {
         ["Remove session BOB (id 2)", "Remove instrument B (id 1)"]
     );
     assert!(venue.has_password(1) && !venue.has_password(2));
+    // Regression: an export did not restore the password, and nothing said so.
+    let restored = venue.plan(&venue.definition().export(), false).unwrap();
+    let notes = restored.notes.join("\n");
+    assert!(notes.contains("cannot log in: 1, first BOB;"), "{notes}");
     assert!(venue.0.instrument(InstrumentId(1)).unwrap().retired);
     let error = venue.plan(&entries(), false).unwrap_err();
     assert!(

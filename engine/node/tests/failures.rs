@@ -70,7 +70,11 @@ fn bootstrap_waits_for_all_nodes() {
     // From now on a quorum is enough, even after a restart.
     run_steps(&mut cluster, 100 * MS);
     (0..3).for_each(|at| cluster.nodes[at].running = None);
-    (0..2).for_each(|at| cluster.nodes[at].start());
+    cluster.nodes[0].start();
+    run_steps(&mut cluster, 300 * MS);
+    let problems = cluster.view(0).members.remove(0).problems;
+    assert_eq!(problems, ["waiting for peers"]);
+    cluster.nodes[1].start();
     cluster.run("a leader", |cluster| cluster.leader().is_some());
 }
 

@@ -221,6 +221,7 @@ impl<D: Driver> Replica<D> {
                 AdminResponse::AcceptLoss(self.accept_loss(accepted, now))
             }
             AdminRequest::Status => AdminResponse::Status(Box::new(ClusterStatus {
+                is_bootstrapping: self.is_bootstrapping(),
                 consensus: self.log.raft.status(),
                 links: self.peers.links(),
                 keys: self.peers.accepted_keys(),

@@ -491,7 +491,12 @@ fn member_view(
     if node == consensus.node {
         view.accepted_keys = names(status.keys);
         (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));
-        view.problems.extend(problems(consensus.health));
+        let mut health = consensus.health;
+        if health.is_bootstrapping && !status.is_bootstrapping {
+            health.is_bootstrapping = false;
+            view.problems.push(MemberView::AWAITING_PEERS.to_owned());
+        }
+        view.problems.extend(problems(health));
         add_position(&mut view, &status.position);
         view.digest = Some(DigestView {
             index: applied.index.0,

@@ -419,7 +419,7 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
     /// Failed health checks, such as `engine lagging`, `disk failing`, `client interface down`, `no progress`, `clock skew`,
-    /// `no cluster time`, `catching up`,
+    /// `no cluster time`, `catching up`, `waiting for peers`,
     /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files` or `behind the leader's oldest batch`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
@@ -448,6 +448,8 @@ impl MemberView {
     pub const CATCHING_UP: &str = "catching up";
     /// The node has not connected to all its peers yet.
     pub const BOOTSTRAPPING: &str = "bootstrapping";
+    /// The responding node has restarted, and too few peers have stored its new incarnation.
+    pub const AWAITING_PEERS: &str = "waiting for peers";
     /// The node may have lost acknowledged batches with its memory, or by a rollback of its disk.
     pub const DATA_LOSS: &str = "possible data loss";
     /// Recovery has truncated the node's log.

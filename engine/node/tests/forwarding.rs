@@ -261,6 +261,19 @@ fn day_that_opens_after_a_timeout_is_in_the_schedule() {
     assert!(day["open"] == true && day["opens_at"].is_null(), "{day}");
 }
 
+/// Regression: the schedule still considered the day open.
+#[test]
+fn day_that_closes_after_a_timeout_is_closed_in_the_schedule() {
+    let (mut cluster, leader, _) = started();
+    cluster.nodes[leader].hanging = Some(AgentName::Sequencer);
+    let first = execute(&mut cluster, leader, r#""close_day""#, 1).unwrap();
+    assert_eq!(first.count(RecordOutcome::Unknown), 1);
+    cluster.nodes[leader].hanging = None;
+    cluster.run_for(Duration::from_millis(100));
+    let day = cluster.admin(leader, r#""show_day""#);
+    assert!(day["open"] == false && !day["opens_at"].is_null(), "{day}");
+}
+
 #[test]
 fn long_request_does_not_disturb_trading() {
     let (mut cluster, leader, follower) = started();

@@ -144,8 +144,14 @@ impl CommandContext {
 
     pub(super) async fn close_day(&mut self, identity: &str) -> Result<CommandResult, Problem> {
         let record = record(&DayClose { _reserved: 0 }, &[], identity);
+        // Behind earlier records, it may find the ring full and never be sent.
+        let is_sent = !self.submitter.has_records_in_flight();
         let records = self.apply(&[record], identity).await;
-        if records.iter().all(|r| r.outcome == RecordOutcome::Applied) {
+        let outcome = records.last().map(|record| record.outcome);
+        if outcome == Some(RecordOutcome::Unknown) && is_sent {
+            // It takes effect unless the term ends, and the next term reads the day from the state.
+            self.schedule.note_closed();
+        } else if outcome == Some(RecordOutcome::Applied) {
             self.schedule.note_closed();
             let date = views::last_day(&self.queries)
                 .await

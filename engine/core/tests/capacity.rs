@@ -46,13 +46,17 @@ fn estimated_and_allocated(limits: [u32; 8]) -> (i64, i64) {
 fn the_estimate_covers_each_table_and_is_close() {
     const MORE: u32 = 1 << 14;
     let base = estimated_and_allocated([1_024; 8]);
-    let per_entry = (0..8).map(|limit| {
+    let growth = (0..8).map(|limit| {
         let mut limits = [1_024; 8];
         limits[limit] += MORE;
         let (estimated, allocated) = estimated_and_allocated(limits);
-        [estimated - base.0, allocated - base.1].map(|bytes| bytes as f64 / f64::from(MORE))
+        [estimated - base.0, allocated - base.1]
     });
-    let per_entry: Vec<_> = per_entry.collect();
-    let is_close = |[estimated, real]: &[f64; 2]| (*real..=real * 1.3).contains(estimated);
-    assert!(per_entry.iter().all(is_close), "{per_entry:?}");
+    let growth: Vec<_> = growth.collect();
+    for [estimated, real] in &growth {
+        assert!(
+            (*real..=real + real * 3 / 10).contains(estimated),
+            "{growth:?}"
+        );
+    }
 }

@@ -317,6 +317,7 @@ fn create_counters(config: &Config) -> Result<Counters, Fatal> {
 }
 
 /// Recovers, and repairs the files whenever that fails.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn recover_and_repair(
     config: &Config,
     parts: &mut Parts<Sockets>,

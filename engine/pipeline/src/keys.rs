@@ -184,12 +184,13 @@ impl ClusterKeys {
         if known.fingerprints() == keyring.fingerprints() {
             return;
         }
-        *known = keyring.clone();
+        let key = Fingerprint::of(&keyring.current);
+        let new = keyring.new.as_ref().map(Fingerprint::of);
+        *known = keyring;
         drop(known);
         self.0.version.fetch_add(1, Ordering::Release);
-        let new = keyring.new.as_ref().map(Fingerprint::of);
         tracing::info!(
-            key = %Fingerprint::of(&keyring.current),
+            %key,
             new_key = new.map(tracing::field::display),
             "cluster: the keys have changed"
         );

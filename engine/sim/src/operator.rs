@@ -86,7 +86,11 @@ impl Operator {
 
     /// Collects results. A command that appends records is retried, on one of `nodes`, if its outcome is unknown or its node has
     /// died. Some responses are lost on their way to the operator, who then retries too.
-    pub fn poll<'a>(&mut self, nodes: impl Iterator<Item = &'a Commands> + Clone, trace: &Trace) {
+    pub fn poll<'a>(&mut self, nodes: impl Iterator<Item = &'a Commands>, trace: &Trace) {
+        if self.waiting.is_empty() {
+            return;
+        }
+        let running: Vec<_> = nodes.collect();
         for mut pending in std::mem::take(&mut self.waiting) {
             let is_unknown = match pending.outcome.try_recv() {
                 Ok(outcome) => {
@@ -102,7 +106,6 @@ impl Operator {
             if !is_unknown || !command.appends_records() || pending.attempts == ATTEMPTS_MAX {
                 continue;
             }
-            let running: Vec<_> = nodes.clone().collect();
             if !running.is_empty() {
                 trace.note(format_args!("the operator retries: {command:?}"));
                 let node = self.random.pick(&running);

@@ -73,7 +73,7 @@ impl Membership<'_, '_> {
         }
         // No quorum depends on a standby, so it can leave first.
         let remove = Command::RemoveNode(RemoveNode { node });
-        while self.request(remove.clone())?.state != ChangeState::Done {
+        while self.request(&remove)?.state != ChangeState::Done {
             std::thread::sleep(POLL_INTERVAL);
         }
         self.join_one(Role::Standby, by, Some(node))
@@ -186,7 +186,7 @@ impl Membership<'_, '_> {
     /// A request without an id changes nothing. All later requests carry the proposed id, so at most one node is added.
     fn propose(&mut self, role: Role) -> Result<MembershipChange, Fatal> {
         loop {
-            let view = self.request(role.command(None))?;
+            let view = self.request(&role.command(None))?;
             if view.state != ChangeState::Reconfiguring {
                 return Ok(view);
             }
@@ -213,7 +213,7 @@ impl Membership<'_, '_> {
         is_reached: fn(ChangeState) -> bool,
     ) -> Result<(), Fatal> {
         loop {
-            let view = self.request(joining.role.command(Some(joining.node)))?;
+            let view = self.request(&joining.role.command(Some(joining.node)))?;
             let is_current = |(state, at): (ChangeState, Instant)| {
                 state == view.state && (view.copied.is_none() || at.elapsed() < PROGRESS_INTERVAL)
             };
@@ -234,7 +234,7 @@ impl Membership<'_, '_> {
     }
 
     /// The command may wait for an operator for hours, so it outlasts an election. Each request is safe to repeat.
-    fn request(&mut self, command: Command) -> Result<MembershipChange, Fatal> {
+    fn request(&mut self, command: &Command) -> Result<MembershipChange, Fatal> {
         let until = Instant::now() + ELECTION_WAIT;
         loop {
             match self.connection.view(command.clone()) {

@@ -30,8 +30,9 @@ fn edit(directory: &VenueDir, change: impl FnOnce(String) -> String) {
 }
 
 /// Removes firms, sessions and instruments, which are at the end of the file.
-fn without_definition(text: String) -> String {
-    text[..text.find("[[firm]]").expect("a firm")].to_owned()
+fn without_definition(mut text: String) -> String {
+    text.truncate(text.find("[[firm]]").expect("a firm"));
+    text
 }
 
 fn warnings(directory: &VenueDir) -> usize {
@@ -115,9 +116,10 @@ fn definition_survives_restart_failover_and_promotion_with_other_files() {
     let empty = (first + 1) % 3;
     for (at, directory) in directories.iter().enumerate() {
         cluster.stop(at).expect("an exit");
-        edit(directory, |text| match at == empty {
-            true => without_definition(text),
-            false => {
+        edit(directory, |text| {
+            if at == empty {
+                without_definition(text)
+            } else {
                 let text = text.replace("\"AAPL\"", "\"AAPL\"\nlot_size = 100");
                 let text = text + "[[instrument]]\nid = 4\nsymbol = \"RAIN\"\n";
                 text + "[day]\ntime_zone = \"Asia/Tokyo\"\nopening = \"operator\"\n"

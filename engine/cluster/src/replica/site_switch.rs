@@ -33,10 +33,14 @@ impl<D: Driver> Replica<D> {
             return Err(ChangeRefused::NotLeader);
         }
         match self.check_switch() {
-            // It may be the same change, from an earlier request.
-            Err(ChangeRefused::InProgress) => {
-                return Ok(SwitchProgress::Waiting(ChangeRefused::InProgress));
-            }
+            // The change in progress may be the same one, from an earlier request. A standby that has just joined
+            // reports within moments that it is healthy and has reached the others.
+            Err(
+                why @ (ChangeRefused::InProgress
+                | ChangeRefused::NotCaughtUp(_)
+                | ChangeRefused::NotReached { .. }
+                | ChangeRefused::NoneHealthy),
+            ) => return Ok(SwitchProgress::Waiting(why)),
             checked => checked?,
         }
         if !membership.standbys.contains(to) {

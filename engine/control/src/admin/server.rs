@@ -48,6 +48,8 @@ struct Connection {
     last_active: Instant,
     /// The request that waits for the leader. Until it has a response, nothing more is read.
     forwarded: Option<Ticket>,
+    /// Whether the last pass executed a request, so that `reader` may hold more.
+    has_executed: bool,
 }
 
 /// The listener and its connections.
@@ -142,7 +144,8 @@ impl AdminServer {
             } else {
                 c.stream.as_raw_fd()
             };
-            interests.push(descriptor, c.sent < c.out.len());
+            // A socket is nearly always writable, so a connection with buffered requests is served again at once.
+            interests.push(descriptor, c.sent < c.out.len() || c.has_executed);
         }
         interests.push(self.listener.as_raw_fd(), false);
     }
@@ -190,6 +193,7 @@ impl AdminServer {
                 ending: false,
                 last_active: Instant::now(),
                 forwarded: None,
+                has_executed: false,
             });
         }
     }
@@ -223,8 +227,9 @@ impl Connection {
     }
 
     /// Sends pending responses, then reads requests. Returns false if the connection is closed.
-    /// Reads at most once, so that the schedule and other connections are not starved.
+    /// Reads at most once and executes at most one request, so that the schedule and other connections are not starved.
     async fn serve(&mut self, context: &mut CommandContext) -> bool {
+        self.has_executed = false;
         if !self.take_response() {
             return !os::has_hung_up(&self.stream);
         }
@@ -233,7 +238,7 @@ impl Connection {
         }
         // Requests that were buffered while the peer was not reading.
         self.take_requests(context).await;
-        if self.out.is_empty() && !self.ending && self.forwarded.is_none() {
+        if self.out.is_empty() && !self.ending && self.forwarded.is_none() && !self.has_executed {
             let mut bytes = [0; READ_BYTES];
             match self.stream.read(&mut bytes) {
                 Ok(0) => return false,
@@ -247,9 +252,14 @@ impl Connection {
         self.send()
     }
 
-    /// Executes complete requests in order, until a response cannot be sent immediately.
+    /// Executes the next complete request, once all earlier responses have been sent.
     async fn take_requests(&mut self, context: &mut CommandContext) {
-        while self.take_response() && !self.ending && self.send() && self.out.is_empty() {
+        while self.take_response()
+            && !self.ending
+            && self.send()
+            && self.out.is_empty()
+            && !self.has_executed
+        {
             let content = match self.reader.next_frame() {
                 Ok(Some(content)) => content,
                 Ok(None) => return,
@@ -266,7 +276,10 @@ impl Connection {
                 return;
             }
             match self.admit(&context.config, content) {
-                Ok(call) => self.forwarded = Some(context.handle_call(call).await),
+                Ok(call) => {
+                    self.forwarded = Some(context.handle_call(call).await);
+                    self.has_executed = true;
+                }
                 Err((id, problem)) => {
                     command_log::not_permitted(context, &self.peer, &problem);
                     write_frame(&mut self.out, &response::error(id, problem));

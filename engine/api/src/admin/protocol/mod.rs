@@ -22,6 +22,7 @@ pub use declare::{Attributes, Declaration};
 pub use define::*;
 pub use feature::*;
 pub use id::{IdOrName, IdempotencyKey};
+use lockstep_runtime::notation::without_hashes;
 pub use query::*;
 pub use reply::*;
 use schemars::JsonSchema;
@@ -78,7 +79,10 @@ impl Request {
         let malformed = |why: String| {
             let value = serde_json::from_slice::<serde_json::Value>(content).ok();
             let id = value.and_then(|value| value.get("id")?.as_u64());
-            let problem = Problem::new(ProblemCode::Malformed, format!("request: {why}"));
+            let problem = Problem::new(
+                ProblemCode::Malformed,
+                without_hashes(&format!("request: {why}")),
+            );
             (id.unwrap_or(0), problem)
         };
         // serde also accepts a struct as an array of its fields.

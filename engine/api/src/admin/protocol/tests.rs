@@ -49,6 +49,16 @@ fn rejects_malformed_requests() {
 }
 
 #[test]
+fn an_error_omits_a_password_hash() {
+    let hash = "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$c2VjcmV0c2VjcmV0";
+    let request = format!(r#"{{"version":"{hash}","command":"show_status"}}"#);
+    let request = [request, format!(r#"{{"version":0,"command":"{hash}"}}"#)];
+    for (_, problem) in request.map(|text| parse(&text).unwrap_err()) {
+        assert!(!problem.message.contains("c2VjcmV0"), "{problem:?}");
+    }
+}
+
+#[test]
 fn an_error_echoes_a_numeric_id() {
     for (text, id) in [
         (r#"{"version":0,"command":"show_nothing","id":7}"#, 7),

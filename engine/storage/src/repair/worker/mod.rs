@@ -22,6 +22,7 @@ use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::event_log::Warnings;
 use lockstep_runtime::worker::{Wake, Worker};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -208,9 +209,9 @@ impl<S: Storage> RepairWorker<S> {
         self.delay_scrub(now_ns);
         if job.is_damaged() && reason != Reason::History {
             reason = Reason::Damage;
-            if !self.damaged.contains_key(&file) {
+            if let Entry::Vacant(entry) = self.damaged.entry(file) {
                 tracing::warn!(%file, "repair: a file is damaged or missing");
-                self.damaged.insert(file, Damaged::default());
+                entry.insert(Damaged::default());
                 self.publish();
             }
         }

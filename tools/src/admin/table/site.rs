@@ -253,12 +253,15 @@ mod tests {
     /// Regression: during a split brain, the only advice was `cluster remove`.
     #[test]
     fn fenced_node_with_another_key_gets_the_remedy() {
-        let text = fenced_node(&FencedView {
-            node: 1,
-            address: Some("10.0.0.1:9100".to_owned()),
-            notified: false,
-            error: Some(lockstep_cluster::handshake::HandshakeError::ByPeer(8).to_string()),
-        });
+        let text = fenced_node(
+            &FencedView {
+                node: 1,
+                address: Some("10.0.0.1:9100".to_owned()),
+                notified: false,
+                error: Some(lockstep_cluster::handshake::HandshakeError::ByPeer(8).to_string()),
+            },
+            false,
+        );
         assert!(
             text.contains("CANNOT BE FENCED") && text.contains("cluster.key.new"),
             "{text}"

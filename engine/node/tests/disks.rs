@@ -1,7 +1,7 @@
 //! A fault of one disk loses no acknowledged order, and a power loss on all nodes needs no operator.
 
 use super::harness::{Cluster, Node};
-use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
+use super::recovery::{ACCEPT_ANY_LOSS, restored, switch_to};
 use super::site::{STANDBY, Venue};
 use super::stepped::Client;
 use lockstep_api::admin::protocol::{MemberView, NodeRole, Outcome};
@@ -144,6 +144,62 @@ fn accepting_loss_recovers_without_lost_voter() {
     let accepts = |at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
     assert!([torn, other].into_iter().any(accepts));
     cluster.await_leader();
+}
+
+/// Regression: `cluster recover` lifted all restrictions at once. The two short logs elected one of themselves, and the intact node
+/// had to exit with its acknowledged orders.
+#[test]
+fn accepting_loss_continues_from_the_longest_log() {
+    for (longest, is_interrupted) in (0..3).flat_map(|at| [(at, false), (at, true)]) {
+        let (mut cluster, mut clients, _) = trading(Cluster::new());
+        cluster.run_for(LONG);
+        let short = [1, 2].map(|after| (longest + after) % 3);
+        let backups = short.map(|at| restored(&cluster.nodes[at].disk));
+        cluster.trade(&mut clients, 2);
+        cluster.await_convergence();
+        cluster.run_for(LONG);
+        let committed = cluster.view(longest).committed;
+        for (at, backup) in short.into_iter().zip(backups) {
+            cluster.nodes[at].lose_power();
+            cluster.nodes[at].disk = backup;
+        }
+        // A leader that is still in office would repair them.
+        cluster.run_for(LONG);
+        short.iter().for_each(|at| cluster.nodes[*at].start());
+        cluster.run_for(LONG);
+        for at in short {
+            assert!(has_problem(&mut cluster, at, MemberView::DATA_LOSS));
+            assert!(cluster.view(at).committed < committed);
+        }
+        let accept = |cluster: &mut Cluster| {
+            let accepted = cluster.command(longest, ACCEPT_ANY_LOSS);
+            assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
+        };
+        if is_interrupted {
+            // It cannot store its vote, so the others have every chance to win, also after a restart.
+            cluster.nodes[longest].hanging_worker = Some("hard-state");
+            accept(&mut cluster);
+            for _ in 0..2 {
+                cluster.run_for(LONG);
+                assert_eq!(cluster.leader(), None, "longest: {longest}");
+                for at in short {
+                    cluster.nodes[at].running = None;
+                    cluster.nodes[at].start();
+                }
+            }
+            cluster.nodes[longest].hanging_worker = None;
+            cluster.run_for(LONG);
+        }
+        accept(&mut cluster);
+        assert_eq!(cluster.await_leader(), longest);
+        // A node that exits fails the test.
+        cluster.run_for(LONG);
+        cluster.await_convergence();
+        for at in 0..3 {
+            let view = cluster.view(at);
+            assert!(view.committed > committed && view.role != NodeRole::Recovering);
+        }
+    }
 }
 
 /// The log buffer survives a process kill and still holds the unsynced acknowledgements, so no data

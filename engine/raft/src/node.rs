@@ -492,7 +492,7 @@ impl RaftNode {
 
     /// Lifts the restriction, so that this node votes and counts with the log that it has. An
     /// operator accepts the possible data loss if it affects a quorum (`cluster recover
-    /// --accept-loss`).
+    /// --accept-loss`). Only for the node with the longest log: its peers call [`Self::accept_loss_at`].
     pub fn accept_loss(&mut self) {
         self.recovery = None;
         self.reply_stale = true;

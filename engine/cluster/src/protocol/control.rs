@@ -38,7 +38,7 @@ pub enum ControlMessage {
     /// The receiver's journal is not the one that its id had before: it was lost or replaced. The
     /// sender closes the connection.
     OtherJournal,
-    /// An operator has accepted the receiver's possible data loss.
+    /// An operator has accepted possible data loss: the cluster continues from the sender's log.
     AcceptLoss,
     /// Acknowledged batches of terms before this one may have been lost. It precedes the sender's
     /// votes on each connection, so any leader that they elect starts a new timeline.

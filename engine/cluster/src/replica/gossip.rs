@@ -53,8 +53,8 @@ impl<D: Driver> Replica<D> {
                     return Err(lost_journal(self.node, from));
                 }
                 PeerEvent::Control(node, ControlMessage::AcceptLoss) => {
-                    tracing::warn!(%node, "cluster: an operator accepts this node's possible data loss");
-                    self.log.raft.accept_loss();
+                    tracing::warn!(%node, "cluster: an operator accepts possible data loss, and continues from a peer's log");
+                    self.log.raft.accept_loss_at(node);
                 }
                 PeerEvent::Control(node, ControlMessage::Ping(number)) => {
                     self.respond_to_ping(node, number)

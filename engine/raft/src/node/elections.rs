@@ -399,6 +399,7 @@ impl RaftNode {
     }
 
     fn translate(&self, message: &RaftMessage) -> Option<Body> {
+        let to = NodeId(message.to);
         let request = || VoteRequest {
             last_index: LogIndex(message.index),
             last_term: Term(message.log_term),
@@ -413,13 +414,13 @@ impl RaftNode {
         };
         match message.get_msg_type() {
             MessageType::MsgRequestPreVote => Some(Body::PreVote(request())),
-            MessageType::MsgRequestPreVoteResponse => Some(self.vote_reply(reply(), true)),
+            MessageType::MsgRequestPreVoteResponse => Some(self.vote_reply(to, reply(), true)),
             MessageType::MsgRequestVote => Some(Body::Vote(request())),
-            MessageType::MsgRequestVoteResponse => Some(self.vote_reply(reply(), false)),
+            MessageType::MsgRequestVoteResponse => Some(self.vote_reply(to, reply(), false)),
             MessageType::MsgHeartbeat => Some(Body::Heartbeat(Heartbeat {
                 commit: LogIndex(message.commit),
                 last: LogIndex(self.log().last()),
-                incarnation: self.incarnation_of(NodeId(message.to)),
+                incarnation: self.incarnation_of(to),
             })),
             MessageType::MsgHeartbeatResponse => Some(Body::HeartbeatReply(HeartbeatReply {
                 commit: LogIndex(message.commit),

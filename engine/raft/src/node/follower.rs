@@ -19,14 +19,19 @@ pub(super) struct IncomingBatches {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Recovery {
     pub restriction: Restriction,
+    /// See [`RaftNode::accept_loss_at`].
+    pub chosen: Option<NodeId>,
     /// The index to reach, if it is known in the current term.
     until: Option<u64>,
 }
 
 impl Recovery {
     pub fn new(restriction: Restriction) -> Self {
-        let until = None;
-        Self { restriction, until }
+        Self {
+            restriction,
+            chosen: None,
+            until: None,
+        }
     }
 }
 

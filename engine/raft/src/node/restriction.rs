@@ -33,6 +33,19 @@ impl RaftNode {
         }
     }
 
+    /// Reports that an operator has accepted the possible data loss at `chosen`, which has the longest log. This node's vote for it
+    /// counts in full. Otherwise this node stays restricted until it has caught up, so that shorter logs cannot form a quorum.
+    /// A restart forgets the choice.
+    pub fn accept_loss_at(&mut self, chosen: NodeId) {
+        if let Some(recovery) = &mut self.recovery {
+            recovery.chosen = Some(chosen);
+        }
+    }
+
+    fn chosen(&self) -> Option<NodeId> {
+        self.recovery?.chosen
+    }
+
     /// Whether this node responds to vote requests and may campaign.
     pub(super) fn takes_part_in_elections(&self) -> bool {
         match self.restriction() {
@@ -40,14 +53,22 @@ impl RaftNode {
             // Peers do not store the incarnation of such a node, so `is_bootstrapping` stays set
             // until it has caught up.
             Some(Restriction::DataLoss) => {
-                !self.health.is_catching_up && self.tolerates_loss(|node| node == self.config.node)
+                let may_count =
+                    self.chosen().is_some() || self.tolerates_loss(|node| node == self.config.node);
+                !self.health.is_catching_up && may_count
             }
         }
     }
 
-    /// Translates the response of `raft` to a vote request.
-    pub(super) fn vote_reply(&self, reply: VoteReply, is_pre_vote: bool) -> Body {
-        match self.restriction().filter(|_| reply.granted) {
+    /// Translates the response of `raft` to a vote request of `candidate`.
+    pub(super) fn vote_reply(
+        &self,
+        candidate: NodeId,
+        reply: VoteReply,
+        is_pre_vote: bool,
+    ) -> Body {
+        let is_restricted = reply.granted && self.chosen() != Some(candidate);
+        match self.restriction().filter(|_| is_restricted) {
             Some(restriction) => Body::RestrictedVote(RestrictedVote {
                 is_pre_vote,
                 restriction,

@@ -163,7 +163,7 @@ fn a_cluster_whose_quorum_lost_data_waits_for_an_operator() {
     let second = NodeId(longest.0 % 3 + 1);
     world.invariants.accept_loss(&world.nodes, longest);
     world.with_raft(longest, |raft| raft.accept_loss());
-    world.with_raft(second, |raft| raft.accept_loss());
+    world.with_raft(second, |raft| raft.accept_loss_at(longest));
     world.run_until_serving(1_000 * MS);
     world.run_for(100 * MS);
     let third = NodeId(6 - longest.0 - second.0);

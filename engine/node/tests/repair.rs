@@ -126,3 +126,50 @@ fn a_damaged_stream_is_repaired_for_the_client_that_reads_it() {
         assert_eq!(repaired(&cluster.nodes[leader]), u64::from(round));
     }
 }
+
+/// Regression: a majority acknowledged orders into deleted segments, and then discarded its log buffers in a clean stop.
+#[test]
+fn a_node_ends_when_an_open_segment_is_deleted() {
+    let mut cluster = without_scrub();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.run_for(Duration::from_millis(1100));
+    // Node 3 loses only the prepared segment.
+    for (node, first) in cluster.nodes.iter_mut().zip([0, 0, 1]) {
+        (first..2).for_each(|number| journal(node).delete(&segment_name(number)).unwrap());
+        node.may_exit = true;
+    }
+    cluster.run("the exits", |cluster| {
+        cluster.nodes.iter().all(|node| node.exit.is_some())
+    });
+    for node in &mut cluster.nodes {
+        let exit = node.exit.take().unwrap().to_string();
+        assert!(exit.contains("was deleted while it was in use"), "{exit}");
+        node.may_exit = false;
+        node.start();
+    }
+    let mut clients = cluster.log_in(clients.map(|client| client.messages));
+    cluster.trade(&mut clients, 2);
+    cluster.await_convergence();
+}
+
+#[test]
+fn a_stop_is_not_clean_if_the_last_segment_is_deleted() {
+    let mut cluster = without_scrub();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let at = (cluster.leader().unwrap() + 1) % 3;
+    let node = &mut cluster.nodes[at];
+    node.hanging_worker = Some("repair");
+    node.running.as_ref().unwrap().stop.request();
+    cluster.run("the stop", |cluster| {
+        cluster.nodes[at].running.as_ref().unwrap().is_stopped()
+    });
+    let node = &mut cluster.nodes[at];
+    journal(node).delete(&segment_name(0)).unwrap();
+    let exit = node.running.take().unwrap().finish().err().unwrap();
+    assert!(exit.to_string().contains("was deleted"), "{exit}");
+    node.start();
+    cluster.await_convergence();
+}

@@ -6,6 +6,7 @@ use lockstep_journal::directory::{DirectoryError, HardStateError};
 use lockstep_journal::journal::OpenError;
 use lockstep_journal::reader::ReadError;
 use lockstep_journal::recovery::RecoveryError;
+use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::writer::{JournalError, JournalWriter};
 use lockstep_journal::{HeaderBlockError, LogBuffer, LogBufferError};
@@ -115,6 +116,9 @@ impl<S: Storage> Agent for JournalAgent<S> {
 
     #[inline]
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        if let Some(number) = self.status.repairs.deleted_segment() {
+            return Err(deleted_segment_fatal(number));
+        }
         let action = self.action(now);
         self.is_deferring = action == WriteAction::Wait;
         self.write(action)
@@ -151,6 +155,17 @@ impl<S: Storage> Agent for JournalAgent<S> {
 fn journal_fatal(error: &JournalError) -> Fatal {
     let (JournalError::Write(source) | JournalError::Prepare { source, .. }) = error;
     Fatal::new(storage_code(source), format!("journal: {error}"))
+}
+
+/// Writes to a deleted file succeed, but are not durable. So the node ends as after a failed write, and keeps its log buffer.
+#[cold]
+pub fn deleted_segment_fatal(number: u64) -> Fatal {
+    let message = format!(
+        "journal: {} was deleted while it was in use, stopping; start the node again before the host reboots: it restores \
+         the segment from its log buffer, its archive or its peers",
+        segment_name(number)
+    );
+    Fatal::new(ExitCode::Io, message)
 }
 
 /// The exit code for a storage error.

@@ -60,6 +60,7 @@ pub struct Repairs {
     repaired_files: AtomicU64,
     log_version: AtomicU64,
     is_history_missing: AtomicBool,
+    deleted_segment: OnceLock<u64>,
     worker: OnceLock<Thread>,
     consensus: OnceLock<Waker>,
 }
@@ -164,6 +165,17 @@ impl Repairs {
 
     pub fn repaired_files(&self) -> u64 {
         self.repaired_files.load(Ordering::Relaxed)
+    }
+
+    /// Reports that a segment which the journal's writer has open is deleted. The journal agent then ends the node.
+    pub fn report_deleted_segment(&self, number: u64) {
+        let _ = self.deleted_segment.set(number);
+    }
+
+    /// See [`Self::report_deleted_segment`].
+    #[inline]
+    pub fn deleted_segment(&self) -> Option<u64> {
+        self.deleted_segment.get().copied()
     }
 
     /// Changes whenever batches have become readable that were not before.

@@ -160,6 +160,8 @@ struct Discarded {
     snapshot: Option<u64>,
     /// True if there are also damaged batches, or other non-zero bytes.
     broken: bool,
+    /// True if the hard state or the log buffer shows that the log was longer. Its end may be gone without a trace.
+    was_longer: bool,
 }
 
 struct DiscardScan {
@@ -192,6 +194,14 @@ fn has_peers(opened: &OpenedJournal) -> bool {
     stored.is_some_and(|load| !load.state.is_only_copy())
 }
 
+fn was_longer(opened: &OpenedJournal, tail: &LogTail) -> bool {
+    let stored = opened.hard_state.as_ref().map(|load| &load.state);
+    stored.is_some_and(|state| state.commit_index.max(state.stopped_index) > tail.index)
+        || opened.usable_log_buffer().is_some_and(|buffer| {
+            buffer.commit_index > tail.index || buffer.durable_position > tail.position
+        })
+}
+
 fn scan_discarded(opened: &OpenedJournal, tail: &LogTail) -> Result<Discarded, Failure> {
     // A replica gets the batches back from its peers, and its vote is restricted until then (decision 0056).
     let single_node = opened.hard_state.as_ref().filter(|_| !has_peers(opened));
@@ -201,6 +211,7 @@ fn scan_discarded(opened: &OpenedJournal, tail: &LogTail) -> Result<Discarded, F
         discarded: Discarded {
             snapshot: opened.newest_snapshot().map(|info| info.tail.index),
             stopped_index: stopped_index.filter(|index| *index > tail.index),
+            was_longer: was_longer(opened, tail),
             ..Discarded::default()
         },
     };
@@ -226,7 +237,7 @@ fn check_truncation(sequence: u64, tail: &LogTail, discarded: &Discarded) -> Res
         format!(
             "a snapshot covers batch {covered}; only {index} batches would remain: restore the damaged segment from a copy"
         )
-    } else if discarded.batches == 0 && !discarded.broken {
+    } else if discarded.batches == 0 && !discarded.broken && !discarded.was_longer {
         format!("the log ends before sequence {sequence}: there is nothing to truncate")
     } else {
         return Ok(());

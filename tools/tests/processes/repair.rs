@@ -288,3 +288,62 @@ fn a_single_node_repairs_from_its_archive_and_its_log() {
     assert_eq!(fixture.counter(CounterId::RepairedFiles), 2);
     stop_cleanly(venue);
 }
+
+/// Regression: a segment that could not be opened only caused a warning, and the node counted as healthy.
+#[test]
+fn an_unreadable_segment_counts_as_damaged() {
+    let archive = "[archive]\ndirectory = \"archive\"\ncontinuous = true";
+    let (fixture, venue) = Fixture::serving(scrubbing(archive));
+    trade(venue.address, &fixture.directory);
+    wait_until("the backup", || {
+        fixture.counter(CounterId::BackupSequence) >= 2 * u64::from(ORDERS)
+    });
+    // A link to itself cannot be opened, and unlike a directory it can replace the file in one step.
+    let (path, link) = (
+        segment(&fixture.directory, 0),
+        fixture.directory.path.join("link"),
+    );
+    std::os::unix::fs::symlink(path.file_name().expect("a name"), &link).expect("a link");
+    fs::rename(link, &path).expect("a rename");
+    let damaged_files = || fixture.counter(CounterId::DamagedFiles);
+    wait_until("the damage is counted", || damaged_files() == 1);
+    fs::remove_file(path).expect("a removal");
+    wait_until("the repair", || damaged_files() == 0);
+    stop_cleanly(venue);
+}
+
+/// Regression: `journal repair` refused the advised truncation, because no byte was left after it.
+#[test]
+fn the_remedy_for_deleted_last_segments_works() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let mut cluster = traded(temporary.path());
+    (0..NODES).for_each(|at| drop(cluster.stop(at).expect("an exit")));
+    let directory = cluster.nodes[0].directory.clone();
+    for number in 3..segments(&directory).len() {
+        Damaged::deleted(segment(&directory, number));
+    }
+    spawn(&mut cluster, 0);
+    let advice = || {
+        let lines = cluster.nodes[0]
+            .process
+            .as_ref()
+            .expect("a process")
+            .lines();
+        lines
+            .into_iter()
+            .find(|line| line.contains("cannot restore"))
+    };
+    wait_until("the node's advice", || advice().is_some());
+    let advice = advice().expect("a line");
+    cluster.stop(0).expect("an exit");
+    let command = advice.split("run `lockstep ").nth(1).expect(&advice);
+    let arguments = command.split('`').next().expect("a command").split(' ');
+    succeed(
+        Command::new(binary())
+            .args(arguments)
+            .current_dir(&directory.path),
+    );
+    (0..NODES).for_each(|at| cluster.start(at).expect("the node listens"));
+    cluster.await_converged(TIMEOUT).expect("equal states");
+    assert_nothing_lost(cluster);
+}

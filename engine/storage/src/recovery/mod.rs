@@ -24,8 +24,8 @@ use lockstep_journal::directory::{
 use lockstep_journal::journal::{Host, Journal, OpenError, StartOptions};
 use lockstep_journal::reader::terms_before;
 use lockstep_journal::recovery::{CommitMode, RecoveryError};
-use lockstep_journal::segment::SegmentPreparer;
-use lockstep_journal::storage::{DirectStorage, Storage};
+use lockstep_journal::segment::{SegmentPreparer, segment_name};
+use lockstep_journal::storage::{DirectStorage, Storage, exists};
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{
     Appender, Follower, LogBuffer, LogBufferId, LogBufferReader, LogTail, TimelineId,
@@ -33,7 +33,7 @@ use lockstep_journal::{
 use lockstep_journal::{LogPosition, repair};
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_pipeline::journal::{
-    directory_fatal, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
+    deleted_segment_fatal, directory_fatal, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
 };
 use lockstep_pipeline::poison::Hold;
 use lockstep_record::LogIndex;
@@ -124,7 +124,18 @@ pub struct Finish<S: Storage = DirectStorage> {
 
 impl<S: Storage> Finish<S> {
     /// Records the clean stop and removes the log buffer, which is no longer needed.
+    ///
+    /// Fails if the last segment was deleted: the log buffer may then have the only copy of its batches.
     pub fn after_clean_stop(mut self) -> Result<(), Fatal> {
+        let directory = &self.journal.directory;
+        let length = directory.meta().segment_data_length;
+        let end = self.journal.buffer.durable_position();
+        let last = end.segment(length);
+        if end.offset_in_segment(length) != 0
+            && exists(directory.storage(), &segment_name(last)) == Ok(false)
+        {
+            return Err(deleted_segment_fatal(last));
+        }
         let commit_index = self.journal.buffer.commit_index();
         let stopped = self.journal.stopped(commit_index);
         stopped.map_err(|e| open_fatal(&OpenError::HardState(e)))?;

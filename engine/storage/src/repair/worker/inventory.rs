@@ -29,6 +29,8 @@ pub(super) struct Inventory<S: Storage> {
     first_retained: u64,
     /// The newest snapshot that the journal has had in this run; retention never removes it. 0 = none.
     newest_snapshot: u64,
+    /// One more than the highest segment that [`Self::deleted_open_segment`] has seen.
+    seen_segments: u64,
 }
 
 impl<S: Storage> Inventory<S> {
@@ -42,6 +44,7 @@ impl<S: Storage> Inventory<S> {
             first_segment: u64::MAX,
             first_retained: 0,
             newest_snapshot: 0,
+            seen_segments: 0,
         }
     }
 
@@ -60,6 +63,27 @@ impl<S: Storage> Inventory<S> {
     pub fn last_segment(&self) -> Option<u64> {
         let last = LogPosition(self.end.0.checked_sub(1)?);
         Some(last.segment(self.parts.meta.segment_data_length))
+    }
+
+    /// The segment that the journal's writer is in, or the next one, which it opens ahead, if it was deleted.
+    pub fn deleted_open_segment(&mut self) -> Option<u64> {
+        let length = self.parts.meta.segment_data_length;
+        let durable = self.buffer.durable_position();
+        let open = durable.segment(length);
+        for number in [open, open + 1] {
+            let is_written = number == open && durable.offset_in_segment(length) != 0;
+            match exists(&self.parts.journal, &segment_name(number)) {
+                Ok(true) => self.seen_segments = self.seen_segments.max(number + 1),
+                // Otherwise it is not prepared yet.
+                Ok(false) if is_written || number < self.seen_segments => {
+                    // Retention may have removed it, if the log has moved on meanwhile.
+                    let is_open = self.buffer.durable_position().segment(length) <= number;
+                    return is_open.then_some(number);
+                }
+                _ => {}
+            }
+        }
+        None
     }
 
     /// Returns the snapshots that the journal must have, ascending.

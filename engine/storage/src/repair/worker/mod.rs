@@ -1,7 +1,8 @@
 //! The repair worker of a running node. It works on one file at a time: first those that a reader has reported or whose repair is due
 //! again, then old segments that a peer needs, and otherwise the next file of the scrub.
 //!
-//! The scrub reads at a fixed rate. Everything else takes up to a tenth of the disk's time. No failure here stops the node.
+//! The scrub reads at a fixed rate. Everything else takes up to a tenth of the disk's time. No failure here stops the node, but a
+//! deleted open segment does.
 
 mod history;
 mod inventory;
@@ -28,6 +29,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const SECOND_NS: u64 = 1_000_000_000;
+
+/// How often the open segments are looked for, even if the scrub is disabled.
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a file is being checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,6 +69,7 @@ pub struct RepairWorker<S: Storage> {
     damaged: BTreeMap<FileName, Damaged>,
     history: Option<History>,
     scrub: Scrub,
+    next_watch_ns: u64,
     /// How long the thread may sleep after the last step.
     pause: Duration,
     warnings: Warnings,
@@ -98,6 +103,7 @@ impl<S: Storage> RepairWorker<S> {
                 due_ns: 0,
                 next_pass_ns: 0,
             },
+            next_watch_ns: 0,
             pause: Duration::MAX,
             warnings: Warnings::default(),
             damaged_files: counters.counter(CounterId::DamagedFiles),
@@ -118,6 +124,16 @@ impl<S: Storage> RepairWorker<S> {
         let damage = self.damaged.iter().map(line).collect();
         self.damaged_files.set(self.damaged.len() as u64);
         (self.files.parts.repairs).publish(damage, self.repaired_files.get());
+    }
+
+    fn watch_open_segments(&mut self, now_ns: u64) {
+        if now_ns < self.next_watch_ns {
+            return;
+        }
+        self.next_watch_ns = now_ns + WATCH_PERIOD.as_nanos() as u64;
+        if let Some(number) = self.files.deleted_open_segment() {
+            self.files.parts.repairs.report_deleted_segment(number);
+        }
     }
 
     fn handle_reports(&mut self, reports: Reports) {
@@ -179,10 +195,16 @@ impl<S: Storage> RepairWorker<S> {
         };
         match files.pop() {
             Some(file) if self.damaged.contains_key(&file) => {}
-            Some(file) => {
-                let job = self.files.begin(file, false, &mut self.window)?;
-                self.job = job.map(|job| (job, Reason::Scrub));
-            }
+            Some(file) => match self.files.begin(file, false, &mut self.window) {
+                Ok(job) => self.job = job.map(|job| (job, Reason::Scrub)),
+                Err(error) => {
+                    // If the second attempt fails too, the file counts as damaged.
+                    if !error.is_out_of_descriptors() {
+                        self.suspects.insert(file);
+                    }
+                    return Err(error);
+                }
+            },
             None => {
                 self.scrub.files = None;
                 self.passes.add(1);
@@ -228,6 +250,7 @@ impl<S: Storage> RepairWorker<S> {
             (Outcome::Failed(why), Reason::Scrub) => {
                 let warning = format_args!("repair: cannot check {file}: {why}");
                 self.warnings.warn(now_ns, warning);
+                self.suspects.insert(file);
             }
             (Outcome::Intact, _) => self.finish(file, reason),
             (Outcome::Repaired(source), _) => {
@@ -332,7 +355,8 @@ impl<S: Storage> RepairWorker<S> {
     /// Reports wake the worker earlier, so the pause is not returned as [`Wake::After`], which a stepped node would wait out.
     fn sleep_until_due(&mut self, now_ns: u64) -> Wake {
         let retries = self.damaged.values().filter_map(|d| d.backoff.due_ns());
-        let due_ns = retries.chain(self.scrub_due_ns()).min();
+        let suspects = self.suspects.first().map(|_| now_ns);
+        let due_ns = retries.chain(suspects).chain(self.scrub_due_ns()).min();
         let pause_ns = due_ns.map_or(u64::MAX, |due_ns| due_ns.saturating_sub(now_ns));
         self.pause = Duration::from_nanos(pause_ns);
         Wake::WhenWoken
@@ -357,6 +381,7 @@ impl<S: Storage> Worker for RepairWorker<S> {
     fn do_work(&mut self, now: Now) -> Wake {
         let now_ns = now.monotonic_ns;
         self.pause = Duration::MAX;
+        self.watch_open_segments(now_ns);
         self.files.update_end();
         if let Some(reports) = self.files.parts.repairs.take_reports() {
             self.handle_reports(reports);
@@ -390,6 +415,6 @@ impl<S: Storage> Worker for RepairWorker<S> {
     }
 
     fn sleep(&mut self, timeout: Duration) {
-        std::thread::park_timeout(timeout.min(self.pause));
+        std::thread::park_timeout(timeout.min(self.pause).min(WATCH_PERIOD));
     }
 }

@@ -439,6 +439,7 @@ mod tests {
                 ending: false,
                 last_active: Instant::now(),
                 forwarded: None,
+                has_executed: false,
             };
             let content = format!(r#"{{"version":0,"note":"why","command":{command}}}"#);
             connection.admit(&config, content.into_bytes())

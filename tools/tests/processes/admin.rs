@@ -439,6 +439,42 @@ fn roles_come_from_peer_credentials() {
 }
 
 /// Invalid input on the admin socket closes that connection and has no other effect.
+/// Regression: a connection's pipelined requests were all executed first, so a viewer could delay a halt by seconds.
+#[test]
+fn pipelined_requests_do_not_starve_another_connection() {
+    const PIPELINED: usize = 20;
+    let (fixture, venue) = Fixture::serving(plan());
+    let send = |mut stream: &UnixStream, count: usize| {
+        let request = br#"{"version":0,"command":{"set_grace":{"grace_ns":1000000000}}}"#;
+        let mut frames = Vec::new();
+        (0..count).for_each(|_| lockstep_api::admin::frame::write_frame(&mut frames, request));
+        stream.write_all(&frames).expect("write");
+    };
+    let next_sequence = |mut stream: &UnixStream| {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).expect("a length");
+        let mut content = vec![0; u32::from_le_bytes(length) as usize];
+        stream.read_exact(&mut content).expect("a response");
+        let response: Value = serde_json::from_slice(&content).expect("JSON");
+        let sequence = response["ok"]["records"][0]["sequence"].as_u64();
+        sequence.unwrap_or_else(|| panic!("{response}"))
+    };
+    let [busy, urgent] = [(); 2].map(|()| {
+        let stream = UnixStream::connect(socket(&fixture.directory)).expect("connect");
+        let timeout = Some(crate::common::TIMEOUT);
+        stream.set_read_timeout(timeout).expect("a timeout");
+        send(&stream, 1);
+        next_sequence(&stream);
+        stream
+    });
+    venue.freeze().expect("SIGSTOP");
+    send(&busy, PIPELINED);
+    send(&urgent, 1);
+    venue.thaw().expect("SIGCONT");
+    let sequences: Vec<_> = (0..PIPELINED).map(|_| next_sequence(&busy)).collect();
+    assert!(next_sequence(&urgent) < sequences[PIPELINED - 1]);
+}
+
 #[test]
 fn garbage_on_the_admin_socket_closes_only_that_connection() {
     let (fixture, venue) = Fixture::serving(plan());

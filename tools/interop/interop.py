@@ -35,9 +35,9 @@ class CapturedVenue(Venue):
         self.captures = []
         self.starts = 0
 
-    def start(self, driver="auto", policy="durable", close_at=None):
+    def start(self, driver="auto", policy="durable"):
         began = time.monotonic()
-        super().start(driver, policy, close_at)
+        super().start(driver, policy)
         self.starts += 1
         print(f"serve {self.starts}: listening on {self.address} driver {self.driver}", flush=True)
         self.captures.append(Capture(self.directory, self.address[1], f"start-{self.starts}"))

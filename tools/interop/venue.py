@@ -45,7 +45,7 @@ class Venue:
         """Returns the seconds since the venue's midnight."""
         return (time.time() + self.utc_offset_hours * 3600) % 86_400
 
-    def _configuration(self, driver, policy, close_at):
+    def _configuration(self, driver, policy, close_at=None):
         # In the names of the time zone database, fixed offsets have the opposite sign, as in POSIX: a zone ahead
         # of UTC has a minus.
         day = [f'time_zone = "Etc/GMT{-self.utc_offset_hours:+d}"']
@@ -73,10 +73,17 @@ class Venue:
             parts += ["[[instrument]]", f"id = {number}", f'symbol = "{symbol}"']
         return "\n".join(parts) + "\n"
 
-    def start(self, driver="auto", policy="durable", close_at=None):
-        """Starts the venue and waits until it listens. `close_at` is in seconds after the venue's midnight."""
+    def close_day_at(self, close_at):
+        """Changes the running venue's calendar. `close_at` is in seconds after the venue's midnight."""
+        path = self.directory / "closing.toml"
+        path.write_text(self._configuration("auto", "durable", close_at))
+        subprocess.run([self.binary, "admin", "apply", path, "--yes", "--config", path],
+                       check=True, capture_output=True)
+
+    def start(self, driver="auto", policy="durable"):
+        """Starts the venue and waits until it listens."""
         path = self.directory / "venue.toml"
-        path.write_text(self._configuration(driver, policy, close_at))
+        path.write_text(self._configuration(driver, policy))
         if not (self.directory / "data" / "journal").exists():
             subprocess.run([self.binary, "format", "--config", path], check=True, capture_output=True)
         errors = open(self.directory / "serve.log", "a")

@@ -177,7 +177,7 @@ pub mod soup_server {
             now += 1;
             held.extend_from_slice(piece);
             loop {
-                let (mut out, mut response) = ([0; 256], None);
+                let (mut out, mut response) = ([0; soup::DEBUG_PACKET_LENGTH_MAX], None);
                 let consumed = match session.handle_bytes(&held, now) {
                     Ok(taken) => {
                         match &taken.input {

@@ -193,6 +193,14 @@ fn accepted_loss_starts_timeline_and_failover_does_not() {
                 cluster.nodes[at].start();
             }
         }
+        cluster.run_for(LONG);
+        if cluster.leader().is_none() {
+            // The others had not caught up, so they are still restricted, and the operator repeats the command.
+            assert!(steps < 600, "a completed recovery survives a failover");
+            let mut running = (0..3).filter(|at| all_fail || *at != accepting);
+            let accepts = |at| matches!(cluster.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
+            assert!(running.any(accepts), "{steps} steps");
+        }
         let leader = cluster.await_leader();
         let new = name(&log_in(&mut cluster, leader, "BOB", (BLANK, 1)));
         assert_ne!(new, name(&clients[0]), "{steps} steps");

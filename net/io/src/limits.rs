@@ -35,6 +35,9 @@ pub struct Limits {
     pub accept_interval: Duration,
     /// How long [`crate::Close::AfterFlush`] waits for the peer before it resets the connection.
     pub close_wait_max: Duration,
+    /// Whether the thread sleeps in a [`crate::WaitSet`]. An io_uring then cannot defer its task work, which is the faster
+    /// mode for a thread that spins.
+    pub shares_wait: bool,
 }
 
 /// Each connection needs three operations. More connections would not fit into the largest submission queue.
@@ -59,6 +62,7 @@ impl Default for Limits {
             accept_burst: 1_024,
             accept_interval: Duration::from_micros(500),
             close_wait_max: Duration::from_secs(2),
+            shares_wait: false,
         }
     }
 }

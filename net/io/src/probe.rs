@@ -58,7 +58,9 @@ pub struct ProbeReport {
 pub fn probe() -> ProbeReport {
     ProbeReport {
         kernel: host::kernel_release(),
-        io_uring: Ring::new(8, 16).map(drop).map_err(|error| explain(&error)),
+        io_uring: Ring::new(8, 16, false)
+            .map(drop)
+            .map_err(|error| explain(&error)),
         open_files: host::open_files_limit(),
         memory_lock: host::memory_lock_limit(),
     }

@@ -3,11 +3,10 @@
 //! A wait has three steps: [`WaitSet::begin`], a last check for work during which each source adds itself, and
 //! [`WaitSet::wait`]. An event after `begin` ends the wait, so none is lost.
 //!
-//! An io_uring with deferred task work does not become readable before its own thread enters the kernel. So a ring signals
-//! the eventfd of [`WaitSet::waker`] instead of being polled (`IORING_REGISTER_EVENTFD`).
+//! A driver in such a wait must have been created with [`crate::Limits::shares_wait`].
 #![allow(unsafe_code)]
 
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::time::Duration;
 
 use crate::waker::Waker;
@@ -79,9 +78,9 @@ impl WaitSet {
         &self.waker
     }
 
-    /// Whether anything but the waker and the timeout ends the wait.
-    pub(crate) fn has_descriptors(&self) -> bool {
-        self.descriptors.len() > 1
+    /// The descriptors that end the wait.
+    pub(crate) fn descriptors(&self) -> impl ExactSizeIterator<Item = RawFd> {
+        self.descriptors.iter().map(|polled| polled.fd)
     }
 
     /// Blocks until a source is ready, the timeout has passed, or a signal arrives.

@@ -220,6 +220,7 @@ impl Run {
             accept_burst: 1,
             accept_interval: Duration::ZERO,
             close_wait_max: Duration::from_secs(30),
+            shares_wait: seed.is_multiple_of(2),
         };
         let topology = Topology::new(kind);
         if let Topology::Memory(network) = &topology {

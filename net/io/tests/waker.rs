@@ -15,6 +15,7 @@ const NEVER: Duration = Duration::from_secs(120);
 fn driver(kind: Kind) -> HostDriver {
     let limits = Limits {
         connections_max: 4,
+        shares_wait: true,
         ..Limits::default()
     };
     HostDriver::new(kind.of_kernel(), &limits).expect("a driver")
@@ -139,7 +140,49 @@ fn connections_are_noticed(drivers: &mut [HostDriver]) {
     assert!(begun.elapsed() < NEVER, "a wait was left to its timeout");
 }
 
+/// Regression: a socket's event ended a shared wait, but milliseconds later than a wait in the driver itself.
+fn a_shared_wait_ends_as_promptly_as_a_wait_in_the_driver(kind: Kind) {
+    const ROUNDS: usize = 100;
+    let mut driver = driver(kind);
+    let (_, address) = driver
+        .listen("127.0.0.1:0".parse().expect("an address"), 4)
+        .expect("a listener");
+    let (sent, sent_at) = std::sync::mpsc::channel();
+    let (go, may_send) = std::sync::mpsc::channel();
+    let client = std::thread::spawn(move || {
+        let mut stream = std::net::TcpStream::connect(address).expect("a connection");
+        stream.set_nodelay(true).expect("TCP_NODELAY");
+        for () in may_send {
+            std::thread::sleep(Duration::from_millis(2));
+            sent.send(Instant::now()).expect("the test");
+            std::io::Write::write_all(&mut stream, b"x").expect("a byte");
+        }
+    });
+    let mut wait = WaitSet::new(Waker::new().expect("an eventfd"));
+    let (mut handler, mut delays) = (Recorder::new(), [Vec::new(), Vec::new()]);
+    for round in 0..2 * ROUNDS {
+        go.send(()).expect("the client");
+        while driver.stats().bytes_received == round as u64 {
+            if round % 2 == 0 {
+                driver.wait(NEVER);
+            } else {
+                wait.begin(NEVER);
+                driver.prepare_wait(&mut wait);
+                wait.wait();
+            }
+            driver.poll(&mut handler);
+        }
+        delays[round % 2].push(sent_at.recv().expect("a time").elapsed());
+    }
+    drop(go);
+    client.join().expect("the client");
+    // A low percentile, because load delays the others.
+    let [own, shared] = delays.map(|mut delays| *delays.select_nth_unstable(ROUNDS / 10).1);
+    assert!(shared < 10 * own, "{shared:?} against {own:?}");
+}
+
 on_kernel_drivers!(
+    a_shared_wait_ends_as_promptly_as_a_wait_in_the_driver,
     any_driver_of_a_thread_ends_the_wait,
     work_from_another_thread_ends_the_wait,
     stale_wake_up_is_discarded

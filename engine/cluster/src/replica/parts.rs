@@ -12,6 +12,7 @@ use crate::mailbox::{Requester, Responder};
 use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
 use crate::transport::{self, LinkCounters, LocalKeys, StandbyCounters};
+use lockstep_api::config::AgentName;
 use lockstep_journal::directory::{JournalMeta, StoredMembership};
 use lockstep_journal::{Follower, LogTail};
 use lockstep_net::{Limits, Waker};
@@ -63,7 +64,10 @@ pub struct ReplicaParts {
 impl ReplicaParts {
     /// The limits of the driver that the replica needs.
     pub fn driver_limits(&self) -> Limits {
-        transport::limits(self.peers.len())
+        Limits {
+            shares_wait: self.host.status.wakers.of(AgentName::Consensus).is_some(),
+            ..transport::limits(self.peers.len())
+        }
     }
 }
 

@@ -322,7 +322,10 @@ impl<'a> Builder<'a> {
         let order_entry = OrderEntry::new(order_entry, self.counters);
         let setup = OrderEntrySetup {
             network: parts.network,
-            limits: limits(config, parts.connections_max),
+            limits: Limits {
+                shares_wait: self.status.wakers.of(AgentName::OrderEntry).is_some(),
+                ..limits(config, parts.connections_max)
+            },
             listen: config.network.listen,
             ready: sessions.ready,
             status: Arc::clone(&self.status),

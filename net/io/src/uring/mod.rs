@@ -37,7 +37,7 @@ use crate::slot::Phase;
 use crate::socket::{self, Mode};
 use crate::wait::WaitSet;
 
-use operation::{Kind, Outstanding, operations_max};
+use operation::{Kind, Outstanding, WAKE_SOURCES_MAX, operations_max};
 pub(crate) use ring::{Ring, SetupError};
 
 #[derive(Debug)]
@@ -61,7 +61,8 @@ struct Memory {
     addresses: Box<[SocketAddrAny]>,
 }
 
-/// The io_uring driver: `SINGLE_ISSUER | DEFER_TASKRUN | TASKRUN_FLAG`, Linux 6.1 or later.
+/// The io_uring driver: `SINGLE_ISSUER | DEFER_TASKRUN | TASKRUN_FLAG`, Linux 6.1 or later. With
+/// [`Limits::shares_wait`] it uses `COOP_TASKRUN` instead of `DEFER_TASKRUN`.
 ///
 /// An idle poll makes no system call: it reads the completion queue's tail and the TASKRUN flag. The driver must stay
 /// on the thread that created it:
@@ -82,8 +83,8 @@ pub struct UringDriver {
     dirty: Vec<u32>,
     due: Vec<u32>,
     polls_to_housekeeping: u32,
-    /// True if the ring polls the thread's waker, which it does only while it busy-polls.
-    waker_armed: bool,
+    /// Which descriptors of the thread's wait the ring polls. It does so only if it busy-polls.
+    armed: [bool; WAKE_SOURCES_MAX],
     /// The ring belongs to this thread.
     _not_send: PhantomData<*const ()>,
 }
@@ -99,6 +100,7 @@ impl UringDriver {
         let ring = Ring::new(
             operations.next_power_of_two(),
             operations.next_power_of_two(),
+            limits.shares_wait,
         )
         .map_err(|error| NetError::IoUring(probe::explain(&error)))?;
         let count = limits.connections_max as usize;
@@ -117,7 +119,7 @@ impl UringDriver {
             dirty: Vec::with_capacity(count),
             due: Vec::with_capacity(count),
             polls_to_housekeeping: HOUSEKEEPING_POLLS,
-            waker_armed: false,
+            armed: [false; WAKE_SOURCES_MAX],
             _not_send: PhantomData,
         })
     }
@@ -255,7 +257,7 @@ impl UringDriver {
         let (user_data, result, flags) = completion;
         let (kind, index) = (Kind::of(user_data), user_data as u32);
         if kind == Kind::Wake {
-            self.waker_armed = false;
+            self.armed[index as usize] = false;
             return;
         }
         let Memory {
@@ -474,15 +476,18 @@ impl Driver for UringDriver {
 
     fn prepare_wait(&mut self, wait: &mut WaitSet) {
         // The kernel busy-polls only for a thread that waits in the ring.
-        if self.ring.busy_polls() && !wait.has_descriptors() && !wait.timeout().is_zero() {
-            if !std::mem::replace(&mut self.waker_armed, true) {
-                let waker = wait.waker().as_raw_fd();
-                self.ring.push_poll(waker, Kind::Wake.tag(u32::MAX));
+        let may_wait = wait.descriptors().len() <= WAKE_SOURCES_MAX && !wait.timeout().is_zero();
+        if self.ring.busy_polls() && may_wait {
+            for (index, descriptor) in wait.descriptors().enumerate() {
+                if !std::mem::replace(&mut self.armed[index], true) {
+                    self.ring
+                        .push_poll(descriptor, Kind::Wake.tag(index as u32));
+                }
             }
             self.wait(wait.timeout());
             return wait.skip();
         }
-        self.ring.signal(wait.waker());
+        wait.watch(self.ring.descriptor());
         self.drive_dirty();
         self.polls_to_housekeeping = 1;
         if self.ring.should_enter() {

@@ -71,8 +71,11 @@ const COMPLETIONS_MAX: u32 = 65_536;
 /// Highest number of operations at the same time, including the waker and the final cancel. Both
 /// queues can hold all of them, so neither can overflow, and queueing cannot fail.
 pub(super) const fn operations_max(connections_max: u32, listeners_max: u32) -> u32 {
-    connections_max * OPERATIONS_PER_SLOT_MAX + listeners_max + 2
+    connections_max * OPERATIONS_PER_SLOT_MAX + listeners_max + WAKE_SOURCES_MAX as u32 + 1
 }
+
+/// The descriptors that a ring polls while its thread waits in it: the waker, and the driver of another agent.
+pub(super) const WAKE_SOURCES_MAX: usize = 2;
 
 const _: () = assert!(operations_max(CONNECTIONS_MAX_MAX, LISTENERS_MAX_MAX) <= SUBMISSIONS_MAX);
 const _: () = assert!(SUBMISSIONS_MAX <= COMPLETIONS_MAX);

@@ -5,13 +5,11 @@
 #![allow(unsafe_code)]
 
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::time::Duration;
 
 use io_uring::types::{CancelBuilder, Fd, Napi, SubmitArgs, Timespec};
 use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode, squeue};
-
-use crate::waker::Waker;
 
 /// IORING_RECVSEND_POLL_FIRST: wait for readiness before the first try (Linux 5.19).
 const POLL_FIRST: u16 = 1;
@@ -32,8 +30,6 @@ pub(crate) struct Ring {
     /// True if a queued operation should not wait for the next idle poll.
     urgent: bool,
     busy_polls: bool,
-    /// The waker that completions signal.
-    signalled: Option<Waker>,
     pub(crate) enters: u64,
 }
 
@@ -56,11 +52,23 @@ pub(crate) enum SetupError {
 
 impl Ring {
     /// Creates a ring for at most `submissions` queued operations and `completions` unread results.
-    pub(crate) fn new(submissions: u32, completions: u32) -> Result<Self, SetupError> {
-        let io: IoUring = IoUring::builder()
+    ///
+    /// With deferred task work, an event wakes only a thread that waits in this ring. With `is_pollable`, it interrupts any
+    /// sleep of the thread, and so makes [`Ring::descriptor`] readable.
+    pub(crate) fn new(
+        submissions: u32,
+        completions: u32,
+        is_pollable: bool,
+    ) -> Result<Self, SetupError> {
+        let mut builder = IoUring::builder();
+        if is_pollable {
+            builder.setup_coop_taskrun();
+        } else {
+            builder.setup_defer_taskrun();
+        }
+        let io: IoUring = builder
             .dontfork()
             .setup_single_issuer()
-            .setup_defer_taskrun()
             .setup_taskrun_flag()
             .setup_submit_all()
             .setup_clamp()
@@ -86,7 +94,6 @@ impl Ring {
             io,
             urgent: false,
             busy_polls: false,
-            signalled: None,
             enters: 0,
         })
     }
@@ -126,20 +133,10 @@ impl Ring {
         cqueue::sock_nonempty(flags)
     }
 
-    /// From now on, completions and the kernel work that leads to them signal `waker`'s eventfd.
-    pub(crate) fn signal(&mut self, waker: &Waker) {
-        let eventfd = waker.as_raw_fd();
-        if self.signalled.as_ref().map(Waker::as_raw_fd) == Some(eventfd) {
-            return;
-        }
-        let submitter = self.io.submitter();
-        if self.signalled.take().is_some() {
-            let _ = submitter.unregister_eventfd();
-        }
-        // This fails only without memory. The wait then ends by its timeout, and the next one tries again.
-        if submitter.register_eventfd(eventfd).is_ok() {
-            self.signalled = Some(waker.clone());
-        }
+    /// A descriptor that is readable when there are completions.
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        // SAFETY: `self.io` owns the descriptor, and outlives the borrow.
+        unsafe { BorrowedFd::borrow_raw(self.io.as_raw_fd()) }
     }
 
     pub(crate) fn is_urgent(&self) -> bool {

@@ -173,6 +173,7 @@ pub fn small_limits() -> Limits {
         accept_burst: 1,
         accept_interval: Duration::ZERO,
         close_wait_max: Duration::from_secs(5),
+        shares_wait: false,
     }
 }
 

@@ -149,8 +149,8 @@ fn promotion_records_its_operator() {
     assert_eq!(found.last().unwrap(), " by a test");
 }
 
-/// There is no leader when the loss is accepted, and the node that accepts it is killed before the
-/// election.
+/// There is no leader when the loss is accepted, and the node that accepts it is killed after its
+/// election, before it has written the record.
 #[test]
 fn next_leader_records_accepted_loss_once() {
     let mut cluster = Cluster::new();
@@ -172,9 +172,18 @@ fn next_leader_records_accepted_loss_once() {
             )
         })
         .unwrap();
-    cluster.step();
+    cluster.nodes[accepting].hanging_worker = Some("operator");
+    cluster.run_for(LONG);
+    assert!(
+        cluster.nodes[accepting]
+            .status()
+            .unwrap()
+            .leading()
+            .is_some()
+    );
     assert_eq!(cluster.leader(), None);
     cluster.nodes[accepting].running = None;
+    cluster.nodes[accepting].hanging_worker = None;
     let first = cluster.await_leader();
     cluster.nodes[accepting].start();
     cluster.run_for(LONG);

@@ -39,6 +39,7 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("poison", 2, Part::Cluster, 200),
     ("upgrades", 4, Part::Cluster, 200),
     ("addresses", 2, Part::Cluster, 120),
+    ("bit-rot", 2, Part::Cluster, 120),
     ("sites", 8, Part::Sites, 400),
     ("poison-sites", 2, Part::Sites, 200),
     // From 400 seeds on, the simulator requires every aimed fault at every step.

@@ -3,19 +3,38 @@
 //! The image may come from a corrupt or forged file, so no content may cause a panic. Ids, counts,
 //! prices and keys are validated before use; `check_invariants` checks the rest at the end.
 
+use super::access::walk_calendar;
+use super::instrument::{walk_instrument, walk_phase, walk_ticks};
+use super::order::{walk_extension, walk_order, walk_peg, walk_waiting};
+use super::session::{walk_session, walk_sweep};
+use super::venue::{
+    OptionalParts, walk_bounds, walk_counters, walk_day, walk_features, walk_last_numbers,
+    walk_position,
+};
 use super::walk::{Reader, Walk};
-use super::*;
+use super::{IMAGE_VERSION, LoadError, Section};
 use crate::book::ladder::{Key, TICK_MAX};
+use crate::book::pool::LANES;
 use crate::book::pool::{FREE_ORDER, NewOrder, side_of};
+use crate::state::book_kind::BookKind;
+use crate::state::bounds::Bounds;
 use crate::state::bounds::Capacity;
+use crate::state::extension::Extension;
 use crate::state::features::{PRICE_CEILING, QUANTITY_CEILING};
 use crate::state::firm::BLANK_FIRM;
+use crate::state::machine::StateMachine;
+use crate::state::order::Detail;
 use crate::state::order::FREE_DETAIL;
 use crate::state::peg::{Peg, PegKind};
 use crate::state::session::{UNDEFINED, owner, owner_session};
+use crate::state::stop::{Trigger, Waiting};
+use crate::state::sweep::{OrderFilter, Sweep};
+use crate::table::NONE;
 use crate::view::invariants::{Counted, Part};
 use alloc::vec::Vec;
 use core::hint::black_box;
+use lockstep_record::event::CancelReason;
+use lockstep_record::{FirmId, InstrumentId, SessionId};
 
 pub(super) type Loaded = Result<(), LoadError>;
 
@@ -67,14 +86,14 @@ impl StateMachine {
         walk_bounds(reader, &mut bounds);
         walk_features(reader, &mut self.features);
         self.read_active(reader)?;
-        let mut more = [false; 4];
-        walk_day(reader, &mut self.day, &mut self.handover, &mut more);
-        let [
+        let mut optional = OptionalParts::default();
+        walk_day(reader, &mut self.day, &mut self.handover, &mut optional);
+        let OptionalParts {
             has_members,
             has_confirmation,
             has_feature_only_orders,
             has_calendar,
-        ] = more;
+        } = optional;
         if has_members {
             self.read_members(reader)?;
         }

@@ -5,7 +5,7 @@
 //! and serializes to the same bytes again.
 //!
 //! # To add a field
-//! One `walk_*` function, here or in `risk.rs`, both writes and reads each structure. It names all fields (no `..`), so
+//! One `walk_*` function, in the file named after its subject, both writes and reads each structure. It names all fields (no `..`), so
 //! a new field does not compile until it is in its `walk_*` function. A new list needs a `write_*` function here and a
 //! `read_*` function in `load.rs`.
 //!
@@ -15,44 +15,37 @@
 mod access;
 mod executions;
 mod features;
+mod instrument;
 mod load;
 mod members;
+mod order;
 mod page;
 mod risk;
+mod session;
 mod staging;
+mod venue;
 mod walk;
 
-use crate::book::allocation::Allocation;
-use crate::book::pool::{Book, LANES, Order};
+use crate::book::pool::{Book, LANES};
 use crate::error::{InvariantError, ShortText};
 use crate::state::book_kind::BookKind;
-use crate::state::bounds::Bounds;
 use crate::state::confirmation::Confirmation;
-use crate::state::day::{Day, DayTimes};
-use crate::state::digest::Digest;
-use crate::state::extension::Extension;
-use crate::state::features::Features;
-use crate::state::handover::Handover;
-use crate::state::instrument::Instrument;
-use crate::state::machine::{Counters, Position, StateMachine};
-use crate::state::order::Detail;
-use crate::state::peg::{Peg, PegKind};
-use crate::state::schedule::{AuctionRules, Phase, Schedule};
-use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session};
-use crate::state::statistics::Statistics;
-use crate::state::stop::{Trigger, Waiting};
-use crate::state::sweep::{OrderFilter, Sweep};
-use crate::state::tick::{TICK_BANDS_MAX, TickBand, TickTable};
-use crate::state::trading_state::TradingState;
+use crate::state::machine::StateMachine;
 use crate::table::NONE;
-use access::{walk_calendar, walk_credential};
-use lockstep_record::event::CancelReason;
-use lockstep_record::{FirmId, InstrumentId, Sequence, SessionId, Timestamp};
+use access::walk_calendar;
+use instrument::{walk_instrument, walk_phase, walk_ticks};
+use lockstep_record::{InstrumentId, Sequence, SessionId};
+use order::{walk_extension, walk_order, walk_peg, walk_waiting};
 pub use page::{PageCursor, StatePage};
+use session::{walk_session, walk_sweep};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
+use venue::{
+    OptionalParts, walk_bounds, walk_counters, walk_day, walk_features, walk_last_numbers,
+    walk_position,
+};
 pub(crate) use walk::Walk;
-use walk::{Writer, walk_flags};
+use walk::Writer;
 
 /// Version of the image layout, and its first field. It is frozen from the first release on,
 /// because released logs must keep their state hashes: a new field is then written only while its
@@ -219,13 +212,18 @@ impl StateMachine {
         walk_bounds(writer, &mut bounds.clone());
         walk_features(writer, &mut features.clone());
         self.write_active(writer);
-        let mut more = [
-            !self.members().is_empty(),
-            self.confirmation != Confirmation::default(),
-            self.extensions.has_feature_only_orders,
-            calendar.is_set(),
-        ];
-        walk_day(writer, &mut day.clone(), &mut handover.clone(), &mut more);
+        let mut optional = OptionalParts {
+            has_members: !self.members().is_empty(),
+            has_confirmation: self.confirmation != Confirmation::default(),
+            has_feature_only_orders: self.extensions.has_feature_only_orders,
+            has_calendar: calendar.is_set(),
+        };
+        walk_day(
+            writer,
+            &mut day.clone(),
+            &mut handover.clone(),
+            &mut optional,
+        );
         self.write_members(writer);
         self.write_confirmation(writer);
         if calendar.is_set() {
@@ -371,549 +369,6 @@ impl StateMachine {
             walk_sweep(writer, &mut sweep.clone(), &mut next);
         }
     }
-}
-
-fn walk_peg(walk: &mut impl Walk, peg: &mut Peg) {
-    let Peg {
-        kind,
-        offset,
-        price,
-    } = peg;
-    let mut letter = *kind as u8;
-    walk.u8(&mut letter);
-    match PegKind::from_u8(letter) {
-        Some(known) if known as u8 == letter => *kind = known,
-        _ => walk.refuse("a peg is unknown"),
-    }
-    let mut bits = offset.cast_unsigned();
-    walk.u32(&mut bits);
-    *offset = bits.cast_signed();
-    walk.u64(price);
-}
-
-/// Walks a sweep. `next` is the key of the order that it visits next, or (0, 0) if there is none.
-fn walk_sweep(walk: &mut impl Walk, sweep: &mut Sweep, next: &mut (u32, u32)) {
-    let Sweep {
-        session,
-        filter,
-        reason,
-        last_reference,
-        slot: _, // found by its key
-    } = sweep;
-    let OrderFilter {
-        firm,
-        instrument,
-        side,
-        group_id,
-    } = filter;
-    walk.u32(&mut session.0);
-    let mut ids = [firm.map_or(0, |id| id.0), instrument.map_or(0, |id| id.0)];
-    ids.iter_mut().for_each(|id| walk.u32(id));
-    *firm = (ids[0] != 0).then_some(FirmId(ids[0]));
-    *instrument = (ids[1] != 0).then_some(InstrumentId(ids[1]));
-    let mut letter = side.unwrap_or(0);
-    walk.u8(&mut letter);
-    *side = (letter != 0).then_some(letter);
-    let mut group = group_id.map_or(NONE, u32::from);
-    walk.u32(&mut group);
-    *group_id = u16::try_from(group).ok();
-    let mut why = *reason as u8;
-    walk.u8(&mut why);
-    match why {
-        b'U' => *reason = CancelReason::User,
-        b'Z' => *reason = CancelReason::System,
-        b'W' => *reason = CancelReason::Withdrawn,
-        _ => walk.refuse("a sweep has an unknown cancel reason"),
-    }
-    walk.u64(last_reference);
-    walk.u32(&mut next.0);
-    walk.u32(&mut next.1);
-}
-
-fn walk_waiting(walk: &mut impl Walk, waiting: &mut Waiting, trigger: &mut Trigger) {
-    let Waiting {
-        slot: _,
-        reference: _, // written with the order
-        price,
-        side: _, // taken from the order
-    } = waiting;
-    let Trigger {
-        extreme,
-        offset,
-        fixed,
-    } = trigger;
-    walk.u64(price);
-    walk.u32(extreme);
-    walk.u32(offset);
-    walk.u32(fixed);
-}
-
-fn walk_position(walk: &mut impl Walk, position: &mut Position, digest: &mut Digest) {
-    let Position {
-        term,
-        index,
-        sequence,
-        timestamp,
-    } = position;
-    walk.u64(&mut term.0);
-    walk.u64(&mut index.0);
-    walk.u64(&mut sequence.0);
-    walk.u64(&mut timestamp.0);
-    walk.u64(&mut digest.0);
-}
-
-fn walk_bounds(walk: &mut impl Walk, bounds: &mut Bounds) {
-    let Bounds {
-        open_orders_max,
-        instruments_max,
-        sessions_max,
-        firms_max,
-        price_levels_max,
-    } = bounds;
-    walk.u32(open_orders_max);
-    walk.u32(instruments_max);
-    walk.u32(sessions_max);
-    walk.u32(firms_max);
-    walk.u32(price_levels_max);
-}
-
-fn walk_features(walk: &mut impl Walk, features: &mut Features) {
-    let Features {
-        set_version,
-        price_max,
-        quantity_max,
-        displays_max,
-        looks_max,
-        sweep_first,
-        sweep_slice,
-        sweep_cancel_cost,
-        sweeps_of_session_max,
-        sweeps_max,
-        post_only_reprice: _, // with the active features
-        live_allocation: _,
-        reduced_percent_min: _,
-        reprice_ticks_max: _,
-        professional_customers: _,
-        attribution: _,
-        work_max: _,
-        #[cfg(feature = "future")]
-            orders_max: _,
-        fast_quantity_max: _, // calculated
-        fast_price_max: _,
-    } = features;
-    walk.u64(set_version);
-    walk.u64(price_max);
-    walk.u32(quantity_max);
-    walk.u32(displays_max);
-    walk.u32(looks_max);
-    walk.u32(sweep_first);
-    walk.u32(sweep_slice);
-    walk.u32(sweep_cancel_cost);
-    walk.u32(sweeps_of_session_max);
-    walk.u32(sweeps_max);
-}
-
-/// `more` holds four flags: the cluster membership follows, the confirmation state follows,
-/// feature-only orders have been entered, and the calendar follows.
-fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: &mut [bool; 4]) {
-    let Day {
-        open,
-        date,
-        midnight,
-        session_name,
-        timeline,
-        forked_from,
-        times,
-    } = day;
-    let mut has_timeline = *timeline != 0;
-    let mut is_operated = *handover != Handover::default();
-    let [
-        has_members,
-        has_confirmation,
-        has_feature_only_orders,
-        has_calendar,
-    ] = more;
-    walk_flags(
-        walk,
-        [
-            open,
-            &mut is_operated,
-            has_members,
-            has_confirmation,
-            has_feature_only_orders,
-            &mut has_timeline,
-            has_calendar,
-        ],
-    );
-    walk.u32(date);
-    walk.u64(midnight);
-    walk.bytes(session_name);
-    if has_timeline {
-        walk_timeline(walk, timeline);
-        walk.bytes(forked_from);
-    }
-    walk_day_times(walk, times);
-    if is_operated {
-        walk_handover(walk, handover);
-    }
-}
-
-fn walk_timeline(walk: &mut impl Walk, timeline: &mut u32) {
-    walk.u32(timeline);
-    if !(1..=lockstep_record::session_name::TIMELINE_MAX).contains(timeline) {
-        walk.refuse("a timeline is out of range");
-    }
-}
-
-fn walk_handover(walk: &mut impl Walk, handover: &mut Handover) {
-    let Handover {
-        term,
-        until,
-        closes_at,
-    } = handover;
-    walk.u64(&mut term.0);
-    walk.u64(&mut until.0);
-    walk.u64(&mut closes_at.0);
-    if *handover == Handover::default() {
-        walk.refuse("a handover is empty");
-    }
-}
-
-fn walk_day_times(walk: &mut impl Walk, times: &mut DayTimes) {
-    let DayTimes {
-        date,
-        from,
-        evening_from,
-        evening_ms,
-        early_ms,
-    } = times;
-    walk.u32(date);
-    walk.u64(from);
-    walk.u64(evening_from);
-    walk.u32(evening_ms);
-    walk.u32(early_ms);
-    if !times.is_legal() {
-        walk.refuse("a time of day is invalid");
-    }
-}
-
-fn walk_last_numbers(walk: &mut impl Walk, last_reference: &mut u64, last_match: &mut u64) {
-    walk.u64(last_reference);
-    walk.u64(last_match);
-}
-
-fn walk_counters(walk: &mut impl Walk, counters: &mut Counters) {
-    let Counters {
-        stale,
-        refused,
-        silent,
-    } = counters;
-    walk.u64(stale);
-    walk.u64(refused);
-    walk.u64(silent);
-}
-
-fn walk_session(walk: &mut impl Walk, session: &mut Session) {
-    let Session {
-        defined: _, // only defined sessions are written
-        connected,
-        cancel_on_disconnect,
-        order_entry,
-        entry,
-        awaits_reconnect,
-        throttled: _,        // follows from its throttle
-        first_protection: _, // the list is written after the session
-        gateway,
-        epoch,
-        number: _, // written with the other channels
-        connection,
-        next_outbound,
-        firm,
-        first_order: _, // the list is rebuilt from the live orders by reference
-        last_order: _,
-        open_orders: _,
-        user,
-        other_user_until,
-        has_new_user,
-        timeline,
-        reconnect_by,
-        credential_sequence,
-        password,
-        permitted,
-        permitted_count,
-        disabled,
-        self_trade_group,
-        self_trade_mode,
-        level,
-    } = session;
-    walk.flag(connected);
-    walk.flag(cancel_on_disconnect);
-    walk.flag(order_entry);
-    entry.walk(walk);
-    let mut has_own_deadline = *reconnect_by != Timestamp(0);
-    let mut has_level = *level != 0;
-    let mut has_credential = *credential_sequence != Sequence(0);
-    let mut has_timeline = *timeline != 0;
-    walk_flags(
-        walk,
-        [
-            awaits_reconnect,
-            &mut has_own_deadline,
-            &mut has_level,
-            &mut has_timeline,
-            has_new_user,
-            &mut has_credential,
-        ],
-    );
-    if has_credential {
-        walk_credential(walk, credential_sequence, password);
-    }
-    if has_timeline {
-        walk_timeline(walk, timeline);
-    }
-    if has_own_deadline {
-        walk.u64(&mut reconnect_by.0);
-        if !*awaits_reconnect || *reconnect_by == Timestamp(0) {
-            walk.refuse("a session has a deadline, but is not awaiting reconnection");
-        }
-    }
-    if has_level {
-        walk.u8(level);
-        if !(1..=LEVEL_MAX).contains(level) {
-            walk.refuse("a session has a protocol level that does not exist");
-        }
-    }
-    walk.u16(&mut gateway.0);
-    walk.u32(&mut epoch.0);
-    walk.u64(connection);
-    walk.u64(next_outbound);
-    walk.u32(&mut firm.0);
-    walk.bytes(user);
-    walk.u32(other_user_until);
-    walk.u8(permitted_count);
-    if usize::from(*permitted_count) > PERMITTED_FIRMS_MAX {
-        walk.refuse("a session has too many permitted firms");
-        *permitted_count = 0;
-    }
-    for firm in &mut permitted[..usize::from(*permitted_count)] {
-        walk.u32(&mut firm.0);
-    }
-    walk.u32(disabled);
-    walk.u32(self_trade_group);
-    walk.u8(self_trade_mode);
-}
-
-fn walk_ticks(walk: &mut impl Walk, ticks: &mut TickTable) {
-    let TickTable { bands, count } = ticks;
-    walk.u8(count);
-    if usize::from(*count) > TICK_BANDS_MAX {
-        walk.refuse("a tick table has too many bands");
-        *count = 0;
-    }
-    for band in &mut bands[..usize::from(*count)] {
-        let TickBand {
-            from_price,
-            tick_size,
-        } = band;
-        walk.u32(from_price);
-        walk.u32(tick_size);
-    }
-}
-
-fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument) {
-    let Instrument {
-        symbol,
-        tick_size,
-        lot_size,
-        banded: _, // follows from its tick table
-        retired,
-        state,
-        last_price,
-        allocation,
-        collared: _, // follows from its rules
-        book: _,     // written level by level
-        statistics,
-    } = instrument;
-    walk.bytes(symbol);
-    walk.u32(tick_size);
-    walk.u32(lot_size);
-    walk.flag(retired);
-    walk.u32(last_price);
-    let (mut kind, mut minimum, mut percent) = allocation.parts();
-    walk.u8(&mut kind);
-    walk.u32(&mut minimum);
-    walk.u32(&mut percent);
-    match Allocation::of(kind, minimum, percent) {
-        Some(known) => *allocation = known,
-        None => walk.refuse("an allocation is unknown"),
-    }
-    let mut letter = *state as u8;
-    walk.u8(&mut letter);
-    match TradingState::from_u8(letter) {
-        Some(known) => *state = known,
-        None => walk.refuse("a trading state is unknown"),
-    }
-    walk_statistics(walk, statistics);
-}
-
-fn walk_statistics(walk: &mut impl Walk, statistics: &mut Statistics) {
-    let Statistics {
-        open_price,
-        high_price,
-        low_price,
-        last_price,
-        closing_price,
-        previous_close_price,
-        trade_count,
-        volume,
-    } = statistics;
-    walk.u32(open_price);
-    walk.u32(high_price);
-    walk.u32(low_price);
-    walk.u32(last_price);
-    walk.u32(closing_price);
-    walk.u32(previous_close_price);
-    walk.u32(trade_count);
-    walk.u64(volume);
-}
-
-fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
-    let Phase {
-        schedule:
-            Schedule {
-                times_ms,
-                random_end_ms: schedule_random_end_ms,
-            },
-        next_scheduled,
-        call_ends,
-        next_state,
-        call_ms,
-        interrupted,
-        indicates,
-        rules,
-        reference_price,
-        call: _, // written level by level after the instrument's own book
-        close: _,
-    } = phase;
-    for time in times_ms {
-        walk.u32(time);
-    }
-    walk.u32(schedule_random_end_ms);
-    walk.u8(next_scheduled);
-    walk.u64(&mut call_ends.0);
-    let mut letter = *next_state as u8;
-    walk.u8(&mut letter);
-    match TradingState::from_u8(letter) {
-        Some(known @ (TradingState::Trading | TradingState::Closed)) => *next_state = known,
-        _ => walk.refuse("an auction has an invalid next state"),
-    }
-    walk.u32(call_ms);
-    let mut letter = *interrupted as u8;
-    walk.u8(&mut letter);
-    match TradingState::from_u8(letter) {
-        Some(known) => *interrupted = known,
-        None => walk.refuse("an interrupted auction has an unknown state"),
-    }
-    walk.u64(&mut indicates.0);
-    walk_rules(walk, rules);
-    walk.u32(reference_price);
-    if !phase.is_legal() {
-        walk.refuse("a schedule or an auction rule is invalid");
-    }
-}
-
-fn walk_rules(walk: &mut impl Walk, rules: &mut AuctionRules) {
-    let AuctionRules {
-        static_collar,
-        dynamic_collar,
-        collar_action,
-        duration_ms,
-        random_end_ms,
-        indication_interval_ms,
-    } = rules;
-    walk.u32(static_collar);
-    walk.u32(dynamic_collar);
-    walk.u8(collar_action);
-    walk.u32(duration_ms);
-    walk.u32(random_end_ms);
-    walk.u32(indication_interval_ms);
-}
-
-/// Walks a resting order. Price, side and display are those of the level under which it is written.
-#[inline(always)]
-fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut Detail) {
-    let Order {
-        next: _, // orders are written in order of priority
-        prev: _,
-        level: _, // the price is written before its orders
-        open,
-        executed,
-        number,
-        owner,
-        location: _, // the book and the side are written before
-    } = order;
-    let Detail {
-        reference,
-        next: _, // the session's list is rebuilt by reference
-        prev: _,
-        client_order_id,
-        firm,
-        group_id,
-        kept,
-        side,
-        time_in_force,
-        display,
-        capacity,
-        cross_type,
-        customer_type,
-        trade_now,
-        post_only,
-        self_trade,
-        extension: _, // written after the order
-    } = detail;
-    walk.u32(owner);
-    walk.u32(number);
-    walk.u32(open);
-    walk.u32(executed);
-    walk.u64(reference);
-    walk.bytes(client_order_id);
-    walk.u16(firm);
-    walk.u16(group_id);
-    walk.u8(kept);
-    walk.u8(side);
-    walk.u8(time_in_force);
-    walk.u8(display);
-    walk.u8(capacity);
-    walk.u8(cross_type);
-    walk.u8(customer_type);
-    walk.u8(trade_now);
-    walk.u8(post_only);
-    walk.u8(self_trade);
-}
-
-/// Walks an order's extension, whose presence a flag of the order indicates.
-fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
-    let Extension {
-        deadline,
-        expire_time,
-        max_floor,
-        random,
-        refreshed,
-        reserve,
-        valuation,
-        at: _, // the heap is rebuilt by (deadline, reference)
-        slot: _,
-        instrument: _, // the list is rebuilt by instrument and reference
-        next: _,
-        prev: _,
-    } = extension;
-    walk.u64(&mut deadline.0);
-    walk.u32(expire_time);
-    walk.u32(max_floor);
-    walk.u32(random);
-    walk.u32(refreshed);
-    walk.u32(reserve);
-    walk.u32(valuation);
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@
 //! same checksum in both, regardless of memory layout. A pass covers instruments, sessions with
 //! their limits, and live orders with their prices and links, but not positions or past trades.
 
-use super::{
-    ImageSink, Section, Writer, walk_bounds, walk_counters, walk_instrument, walk_last_numbers,
-    walk_phase, walk_session, walk_ticks,
-};
+use super::instrument::{walk_instrument, walk_phase, walk_ticks};
+use super::session::walk_session;
+use super::venue::{walk_bounds, walk_counters, walk_last_numbers};
+use super::{ImageSink, Section, Writer};
 use crate::state::digest;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;

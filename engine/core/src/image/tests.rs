@@ -5,18 +5,27 @@ mod hash;
 mod round_trip;
 
 use super::*;
+use crate::book::allocation::Allocation;
+use crate::book::pool::Order;
 use crate::state::bounds::Capacity;
 use crate::state::extension::Extension;
+use crate::state::instrument::Instrument;
+use crate::state::order::Detail;
+use crate::state::peg::{Peg, PegKind};
 use crate::state::risk::EntryState;
 use crate::state::risk::position::Position;
 use crate::state::risk::protection::Protection;
 use crate::state::risk::trade::Trade;
+use crate::state::schedule::Phase;
+use crate::state::session::Session;
+use crate::state::trading_state::TradingState;
 use alloc::vec::Vec;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::Handover as HandoverBody;
 use lockstep_record::command::*;
 use lockstep_record::event::NullSink;
 use lockstep_record::*;
+use lockstep_record::{FirmId, Timestamp};
 
 #[repr(align(8))]
 struct Aligned([u8; RECORD_LENGTH_MAX]);

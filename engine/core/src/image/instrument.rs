@@ -1,0 +1,145 @@
+//! Instruments: definition, tick table, statistics and trading phase.
+
+use super::Walk;
+use crate::book::allocation::Allocation;
+use crate::state::instrument::Instrument;
+use crate::state::schedule::{AuctionRules, Phase, Schedule};
+use crate::state::statistics::Statistics;
+use crate::state::tick::{TICK_BANDS_MAX, TickBand, TickTable};
+use crate::state::trading_state::TradingState;
+
+pub(super) fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument) {
+    let Instrument {
+        symbol,
+        tick_size,
+        lot_size,
+        banded: _, // follows from its tick table
+        retired,
+        state,
+        last_price,
+        allocation,
+        collared: _, // follows from its rules
+        book: _,     // written level by level
+        statistics,
+    } = instrument;
+    walk.bytes(symbol);
+    walk.u32(tick_size);
+    walk.u32(lot_size);
+    walk.flag(retired);
+    walk.u32(last_price);
+    let (mut kind, mut minimum, mut percent) = allocation.parts();
+    walk.u8(&mut kind);
+    walk.u32(&mut minimum);
+    walk.u32(&mut percent);
+    match Allocation::of(kind, minimum, percent) {
+        Some(known) => *allocation = known,
+        None => walk.refuse("an allocation is unknown"),
+    }
+    let mut letter = *state as u8;
+    walk.u8(&mut letter);
+    match TradingState::from_u8(letter) {
+        Some(known) => *state = known,
+        None => walk.refuse("a trading state is unknown"),
+    }
+    walk_statistics(walk, statistics);
+}
+
+pub(super) fn walk_ticks(walk: &mut impl Walk, ticks: &mut TickTable) {
+    let TickTable { bands, count } = ticks;
+    walk.u8(count);
+    if usize::from(*count) > TICK_BANDS_MAX {
+        walk.refuse("a tick table has too many bands");
+        *count = 0;
+    }
+    for band in &mut bands[..usize::from(*count)] {
+        let TickBand {
+            from_price,
+            tick_size,
+        } = band;
+        walk.u32(from_price);
+        walk.u32(tick_size);
+    }
+}
+
+pub(super) fn walk_statistics(walk: &mut impl Walk, statistics: &mut Statistics) {
+    let Statistics {
+        open_price,
+        high_price,
+        low_price,
+        last_price,
+        closing_price,
+        previous_close_price,
+        trade_count,
+        volume,
+    } = statistics;
+    walk.u32(open_price);
+    walk.u32(high_price);
+    walk.u32(low_price);
+    walk.u32(last_price);
+    walk.u32(closing_price);
+    walk.u32(previous_close_price);
+    walk.u32(trade_count);
+    walk.u64(volume);
+}
+
+pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
+    let Phase {
+        schedule:
+            Schedule {
+                times_ms,
+                random_end_ms: schedule_random_end_ms,
+            },
+        next_scheduled,
+        call_ends,
+        next_state,
+        call_ms,
+        interrupted,
+        indicates,
+        rules,
+        reference_price,
+        call: _, // written level by level after the instrument's own book
+        close: _,
+    } = phase;
+    for time in times_ms {
+        walk.u32(time);
+    }
+    walk.u32(schedule_random_end_ms);
+    walk.u8(next_scheduled);
+    walk.u64(&mut call_ends.0);
+    let mut letter = *next_state as u8;
+    walk.u8(&mut letter);
+    match TradingState::from_u8(letter) {
+        Some(known @ (TradingState::Trading | TradingState::Closed)) => *next_state = known,
+        _ => walk.refuse("an auction has an invalid next state"),
+    }
+    walk.u32(call_ms);
+    let mut letter = *interrupted as u8;
+    walk.u8(&mut letter);
+    match TradingState::from_u8(letter) {
+        Some(known) => *interrupted = known,
+        None => walk.refuse("an interrupted auction has an unknown state"),
+    }
+    walk.u64(&mut indicates.0);
+    walk_rules(walk, rules);
+    walk.u32(reference_price);
+    if !phase.is_legal() {
+        walk.refuse("a schedule or an auction rule is invalid");
+    }
+}
+
+pub(super) fn walk_rules(walk: &mut impl Walk, rules: &mut AuctionRules) {
+    let AuctionRules {
+        static_collar,
+        dynamic_collar,
+        collar_action,
+        duration_ms,
+        random_end_ms,
+        indication_interval_ms,
+    } = rules;
+    walk.u32(static_collar);
+    walk.u32(dynamic_collar);
+    walk.u8(collar_action);
+    walk.u32(duration_ms);
+    walk.u32(random_end_ms);
+    walk.u32(indication_interval_ms);
+}

@@ -1,0 +1,121 @@
+//! Live orders, and the extra fields of reserve, stop and pegged orders.
+
+use super::Walk;
+use crate::book::pool::Order;
+use crate::state::extension::Extension;
+use crate::state::order::Detail;
+use crate::state::peg::{Peg, PegKind};
+use crate::state::stop::{Trigger, Waiting};
+
+/// Walks a resting order. Price, side and display are those of the level under which it is written.
+#[inline(always)]
+pub(super) fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut Detail) {
+    let Order {
+        next: _, // orders are written in order of priority
+        prev: _,
+        level: _, // the price is written before its orders
+        open,
+        executed,
+        number,
+        owner,
+        location: _, // the book and the side are written before
+    } = order;
+    let Detail {
+        reference,
+        next: _, // the session's list is rebuilt by reference
+        prev: _,
+        client_order_id,
+        firm,
+        group_id,
+        kept,
+        side,
+        time_in_force,
+        display,
+        capacity,
+        cross_type,
+        customer_type,
+        trade_now,
+        post_only,
+        self_trade,
+        extension: _, // written after the order
+    } = detail;
+    walk.u32(owner);
+    walk.u32(number);
+    walk.u32(open);
+    walk.u32(executed);
+    walk.u64(reference);
+    walk.bytes(client_order_id);
+    walk.u16(firm);
+    walk.u16(group_id);
+    walk.u8(kept);
+    walk.u8(side);
+    walk.u8(time_in_force);
+    walk.u8(display);
+    walk.u8(capacity);
+    walk.u8(cross_type);
+    walk.u8(customer_type);
+    walk.u8(trade_now);
+    walk.u8(post_only);
+    walk.u8(self_trade);
+}
+
+/// Walks an order's extension, whose presence a flag of the order indicates.
+pub(super) fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
+    let Extension {
+        deadline,
+        expire_time,
+        max_floor,
+        random,
+        refreshed,
+        reserve,
+        valuation,
+        at: _, // the heap is rebuilt by (deadline, reference)
+        slot: _,
+        instrument: _, // the list is rebuilt by instrument and reference
+        next: _,
+        prev: _,
+    } = extension;
+    walk.u64(&mut deadline.0);
+    walk.u32(expire_time);
+    walk.u32(max_floor);
+    walk.u32(random);
+    walk.u32(refreshed);
+    walk.u32(reserve);
+    walk.u32(valuation);
+}
+
+pub(super) fn walk_waiting(walk: &mut impl Walk, waiting: &mut Waiting, trigger: &mut Trigger) {
+    let Waiting {
+        slot: _,
+        reference: _, // written with the order
+        price,
+        side: _, // taken from the order
+    } = waiting;
+    let Trigger {
+        extreme,
+        offset,
+        fixed,
+    } = trigger;
+    walk.u64(price);
+    walk.u32(extreme);
+    walk.u32(offset);
+    walk.u32(fixed);
+}
+
+pub(super) fn walk_peg(walk: &mut impl Walk, peg: &mut Peg) {
+    let Peg {
+        kind,
+        offset,
+        price,
+    } = peg;
+    let mut letter = *kind as u8;
+    walk.u8(&mut letter);
+    match PegKind::from_u8(letter) {
+        Some(known) if known as u8 == letter => *kind = known,
+        _ => walk.refuse("a peg is unknown"),
+    }
+    let mut bits = offset.cast_unsigned();
+    walk.u32(&mut bits);
+    *offset = bits.cast_signed();
+    walk.u64(price);
+}

@@ -1,0 +1,140 @@
+//! Sessions and their sweeps.
+
+use super::Walk;
+use super::access::walk_credential;
+use super::venue::walk_timeline;
+use super::walk::walk_flags;
+use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session};
+use crate::state::sweep::{OrderFilter, Sweep};
+use crate::table::NONE;
+use lockstep_record::event::CancelReason;
+use lockstep_record::{FirmId, InstrumentId, Sequence, Timestamp};
+
+pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
+    let Session {
+        defined: _, // only defined sessions are written
+        connected,
+        cancel_on_disconnect,
+        order_entry,
+        entry,
+        awaits_reconnect,
+        throttled: _,        // follows from its throttle
+        first_protection: _, // the list is written after the session
+        gateway,
+        epoch,
+        number: _, // written with the other channels
+        connection,
+        next_outbound,
+        firm,
+        first_order: _, // the list is rebuilt from the live orders by reference
+        last_order: _,
+        open_orders: _,
+        user,
+        other_user_until,
+        has_new_user,
+        timeline,
+        reconnect_by,
+        credential_sequence,
+        password,
+        permitted,
+        permitted_count,
+        disabled,
+        self_trade_group,
+        self_trade_mode,
+        level,
+    } = session;
+    walk.flag(connected);
+    walk.flag(cancel_on_disconnect);
+    walk.flag(order_entry);
+    entry.walk(walk);
+    let mut has_own_deadline = *reconnect_by != Timestamp(0);
+    let mut has_level = *level != 0;
+    let mut has_credential = *credential_sequence != Sequence(0);
+    let mut has_timeline = *timeline != 0;
+    walk_flags(
+        walk,
+        [
+            awaits_reconnect,
+            &mut has_own_deadline,
+            &mut has_level,
+            &mut has_timeline,
+            has_new_user,
+            &mut has_credential,
+        ],
+    );
+    if has_credential {
+        walk_credential(walk, credential_sequence, password);
+    }
+    if has_timeline {
+        walk_timeline(walk, timeline);
+    }
+    if has_own_deadline {
+        walk.u64(&mut reconnect_by.0);
+        if !*awaits_reconnect || *reconnect_by == Timestamp(0) {
+            walk.refuse("a session has a deadline, but is not awaiting reconnection");
+        }
+    }
+    if has_level {
+        walk.u8(level);
+        if !(1..=LEVEL_MAX).contains(level) {
+            walk.refuse("a session has a protocol level that does not exist");
+        }
+    }
+    walk.u16(&mut gateway.0);
+    walk.u32(&mut epoch.0);
+    walk.u64(connection);
+    walk.u64(next_outbound);
+    walk.u32(&mut firm.0);
+    walk.bytes(user);
+    walk.u32(other_user_until);
+    walk.u8(permitted_count);
+    if usize::from(*permitted_count) > PERMITTED_FIRMS_MAX {
+        walk.refuse("a session has too many permitted firms");
+        *permitted_count = 0;
+    }
+    for firm in &mut permitted[..usize::from(*permitted_count)] {
+        walk.u32(&mut firm.0);
+    }
+    walk.u32(disabled);
+    walk.u32(self_trade_group);
+    walk.u8(self_trade_mode);
+}
+
+/// Walks a sweep. `next` is the key of the order that it visits next, or (0, 0) if there is none.
+pub(super) fn walk_sweep(walk: &mut impl Walk, sweep: &mut Sweep, next: &mut (u32, u32)) {
+    let Sweep {
+        session,
+        filter,
+        reason,
+        last_reference,
+        slot: _, // found by its key
+    } = sweep;
+    let OrderFilter {
+        firm,
+        instrument,
+        side,
+        group_id,
+    } = filter;
+    walk.u32(&mut session.0);
+    let mut ids = [firm.map_or(0, |id| id.0), instrument.map_or(0, |id| id.0)];
+    ids.iter_mut().for_each(|id| walk.u32(id));
+    *firm = (ids[0] != 0).then_some(FirmId(ids[0]));
+    *instrument = (ids[1] != 0).then_some(InstrumentId(ids[1]));
+    let mut letter = side.unwrap_or(0);
+    walk.u8(&mut letter);
+    *side = (letter != 0).then_some(letter);
+    let mut group = group_id.map_or(NONE, u32::from);
+    walk.u32(&mut group);
+    *group_id = u16::try_from(group).ok();
+    let mut why = *reason as u8;
+    walk.u8(&mut why);
+    match why {
+        b'U' => *reason = CancelReason::User,
+        b'Z' => *reason = CancelReason::System,
+        b'W' => *reason = CancelReason::Withdrawn,
+        _ => walk.refuse("a sweep has an unknown cancel reason"),
+    }
+    walk.u64(last_reference);
+    walk.u32(&mut next.0);
+    walk.u32(&mut next.1);
+}

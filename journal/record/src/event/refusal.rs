@@ -1,0 +1,129 @@
+//! The reasons for which the state machine refuses an operator's record.
+
+/// Declares each refusal with its number and its message.
+macro_rules! refusals {
+    ($($(#[$doc:meta])* $name:ident = $number:literal: $text:literal,)*) => {
+        /// Why an operator's record was refused as a whole. Numbers are never reused.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        #[repr(u16)]
+        pub enum Refusal {
+            $($(#[$doc])* $name = $number,)*
+        }
+
+        impl Refusal {
+            /// Every refusal, in ascending order of number.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// The error message for an operator.
+            pub const fn text(self) -> &'static str {
+                match self {
+                    $(Self::$name => $text,)*
+                }
+            }
+        }
+    };
+}
+
+impl Refusal {
+    /// Decodes a refusal's number; `None` if this build does not know it.
+    pub fn from_u16(value: u16) -> Option<Self> {
+        Self::ALL.iter().copied().find(|r| *r as u16 == value)
+    }
+}
+
+refusals! {
+    /// A value is out of range or contradicts the state.
+    Unspecified = 1: "a value is out of range or conflicts with the current state",
+    /// It has a part that this build does not know and may not ignore.
+    UnknownPart = 2: "the record has a part that this release does not support",
+    /// The record's source is not an operator.
+    NotOperator = 3: "the record did not come from an operator",
+    /// The id is 0.
+    OutOfBounds = 4: "the id is 0; ids begin at 1",
+    /// Another entry has that name.
+    Taken = 5: "the name is already in use",
+    /// It refers to an undefined firm, session or instrument.
+    Undefined = 6: "the firm, session or instrument is not defined",
+    /// A field's value is not allowed.
+    Value = 7: "a field has an invalid value",
+    /// Live orders depend on what it would change.
+    LiveOrders = 8: "live orders depend on this setting; cancel them first",
+    /// A day is open.
+    DayOpen = 9: "a day is open",
+    /// No day is open.
+    NoDay = 10: "no day is open",
+    /// The date is not after the last day's, or its midnight is in the future.
+    Date = 11: "the date is not after the last day's",
+    /// Capacity limits may only be raised.
+    BoundLowered = 12: "capacity limits may only be raised",
+    /// The order is not live.
+    NotLive = 13: "no such order is live",
+    /// No trade has this match number.
+    UnknownTrade = 14: "no trade has this match number",
+    /// The table of per-instrument feature values is full.
+    Full = 15: "the limit of 1024 per-instrument feature overrides is reached: revert one with --symbol",
+    /// The transition from the instrument's current trading state is not allowed.
+    State = 16: "invalid transition from the current trading state",
+    /// The feature has this value already.
+    FeatureUnchanged = 17: "the feature already has this value",
+    /// The value is the feature's default, which is set by a revert.
+    FeatureDefault = 18: "this is the default value: revert the feature instead",
+    /// The feature is not active.
+    FeatureInactive = 19: "the feature is not active",
+    /// An instrument's lot size exceeds the new limit.
+    FeatureLot = 20: "an instrument's lot size exceeds this limit, so it could not trade",
+    /// The scheduled time of the change has passed.
+    FeatureTime = 21: "the scheduled time has passed",
+    /// A guard is not valid, or there are too many.
+    FeatureGuard = 22: "a guard is not valid, or there are more than four",
+    /// The feature is final.
+    FeatureFinal = 23: "the feature is final: it keeps its value",
+    /// A prerequisite feature is not active, or not final.
+    FeatureNeeds = 24: "a prerequisite feature is not active, or not final",
+    /// Another active feature depends on this one.
+    FeatureNeeded = 25: "an active feature needs this one: revert that one first",
+    /// The feature cannot have a value for one instrument, or the instrument is not defined.
+    FeatureScope = 26: "the feature applies to the whole venue, or the instrument is not defined",
+    /// This build does not know the kind of record, or only with a feature that is not active.
+    UnknownKind = 27: "this command needs a feature that is not active, or a newer release",
+    /// The id is above `firms_max`.
+    FirmCapacity = 28: "the id is above capacity.firms_max",
+    /// The id is above `sessions_max`.
+    SessionCapacity = 29: "the id is above capacity.sessions_max",
+    /// The id is above `instruments_max`.
+    InstrumentCapacity = 30: "the id is above capacity.instruments_max",
+    /// `positions_max` is reached, or is 0.
+    PositionCapacity = 31: "it needs more positions than capacity.positions_max",
+    /// `protections_max` is reached.
+    ProtectionCapacity = 32: "it needs more protections than capacity.protections_max",
+    /// The trade is not among the latest `trades_max`.
+    TradeCapacity = 33: "the trade is no longer stored, or a recovery lost it: the number of stored trades is capacity.trades_max",
+    /// The trade is already broken.
+    TradeBroken = 34: "this trade is already broken",
+    /// The trade belongs to an earlier trading session.
+    TradeOfEarlierDay = 35: "the trade is from before the last close (also after reopen-day): settle it outside the venue",
+    /// A command with the same idempotency key was executed before.
+    Duplicate = 36: "a retry of a command that was already executed",
+    /// A node has not reported support for the feature.
+    FeatureMember = 40: "a node has not reported support for the feature",
+    /// Another operator's change is awaiting confirmation.
+    FeaturePending = 41: "another operator's change is awaiting confirmation",
+    /// No such change is awaiting confirmation.
+    FeatureNotPending = 42: "no such change is awaiting confirmation",
+    /// The operator who requested a change cannot confirm it.
+    FeatureSameOperator = 43: "another user must confirm it, not the requester",
+    /// The feature's last change is already reverted.
+    FeatureRestored = 44: "the last change is already reverted",
+    /// An instrument's tick size is larger than the new price limit.
+    FeatureTick = 45: "an instrument's tick size exceeds this limit, so it could not trade",
+    /// The activation exempts a node that is not in the cluster.
+    FeatureNode = 46: "the exempted node is not in the cluster",
+    /// The venue's definition has changed since the staged records were derived from it.
+    DefinitionStale = 50: "the venue's definition has changed since the difference was computed: repeat the command",
+    /// A staged record is missing or out of order.
+    DefinitionIncomplete = 51: "a staged record is missing, as after a leader change: repeat the command",
+    /// The staged records exceed their size limit.
+    DefinitionTooLarge = 52: "the changes exceed the limit of 64 MiB of records: apply them in several files",
+    /// The id or the symbol belongs to a retired instrument.
+    Retired = 53: "the id or the symbol belongs to a retired instrument; both are free when the next day opens",
+}

@@ -89,32 +89,73 @@ struct Idler {
     /// Consecutive duty cycles without work.
     empty: u64,
     /// Only for `park`.
-    wait: Option<WaitSet>,
+    parker: Option<Parker>,
+}
+
+/// The idle strategy `park`. It announces a wait after one empty duty cycle, and sleeps after the next. That cycle finds
+/// whatever arrived too early to cause a wake-up.
+#[derive(Debug)]
+struct Parker {
+    wait: WaitSet,
+    is_announced: bool,
+    /// The timeout of the next wait.
+    timeout: Duration,
+}
+
+impl Parker {
+    /// The first park after work ends after this time, and each further one after twice the last. Requests, replication and
+    /// disk completions wake the thread. The timeout is for timers, and for producers that wait for space.
+    const TIMEOUT_MIN: Duration = Duration::from_millis(1);
+    const TIMEOUT_MAX: Duration = Duration::from_millis(5);
+
+    fn new(waker: Waker) -> Self {
+        Self {
+            wait: WaitSet::new(waker),
+            is_announced: false,
+            timeout: Self::TIMEOUT_MIN,
+        }
+    }
+
+    #[inline]
+    fn after_work(&mut self) {
+        if std::mem::take(&mut self.is_announced) {
+            self.wait.cancel();
+        }
+        self.timeout = Self::TIMEOUT_MIN;
+    }
+
+    fn after_empty_cycle(&mut self, stages: &mut [Stage]) {
+        if !self.is_announced {
+            self.is_announced = true;
+            return self.wait.begin(self.timeout);
+        }
+        // Order entry comes last, because its driver may perform the wait itself.
+        for stage in stages.iter_mut().rev() {
+            stage.agent.prepare_wait(&mut self.wait);
+        }
+        self.wait.wait();
+        self.is_announced = false;
+        self.timeout = (self.timeout * 2).min(Self::TIMEOUT_MAX);
+    }
 }
 
 impl Idler {
     const BACKOFF_SPINS: u64 = 1_000;
     const BACKOFF_YIELDS: u64 = 1_100;
-    /// The first park after work ends after this time, and each further one after twice the last. Requests, replication and
-    /// disk completions wake the thread. The timeout is for timers, and for producers that wait for space.
-    const PARK_MIN: Duration = Duration::from_millis(1);
-    const PARK_MAX: Duration = Duration::from_millis(5);
 
     fn new(idle: Idle, waker: Option<Waker>) -> Self {
         Self {
             idle,
             empty: 0,
-            wait: waker.map(WaitSet::new),
+            parker: waker.map(Parker::new),
         }
     }
 
     #[inline]
     fn after(&mut self, work: usize, stages: &mut [Stage]) {
         if work != 0 {
-            // Spares the producers their system call.
-            if let Some(wait) = self.wait.as_mut().filter(|_| self.empty % 2 == 1) {
-                wait.skip();
-                wait.wait();
+            if let Some(parker) = &mut self.parker {
+                parker.after_work();
             }
             self.empty = 0;
             return;
@@ -126,23 +167,14 @@ impl Idler {
             Idle::Backoff if self.empty < Self::BACKOFF_SPINS => std::hint::spin_loop(),
             Idle::Backoff if self.empty < Self::BACKOFF_YIELDS => std::thread::yield_now(),
             Idle::Backoff => std::thread::sleep(Duration::from_micros(50)),
-            Idle::Park => self.park(stages),
+            Idle::Park => {
+                let parker = self
+                    .parker
+                    .as_mut()
+                    .expect("a thread that parks has a waker");
+                parker.after_empty_cycle(stages);
+            }
         }
-    }
-
-    /// Announces a wait after one empty duty cycle, and sleeps after the next. That cycle finds whatever arrived too early
-    /// to cause a wake-up.
-    fn park(&mut self, stages: &mut [Stage]) {
-        let wait = self.wait.as_mut().expect("a thread that parks has a waker");
-        if self.empty % 2 == 1 {
-            let timeout = Self::PARK_MIN * (1 << (self.empty / 2).min(8));
-            return wait.begin(timeout.min(Self::PARK_MAX));
-        }
-        // Order entry comes last, because its driver may perform the wait itself.
-        for stage in stages.iter_mut().rev() {
-            stage.agent.prepare_wait(wait);
-        }
-        wait.wait();
     }
 }
 

@@ -211,7 +211,7 @@ fn a_node_that_joins_too_small_stops_and_the_status_says_why() {
 
 /// Growing the tables takes many election timeouts here, on the thread that also sends the heartbeats.
 #[test]
-fn slow_growth_causes_no_election_and_disconnects_nobody() {
+fn slow_growth_causes_no_election_and_disconnects_no_client() {
     let mut cluster = Cluster::new();
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);

@@ -287,7 +287,7 @@ fn an_unauthenticated_hello_does_not_mark_a_fenced_node_as_notified() {
     let cluster = &mut venue.cluster;
     let mut client = RawPeer::open(cluster, STANDBY, &hello(1, 4));
     assert_eq!(client.read_response(cluster), Some(13), "refused as fenced");
-    // Whoever replays an opening has only the bytes of the response.
+    // An attacker who replays an opening has only the bytes of the response.
     let reflected = client.received[RESPONSE - 17..].to_vec();
     let _ = client.stream.write(&reflected);
     client.await_close(cluster);

@@ -4,7 +4,7 @@
 
 use super::harness::{Cluster, Node};
 use lockstep_api::config::{AgentName, Idle, ThreadConfig};
-use lockstep_runtime::poll::Interests;
+use lockstep_net::Interests;
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn run_woken(node: &mut Node, with_input: &[AgentName]) {
     }
 }
 
-/// Sends an order, and expects its acknowledgement. The network in memory wakes nobody, so the agents in `polling` always run.
+/// Sends an order, and expects its acknowledgement. The network in memory wakes no thread, so the agents in `polling` always run.
 fn expect_acknowledgement(mut cluster: Cluster, polling: &[AgentName]) {
     let [mut client, _other] = cluster.log_in(Default::default());
     cluster.run_for(Duration::from_millis(50));

@@ -22,7 +22,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a parked engine checks a full egress ring. Its consumers wake nobody.
+/// How often a parked engine checks a full egress ring. Its consumers do not wake it.
 const BACKPRESSURE_POLL: Duration = Duration::from_micros(100);
 
 /// Most batches applied in one duty cycle, so that order entry on the same thread is not starved.

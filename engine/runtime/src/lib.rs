@@ -16,7 +16,6 @@ pub mod keyed_hash;
 pub mod mlock;
 pub mod notation;
 pub mod platform;
-pub mod poll;
 pub mod quick_close;
 pub mod ring;
 pub mod signals;

@@ -3,10 +3,10 @@
 //! A worker that polled for work would interrupt other work on its core, such as a client of the
 //! venue.
 
-use crate::poll::{Interests, SharedInterests};
-use lockstep_net::Waker;
+use lockstep_net::{Interests, Waker};
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The sleeping side, owned by one thread. A wake-up that arrives while the thread is awake ends
@@ -37,34 +37,47 @@ impl Sleeper {
     /// Sleeps until woken, at most `timeout`. Afterwards the thread must check every condition for
     /// which it could have been woken.
     pub fn sleep(&mut self, timeout: Duration) {
-        self.interests.clear();
-        self.interests.push(self.descriptor(), false);
-        self.interests.wait(timeout);
-        self.rearm();
+        sleep(&self.waker, &mut self.interests, timeout);
     }
+}
 
-    /// A descriptor that is readable after a wake-up, for a thread that also polls other
-    /// descriptors. Call [`Self::rearm`] after the wait.
-    pub fn descriptor(&self) -> RawFd {
-        self.waker.as_raw_fd()
-    }
+/// Waits for `interests` and `waker`, then clears pending wake-ups. The caller checks for work afterwards, so none is lost.
+fn sleep(waker: &Waker, interests: &mut Interests, timeout: Duration) {
+    let count = interests.descriptors().len();
+    interests.push(waker.as_raw_fd(), false);
+    interests.wait(timeout);
+    interests.truncate(count);
+    waker.retract();
+    waker.announce();
+}
 
-    /// Clears pending wake-ups. Check for work after this, never before it.
-    pub fn rearm(&self) {
-        self.waker.retract();
-        self.waker.announce();
+/// Descriptors shared between a worker and its task: the task registers them, and the worker polls
+/// them between its steps.
+#[derive(Clone, Debug)]
+pub struct SharedInterests(Arc<Mutex<Interests>>);
+
+impl Default for SharedInterests {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(Interests::with_capacity(1))))
     }
 }
 
 impl SharedInterests {
-    /// Sleeps until a descriptor is ready, `sleeper` is called, or `timeout` has passed.
+    pub fn with_capacity(count_max: usize) -> Self {
+        Self(Arc::new(Mutex::new(Interests::with_capacity(
+            count_max + 1,
+        ))))
+    }
+
+    /// Locks the list briefly. The worker does not sleep while its task runs, so the lock is never
+    /// contended.
+    pub fn get(&self) -> MutexGuard<'_, Interests> {
+        self.0.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    /// Sleeps until a descriptor is ready, `sleeper` is woken, or `timeout` has passed.
     pub fn sleep(&self, sleeper: &Sleeper, timeout: Duration) {
-        let mut interests = self.get();
-        let count = interests.polled.len();
-        interests.push(sleeper.descriptor(), false);
-        interests.wait(timeout);
-        interests.polled.truncate(count);
-        sleeper.rearm();
+        sleep(&sleeper.waker, &mut self.get(), timeout);
     }
 }
 

@@ -75,6 +75,7 @@ mod epoll;
 mod error;
 mod host;
 mod inbox;
+mod interests;
 pub mod lending;
 mod limits;
 mod memory;
@@ -96,6 +97,7 @@ pub use driver::{Close, CloseReason, ConnectionId, Driver, DriverStats, Handler,
 pub use epoll::EpollDriver;
 pub use error::NetError;
 pub use host::resolve;
+pub use interests::Interests;
 pub use limits::Limits;
 pub use memory::{Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
 pub use polled::PolledDriver;

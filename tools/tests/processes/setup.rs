@@ -217,7 +217,7 @@ fn a_failed_voter_and_a_failed_standby_are_replaced() {
     assert_succeeds(replacing);
     assert_eq!(machines.roles("node-3", 5), [vec![1, 2, 5], vec![4]]);
 
-    // Nobody has edited the file of node 2, and its quorum now needs node 5.
+    // The file of node 2 is unedited, and its quorum now needs node 5.
     machines.kill("node-1");
     machines.kill("node-2");
     machines.start("node-2", "lockstep serve");

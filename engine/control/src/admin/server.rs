@@ -16,7 +16,7 @@ use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
 use lockstep_api::admin::protocol::{Problem, ProblemCode, Request};
 use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::poll::SharedInterests;
+use lockstep_runtime::sleeper::SharedInterests;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;

@@ -2,7 +2,7 @@
 
 use super::LogFormat;
 use super::line::{Level, Line};
-use crate::poll::Interests;
+use lockstep_net::Interests;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsRawFd;

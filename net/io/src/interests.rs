@@ -1,14 +1,13 @@
-//! Waits for several file descriptors at once.
+//! Waits for several file descriptors at once, with `ppoll(2)`.
 #![allow(unsafe_code)]
 
 use std::os::fd::RawFd;
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// Descriptors to wait for, and which of them are ready. The memory is used again for each wait, so an idle node
 /// allocates nothing.
 pub struct Interests {
-    pub(crate) polled: Vec<libc::pollfd>,
+    polled: Vec<libc::pollfd>,
 }
 
 impl std::fmt::Debug for Interests {
@@ -20,16 +19,25 @@ impl std::fmt::Debug for Interests {
 }
 
 impl Interests {
+    /// An empty list that holds `count_max` descriptors without allocating.
+    #[must_use]
     pub fn with_capacity(count_max: usize) -> Self {
         Self {
             polled: Vec::with_capacity(count_max),
         }
     }
 
+    /// Removes all descriptors.
     pub fn clear(&mut self) {
         self.polled.clear();
     }
 
+    /// Keeps only the first `count` descriptors.
+    pub fn truncate(&mut self, count: usize) {
+        self.polled.truncate(count);
+    }
+
+    /// Waits for `descriptor` to become writable if `write` is true, else readable. A negative one is ignored.
     pub fn push(&mut self, descriptor: RawFd, write: bool) {
         self.polled.push(libc::pollfd {
             fd: descriptor,
@@ -38,45 +46,30 @@ impl Interests {
         });
     }
 
-    /// Waits until a descriptor is ready or has failed, or until `timeout` has passed.
+    /// The descriptors, in the order in which they were added.
+    #[must_use]
+    pub fn descriptors(&self) -> impl ExactSizeIterator<Item = RawFd> {
+        self.polled.iter().map(|polled| polled.fd)
+    }
+
+    /// Waits until a descriptor is ready or has failed, `timeout` has passed, or a signal arrives.
     pub fn wait(&mut self, timeout: Duration) {
-        let timeout_ms = timeout.as_millis().min(60_000) as libc::c_int;
-        let count = self.polled.len() as libc::nfds_t;
-        // SAFETY: the pointer and the count are of one vector that lives through the call.
-        let ready = unsafe { libc::poll(self.polled.as_mut_ptr(), count, timeout_ms) };
+        let timeout = libc::timespec {
+            tv_sec: timeout.as_secs().min(u32::MAX.into()) as _,
+            tv_nsec: timeout.subsec_nanos().into(),
+        };
+        let (polled, count) = (self.polled.as_mut_ptr(), self.polled.len() as libc::nfds_t);
+        // SAFETY: the pointer and the count are of one vector, which outlives the call, as does the timeout.
+        let ready = unsafe { libc::ppoll(polled, count, &raw const timeout, std::ptr::null()) };
         if ready <= 0 {
             self.polled.iter_mut().for_each(|polled| polled.revents = 0);
         }
     }
 
     /// Returns whether the descriptor that was added as the i-th is ready.
+    #[must_use]
     pub fn is_ready(&self, i: usize) -> bool {
         self.polled.get(i).is_some_and(|polled| polled.revents != 0)
-    }
-}
-
-/// Descriptors shared between a worker and its task: the task registers them, and the worker polls
-/// them between its steps.
-#[derive(Clone, Debug)]
-pub struct SharedInterests(Arc<Mutex<Interests>>);
-
-impl Default for SharedInterests {
-    fn default() -> Self {
-        Self(Arc::new(Mutex::new(Interests::with_capacity(1))))
-    }
-}
-
-impl SharedInterests {
-    pub fn with_capacity(count_max: usize) -> Self {
-        Self(Arc::new(Mutex::new(Interests::with_capacity(
-            count_max + 1,
-        ))))
-    }
-
-    /// Locks the list briefly. The worker does not sleep while its task runs, so the lock is never
-    /// contended.
-    pub fn get(&self) -> MutexGuard<'_, Interests> {
-        self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 }
 

@@ -7,7 +7,7 @@ use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
 use lockstep_record::PartTag;
-use lockstep_record::command::{DayOpen, SetDayTimes};
+use lockstep_record::command::{DayOpen, DayRoll, SetDayTimes};
 use lockstep_runtime::platform::SharedPlatform;
 
 const HALF_DAY_NS: u64 = 43_200 * 1_000_000_000;
@@ -21,7 +21,7 @@ pub struct VenueDay {
     /// it.
     pub midnight_ns: u64,
     pub opens_ns: u64,
-    /// When the day ends: at its close or, without one, at the end of its date.
+    /// When the day ends: at its close or, without one, when the next date begins.
     pub ends_ns: u64,
     /// Its close, if the calendar has one.
     pub close_ns: Option<u64>,
@@ -35,13 +35,17 @@ pub fn venue_day(config: &DayConfig, date: u32) -> Option<VenueDay> {
     let (zone, on) = (config.time_zone.zone(), date_of(date)?);
     let is_evening = config.begins_on_the_evening_before();
     let first = if is_evening { on.yesterday().ok()? } else { on };
-    let close_at = config.half_days.get(&on).copied().or(config.close_at);
+    let close_at = config.half_days.get(&on).copied().or(config.close_time());
     let close_ns = match close_at {
         Some(close_at) => Some(instant(on, close_at, &zone)?),
         None => None,
     };
-    let next = instant(on.tomorrow().ok()?, TimeOfDay::MIDNIGHT, &zone)?;
-    let early_ms = config.close_at.zip(close_at);
+    let next = if config.never_closes() {
+        instant(first.tomorrow().ok()?, config.open_at, &zone)?
+    } else {
+        instant(on.tomorrow().ok()?, TimeOfDay::MIDNIGHT, &zone)?
+    };
+    let early_ms = config.close_time().zip(close_at);
     Some(VenueDay {
         date,
         midnight_ns: instant(first, TimeOfDay::MIDNIGHT, &zone)?,
@@ -158,6 +162,17 @@ pub fn day_open(day: &VenueDay) -> DayOpen {
         date: day.date,
         session_name,
         _reserved: [0; 10],
+    }
+}
+
+/// The record that rolls the open day to `day`.
+pub fn day_roll(day: &VenueDay) -> DayRoll {
+    DayRoll {
+        midnight: day.midnight_ns,
+        times_from: day.times.times_from,
+        evening_times_from: day.times.evening_times_from,
+        date: day.date,
+        evening_ms: day.times.evening_ms,
     }
 }
 

@@ -34,7 +34,8 @@ fn add_definition(cluster: &mut Cluster) {
 /// Gives each node a definition that shows in every entry which node it came from.
 fn mark_with_node_id(config: &mut Config) {
     let node = config.cluster.node as u32;
-    config.day.close_at = TimeOfDay::from_ms((15 + node) * HOUR_MS);
+    config.day.close_at =
+        TimeOfDay::from_ms((15 + node) * HOUR_MS).map(lockstep_api::config::CloseAt::Time);
     config.instruments[0].fields.lot_size = Some(node);
     for session in &mut config.sessions {
         session.fields.self_trade_group = Some(node);

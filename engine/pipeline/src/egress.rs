@@ -150,6 +150,17 @@ fn flatten(control: &Control) -> Flat {
             name: session_name,
             ..Flat::default()
         },
+        Control::DayRolled {
+            date,
+            midnight,
+            session_name,
+        } => Flat {
+            kind: 17,
+            small: date,
+            wide: midnight,
+            name: session_name,
+            ..Flat::default()
+        },
         Control::DayClosed { session_name } => Flat {
             kind: 5,
             name: session_name,
@@ -290,6 +301,11 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
             midnight: wide,
             session_name,
         },
+        17 => Control::DayRolled {
+            date: small,
+            midnight: wide,
+            session_name,
+        },
         5 => Control::DayClosed { session_name },
         6 => Control::OperatorResult {
             request: wide,
@@ -360,6 +376,11 @@ mod tests {
             Control::DayOpened {
                 date: 20_261_121,
                 midnight: 5,
+                session_name,
+            },
+            Control::DayRolled {
+                date: 20_261_122,
+                midnight: 6,
                 session_name,
             },
             Control::DayClosed { session_name },

@@ -297,6 +297,20 @@ bodies! {
         0 _reserved: u64,
     }
 
+    /// Ends the open trading day and begins a later one without closing. Day orders expire, and daily statistics and
+    /// limits start again. Connections, the SoupBinTCP session, its sequence numbers and UserRefNums continue.
+    DayRoll / ArchivedDayRoll = DAY_ROLL(107, "day_roll") v 1 Halt, 32 bytes {
+        /// The midnight from which message timestamps count, in ns since the Unix epoch.
+        0 midnight: u64,
+        /// As in [`SetDayTimes`], for the new day.
+        8 times_from: u64,
+        16 evening_times_from: u64,
+        /// YYYYMMDD of the new day.
+        24 date: u32,
+        /// As in [`SetDayTimes`], for the new day.
+        28 evening_ms: u32,
+    }
+
     /// The recovery record: acknowledged records may have been lost at this point of the log. It ends the SoupBinTCP session
     /// and starts another one. It is valid only as the first record of a term's first batch, and is applied before anything that
     /// is due at that batch's time.
@@ -353,7 +367,7 @@ bodies! {
     SetCalendar / ArchivedSetCalendar = SET_CALENDAR(102, "set_calendar") v 1 Halt, 16 bytes {
         /// Time of day at which a day opens, in ms.
         0 open_at_ms: u32,
-        /// Time of day at which a day closes, in ms; all ones = at midnight.
+        /// Time of day at which a day closes, in ms; all ones = at midnight; [`SetCalendar::NEVER_CLOSES`].
         4 close_at_ms: u32,
         /// Who opens days: `A` the leader, automatically; `O` an operator.
         8 opening: u8 => letter,
@@ -657,6 +671,11 @@ bodies! {
         16 user_ref_idx: u8,
         17 _reserved: [u8; 7],
     }
+}
+
+impl SetCalendar {
+    /// The `close_at_ms` of a venue that never closes: its day rolls at `open_at_ms`.
+    pub const NEVER_CLOSES: u32 = u32::MAX - 1;
 }
 
 impl SetMembers {

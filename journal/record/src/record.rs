@@ -222,10 +222,10 @@ impl PartTag {
     /// at a price; in an instrument's definition.
     pub const TOP_SHARE: Self = Self(262);
 
-    /// u64 seed for the random display quantities of iceberg orders; in `DayOpen`.
+    /// u64 seed for the random display quantities of iceberg orders; in `DayOpen` and `DayRoll`.
     pub const RANDOM_SEED: Self = Self(263);
 
-    /// u8 1 in a `DayOpen` or `DayClose` that was due while the venue was down. An auction that
+    /// u8 1 in a `DayOpen`, `DayRoll` or `DayClose` that was due while the venue was down. An auction that
     /// would trade is not uncrossed, and its instrument is halted.
     pub const AFTER_OUTAGE: Self = Self(264);
 

@@ -44,7 +44,7 @@ pub mod record {
     every_body! {
         Login Logout Disconnect EnterOrder ReplaceOrder CancelOrder ModifyOrder MassCancel
         DisableEntry EnableEntry AccountQuery SetBounds DefineFirm DefineSession DefineInstrument
-        DayOpen DayClose SetInstrumentState StartAuction SetSchedule SetReferencePrice SetDayTimes
+        DayOpen DayRoll DayClose SetInstrumentState StartAuction SetSchedule SetReferencePrice SetDayTimes
         SetEntryState OperatorMassCancel OperatorCancel BreakTrade SetLimits SetThrottle SetProtection
         ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover SetCalendar
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand

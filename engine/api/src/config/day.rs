@@ -107,6 +107,36 @@ impl From<ZoneName> for String {
     }
 }
 
+/// When a trading day closes.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(try_from = "String", into = "String")]
+pub enum CloseAt {
+    Time(TimeOfDay),
+    /// The venue trades around the clock, and its day rolls at `open_at`.
+    Never,
+}
+
+impl TryFrom<String> for CloseAt {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match text.as_str() {
+            "never" => Ok(Self::Never),
+            time => (time.parse().map(Self::Time))
+                .map_err(|e| format!("{e}; or \"never\" for a venue that trades around the clock")),
+        }
+    }
+}
+
+impl From<CloseAt> for String {
+    fn from(close_at: CloseAt) -> Self {
+        match close_at {
+            CloseAt::Time(time) => time.to_string(),
+            CloseAt::Never => "never".to_owned(),
+        }
+    }
+}
+
 /// The trading calendar.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
@@ -121,10 +151,11 @@ pub struct DayConfig {
     /// 18:00 to 17:00.
     #[schemars(with = "ClockTime")]
     pub open_at: TimeOfDay,
-    /// When an open day closes on its date. By default, at midnight.
+    /// When an open day closes on its date. By default, at midnight. With `"never"` the venue trades around the clock:
+    /// at `open_at` the day rolls to the next trading day, and clients stay connected.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<ClockTime>")]
-    pub close_at: Option<TimeOfDay>,
+    #[schemars(with = "Option<String>")]
+    pub close_at: Option<CloseAt>,
     /// Weekdays on which no trading day opens automatically.
     pub closed_weekdays: BTreeSet<Weekday>,
     /// Up to 400 dates on which no trading day opens automatically: `["2026-12-25"]`.
@@ -139,15 +170,28 @@ pub struct DayConfig {
 }
 
 impl DayConfig {
+    /// Returns whether the venue trades around the clock.
+    pub fn never_closes(&self) -> bool {
+        self.close_at == Some(CloseAt::Never)
+    }
+
+    /// The usual time of the close, if the calendar names one.
+    pub fn close_time(&self) -> Option<TimeOfDay> {
+        match self.close_at? {
+            CloseAt::Time(time) => Some(time),
+            CloseAt::Never => None,
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<(), String> {
         check_dates("holidays", self.holidays.iter(), HOLIDAYS_MAX)?;
         check_dates("half_days", self.half_days.keys(), HALF_DAYS_MAX)?;
-        let Some(close_at) = self.close_at else {
-            if self.open_at != TimeOfDay::MIDNIGHT {
+        let Some(close_at) = self.close_time() else {
+            if self.open_at != TimeOfDay::MIDNIGHT && !self.never_closes() {
                 return Err("day.open_at requires day.close_at".into());
             }
             if !self.half_days.is_empty() {
-                return Err("day.half_days requires day.close_at".into());
+                return Err("day.half_days requires day.close_at to be a time of day".into());
             }
             return Ok(());
         };
@@ -174,8 +218,11 @@ impl DayConfig {
     /// Returns whether days open on the evening before their date, as for futures and currencies (from 18:00 to 17:00,
     /// for example).
     pub fn begins_on_the_evening_before(&self) -> bool {
-        self.close_at
-            .is_some_and(|close_at| self.open_at >= close_at)
+        match self.close_at {
+            Some(CloseAt::Time(close_at)) => self.open_at >= close_at,
+            Some(CloseAt::Never) => self.open_at != TimeOfDay::MIDNIGHT,
+            None => false,
+        }
     }
 
     /// Checks that each instrument still opens before it closes on half days. An instrument closes earlier by the same
@@ -188,7 +235,7 @@ impl DayConfig {
             times.map(|time| since(*time)).collect::<Vec<_>>()
         };
         let opens = given(opening).last().copied().unwrap_or(0);
-        let (Some(closes), Some(close_at)) = (given(closing).first().copied(), self.close_at)
+        let (Some(closes), Some(close_at)) = (given(closing).first().copied(), self.close_time())
         else {
             return Ok(());
         };

@@ -33,7 +33,7 @@ pub use admin::{
 pub use capacity_fields::{SetCapacity, capacity_fields};
 pub use cluster::{ClusterConfig, ClusterNode};
 pub use cluster_ids::ClusterIds;
-pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName, date_of, number_of};
+pub use day::{AfterOutage, CloseAt, DayConfig, DayOpening, Weekday, ZoneName, date_of, number_of};
 use definition::{InstrumentFields, SessionFields};
 pub use definition_file::DefinitionFile;
 pub use instrument::InstrumentConfig;

@@ -9,13 +9,13 @@ use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, CommitDefinition, ConfirmFeature,
-    DayClose, DayOpen, DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect,
-    EnableEntry, EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder,
-    OperatorCancel, OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember,
-    ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetCalendar, SetDayTimes,
-    SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits, SetMembers,
-    SetPosition, SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule,
-    SetThrottle, SkipRecord, StartAuction, StartTimeline,
+    DayClose, DayOpen, DayRoll, DefineFirm, DefineInstrument, DefineSession, DisableEntry,
+    Disconnect, EnableEntry, EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel,
+    ModifyOrder, OperatorCancel, OperatorDisconnect, OperatorMassCancel, ReplaceOrder,
+    ReportMember, ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetCalendar,
+    SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
+    SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds,
+    SetSchedule, SetThrottle, SkipRecord, StartAuction, StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -118,6 +118,7 @@ impl StateMachine {
             }
             Kind::SET_CALENDAR => self.operator::<SetCalendar, S>(record, out, Self::set_calendar),
             Kind::DAY_OPEN => self.operator::<DayOpen, S>(record, out, Self::open_day),
+            Kind::DAY_ROLL => self.operator::<DayRoll, S>(record, out, Self::roll_day),
             Kind::DAY_CLOSE => self.operator::<DayClose, S>(record, out, Self::close_day),
             _ => self.apply_protection(record, out),
         }

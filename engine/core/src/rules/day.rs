@@ -6,7 +6,9 @@ use crate::state::day::{Day, DayTimes};
 use crate::state::machine::StateMachine;
 use crate::state::session::owner_ref;
 use crate::table::NONE;
-use lockstep_record::command::{ArchivedDayClose, ArchivedDayOpen, ArchivedSetDayTimes};
+use lockstep_record::command::{
+    ArchivedDayClose, ArchivedDayOpen, ArchivedDayRoll, ArchivedSetDayTimes,
+};
 use lockstep_record::event::{Control, Event, EventSink, Refusal, Restated, SystemEventCode};
 use lockstep_record::{
     InstrumentId, OrderReference, PartTag, Price, Record, SessionId, SessionName, Timestamp,
@@ -92,6 +94,48 @@ impl StateMachine {
                 self.touched.add(id.0);
             }
         }
+        Ok(())
+    }
+
+    pub(crate) fn roll_day<S: EventSink>(
+        &mut self,
+        _: &Record<'_>,
+        body: &ArchivedDayRoll,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        let (date, midnight) = (body.date.to_native(), body.midnight.to_native());
+        let times = DayTimes {
+            date,
+            from: body.times_from.to_native(),
+            evening_from: body.evening_times_from.to_native(),
+            evening_ms: body.evening_ms.to_native(),
+            early_ms: 0,
+        };
+        if !self.day.open {
+            return Err(Refusal::NoDay);
+        }
+        if date <= self.day.date || midnight > out.timestamp.0 {
+            return Err(Refusal::Date);
+        }
+        if !times.is_legal() {
+            return Err(Refusal::Value);
+        }
+        self.day = Day {
+            date,
+            midnight,
+            times,
+            ..self.day
+        };
+        out.set_midnight(midnight);
+        out.control(&Control::DayRolled {
+            date,
+            midnight,
+            session_name: self.day.session_name,
+        });
+        self.broadcast_system_event(SystemEventCode::StartOfDay, out);
+        self.expire_day_orders(out);
+        self.expire_waiting(out);
+        self.begin_risk_day();
         Ok(())
     }
 

@@ -99,7 +99,7 @@ impl Calendar {
         let body = &self.body;
         let half_dates = self.half_days().map(|(date, _)| date);
         body.open_at_ms < DAY_MS
-            && (body.close_at_ms < DAY_MS || body.close_at_ms == u32::MAX)
+            && (body.close_at_ms < DAY_MS || body.close_at_ms >= SetCalendar::NEVER_CLOSES)
             && matches!(body.opening, b'A' | b'O')
             && matches!(body.after_outage, b'H' | b'T')
             && body.closed_weekdays < 1 << 7

@@ -174,6 +174,14 @@ impl Digest {
                 let [a, b] = text(session_name);
                 (36, fold([u64::from(*date), *midnight, a, b]))
             }
+            Control::DayRolled {
+                date,
+                midnight,
+                session_name,
+            } => {
+                let [a, b] = text(session_name);
+                (57, fold([u64::from(*date), *midnight, a, b]))
+            }
             Control::DayClosed { session_name } => (37, fold(text(session_name))),
             Control::InstrumentState { instrument, state } => {
                 (38, fold([u64::from(instrument.0), u64::from(*state)]))

@@ -185,6 +185,21 @@ pub fn open_day(date: u32) -> Command {
     })
 }
 
+/// Rolls to `date`. Times of day and message timestamps count from `midnight`.
+pub fn roll_day_at(date: u32, midnight: u64) -> Command {
+    operator(DayRoll {
+        midnight,
+        times_from: midnight,
+        evening_times_from: midnight,
+        date,
+        evening_ms: u32::MAX,
+    })
+}
+
+pub fn roll_day(date: u32) -> Command {
+    roll_day_at(date, 0)
+}
+
 pub fn close_day() -> Command {
     operator(DayClose { _reserved: 0 })
 }

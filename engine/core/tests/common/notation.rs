@@ -42,6 +42,7 @@ fn control_line(control: &Control) -> String {
             ConnectionEnd::Operator => format!("connection of {session} ended by an operator"),
         },
         Control::DayOpened { date, .. } => format!("day {date} opened"),
+        Control::DayRolled { date, .. } => format!("day rolled to {date}"),
         Control::DayClosed { .. } => "day closed".into(),
         Control::OperatorResult {
             request, refusal, ..

@@ -65,7 +65,7 @@ macro_rules! requests {
 requests! {
     Login Logout Disconnect EnterOrder ReplaceOrder CancelOrder ModifyOrder MassCancel DisableEntry
     EnableEntry AccountQuery SetBounds DefineFirm DefineSession DefineInstrument DayOpen DayClose
-    SetInstrumentState
+    DayRoll SetInstrumentState
     SetEntryState OperatorMassCancel OperatorCancel OperatorDisconnect BreakTrade SetLimits SetThrottle SetProtection
     ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature

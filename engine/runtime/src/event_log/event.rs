@@ -194,6 +194,12 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
             let line = info("day opened").with("date", u64::from(date));
             line.with("trading_session", text(&session_name).trim_start())
         }
+        Control::DayRolled {
+            date, session_name, ..
+        } => {
+            let line = info("day rolled").with("date", u64::from(date));
+            line.with("trading_session", text(&session_name).trim_start())
+        }
         Control::DayClosed { session_name } => {
             info("day closed").with("trading_session", text(&session_name).trim_start())
         }

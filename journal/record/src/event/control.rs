@@ -144,6 +144,16 @@ pub enum Control {
         /// The SoupBinTCP session name, padded left with spaces.
         session_name: [u8; 10],
     },
+    /// The open day has ended and the next one has begun. Connections and outbound streams continue. The next message on
+    /// every stream is the System Event `S`, and its timestamp counts from the new midnight.
+    DayRolled {
+        /// YYYYMMDD of the new day.
+        date: u32,
+        /// The origin of message timestamps from here on, in ns since the Unix epoch.
+        midnight: u64,
+        /// The SoupBinTCP session name, which has not changed, padded left with spaces.
+        session_name: [u8; 10],
+    },
     /// The trading day has closed, and the streams are complete. The node sends `Z` on every connection and closes it.
     DayClosed {
         /// The trading session that ended, padded left with spaces.

@@ -413,9 +413,9 @@ pub struct AccountQueryResponse {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum SystemEventCode {
-    /// The first message of a trading day's stream.
+    /// The first message of a trading day. After a day roll it is in the middle of a stream.
     StartOfDay = b'S',
-    /// The last message of a trading day's stream.
+    /// The last message of a stream. A day roll does not send it.
     EndOfDay = b'E',
 }
 

@@ -2,7 +2,7 @@
 
 use super::record::record;
 use crate::config::day::{date_of, number_of};
-use crate::config::{AfterOutage, DayConfig, DayOpening, TimeOfDay, Weekday};
+use crate::config::{AfterOutage, CloseAt, DayConfig, DayOpening, TimeOfDay, Weekday};
 use lockstep_core::Calendar;
 use lockstep_record::PartTag;
 use lockstep_record::command::SetCalendar;
@@ -35,7 +35,11 @@ impl DayConfig {
         let closed = closed.filter(|(day, _)| closed_weekdays.contains(day));
         let body = SetCalendar {
             open_at_ms: open_at.ms(),
-            close_at_ms: close_at.map_or(u32::MAX, TimeOfDay::ms),
+            close_at_ms: match close_at {
+                Some(CloseAt::Time(time)) => time.ms(),
+                Some(CloseAt::Never) => SetCalendar::NEVER_CLOSES,
+                None => u32::MAX,
+            },
             opening: match opening {
                 DayOpening::Automatic => b'A',
                 DayOpening::Operator => b'O',
@@ -86,7 +90,10 @@ impl DayConfig {
             },
             time_zone: time_zone.try_into()?,
             open_at: time(body.open_at_ms),
-            close_at: TimeOfDay::from_ms(body.close_at_ms),
+            close_at: match body.close_at_ms {
+                SetCalendar::NEVER_CLOSES => Some(CloseAt::Never),
+                ms => TimeOfDay::from_ms(ms).map(CloseAt::Time),
+            },
             closed_weekdays: closed.map(|(day, _)| day).collect(),
             holidays: calendar.holidays().map(date).collect::<Result<_, _>>()?,
             half_days: (calendar.half_days().map(half_day)).collect::<Result<_, String>>()?,

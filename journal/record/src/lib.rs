@@ -22,6 +22,7 @@ pub mod field;
 pub mod idempotency;
 pub mod ids;
 pub mod record;
+pub mod reference_data;
 pub mod session_name;
 
 pub use batch::BatchInfo;
@@ -31,4 +32,5 @@ pub use record::{
     Body, Gateway, Kind, PART_HEADER_LENGTH, Part, PartTag, Parts, Policy, RECORD_HEADER_LENGTH,
     RECORD_LENGTH_MAX, Record, RecordError, RecordHeader, RecordWriter, Source, write_part,
 };
+pub use reference_data::{Currency, InstrumentName, Isin, ReferenceData, Scale};
 pub use session_name::SessionName;

@@ -166,6 +166,16 @@ impl PartTag {
     /// A tick table band in an instrument's definition: u32 lowest price, u32 tick size, both in
     /// 1/10,000. Repeatable, in ascending order of price.
     pub const TICK_BAND: Self = Self(280);
+    /// u8 price decimals, i8 quantity exponent; absent = 4 and 0. See [`crate::Scale`].
+    pub const SCALE: Self = Self(335);
+    /// Text without padding: see [`crate::InstrumentName`].
+    pub const INSTRUMENT_NAME: Self = Self(336);
+    /// Text without padding: the [`crate::Currency`] that quantities count.
+    pub const BASE_CURRENCY: Self = Self(337);
+    /// Text without padding: the [`crate::Currency`] that prices count.
+    pub const QUOTE_CURRENCY: Self = Self(338);
+    /// Twelve characters: see [`crate::Isin`].
+    pub const ISIN: Self = Self(339);
 
     // Parts of a feature's activation, for operators and for tools that do not know the feature
     /// The feature's name: `a` to `z`, digits and `_`.

@@ -9,6 +9,7 @@ mod decimal;
 mod duration;
 mod escape;
 mod feature;
+mod scaled;
 mod table;
 mod time_of_day;
 pub mod utc;
@@ -19,6 +20,7 @@ pub use decimal::{
 pub use duration::{clock_time, duration, parse_clock_time, parse_duration};
 pub use escape::{WITHHELD, escaped, without_hashes};
 pub use feature::{feature_value, parse_feature_value};
+pub use scaled::Decimal;
 pub use table::Table;
 use thiserror::Error;
 pub use time_of_day::TimeOfDay;
@@ -34,6 +36,10 @@ pub enum NotationError {
     NotNumber(String),
     #[error("{0} has more than {1} decimal places")]
     TooManyPlaces(String, usize),
+    #[error("{0} is not a multiple of {1}")]
+    NotMultiple(String, Decimal),
+    #[error("{0} is negative")]
+    Negative(String),
     #[error("{0} is too large")]
     TooLarge(String),
     #[error("{0:?} is not a percentage; write it as 5% or 0.25%")]

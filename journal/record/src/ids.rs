@@ -20,8 +20,11 @@ newtype! {
     SessionId(u32);
     /// A participant firm (an account). 0 means none.
     FirmId(u32);
-    /// An instrument; at most 65,535, because it is the ITCH stock locate. 0 means none.
+    /// An instrument; never reused. 0 means none.
     InstrumentId(u32);
+    /// An instrument's slot in the tables of the state machine, and its ITCH stock locate: at most 65,535. Another
+    /// instrument can get it on a later trading day. 0 means none.
+    Locate(u32);
     /// Counts a session's logins. Records with an older epoch are ignored. 0: never logged in.
     ConnectionEpoch(u32);
     /// A shard of the order books. Currently always 0.

@@ -16,7 +16,7 @@ use lockstep_prefetch::prefetch;
 use lockstep_record::command::{
     ArchivedCancelOrder, ArchivedEnterOrder, ArchivedModifyOrder, ArchivedReplaceOrder,
 };
-use lockstep_record::{FirmId, InstrumentId, Kind, RECORD_HEADER_LENGTH, SessionId, Side};
+use lockstep_record::{FirmId, Kind, Locate, RECORD_HEADER_LENGTH, SessionId, Side};
 
 /// A record takes its first step this many records before it is applied, with [`Far`].
 const FAR_DISTANCE: usize = book::prefetcher::Prefetcher::DISTANCE;
@@ -83,7 +83,7 @@ struct Resolved {
     slot: u32,
     /// Home slot of the record's symbol in the symbol table.
     symbol: u32,
-    instrument: InstrumentId,
+    instrument: Locate,
     session: SessionId,
     firm: FirmId,
     side: Side,
@@ -95,7 +95,7 @@ const UNRESOLVED: Resolved = Resolved {
     bucket: Bucket::FIRST,
     slot: NONE,
     symbol: 0,
-    instrument: InstrumentId(0),
+    instrument: Locate(0),
     session: SessionId::NONE,
     firm: FirmId(0),
     side: Side::Buy,

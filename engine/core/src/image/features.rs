@@ -134,7 +134,7 @@ impl StateMachine {
     /// Checks that every instrument with an override is defined.
     pub(super) fn check_overrides(&self, reader: &Reader<'_>) -> Result<(), LoadError> {
         let mut own = self.active.overrides().iter();
-        if own.all(|own| self.instruments.is_defined(own.instrument)) {
+        if own.all(|own| self.instruments.is_defined(self.locate(own.instrument.0))) {
             Ok(())
         } else {
             Err(reader.invalid("an override refers to an undefined instrument"))

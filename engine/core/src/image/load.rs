@@ -34,7 +34,7 @@ use crate::view::invariants::{Counted, Part};
 use alloc::vec::Vec;
 use core::hint::black_box;
 use lockstep_record::event::CancelReason;
-use lockstep_record::{FirmId, InstrumentId, SessionId};
+use lockstep_record::{FirmId, Locate, SessionId};
 
 pub(super) type Loaded = Result<(), LoadError>;
 
@@ -209,9 +209,9 @@ impl StateMachine {
     }
 
     fn read_books(&mut self, reader: &mut Reader<'_>, references: &mut References) -> Loaded {
-        let mut last = InstrumentId(0);
+        let mut last = Locate(0);
         for _ in 0..reader.get()? {
-            let id = InstrumentId(reader.get()?);
+            let id = Locate(reader.get()?);
             if id <= last {
                 return Err(reader.invalid("instruments are not sorted by id"));
             }
@@ -223,7 +223,7 @@ impl StateMachine {
 
     fn read_book(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         reader: &mut Reader<'_>,
         references: &mut References,
     ) -> Loaded {
@@ -271,7 +271,7 @@ impl StateMachine {
 
     fn read_ladders(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         book_kind: BookKind,
         reader: &mut Reader<'_>,
         references: &mut References,
@@ -296,7 +296,7 @@ impl StateMachine {
 
     fn read_level(
         &mut self,
-        target: (InstrumentId, BookKind),
+        target: (Locate, BookKind),
         lane: usize,
         tick: u32,
         reader: &mut Reader<'_>,
@@ -331,7 +331,7 @@ impl StateMachine {
     #[inline(always)]
     fn read_order(
         &mut self,
-        (id, book_kind): (InstrumentId, BookKind),
+        (id, book_kind): (Locate, BookKind),
         lane: usize,
         tick: Option<u32>,
         reader: &mut Reader<'_>,
@@ -417,7 +417,7 @@ impl StateMachine {
     fn read_waiting(&mut self, reader: &mut Reader<'_>, references: &mut References) -> Loaded {
         let mut last = None;
         for _ in 0..reader.get()? {
-            let (id, lane) = (InstrumentId(reader.get()?), reader.get()? as usize);
+            let (id, lane) = (Locate(reader.get()?), reader.get()? as usize);
             let known = self.instruments.in_bounds(id) && self.instruments.get(id).is_defined();
             if !known || lane >= LANES {
                 return Err(reader.invalid("a held order has an invalid instrument or side"));

@@ -34,7 +34,7 @@ use crate::state::machine::StateMachine;
 use crate::table::NONE;
 use access::walk_calendar;
 use instrument::{walk_instrument, walk_phase, walk_ticks};
-use lockstep_record::{InstrumentId, Sequence, SessionId};
+use lockstep_record::{Locate, Sequence, SessionId};
 use order::{walk_extension, walk_order, walk_peg, walk_waiting};
 pub use page::{PageCursor, StatePage};
 use session::{walk_session, walk_sweep};
@@ -280,7 +280,7 @@ impl StateMachine {
         }
     }
 
-    fn write_book(&self, id: InstrumentId, writer: &mut Writer<'_>) {
+    fn write_book(&self, id: Locate, writer: &mut Writer<'_>) {
         let mut instrument = *self.instruments.get(id);
         writer.put(id.0);
         walk_instrument(writer, &mut instrument);
@@ -350,7 +350,7 @@ impl StateMachine {
             }
         }
         let triggered = || {
-            let of = |id: InstrumentId| self.stops.triggered(id.0);
+            let of = |id: Locate| self.stops.triggered(id.0);
             self.instruments.defined().flat_map(of)
         };
         writer.put(triggered().count() as u32);

@@ -12,7 +12,7 @@ use crate::state::digest;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;
 use core::fmt;
-use lockstep_record::{InstrumentId, SessionId};
+use lockstep_record::{Locate, SessionId};
 
 /// Maximum number of orders in a page.
 const ORDERS_MAX: u32 = 16;
@@ -90,9 +90,9 @@ impl StateMachine {
             walk_counters(writer, &mut self.counters.clone());
         }
         let end = self.instruments.id_end().min(from + SKIPPED_MAX);
-        let is_defined = |id: &u32| self.instruments.is_defined(InstrumentId(*id));
+        let is_defined = |id: &u32| self.instruments.is_defined(Locate(*id));
         let found = (from.max(1)..end).find(is_defined);
-        if let Some(id) = found.map(InstrumentId) {
+        if let Some(id) = found.map(Locate) {
             writer.put(id.0);
             walk_instrument(writer, &mut self.instruments.get(id).clone());
             walk_ticks(writer, &mut self.ticks.get(id).clone());

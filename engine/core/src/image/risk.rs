@@ -13,7 +13,7 @@ use crate::state::risk::{Account, EntryState, Firm, Grace, Risk, RiskBounds};
 use crate::state::session::owner_session;
 use crate::table::NONE;
 use alloc::vec::Vec;
-use lockstep_record::{FirmId, InstrumentId, SessionId, Side, Timestamp};
+use lockstep_record::{FirmId, Locate, SessionId, Side, Timestamp};
 
 /// Largest carried position that an image may contain. Trading cannot reach it, and it is far from
 /// overflowing.
@@ -155,7 +155,7 @@ impl StateMachine {
             walk_position(reader, &mut read);
             reader.check()?;
             let pair = (read.firm, read.instrument);
-            let (firm, instrument) = (FirmId(read.firm), InstrumentId(read.instrument));
+            let (firm, instrument) = (FirmId(read.firm), Locate(read.instrument));
             let known = self.firms.is_defined(firm) && self.instruments.is_defined(instrument);
             let sane = (-CARRIED_MAX..=CARRIED_MAX).contains(&read.carried)
                 && read.bought <= TRADED_MAX

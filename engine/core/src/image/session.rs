@@ -8,7 +8,7 @@ use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session};
 use crate::state::sweep::{OrderFilter, Sweep};
 use crate::table::NONE;
 use lockstep_record::event::CancelReason;
-use lockstep_record::{FirmId, InstrumentId, Sequence, Timestamp};
+use lockstep_record::{FirmId, Locate, Sequence, Timestamp};
 
 pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     let Session {
@@ -119,7 +119,7 @@ pub(super) fn walk_sweep(walk: &mut impl Walk, sweep: &mut Sweep, next: &mut (u3
     let mut ids = [firm.map_or(0, |id| id.0), instrument.map_or(0, |id| id.0)];
     ids.iter_mut().for_each(|id| walk.u32(id));
     *firm = (ids[0] != 0).then_some(FirmId(ids[0]));
-    *instrument = (ids[1] != 0).then_some(InstrumentId(ids[1]));
+    *instrument = (ids[1] != 0).then_some(Locate(ids[1]));
     let mut letter = side.unwrap_or(0);
     walk.u8(&mut letter);
     *side = (letter != 0).then_some(letter);

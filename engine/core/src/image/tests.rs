@@ -261,11 +261,11 @@ fn session(machine: &mut StateMachine) -> &mut Session {
 }
 
 fn instrument(machine: &mut StateMachine) -> &mut Instrument {
-    machine.instruments.get_mut(InstrumentId(1))
+    machine.instruments.get_mut(Locate(1))
 }
 
 fn phase(machine: &mut StateMachine) -> &mut Phase {
-    machine.instruments.phase_mut(InstrumentId(1))
+    machine.instruments.phase_mut(Locate(1))
 }
 
 /// Stores an image in memory.

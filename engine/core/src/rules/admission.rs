@@ -16,7 +16,7 @@ use crate::state::registry::{DISPLAYS_MAX, PRICE_MAX, QUANTITY_MAX};
 use crate::state::trading_state::TradingState;
 use core::hint::select_unpredictable;
 use lockstep_record::event::RejectReason;
-use lockstep_record::{InstrumentId, PartTag, Price, Side, Timestamp};
+use lockstep_record::{Locate, PartTag, Price, Side, Timestamp};
 
 /// Seconds in a day. ExpireTime must be lower.
 const SECONDS_PER_DAY: u32 = 86_400;
@@ -85,7 +85,7 @@ impl StateMachine {
     #[inline(always)]
     pub(crate) fn check_request(
         &self,
-        id: InstrumentId,
+        id: Locate,
         request: &OrderRequest,
         options: &Options,
     ) -> Result<Admitted, RejectReason> {
@@ -192,14 +192,14 @@ impl StateMachine {
         options: &Options,
     ) -> Result<(), RejectReason> {
         let lot = instrument.lot_size;
-        let id = InstrumentId(instrument.book.id);
+        let id = Locate(instrument.book.id);
         let floor = options.max_floor;
         let market = Price(request.price).is_market();
         let auction = request.cross_type != b'N';
         let plain = request.time_in_force == b'3' || request.display == b'N' || market || auction;
         let random = options.random_reserves;
         // The largest total quantity that `displays_max` refreshes of the smallest size can cover.
-        let shown = u64::from(floor.saturating_sub(random)) * self.value_for(DISPLAYS_MAX, id);
+        let shown = u64::from(floor.saturating_sub(random)) * self.value_at(DISPLAYS_MAX, id);
         let bad = plain || !floor.is_multiple_of(lot) || shown < u64::from(request.quantity);
         let odd = random != 0 && (random >= floor || !random.is_multiple_of(lot));
         if (floor != 0 && bad) || odd {
@@ -228,23 +228,19 @@ impl StateMachine {
     #[inline(always)]
     pub(crate) fn on_tick(&self, instrument: &Instrument, price: u64) -> bool {
         price.is_multiple_of(u64::from(instrument.tick_size))
-            && (!instrument.banded
-                || self
-                    .ticks
-                    .get(InstrumentId(instrument.book.id))
-                    .allows(price))
+            && (!instrument.banded || self.ticks.get(Locate(instrument.book.id)).allows(price))
     }
 
     /// Returns whether an instrument's own limit allows a quantity that failed the fast-path check.
     #[cold]
-    fn takes_quantity(&self, id: InstrumentId, quantity: u32) -> bool {
-        quantity != 0 && u64::from(quantity) <= self.value_for(QUANTITY_MAX, id)
+    fn takes_quantity(&self, id: Locate, quantity: u32) -> bool {
+        quantity != 0 && u64::from(quantity) <= self.value_at(QUANTITY_MAX, id)
     }
 
     /// Returns whether a limit or stop price exceeds the instrument's `price_max`.
     #[cold]
     pub(crate) fn is_too_high(&self, instrument: &Instrument, price: u64) -> bool {
-        price > self.value_for(PRICE_MAX, InstrumentId(instrument.book.id))
+        price > self.value_at(PRICE_MAX, Locate(instrument.book.id))
     }
 
     /// Returns the limit, and its tick unless it is a market order.

@@ -14,14 +14,14 @@ use crate::state::session::{owner_ref, owner_session};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::event::{Control, Event, EventSink, Executed, Restated};
-use lockstep_record::{InstrumentId, MatchNumber, Price, Side};
+use lockstep_record::{Locate, MatchNumber, Price, Side};
 
 static NO_BOOK: Book = Book::new(0);
 
 impl StateMachine {
     /// The books that take part in the uncrossing that ends `state`. On-close orders take part only
     /// in the closing auction.
-    pub(crate) fn auction_books(&self, id: InstrumentId, state: TradingState) -> Books<'_> {
+    pub(crate) fn auction_books(&self, id: Locate, state: TradingState) -> Books<'_> {
         let close = if state == TradingState::ClosingAuction {
             self.instruments.book(id, BookKind::Close)
         } else {
@@ -34,12 +34,12 @@ impl StateMachine {
         ]
     }
 
-    pub(crate) fn is_crossed(&self, id: InstrumentId, state: TradingState) -> bool {
+    pub(crate) fn is_crossed(&self, id: Locate, state: TradingState) -> bool {
         self.pool.is_crossed(self.auction_books(id, state))
     }
 
     /// Calculates what an uncrossing at the end of a state would do, without doing it.
-    pub(crate) fn equilibrium(&self, id: InstrumentId, state: TradingState) -> Option<Equilibrium> {
+    pub(crate) fn equilibrium(&self, id: Locate, state: TradingState) -> Option<Equilibrium> {
         let reference = match self.instruments.phase(id).reference_price {
             0 => None,
             price => Some(price / self.instruments.get(id).tick_size),
@@ -48,7 +48,7 @@ impl StateMachine {
             .equilibrium(self.auction_books(id, state), reference)
     }
 
-    pub(crate) fn indicate<S: EventSink>(&self, id: InstrumentId, out: &mut Outbox<'_, S>) {
+    pub(crate) fn indicate<S: EventSink>(&self, id: Locate, out: &mut Outbox<'_, S>) {
         let instrument = self.instruments.get(id);
         let equilibrium = self.equilibrium(id, instrument.state);
         let (price, quantity, imbalance, side) = match equilibrium {
@@ -64,7 +64,7 @@ impl StateMachine {
             }
         };
         out.control(&Control::Indication {
-            instrument: id,
+            instrument: self.instruments.id(id),
             price: Price(price),
             quantity,
             imbalance,
@@ -75,7 +75,7 @@ impl StateMachine {
     /// Executes the auction that ends `state`, at a single price. Reserves must already be exposed.
     pub(crate) fn uncross<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         state: TradingState,
         out: &mut Outbox<'_, S>,
     ) {
@@ -96,7 +96,7 @@ impl StateMachine {
         self.auction_traded(id, state, price, equilibrium.quantity, trades);
         self.traded_at(id, equilibrium.tick, equilibrium.tick);
         out.control(&Control::Uncrossed {
-            instrument: id,
+            instrument: self.instruments.id(id),
             price,
             quantity: equilibrium.quantity,
             cross_type: state.cross_type(),
@@ -106,7 +106,7 @@ impl StateMachine {
     /// Matches the first bid with the first ask. Returns the traded quantity.
     fn cross_one<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         state: TradingState,
         price: Price,
         left: u64,
@@ -153,7 +153,7 @@ impl StateMachine {
     /// Updates positions, the stored trades and the market-maker protections. The buyer counts as the aggressor.
     fn account_crossing<S>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         slots: [u32; 2],
         quantity: u32,
         out: &Outbox<'_, S>,
@@ -191,7 +191,7 @@ impl StateMachine {
 
     fn auction_traded(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         state: TradingState,
         price: Price,
         quantity: u64,
@@ -207,7 +207,7 @@ impl StateMachine {
     }
 
     /// Exposes the full quantity of reserve orders to an auction. Each order keeps its priority.
-    pub(crate) fn expose_reserves(&mut self, id: InstrumentId) {
+    pub(crate) fn expose_reserves(&mut self, id: Locate) {
         let mut index = self.extensions.first_reserve(id);
         while index != NONE {
             let extension = *self.extensions.get(index);
@@ -221,11 +221,7 @@ impl StateMachine {
 
     /// Reduces reserve orders to their display quantity after an auction, and restates each, in
     /// order reference order. Between days nothing is reported.
-    pub(crate) fn hide_reserves<S: EventSink>(
-        &mut self,
-        id: InstrumentId,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn hide_reserves<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         let mut index = self.extensions.first_reserve(id);
         while index != NONE {
             let extension = *self.extensions.get(index);

@@ -6,7 +6,7 @@ use crate::state::machine::StateMachine;
 use crate::state::schedule::NEVER;
 use crate::state::schedule::NS_PER_MS;
 use crate::state::trading_state::TradingState;
-use lockstep_record::InstrumentId;
+use lockstep_record::Locate;
 use lockstep_record::Timestamp;
 use lockstep_record::event::EventSink;
 
@@ -15,7 +15,7 @@ impl StateMachine {
     /// not set yet.
     pub(crate) fn begin_call<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         state: TradingState,
         out: &mut Outbox<'_, S>,
     ) {
@@ -35,7 +35,7 @@ impl StateMachine {
     /// Sets the end of the auction that has just begun: `duration` from now plus a random time.
     pub(crate) fn time_call(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         duration_ms: u32,
         random_end_ms: u32,
         next_state: TradingState,
@@ -49,7 +49,7 @@ impl StateMachine {
     /// Sets the end of the call phase: `at` plus a random time.
     pub(crate) fn end_call_after(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         at: Timestamp,
         random_end_ms: u32,
         next_state: TradingState,
@@ -66,12 +66,7 @@ impl StateMachine {
 
     /// Schedules the next indication, a whole number of intervals after `from`. Missed indications
     /// are skipped.
-    pub(crate) fn schedule_indication(
-        &mut self,
-        id: InstrumentId,
-        from: Timestamp,
-        now: Timestamp,
-    ) {
+    pub(crate) fn schedule_indication(&mut self, id: Locate, from: Timestamp, now: Timestamp) {
         let phase = self.instruments.phase_mut(id);
         let interval = u64::from(phase.rules.indication_interval_ms) * NS_PER_MS;
         phase.indicates = match now.0.saturating_sub(from.0).checked_div(interval) {
@@ -80,13 +75,13 @@ impl StateMachine {
         };
     }
 
-    pub(crate) fn arm(&mut self, id: InstrumentId) {
+    pub(crate) fn arm(&mut self, id: Locate) {
         let time = self.next_time(id);
         self.timers.set(id, time);
     }
 
     /// The instrument's next event: the end of its call phase, its schedule or an indication.
-    pub(crate) fn next_time(&self, id: InstrumentId) -> Option<Timestamp> {
+    pub(crate) fn next_time(&self, id: Locate) -> Option<Timestamp> {
         let phase = self.instruments.phase(id);
         if !self.day.open {
             return None;

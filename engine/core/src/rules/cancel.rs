@@ -10,7 +10,7 @@ use crate::state::session::{owner, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_record::command::ArchivedCancelOrder;
 use lockstep_record::event::{CancelReason, Canceled, Event, EventSink};
-use lockstep_record::{InstrumentId, SessionId};
+use lockstep_record::{Locate, SessionId};
 
 impl StateMachine {
     #[inline(always)]
@@ -198,7 +198,7 @@ impl StateMachine {
     /// Marks an instrument whose orders have changed, so that it is settled at the end of the
     /// record.
     #[inline(always)]
-    pub(crate) fn touch(&mut self, instrument: InstrumentId) {
+    pub(crate) fn touch(&mut self, instrument: Locate) {
         if self.pegs.any() && self.pegs.any_of(instrument.0) {
             self.touched.add(instrument.0);
         }

@@ -11,7 +11,7 @@ use crate::state::order::Detail;
 use crate::state::schedule::Phase;
 use crate::state::trading_state::TradingState;
 use lockstep_record::event::{CancelReason, EventSink};
-use lockstep_record::{InstrumentId, Side};
+use lockstep_record::{Locate, Side};
 
 /// A collar's width is in units of 1/10,000.
 const WHOLE: u64 = 10_000;
@@ -48,7 +48,7 @@ pub(crate) fn collar_tick(instrument: &Instrument, phase: &Phase, side: Side) ->
 impl StateMachine {
     /// Returns whether a limit price is outside a collar whose action is to reject.
     #[cold]
-    pub(crate) fn breaks_collar(&self, id: InstrumentId, side: Side, tick: u32) -> bool {
+    pub(crate) fn breaks_collar(&self, id: Locate, side: Side, tick: u32) -> bool {
         let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
         let collar = collar_tick(instrument, phase, side);
         phase.rules.collar_action == b'R'
@@ -94,7 +94,7 @@ impl StateMachine {
     /// Starts a volatility auction because a collar has stopped an order.
     pub(crate) fn call_volatility_auction<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         out: &mut Outbox<'_, S>,
     ) {
         self.enter_state(id, TradingState::VolatilityAuction, out);

@@ -12,7 +12,7 @@ use lockstep_record::command::{
     ArchivedSetFeatureOperators, FinaliseFeature, RevertFeature,
 };
 use lockstep_record::event::{EventSink, Refusal};
-use lockstep_record::{InstrumentId, PartTag, Record};
+use lockstep_record::{PartTag, Record};
 
 /// A change must be confirmed within this time, in ns of log time.
 pub const CONFIRMATION_TIME: u64 = 600_000_000_000;
@@ -145,7 +145,7 @@ impl StateMachine {
     pub(crate) fn drop_pending_for_retired(&mut self) {
         let pending = self.pending_change();
         let instrument = pending.map_or(0, |pending| target_of(&pending.record()).1);
-        if instrument != 0 && !self.instruments.is_defined(InstrumentId(instrument)) {
+        if instrument != 0 && !self.instruments.is_defined(self.locate(instrument)) {
             self.confirmation.pending = None;
         }
     }

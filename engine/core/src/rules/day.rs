@@ -11,7 +11,7 @@ use lockstep_record::command::{
 };
 use lockstep_record::event::{Control, Event, EventSink, Refusal, Restated, SystemEventCode};
 use lockstep_record::{
-    InstrumentId, OrderReference, PartTag, Price, Record, SessionId, SessionName, Timestamp,
+    Locate, OrderReference, PartTag, Price, Record, SessionId, SessionName, Timestamp,
 };
 
 impl StateMachine {
@@ -86,7 +86,7 @@ impl StateMachine {
         out.after_outage = record.parts().find(PartTag::AFTER_OUTAGE).is_some();
         self.begin_instruments_day(out);
         out.after_outage = false;
-        for id in (1..self.instruments.id_end()).map(InstrumentId) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
             self.touch(id);
             if self.is_unsettled(id) {
                 // The instrument entered continuous trading between days, when stops cannot
@@ -151,7 +151,7 @@ impl StateMachine {
         // Orders that are being cancelled take no part in the last auction.
         self.end_sweeps(out);
         out.after_outage = record.parts().find(PartTag::AFTER_OUTAGE).is_some();
-        for id in (1..self.instruments.id_end()).map(InstrumentId) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
             if self.instruments.get(id).is_defined() {
                 self.end_instrument_day(id, out);
             }
@@ -163,7 +163,7 @@ impl StateMachine {
         self.expire_waiting(out);
         self.broadcast_system_event(SystemEventCode::EndOfDay, out);
         self.day.open = false;
-        for id in (1..self.instruments.id_end()).map(InstrumentId) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
             self.arm(id);
         }
         self.begin_grace(out.timestamp);
@@ -189,7 +189,7 @@ impl StateMachine {
 
     /// Begins the day of each instrument, by id.
     fn begin_instruments_day<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
-        for id in (1..self.instruments.id_end()).map(InstrumentId) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
             if self.instruments.get(id).is_defined() {
                 let statistics = &mut self.instruments.get_mut(id).statistics;
                 statistics.begin_day();
@@ -247,7 +247,7 @@ impl StateMachine {
         let times = self.check_day_times(body)?;
         self.day.times = times;
         if self.day.open {
-            for id in (1..self.instruments.id_end()).map(InstrumentId) {
+            for id in (1..self.instruments.id_end()).map(Locate) {
                 self.instruments
                     .phase_mut(id)
                     .skip_to(&times, out.timestamp);

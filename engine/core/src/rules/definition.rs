@@ -20,7 +20,7 @@ use lockstep_record::command::{
     ArchivedDefineFirm, ArchivedDefineInstrument, ArchivedDefineSession,
 };
 use lockstep_record::event::{Event, EventSink, Refusal, SystemEventCode};
-use lockstep_record::{FirmId, InstrumentId, PartTag, Record, SessionId};
+use lockstep_record::{FirmId, InstrumentId, Locate, PartTag, Record, SessionId};
 
 impl StateMachine {
     pub(crate) fn define_firm<S: EventSink>(
@@ -177,7 +177,7 @@ impl StateMachine {
     }
 
     /// Sets the allocation. Pro-rata needs the instrument's orders ranked by size.
-    pub(crate) fn set_allocation(&mut self, id: InstrumentId, allocation: Allocation) {
+    pub(crate) fn set_allocation(&mut self, id: Locate, allocation: Allocation) {
         let by_size = |allocation| matches!(allocation, Allocation::ProRata { .. });
         let instrument = self.instruments.get_mut(id);
         let before = core::mem::replace(&mut instrument.allocation, allocation);
@@ -195,7 +195,7 @@ impl StateMachine {
         body: &ArchivedDefineInstrument,
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let id = InstrumentId(body.instrument.to_native());
+        let id = self.locate(body.instrument.to_native());
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
         let (ticks, allocation, rules) =
             self.check_instrument(record, body, &self.nothing_pending())?;
@@ -216,18 +216,18 @@ impl StateMachine {
         body: &ArchivedDefineInstrument,
         pending: &Pending,
     ) -> Result<(TickTable, Allocation, AuctionRules), Refusal> {
-        let id = InstrumentId(body.instrument.to_native());
+        let id = self.locate(body.instrument.to_native());
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
         let id_max = pending.bounds.instruments_max;
         check_id(id.0, id_max, Refusal::InstrumentCapacity)?;
-        let (tick_size_max, lot_size_max) = self.size_limits(id);
+        let (tick_size_max, lot_size_max) = self.size_limits(self.instruments.id(id));
         if body.symbol == [b' '; 8]
             || !(1..=tick_size_max).contains(&tick_size)
             || !(1..=lot_size_max).contains(&lot_size)
         {
             return Err(Refusal::Value);
         }
-        let is_retired = |id: InstrumentId| {
+        let is_retired = |id: Locate| {
             pending.retired.contains(&id.0)
                 || self.instruments.is_defined(id) && self.instruments.get(id).retired
         };

@@ -15,7 +15,7 @@ use crate::state::trading_state::TradingState;
 use lockstep_prefetch::prefetch;
 use lockstep_record::command::ArchivedEnterOrder;
 use lockstep_record::event::{Accepted, Event, EventSink, OrderState, OrderTerms, RejectReason};
-use lockstep_record::{FirmId, InstrumentId, OrderReference, PartTag, Parts, Price, SessionId};
+use lockstep_record::{FirmId, Locate, OrderReference, PartTag, Parts, Price, SessionId};
 
 impl StateMachine {
     #[inline(always)]
@@ -83,7 +83,7 @@ impl StateMachine {
         symbol: [u8; 8],
         request: &OrderRequest,
         options: &Options,
-    ) -> Result<(InstrumentId, FirmId, Admitted), RejectReason> {
+    ) -> Result<(Locate, FirmId, Admitted), RejectReason> {
         if self.risk.over_rate {
             return Err(RejectReason::RiskPortMessageRate);
         }
@@ -157,7 +157,7 @@ impl StateMachine {
     #[inline(always)]
     fn accept<S: EventSink>(
         &mut self,
-        instrument: InstrumentId,
+        instrument: Locate,
         owner: u32,
         number: u32,
         request: &OrderRequest,
@@ -193,7 +193,10 @@ impl StateMachine {
             symbol,
             echoed,
         );
-        let accepted = Accepted { instrument, terms };
+        let accepted = Accepted {
+            instrument: self.instruments.id(instrument),
+            terms,
+        };
         out.deliver(
             &mut self.sessions,
             owner_session(owner),

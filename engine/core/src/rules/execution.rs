@@ -25,7 +25,7 @@ use lockstep_prefetch::prefetch;
 use lockstep_record::event::{
     CancelReason, Canceled, Event, EventSink, Executed, Restated, SelfMatchCanceled,
 };
-use lockstep_record::{InstrumentId, MatchNumber, Price, Side};
+use lockstep_record::{Locate, MatchNumber, Price, Side};
 
 impl StateMachine {
     pub(crate) fn would_take(&self, order: &Aggressor) -> bool {
@@ -56,7 +56,7 @@ const REMOVED: u8 = b'R';
 /// An order that is about to match.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Aggressor {
-    pub instrument: InstrumentId,
+    pub instrument: Locate,
     pub owner: u32,
     pub number: u32,
     pub admitted: Admitted,
@@ -116,7 +116,7 @@ struct Executions<'a, 'b, S> {
     pegs: &'a mut Pegs,
     risk: &'a mut Risk,
     out: &'a mut Outbox<'b, S>,
-    instrument: InstrumentId,
+    instrument: Locate,
     tick_size: u32,
     lot_size: u32,
     random_seed: u64,
@@ -505,7 +505,7 @@ impl StateMachine {
     /// Records that an order traded from tick `first` to tick `last`: sets the last trade price and
     /// triggers stops.
     #[inline(always)]
-    pub(crate) fn traded_at(&mut self, instrument: InstrumentId, first: u32, last: u32) {
+    pub(crate) fn traded_at(&mut self, instrument: Locate, first: u32, last: u32) {
         let listing = self.instruments.get_mut(instrument);
         // No trade is above PRICE_CEILING.
         let price = |tick: u32| (u64::from(tick) * u64::from(listing.tick_size)) as u32;

@@ -7,13 +7,13 @@ use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink};
-use lockstep_record::{InstrumentId, SessionId, Timestamp};
+use lockstep_record::{Locate, SessionId, Timestamp};
 
 impl StateMachine {
     /// Cancels day orders by instrument id: displayed bids, displayed asks, hidden bids, hidden
     /// asks, each in price-time order; then auction-only orders. GTD orders stay.
     pub(crate) fn expire_day_orders<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
-        for id in (1..self.instruments.id_end()).map(InstrumentId) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
             for lane in 0..LANES {
                 let mut at = self
                     .pool

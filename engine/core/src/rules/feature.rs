@@ -16,7 +16,7 @@ use crate::state::machine::StateMachine;
 use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
 use lockstep_record::event::{Control, EventSink, FeatureChange, Refusal};
-use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
+use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
 
 /// What an activation changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,7 +96,7 @@ impl StateMachine {
         instrument: InstrumentId,
         value: u64,
     ) -> Result<(), Refusal> {
-        if !feature.per_instrument || !self.instruments.is_live(instrument) {
+        if !feature.per_instrument || !self.instruments.is_live(self.locate(instrument.0)) {
             return Err(Refusal::FeatureScope);
         }
         if !feature.allows(value) {
@@ -121,7 +121,7 @@ impl StateMachine {
         instrument: InstrumentId,
         value: u64,
     ) -> Result<(), Refusal> {
-        let instrument = self.instruments.get(instrument);
+        let instrument = self.instruments.get(self.locate(instrument.0));
         let (lot, tick) = (instrument.lot_size, instrument.tick_size);
         check_tradable(feature, value, || lot.into(), || tick.into())
     }
@@ -156,6 +156,11 @@ impl StateMachine {
         let feature = &REGISTRY[number as usize - 1];
         let own = self.active.own(feature, instrument);
         own.map_or_else(|| self.features.value(feature), |own| own.value)
+    }
+
+    /// [`Self::value_for`] the instrument at a locate.
+    pub(crate) fn value_at(&self, number: u32, locate: Locate) -> u64 {
+        self.value_for(number, self.instruments.id(locate))
     }
 
     /// Activates a feature or changes its value. Fails if this binary lacks the feature, because
@@ -446,7 +451,7 @@ impl StateMachine {
         let (instruments, features) = (&self.instruments, &self.features);
         let count = self.active.overrides().len();
         self.active.retain_overrides(|own| {
-            let stays = instruments.is_defined(own.instrument);
+            let stays = instruments.is_defined(instruments.locate(own.instrument));
             if !stays {
                 out.control(&Control::FeatureChanged {
                     feature: own.feature.number,

@@ -12,7 +12,7 @@ use crate::state::machine::StateMachine;
 use crate::state::registry::{DISPLAYS_MAX, Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
 use crate::state::session::owner_session;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal, RejectReason};
-use lockstep_record::{InstrumentId, SessionId};
+use lockstep_record::{Locate, SessionId};
 
 impl Feature {
     /// Returns whether a change between these values can cause such events. If not, a guard on them never counts one.
@@ -64,7 +64,11 @@ impl StateMachine {
             } else {
                 quantity
             };
-            amount > previous && machine.active.own(feature, order.instrument).is_none()
+            amount > previous
+                && machine
+                    .active
+                    .own(feature, machine.instruments.id(order.instrument))
+                    .is_none()
         };
         self.count_for_guards(what, 0, owner_session(order.owner), is_caused);
     }
@@ -107,7 +111,7 @@ impl StateMachine {
             let Some(id) = self.next_touched() else {
                 break;
             };
-            self.settle(InstrumentId(id), out);
+            self.settle(Locate(id), out);
         }
         let exceeded = core::mem::replace(&mut self.active.exceeded, Exceeded::NONE);
         for (at, feature) in REGISTRY.iter().enumerate() {

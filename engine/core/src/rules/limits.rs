@@ -16,7 +16,7 @@ use crate::state::risk::{Account, Scope, notional};
 use core::hint::select_unpredictable;
 use lockstep_record::command::{ArchivedSetLimits, ArchivedSetThrottle};
 use lockstep_record::event::{EventSink, Refusal, RejectReason};
-use lockstep_record::{FirmId, InstrumentId, Record, SessionId, Side};
+use lockstep_record::{FirmId, Locate, Record, SessionId, Side};
 
 impl StateMachine {
     pub(crate) fn set_limits<S: EventSink>(
@@ -103,7 +103,7 @@ fn exceeds(limit: u64, value: i128) -> bool {
 pub(crate) struct IncomingOrder {
     pub session: SessionId,
     pub firm: FirmId,
-    pub instrument: InstrumentId,
+    pub instrument: Locate,
     pub side: Side,
     /// In 1/10,000. See [`StateMachine::valuation`].
     pub price: u64,
@@ -162,7 +162,7 @@ impl StateMachine {
     #[inline(always)]
     pub(crate) fn check_limits(
         &self,
-        (session, firm, instrument): (SessionId, FirmId, InstrumentId),
+        (session, firm, instrument): (SessionId, FirmId, Locate),
         request: &OrderRequest,
         admitted: &Admitted,
         options: &Options,

@@ -140,14 +140,14 @@ impl StateMachine {
         let enough = order.self_trade == 0 && self.levels_reach_minimum(order);
         let counts_orders =
             order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
-        let scan_limit = self.value_for(LOOKS_MAX, order.instrument) as u32;
+        let scan_limit = self.value_at(LOOKS_MAX, order.instrument) as u32;
         enough
             || (counts_orders && self.scan_reaches_minimum(order, scan_limit, Scan::scan_allocated))
     }
 
     fn levels_reach_minimum(&self, order: &Aggressor) -> bool {
         let mut found = 0;
-        let scan_limit = self.value_for(LOOKS_MAX, order.instrument) as usize;
+        let scan_limit = self.value_at(LOOKS_MAX, order.instrument) as usize;
         for next in Liquidity::new(self, order).take(scan_limit) {
             found += match next {
                 Next::Level(level, _) => self.pool.level(level).quantity,

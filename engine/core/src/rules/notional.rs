@@ -20,7 +20,7 @@ use crate::state::session::owner_session;
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink};
-use lockstep_record::{InstrumentId, Side};
+use lockstep_record::{Locate, Side};
 
 /// Rounds in which an auction is checked at its exact price. Each cancel can raise the price and
 /// require another round, so later rounds use twice the price, which limits their number to the
@@ -33,7 +33,7 @@ impl StateMachine {
     #[inline(always)]
     pub(crate) fn valuation(
         &self,
-        id: InstrumentId,
+        id: Locate,
         admitted: &Admitted,
         price: u64,
         stop_price: u64,
@@ -149,7 +149,7 @@ impl StateMachine {
     #[cold]
     pub(crate) fn enforce_notional_in_auction<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         state: TradingState,
         out: &mut Outbox<'_, S>,
     ) {
@@ -184,7 +184,7 @@ impl StateMachine {
     /// with a lower limit. `visit` may cancel the order.
     fn for_each_undervalued(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         state: TradingState,
         tick: u32,
         mut visit: impl FnMut(&mut Self, u32),

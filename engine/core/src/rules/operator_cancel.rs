@@ -7,7 +7,7 @@ use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
 use lockstep_record::command::{ArchivedOperatorCancel, ArchivedOperatorMassCancel};
 use lockstep_record::event::{CancelReason, EventSink, Refusal};
-use lockstep_record::{FirmId, InstrumentId, Record, SessionId};
+use lockstep_record::{FirmId, Record, SessionId};
 
 impl StateMachine {
     pub(crate) fn operator_mass_cancel<S: EventSink>(
@@ -36,7 +36,7 @@ impl StateMachine {
 
     fn operator_filter(&self, body: &ArchivedOperatorMassCancel) -> Result<OrderFilter, Refusal> {
         let firm = FirmId(body.firm.to_native());
-        let instrument = InstrumentId(body.instrument.to_native());
+        let instrument = self.locate(body.instrument.to_native());
         let group_id = body.group_id.to_native();
         let firm_known = firm.0 == 0 || self.firms.is_defined(firm);
         let instrument_known = instrument.0 == 0 || self.instruments.is_defined(instrument);

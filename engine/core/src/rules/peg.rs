@@ -19,7 +19,7 @@ use crate::state::peg::{Peg, PegKind, Quote};
 use crate::state::session::owner_session;
 use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink, RejectReason};
-use lockstep_record::{InstrumentId, PartTag, Side};
+use lockstep_record::{Locate, PartTag, Side};
 
 impl Instrument {
     pub(crate) fn quote(&self) -> Quote {
@@ -154,7 +154,7 @@ impl StateMachine {
     }
 
     /// Ranks a pegged order. It must have the highest reference of all pegged orders of its instrument.
-    pub(crate) fn rank_peg(&mut self, index: u32, id: InstrumentId) {
+    pub(crate) fn rank_peg(&mut self, index: u32, id: Locate) {
         let limit = self.peg_limit(id, self.pegs.get(index));
         self.pegs.rank(index, limit);
     }

@@ -6,7 +6,7 @@ use crate::state::risk::trade::Trade;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::command::{ArchivedBreakTrade, ArchivedSetPosition};
 use lockstep_record::event::{Broken, Event, EventSink, Refusal};
-use lockstep_record::{FirmId, InstrumentId, MatchNumber, Record};
+use lockstep_record::{FirmId, MatchNumber, Record};
 
 impl StateMachine {
     pub(crate) fn set_position<S: EventSink>(
@@ -16,7 +16,7 @@ impl StateMachine {
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let firm = FirmId(body.firm.to_native());
-        let instrument = InstrumentId(body.instrument.to_native());
+        let instrument = self.locate(body.instrument.to_native());
         if !self.firms.is_defined(firm) || !self.instruments.is_defined(instrument) {
             return Err(Refusal::Undefined);
         }

@@ -22,7 +22,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let reason = CancelReason::PostOnlyContra;
-        let reprices = self.value_for(POST_ONLY_REPRICE, order.instrument) == 1;
+        let reprices = self.value_at(POST_ONLY_REPRICE, order.instrument) == 1;
         let tick = reprices.then(|| self.nearest_passive_tick(order)).flatten();
         // Repricing raises the notional of a sell.
         let fits = |tick: &u32| !self.risk.tracking || *tick <= self.cap_tick(order, detail);
@@ -71,7 +71,7 @@ impl StateMachine {
         let Limit::Tick(wanted) = limit else {
             return None;
         };
-        if u64::from(wanted.abs_diff(tick)) > self.value_for(REPRICE_TICKS_MAX, id) {
+        if u64::from(wanted.abs_diff(tick)) > self.value_at(REPRICE_TICKS_MAX, id) {
             return None;
         }
         let book = self.instruments.book(id, order.admitted.book);

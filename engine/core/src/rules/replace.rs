@@ -22,7 +22,7 @@ use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::command::ArchivedReplaceOrder;
 use lockstep_record::event::{CancelReason, Event, EventSink, RejectReason, Replaced};
-use lockstep_record::{InstrumentId, PartTag, Parts, SessionId};
+use lockstep_record::{Locate, PartTag, Parts, SessionId};
 
 impl StateMachine {
     pub(crate) fn replace_order<S: EventSink>(
@@ -217,7 +217,7 @@ impl StateMachine {
         };
         let terms = detail.terms(owner, number, open, request.price, symbol, echoed);
         let replaced = Replaced {
-            instrument,
+            instrument: self.instruments.id(instrument),
             original,
             terms,
         };
@@ -248,5 +248,5 @@ struct Replacing {
     original: u32,
     /// Executed quantity of the replace chain.
     executed: u32,
-    instrument: InstrumentId,
+    instrument: Locate,
 }

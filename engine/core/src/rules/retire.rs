@@ -11,7 +11,7 @@ use crate::state::tick::TickTable;
 use crate::table::NONE;
 use lockstep_record::command::ArchivedRetireInstrument;
 use lockstep_record::event::{CancelReason, EventSink, Refusal};
-use lockstep_record::{InstrumentId, Record, SessionId};
+use lockstep_record::{InstrumentId, Locate, Record, SessionId};
 
 impl StateMachine {
     pub(crate) fn retire_instrument<S: EventSink>(
@@ -20,7 +20,7 @@ impl StateMachine {
         body: &ArchivedRetireInstrument,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let id = InstrumentId(body.instrument.to_native());
+        let id = self.locate(body.instrument.to_native());
         let filter = self.check_retire(body, &self.nothing_pending())?;
         self.instruments.get_mut(id).retired = true;
         for session in (1..self.sessions.id_end()).map(SessionId) {
@@ -36,8 +36,8 @@ impl StateMachine {
         body: &ArchivedRetireInstrument,
         pending: &Pending,
     ) -> Result<OrderFilter, Refusal> {
-        let id = InstrumentId(body.instrument.to_native());
-        if !self.has_live_instrument(id, pending) {
+        let id = self.locate(body.instrument.to_native());
+        if !self.has_live_instrument(InstrumentId(body.instrument.to_native()), pending) {
             return Err(Refusal::Undefined);
         }
         let filter = OrderFilter {
@@ -69,7 +69,7 @@ impl StateMachine {
     /// Removes retired instruments when a new day begins, with all positions in them.
     pub(crate) fn remove_retired(&mut self) {
         let mut any = false;
-        for id in (1..self.instruments.id_end()).map(InstrumentId) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
             if self.instruments.get(id).retired {
                 self.instruments.undefine(id);
                 *self.ticks.get_mut(id) = TickTable::default();
@@ -83,6 +83,6 @@ impl StateMachine {
         let instruments = &self.instruments;
         self.risk
             .positions
-            .retain(|position| instruments.is_defined(InstrumentId(position.instrument)));
+            .retain(|position| instruments.is_defined(Locate(position.instrument)));
     }
 }

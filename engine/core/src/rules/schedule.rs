@@ -11,7 +11,7 @@ use crate::state::schedule::{NEVER, Phase, SCHEDULED, Schedule};
 use crate::state::trading_state::TradingState;
 use lockstep_record::command::{ArchivedSetReferencePrice, ArchivedSetSchedule};
 use lockstep_record::event::{EventSink, Refusal};
-use lockstep_record::{InstrumentId, Record, Timestamp};
+use lockstep_record::{InstrumentId, Locate, Record, Timestamp};
 
 impl StateMachine {
     pub(crate) fn set_schedule<S: EventSink>(
@@ -20,7 +20,7 @@ impl StateMachine {
         body: &ArchivedSetSchedule,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let id = InstrumentId(body.instrument.to_native());
+        let id = self.locate(body.instrument.to_native());
         let schedule = self.check_schedule(body, &self.nothing_pending())?;
         let phase = self.instruments.phase_mut(id);
         phase.schedule = schedule;
@@ -47,13 +47,13 @@ impl StateMachine {
         body: &ArchivedSetReferencePrice,
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let id = InstrumentId(body.instrument.to_native());
+        let id = self.locate(body.instrument.to_native());
         let price = body.price.to_native();
         if !self.instruments.is_live(id) {
             return Err(Refusal::Undefined);
         }
         let tick_size = u64::from(self.instruments.get(id).tick_size);
-        if price > self.value_for(PRICE_MAX, id) || !price.is_multiple_of(tick_size) {
+        if price > self.value_at(PRICE_MAX, id) || !price.is_multiple_of(tick_size) {
             return Err(Refusal::Value);
         }
         // A price is below 2^32 (PRICE_CEILING).
@@ -62,7 +62,7 @@ impl StateMachine {
     }
 
     /// Handles the earliest event of an instrument: the end of its call phase, then its schedule, then an indication.
-    pub(crate) fn fire<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) {
+    pub(crate) fn fire<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         let time = self.timers.of(id);
         let phase = self.instruments.phase_mut(id);
         let scheduled = phase.scheduled(&self.day.times);
@@ -83,7 +83,7 @@ impl StateMachine {
     }
 
     /// Moves on to the next entry of the schedule that has a time.
-    fn skip_scheduled(&mut self, id: InstrumentId) {
+    fn skip_scheduled(&mut self, id: Locate) {
         let phase = self.instruments.phase_mut(id);
         phase.next_scheduled += 1;
         while let Some(&time) = phase
@@ -100,7 +100,7 @@ impl StateMachine {
     /// allowed, or that would end a halt before the close, is skipped and counted.
     fn enter_scheduled<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         at: Timestamp,
         to: TradingState,
         out: &mut Outbox<'_, S>,
@@ -120,11 +120,7 @@ impl StateMachine {
     }
 
     /// Closes a retired instrument and removes its timers.
-    pub(crate) fn end_instrument<S: EventSink>(
-        &mut self,
-        id: InstrumentId,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn end_instrument<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         self.enter_state(id, TradingState::Closed, out);
         self.instruments.phase_mut(id).next_scheduled = SCHEDULED.len() as u8;
         self.arm(id);
@@ -134,7 +130,7 @@ impl StateMachine {
     /// the instrument trades continuously, its book is uncrossed, because orders may remain from the day before.
     pub(crate) fn begin_instrument_day<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         out: &mut Outbox<'_, S>,
     ) {
         let phase = self.instruments.phase_mut(id);
@@ -161,7 +157,7 @@ impl StateMachine {
 
     /// Restarts the auction that the previous day's close interrupted. It runs for its full
     /// duration, so that participants can react.
-    fn restart_auction<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) {
+    fn restart_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         let Phase {
             interrupted,
             next_state,
@@ -177,11 +173,7 @@ impl StateMachine {
 
     /// Ends an instrument's day. A closing auction is uncrossed. Another auction starts again on the next day, unless
     /// the instrument has a schedule.
-    pub(crate) fn end_instrument_day<S: EventSink>(
-        &mut self,
-        id: InstrumentId,
-        out: &mut Outbox<'_, S>,
-    ) {
+    pub(crate) fn end_instrument_day<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         match self.instruments.get(id).state {
             TradingState::ClosingAuction => self.enter_state(id, TradingState::Closed, out),
             state @ (TradingState::OpeningAuction | TradingState::VolatilityAuction) => {

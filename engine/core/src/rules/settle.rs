@@ -14,7 +14,7 @@ use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::peg::PricedPeg;
 use crate::state::trading_state::TradingState;
-use lockstep_record::InstrumentId;
+use lockstep_record::Locate;
 use lockstep_record::Side;
 use lockstep_record::event::EventSink;
 
@@ -23,7 +23,7 @@ impl StateMachine {
     #[inline(never)]
     pub(crate) fn settle_all<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         while let Some(id) = self.next_touched() {
-            self.settle(InstrumentId(id), out);
+            self.settle(Locate(id), out);
         }
         if self.active.exceeded.any != 0 {
             self.revert_exceeded(out);
@@ -50,12 +50,12 @@ impl StateMachine {
         None
     }
 
-    fn is_trading(&self, id: InstrumentId) -> bool {
+    fn is_trading(&self, id: Locate) -> bool {
         self.day.open && self.instruments.get(id).state == TradingState::Trading
     }
 
     /// Returns whether a stop could trigger or activate, or a pegged order could trade.
-    pub(crate) fn is_unsettled(&self, id: InstrumentId) -> bool {
+    pub(crate) fn is_unsettled(&self, id: Locate) -> bool {
         self.is_trading(id)
             && (self.stops.first_triggered(id.0).is_some()
                 || self
@@ -66,13 +66,13 @@ impl StateMachine {
 
     /// Returns whether the work limit has left orders for the next record.
     pub(crate) fn has_backlog(&self) -> bool {
-        let mut ids = self.touched.iter().map(InstrumentId);
+        let mut ids = self.touched.iter().map(Locate);
         ids.any(|id| self.is_unsettled(id))
     }
 
     /// Finds the backlog of a state that was loaded from an image.
     pub(crate) fn restore_backlog(&mut self) {
-        for id in (1..self.instruments.id_end()).map(InstrumentId) {
+        for id in (1..self.instruments.id_end()).map(Locate) {
             if self.is_unsettled(id) {
                 self.touched.add(id.0);
                 self.work.done = self.features.work_max;
@@ -82,7 +82,7 @@ impl StateMachine {
 
     /// Activates triggered stops until none is left, then matches pegged orders, which may trigger
     /// more stops. This terminates because each stop triggers only once.
-    pub(crate) fn settle<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) {
+    pub(crate) fn settle<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         while self.is_trading(id) {
             if !self.has_work_left() {
                 return self.touched.add(id.0);
@@ -106,7 +106,7 @@ impl StateMachine {
 
     /// Matches pegged orders with each other or with hidden orders, if a quote change made their
     /// prices cross. Returns false if the work limit was reached first.
-    fn match_pegs<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) -> bool {
+    fn match_pegs<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) -> bool {
         // Only orders that are not displayed trade here, so the quote stays the same.
         let quote = self.instruments.get(id).quote();
         if self.pegs.is_settled(id.0, quote) {
@@ -124,7 +124,7 @@ impl StateMachine {
     }
 
     /// A pegged order whose price crosses with another order, or `None`. Of two pegged orders, the later one.
-    pub(crate) fn crossing_peg(&self, id: InstrumentId) -> Option<PricedPeg> {
+    pub(crate) fn crossing_peg(&self, id: Locate) -> Option<PricedPeg> {
         let first = |side| self.pegs.first(id.0, &self.peg_inputs(id, side));
         let (bid, ask) = (first(Side::Buy), first(Side::Sell));
         let cross = bid.zip(ask).is_some_and(|(bid, ask)| bid.tick >= ask.tick);
@@ -141,7 +141,7 @@ impl StateMachine {
     pub(crate) fn trade_peg<S: EventSink>(
         &mut self,
         priced: &PricedPeg,
-        id: InstrumentId,
+        id: Locate,
         out: &mut Outbox<'_, S>,
     ) {
         let order = *self.pool.order(priced.slot);

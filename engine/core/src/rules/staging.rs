@@ -122,7 +122,8 @@ impl StateMachine {
 
     /// Whether the instrument is defined and not retired.
     pub(crate) fn has_live_instrument(&self, id: InstrumentId, pending: &Pending) -> bool {
-        let is_listed = self.instruments.is_live(id) || pending.instruments.ids.contains(&id.0);
+        let is_listed =
+            self.instruments.is_live(self.locate(id.0)) || pending.instruments.ids.contains(&id.0);
         is_listed && !pending.retired.contains(&id.0)
     }
 

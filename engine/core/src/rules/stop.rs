@@ -20,7 +20,7 @@ use crate::state::session::{owner_ref, owner_session};
 use crate::state::stop::{Trigger, Waiting};
 use crate::table::NONE;
 use lockstep_record::event::{Event, EventSink, PriorityUpdate, RejectReason};
-use lockstep_record::{InstrumentId, OrderReference, PartTag, Price};
+use lockstep_record::{Locate, OrderReference, PartTag, Price};
 
 impl StateMachine {
     /// Returns whether an order has to wait for a trigger, or why it is rejected.
@@ -130,7 +130,7 @@ impl StateMachine {
 
     /// Triggers the stops that a trade at this price reaches, but at most `work_max` in one record. The others keep
     /// waiting, and `settle` triggers them later if the last trade price still reaches them.
-    pub(crate) fn trigger_stops(&mut self, instrument: InstrumentId, price: u32) {
+    pub(crate) fn trigger_stops(&mut self, instrument: Locate, price: u32) {
         let count_max = self.features.work_max.saturating_sub(self.work.triggered);
         let count = self.stops.traded(instrument.0, price, count_max);
         self.work.triggered += count;
@@ -141,7 +141,7 @@ impl StateMachine {
     pub(crate) fn activate_stop<S: EventSink>(
         &mut self,
         index: u32,
-        instrument: InstrumentId,
+        instrument: Locate,
         out: &mut Outbox<'_, S>,
     ) {
         let Waiting { slot, price, .. } = *self.stops.get(index);
@@ -169,7 +169,7 @@ impl StateMachine {
     /// Builds the aggressor for the remaining quantity of a held order.
     pub(crate) fn aggressor_from_held(
         &self,
-        instrument: InstrumentId,
+        instrument: Locate,
         order: &Order,
         detail: &Detail,
         extension: &Extension,
@@ -192,7 +192,7 @@ impl StateMachine {
     /// has no minimum quantity.
     fn readmitted(
         &self,
-        instrument: InstrumentId,
+        instrument: Locate,
         order: &Order,
         detail: &Detail,
         extension: &Extension,

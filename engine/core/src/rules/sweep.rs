@@ -19,7 +19,7 @@ use crate::state::session::owner_session;
 use crate::state::sweep::{OrderFilter, Sweep};
 use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink};
-use lockstep_record::{InstrumentId, SessionId, Side};
+use lockstep_record::{Locate, SessionId, Side};
 
 impl StateMachine {
     /// Cancels selected orders of a session, oldest order reference first: some at once, the others in later slices.
@@ -95,11 +95,7 @@ impl StateMachine {
     }
 
     /// Orders in the books of an instrument, of one side or of both.
-    pub(crate) fn resting(
-        &self,
-        id: InstrumentId,
-        side: Option<u8>,
-    ) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn resting(&self, id: Locate, side: Option<u8>) -> impl Iterator<Item = u32> + '_ {
         let wanted = side.map(|side| if side == b'B' { Side::Buy } else { Side::Sell });
         let lanes = (0..LANES).filter(move |&lane| wanted.is_none_or(|side| side == side_of(lane)));
         let ladders = lanes.flat_map(|lane| BookKind::ALL.map(|book_kind| (book_kind, lane)));

@@ -12,7 +12,7 @@ use crate::table::NONE;
 use TradingState::{Closed, ClosingAuction, Halted, Trading};
 use lockstep_record::command::{ArchivedSetInstrumentState, ArchivedStartAuction};
 use lockstep_record::event::{CancelReason, Control, EventSink, Refusal};
-use lockstep_record::{InstrumentId, Record};
+use lockstep_record::{Locate, Record};
 
 impl StateMachine {
     pub(crate) fn set_instrument_state<S: EventSink>(
@@ -21,7 +21,7 @@ impl StateMachine {
         body: &ArchivedSetInstrumentState,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let id = InstrumentId(body.instrument.to_native());
+        let id = self.locate(body.instrument.to_native());
         let Some(state) = TradingState::from_u8(body.state) else {
             return Err(Refusal::Value);
         };
@@ -36,7 +36,7 @@ impl StateMachine {
         body: &ArchivedStartAuction,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let id = InstrumentId(body.instrument.to_native());
+        let id = self.locate(body.instrument.to_native());
         let states = (
             TradingState::from_u8(body.state),
             TradingState::from_u8(body.next_state),
@@ -55,7 +55,7 @@ impl StateMachine {
     }
 
     /// Checks whether an instrument may enter a state. Between days no auction can begin.
-    fn may_enter_state(&self, id: InstrumentId, state: TradingState) -> Result<(), Refusal> {
+    fn may_enter_state(&self, id: Locate, state: TradingState) -> Result<(), Refusal> {
         if !self.instruments.is_live(id) {
             Err(Refusal::Undefined)
         } else if state.is_auction() && !self.day.open {
@@ -71,7 +71,7 @@ impl StateMachine {
     /// the book is uncrossed. Then the unfilled auction-only orders are cancelled.
     pub(crate) fn enter_state<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         mut to: TradingState,
         out: &mut Outbox<'_, S>,
     ) {
@@ -102,7 +102,7 @@ impl StateMachine {
         }
         self.instruments.get_mut(id).state = to;
         out.control(&Control::InstrumentState {
-            instrument: id,
+            instrument: self.instruments.id(id),
             state: to as u8,
         });
         self.begin_call(id, to, out);
@@ -119,7 +119,7 @@ impl StateMachine {
     /// closes: displayed bids, displayed asks, then hidden orders, each in price-time order.
     fn cancel_auction_only<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         from: TradingState,
         to: TradingState,
         out: &mut Outbox<'_, S>,
@@ -143,7 +143,7 @@ impl StateMachine {
 
     pub(crate) fn cancel_book<S: EventSink>(
         &mut self,
-        id: InstrumentId,
+        id: Locate,
         book_kind: BookKind,
         reason: CancelReason,
         out: &mut Outbox<'_, S>,

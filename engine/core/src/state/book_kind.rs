@@ -1,7 +1,7 @@
 //! The three books of an instrument, and how a book id encodes them.
 
 use crate::book::pool::Order;
-use lockstep_record::InstrumentId;
+use lockstep_record::Locate;
 
 /// Which of an instrument's books an order is in. Auction-only orders have separate books, whose
 /// ids are the instrument id plus this value.
@@ -31,8 +31,8 @@ impl BookKind {
 impl Order {
     /// The instrument of a live order, whichever of its books it is in.
     #[inline(always)]
-    pub fn instrument(&self) -> InstrumentId {
-        InstrumentId(self.book() & !KIND_MASK)
+    pub fn instrument(&self) -> Locate {
+        Locate(self.book() & !KIND_MASK)
     }
 
     /// Which of its instrument's books a live order is in.

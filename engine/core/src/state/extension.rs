@@ -7,7 +7,7 @@ use crate::state::initial_quantity::InitialQuantities;
 use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_random::{mix, scale};
-use lockstep_record::{InstrumentId, Timestamp};
+use lockstep_record::{Locate, Timestamp};
 
 /// Additional data of an order with a reserve or a deadline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -250,13 +250,13 @@ impl Extensions {
     }
 
     /// The instrument's reserve order with the lowest order reference, or `NONE`.
-    pub fn first_reserve(&self, instrument: InstrumentId) -> u32 {
+    pub fn first_reserve(&self, instrument: Locate) -> u32 {
         self.reserves[instrument.0 as usize].0
     }
 
     /// Adds a resting reserve order at the end of its instrument's list. It must have the highest order reference. Does
     /// nothing for an order without a reserve.
-    pub fn link(&mut self, index: u32, instrument: InstrumentId) {
+    pub fn link(&mut self, index: u32, instrument: Locate) {
         if self.table[index as usize].max_floor == 0 {
             return;
         }

@@ -10,7 +10,7 @@ use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::mem::offset_of;
 use lockstep_prefetch::prefetch;
-use lockstep_record::InstrumentId;
+use lockstep_record::{InstrumentId, Locate};
 
 /// An instrument. The fields that every order needs share a cache line with the book's best prices.
 #[derive(Clone, Copy, Debug)]
@@ -142,21 +142,21 @@ impl Instruments {
 
     /// The instrument in this slot of the symbol table. It may have another symbol.
     #[inline(always)]
-    pub fn peek(&self, home: u32) -> InstrumentId {
+    pub fn peek(&self, home: u32) -> Locate {
         let entry = self.symbols.get(home as usize);
-        InstrumentId(entry.map_or(NONE, |entry| entry.instrument))
+        Locate(entry.map_or(NONE, |entry| entry.instrument))
     }
 
     /// The instrument with this id, or another one if the id is not valid. `None` if there are no instruments.
     #[inline(always)]
-    pub fn get_clamped(&self, id: InstrumentId) -> Option<&Instrument> {
+    pub fn get_clamped(&self, id: Locate) -> Option<&Instrument> {
         let last = self.table.len().saturating_sub(1);
         self.table.get((id.0 as usize).min(last))
     }
 
     /// Prefetches the lines with an instrument's best prices and with one ladder of its own book.
     #[inline(always)]
-    pub fn warm(&self, id: InstrumentId, lane: usize) {
+    pub fn warm(&self, id: Locate, lane: usize) {
         if let Some(instrument) = self.get_clamped(id) {
             instrument.book.warm(lane);
         }
@@ -164,7 +164,7 @@ impl Instruments {
 
     /// The defined instrument with this symbol.
     #[inline(always)]
-    pub fn find(&self, symbol: [u8; 8]) -> Option<InstrumentId> {
+    pub fn find(&self, symbol: [u8; 8]) -> Option<Locate> {
         if self.symbols.is_empty() {
             return None;
         }
@@ -176,7 +176,7 @@ impl Instruments {
                 return None;
             }
             if entry.symbol == symbol {
-                return Some(InstrumentId(entry.instrument));
+                return Some(Locate(entry.instrument));
             }
             at = (at + 1) & (self.symbols.len() - 1);
         }
@@ -191,39 +191,50 @@ impl Instruments {
         self.symbols[at] = SymbolEntry { symbol, instrument };
     }
 
-    pub fn in_bounds(&self, id: InstrumentId) -> bool {
+    /// The id of the instrument at a locate.
+    #[inline(always)]
+    pub fn id(&self, locate: Locate) -> InstrumentId {
+        InstrumentId(locate.0)
+    }
+
+    /// The locate of an instrument. If the id is unknown, no instrument is defined at the result.
+    pub fn locate(&self, id: InstrumentId) -> Locate {
+        Locate(id.0)
+    }
+
+    pub fn in_bounds(&self, id: Locate) -> bool {
         id.0 != 0 && (id.0 as usize) < self.table.len()
     }
 
     #[inline(always)]
-    pub fn get(&self, id: InstrumentId) -> &Instrument {
+    pub fn get(&self, id: Locate) -> &Instrument {
         &self.table[id.0 as usize]
     }
 
     #[inline(always)]
-    pub fn get_mut(&mut self, id: InstrumentId) -> &mut Instrument {
+    pub fn get_mut(&mut self, id: Locate) -> &mut Instrument {
         &mut self.table[id.0 as usize]
     }
 
-    pub fn phase(&self, id: InstrumentId) -> &Phase {
+    pub fn phase(&self, id: Locate) -> &Phase {
         &self.phases[id.0 as usize]
     }
 
-    pub fn phase_mut(&mut self, id: InstrumentId) -> &mut Phase {
+    pub fn phase_mut(&mut self, id: Locate) -> &mut Phase {
         &mut self.phases[id.0 as usize]
     }
 
-    pub fn is_defined(&self, id: InstrumentId) -> bool {
+    pub fn is_defined(&self, id: Locate) -> bool {
         self.in_bounds(id) && self.get(id).is_defined()
     }
 
     /// Returns whether the instrument is defined and not retired.
-    pub fn is_live(&self, id: InstrumentId) -> bool {
+    pub fn is_live(&self, id: Locate) -> bool {
         self.is_defined(id) && !self.get(id).retired
     }
 
     #[inline(always)]
-    pub fn book(&self, id: InstrumentId, book_kind: BookKind) -> &Book {
+    pub fn book(&self, id: Locate, book_kind: BookKind) -> &Book {
         match book_kind {
             BookKind::Continuous => &self.table[id.0 as usize].book,
             BookKind::Call => &self.phases[id.0 as usize].call,
@@ -232,7 +243,7 @@ impl Instruments {
     }
 
     #[inline(always)]
-    pub fn book_mut(&mut self, id: InstrumentId, book_kind: BookKind) -> &mut Book {
+    pub fn book_mut(&mut self, id: Locate, book_kind: BookKind) -> &mut Book {
         match book_kind {
             BookKind::Continuous => &mut self.table[id.0 as usize].book,
             BookKind::Call => &mut self.phases[id.0 as usize].call,
@@ -241,14 +252,14 @@ impl Instruments {
     }
 
     /// Returns whether all books of an instrument are empty.
-    pub fn is_empty(&self, id: InstrumentId) -> bool {
+    pub fn is_empty(&self, id: Locate) -> bool {
         BookKind::ALL
             .iter()
             .all(|&book_kind| self.book(id, book_kind).is_empty())
     }
 
     /// Defines an instrument or changes it in place. No other instrument may have the symbol.
-    pub fn define(&mut self, id: InstrumentId, symbol: [u8; 8], tick_size: u32, lot_size: u32) {
+    pub fn define(&mut self, id: Locate, symbol: [u8; 8], tick_size: u32, lot_size: u32) {
         let instrument = &mut self.table[id.0 as usize];
         let before = instrument.is_defined().then_some(instrument.symbol);
         instrument.symbol = symbol;
@@ -267,7 +278,7 @@ impl Instruments {
     }
 
     /// Makes an instrument undefined. Its book must be empty. The caller must then call `rebuild_symbols`.
-    pub fn undefine(&mut self, id: InstrumentId) {
+    pub fn undefine(&mut self, id: Locate) {
         self.table[id.0 as usize] = Instrument {
             book: Book::new(id.0),
             ..UNDEFINED
@@ -295,11 +306,11 @@ impl Instruments {
     }
 
     /// Ids of the defined instruments, in ascending order.
-    pub fn defined(&self) -> impl Iterator<Item = InstrumentId> + '_ {
+    pub fn defined(&self) -> impl Iterator<Item = Locate> + '_ {
         let table = self.table.iter().zip(0..);
         table
             .filter(|(instrument, _)| instrument.is_defined())
-            .map(|(_, id)| InstrumentId(id))
+            .map(|(_, id)| Locate(id))
     }
 
     /// The highest id plus one.

@@ -10,7 +10,7 @@ use crate::state::risk::Counted;
 use crate::state::session::owner_session;
 use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
-use lockstep_record::InstrumentId;
+use lockstep_record::Locate;
 use lockstep_record::Price;
 use lockstep_record::Side;
 
@@ -93,14 +93,14 @@ impl StateMachine {
     }
 
     /// The current inputs for pricing one side's pegged orders.
-    pub(crate) fn peg_inputs(&self, id: InstrumentId, side: Side) -> PegInputs {
+    pub(crate) fn peg_inputs(&self, id: Locate, side: Side) -> PegInputs {
         let instrument = self.instruments.get(id);
         let tick_max = (PRICE_CEILING / u64::from(instrument.tick_size)) as u32;
         PegInputs::new(side, instrument.quote(), tick_max)
     }
 
     /// The current price of a pegged order, in ticks.
-    pub(crate) fn peg_tick(&self, id: InstrumentId, side: Side, peg: &Peg) -> Option<u32> {
+    pub(crate) fn peg_tick(&self, id: Locate, side: Side, peg: &Peg) -> Option<u32> {
         self.peg_inputs(id, side)
             .price(peg, self.peg_limit(id, peg))
     }
@@ -109,7 +109,7 @@ impl StateMachine {
     #[cold]
     pub(crate) fn first_peg_against(
         &self,
-        id: InstrumentId,
+        id: Locate,
         side: Side,
         limit: Limit,
     ) -> Option<PricedPeg> {
@@ -119,7 +119,7 @@ impl StateMachine {
     }
 
     /// The limit of a pegged order in ticks. `None` if it has no limit.
-    pub(crate) fn peg_limit(&self, id: InstrumentId, peg: &Peg) -> Option<u32> {
+    pub(crate) fn peg_limit(&self, id: Locate, peg: &Peg) -> Option<u32> {
         let tick_size = u64::from(self.instruments.get(id).tick_size);
         // The checks at entry ensure that a limit is at most PRICE_CEILING, which is within a tick's range.
         (!Price(peg.price).is_market()).then(|| (peg.price / tick_size) as u32)

@@ -28,7 +28,7 @@ use crate::state::work::Work;
 use crate::table::{NONE, Progress, grow_in_steps};
 use alloc::vec::Vec;
 use lockstep_random::Random;
-use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
+use lockstep_record::{InstrumentId, Locate, LogIndex, Sequence, Term, Timestamp};
 
 impl StateMachine {
     /// Allocates and pre-faults the memory for new capacity limits. No other function allocates.
@@ -62,6 +62,11 @@ impl StateMachine {
         if orders_max != before.open_orders_max {
             self.sessions.order_counts = self.order_counts(progress);
         }
+    }
+
+    /// The locate of the instrument with the id in a record. If the id is unknown, no instrument is defined there.
+    pub(crate) fn locate(&self, id: u32) -> Locate {
+        self.instruments.locate(InstrumentId(id))
     }
 
     /// Counts the live orders of all sessions again.

@@ -9,10 +9,10 @@ use crate::state::order::Detail;
 use crate::state::sweep::OrderFilter;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
-use lockstep_record::{FirmId, InstrumentId, SessionId};
+use lockstep_record::{FirmId, Locate, SessionId};
 
 /// Instrument ids begin at 1.
-const ANY_INSTRUMENT: InstrumentId = InstrumentId(0);
+const ANY_INSTRUMENT: Locate = Locate(0);
 
 /// Stands for orders of any group, but not for orders without a group.
 const ANY_GROUP: u32 = 1 << 16;
@@ -43,7 +43,7 @@ fn of_owner(session: SessionId, firm: FirmId) -> u64 {
 }
 
 #[inline(always)]
-fn of_instrument(instrument: InstrumentId) -> u64 {
+fn of_instrument(instrument: Locate) -> u64 {
     u64::from(instrument.0).wrapping_mul(0xD1B5_4A32_D192_ED03)
 }
 
@@ -76,17 +76,17 @@ impl OrderCounts {
     }
 
     #[inline(always)]
-    pub fn enter(&mut self, session: SessionId, instrument: InstrumentId, order: &Detail) {
+    pub fn enter(&mut self, session: SessionId, instrument: Locate, order: &Detail) {
         self.count(session, instrument, order, 1);
     }
 
     #[inline(always)]
-    pub fn leave(&mut self, session: SessionId, instrument: InstrumentId, order: &Detail) {
+    pub fn leave(&mut self, session: SessionId, instrument: Locate, order: &Detail) {
         self.count(session, instrument, order, u32::MAX);
     }
 
     #[inline(always)]
-    fn count(&mut self, session: SessionId, instrument: InstrumentId, order: &Detail, more: u32) {
+    fn count(&mut self, session: SessionId, instrument: Locate, order: &Detail, more: u32) {
         let owner = of_owner(session, order.firm());
         let pair = [owner, owner.wrapping_add(of_instrument(instrument))];
         if order.group_id != 0 {

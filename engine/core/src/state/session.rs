@@ -12,9 +12,7 @@ use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
 use lockstep_record::event::UserRef;
-use lockstep_record::{
-    ConnectionEpoch, FirmId, Gateway, InstrumentId, Sequence, SessionId, Timestamp,
-};
+use lockstep_record::{ConnectionEpoch, FirmId, Gateway, Locate, Sequence, SessionId, Timestamp};
 
 /// Highest protocol level of a session.
 pub const LEVEL_MAX: u8 = 1;
@@ -382,13 +380,7 @@ impl Sessions {
 
     /// Adds an order at the end of its session's list. It must have the highest order reference.
     #[inline(always)]
-    pub fn link(
-        &mut self,
-        details: &mut [Detail],
-        id: SessionId,
-        instrument: InstrumentId,
-        slot: u32,
-    ) {
+    pub fn link(&mut self, details: &mut [Detail], id: SessionId, instrument: Locate, slot: u32) {
         let session = &mut self.table[id.0 as usize];
         let last = session.last_order;
         session.last_order = slot;
@@ -411,13 +403,7 @@ impl Sessions {
 
     /// Removes an order from its session's list.
     #[inline(always)]
-    pub fn unlink(
-        &mut self,
-        details: &mut [Detail],
-        id: SessionId,
-        instrument: InstrumentId,
-        slot: u32,
-    ) {
+    pub fn unlink(&mut self, details: &mut [Detail], id: SessionId, instrument: Locate, slot: u32) {
         let detail = &details[slot as usize];
         self.order_counts.leave(id, instrument, detail);
         let Detail { next, prev, .. } = *detail;

@@ -3,13 +3,13 @@
 use crate::state::features::Features;
 use alloc::vec::Vec;
 use lockstep_record::event::CancelReason;
-use lockstep_record::{FirmId, InstrumentId, SessionId};
+use lockstep_record::{FirmId, Locate, SessionId};
 
 /// Selects the orders of a session for a mass cancel; `None` matches any value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct OrderFilter {
     pub firm: Option<FirmId>,
-    pub instrument: Option<InstrumentId>,
+    pub instrument: Option<Locate>,
     /// The exact OUCH side: `S` selects neither `T` nor `E`.
     pub side: Option<u8>,
     /// 0 = orders without a group.

@@ -6,7 +6,7 @@
 
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
-use lockstep_record::{InstrumentId, PartTag, Record};
+use lockstep_record::{Locate, PartTag, Record};
 
 /// Highest number of bands above the lowest one. The widest tables in use have 19.
 pub const TICK_BANDS_MAX: usize = 20;
@@ -104,11 +104,11 @@ impl TickTables {
         grow_in_steps(&mut self.tables, length, TickTable::default(), progress);
     }
 
-    pub fn get(&self, id: InstrumentId) -> &TickTable {
+    pub fn get(&self, id: Locate) -> &TickTable {
         &self.tables[id.0 as usize]
     }
 
-    pub fn get_mut(&mut self, id: InstrumentId) -> &mut TickTable {
+    pub fn get_mut(&mut self, id: Locate) -> &mut TickTable {
         &mut self.tables[id.0 as usize]
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
-use lockstep_record::{InstrumentId, Timestamp};
+use lockstep_record::{Locate, Timestamp};
 
 /// An indexed min-heap of each instrument's next timer, ordered by time and then by id.
 #[derive(Debug)]
@@ -30,14 +30,12 @@ impl Timers {
         self.heap.truncate(used);
     }
 
-    pub fn first(&self) -> Option<(Timestamp, InstrumentId)> {
-        self.heap
-            .first()
-            .map(|&(time, id)| (time, InstrumentId(id)))
+    pub fn first(&self) -> Option<(Timestamp, Locate)> {
+        self.heap.first().map(|&(time, id)| (time, Locate(id)))
     }
 
     /// Sets an instrument's next time; `None` removes it.
-    pub fn set(&mut self, id: InstrumentId, time: Option<Timestamp>) {
+    pub fn set(&mut self, id: Locate, time: Option<Timestamp>) {
         let at = self.heap_index[id.0 as usize];
         match (at, time) {
             (NONE, None) => {}
@@ -113,7 +111,7 @@ impl Timers {
         Ok(())
     }
 
-    pub fn of(&self, id: InstrumentId) -> Option<Timestamp> {
+    pub fn of(&self, id: Locate) -> Option<Timestamp> {
         let at = self.heap_index[id.0 as usize];
         (at != NONE).then(|| self.heap[at as usize].0)
     }

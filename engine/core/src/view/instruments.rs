@@ -6,11 +6,12 @@ use crate::state::schedule::{AuctionRules, Schedule};
 use crate::state::statistics::Statistics;
 use crate::state::tick::TickBand;
 use crate::state::trading_state::TradingState;
-use lockstep_record::{InstrumentId, Price, Side, Timestamp};
+use lockstep_record::{InstrumentId, Locate, Price, Side, Timestamp};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InstrumentView {
     pub instrument: InstrumentId,
+    pub locate: Locate,
     pub symbol: [u8; 8],
     /// In 1/10,000.
     pub tick_size: u32,
@@ -53,10 +54,11 @@ impl StateMachine {
             .map(|id| self.instrument_view(id))
     }
 
-    fn instrument_view(&self, id: InstrumentId) -> InstrumentView {
+    fn instrument_view(&self, id: Locate) -> InstrumentView {
         let instrument = self.instruments.get(id);
         InstrumentView {
-            instrument: id,
+            instrument: self.instruments.id(id),
+            locate: id,
             symbol: instrument.symbol,
             tick_size: instrument.tick_size,
             lot_size: instrument.lot_size,
@@ -68,6 +70,7 @@ impl StateMachine {
 
     /// Its tick table, by price. Below the first band the instrument's tick size applies.
     pub fn tick_bands(&self, id: InstrumentId) -> &[TickBand] {
+        let id = self.instruments.locate(id);
         if self.instruments.is_defined(id) {
             self.ticks.get(id).bands()
         } else {
@@ -77,17 +80,19 @@ impl StateMachine {
 
     /// A defined instrument.
     pub fn instrument(&self, id: InstrumentId) -> Option<InstrumentView> {
+        let id = self.instruments.locate(id);
         let defined = self.instruments.in_bounds(id) && self.instruments.get(id).is_defined();
         defined.then(|| self.instrument_view(id))
     }
 
     /// The instrument of a symbol (padded right with spaces).
     pub fn find_instrument(&self, symbol: [u8; 8]) -> Option<InstrumentId> {
-        self.instruments.find(symbol)
+        Some(self.instruments.id(self.instruments.find(symbol)?))
     }
 
     /// The highest of a defined instrument's last trade price, reference price and best bid; 0 if it has none of them.
     pub fn market_price(&self, id: InstrumentId) -> Price {
+        let id = self.instruments.locate(id);
         let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
         let bid = instrument.book.best_of_all(Side::Buy).unwrap_or(0);
         let bid = u64::from(bid) * u64::from(instrument.tick_size);
@@ -96,23 +101,27 @@ impl StateMachine {
 
     /// Prices and volume of an instrument on this day.
     pub fn statistics(&self, id: InstrumentId) -> Option<Statistics> {
+        let id = self.instruments.locate(id);
         let defined = self.instruments.is_defined(id);
         defined.then(|| self.instruments.get(id).statistics)
     }
 
     /// Collars and auction rules in an instrument's definition.
     pub fn auction_rules(&self, id: InstrumentId) -> Option<AuctionRules> {
+        let id = self.instruments.locate(id);
         let defined = self.instruments.is_defined(id);
         defined.then(|| self.instruments.phase(id).rules)
     }
 
     pub fn schedule(&self, id: InstrumentId) -> Option<Schedule> {
+        let id = self.instruments.locate(id);
         let defined = self.instruments.is_defined(id);
         defined.then(|| self.instruments.phase(id).schedule)
     }
 
     /// The trading state of an instrument, and what an uncrossing would do now. Visits price levels.
     pub fn auction(&self, id: InstrumentId) -> Option<AuctionView> {
+        let id = self.instruments.locate(id);
         if !self.instruments.is_defined(id) {
             return None;
         }

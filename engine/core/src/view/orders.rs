@@ -6,7 +6,9 @@ use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::event::UserRef;
-use lockstep_record::{FirmId, InstrumentId, OrderReference, Price, SessionId, Side, Timestamp};
+use lockstep_record::{
+    FirmId, InstrumentId, Locate, OrderReference, Price, SessionId, Side, Timestamp,
+};
 
 /// One price level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +66,7 @@ pub struct OrderView {
 impl StateMachine {
     /// Displayed price levels of one side, best first. Empty if the instrument is not defined.
     pub fn depth(&self, id: InstrumentId, side: Side) -> impl Iterator<Item = LevelView> + '_ {
+        let id = self.instruments.locate(id);
         let defined = self
             .instruments
             .in_bounds(id)
@@ -88,6 +91,7 @@ impl StateMachine {
         behind: Option<Price>,
         orders_max: u32,
     ) -> impl Iterator<Item = DepthView> + '_ {
+        let id = self.instruments.locate(id);
         let instrument = self
             .instruments
             .is_defined(id)
@@ -135,12 +139,13 @@ impl StateMachine {
         id: InstrumentId,
         side: Side,
     ) -> impl Iterator<Item = OrderView> + '_ {
+        let id = self.instruments.locate(id);
         let defined = self
             .instruments
             .in_bounds(id)
             .then(|| self.instruments.get(id));
         let ladders = defined.into_iter().flat_map(move |instrument| {
-            let id = InstrumentId(instrument.book.id);
+            let id = Locate(instrument.book.id);
             BookKind::ALL.into_iter().flat_map(move |book_kind| {
                 let book = self.instruments.book(id, book_kind);
                 [false, true].map(|hidden| (book, lane(side, hidden)))
@@ -161,7 +166,7 @@ impl StateMachine {
             .chain(self.pegged_orders(id, side))
     }
 
-    fn pegged_orders(&self, id: InstrumentId, side: Side) -> impl Iterator<Item = OrderView> + '_ {
+    fn pegged_orders(&self, id: Locate, side: Side) -> impl Iterator<Item = OrderView> + '_ {
         let pegged = self.instruments.is_defined(id) && self.pegs.any_of(id.0);
         let mut walk = pegged.then(|| self.pegs.walk(id.0, self.peg_inputs(id, side)));
         core::iter::from_fn(move || {
@@ -229,7 +234,7 @@ impl StateMachine {
     pub(super) fn order_view(&self, slot: u32) -> OrderView {
         let order = self.pool.order(slot);
         let detail = &self.details[slot as usize];
-        let instrument = order.instrument();
+        let instrument = self.instruments.id(order.instrument());
         let max_floor = self.extensions.of(detail.extension).max_floor;
         OrderView {
             session: owner_session(order.owner),

@@ -9,7 +9,7 @@ use crate::state::session::{owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_record::event::Refusal;
 use lockstep_record::event::UserRef;
-use lockstep_record::{FirmId, InstrumentId, MatchNumber, SessionId, Side, Timestamp};
+use lockstep_record::{FirmId, InstrumentId, Locate, MatchNumber, SessionId, Side, Timestamp};
 
 /// A firm's position in an instrument, as quantities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -140,14 +140,18 @@ impl StateMachine {
     /// All positions, by firm, then by instrument. Allocates.
     pub fn positions(&self) -> impl Iterator<Item = PositionView> + '_ {
         let sorted = self.risk.positions.sorted();
-        sorted.into_iter().map(|position| position_view(&position))
+        sorted
+            .into_iter()
+            .map(|position| self.position_view(&position))
     }
 
     /// A firm's position in an instrument, if it has one.
     pub fn position(&self, firm: FirmId, instrument: InstrumentId) -> Option<PositionView> {
         let defined = self.firms.is_defined(firm);
-        let position = defined.then(|| self.risk.positions.find(firm, instrument));
-        position.flatten().map(position_view)
+        let position = defined.then(|| self.risk.positions.find(firm, self.locate(instrument.0)));
+        position
+            .flatten()
+            .map(|position| self.position_view(position))
     }
 
     /// The session's throttle. `None` if it has none.
@@ -196,7 +200,7 @@ impl StateMachine {
         };
         Ok(TradeView {
             match_number,
-            instrument: trade.instrument,
+            instrument: self.instruments.id(trade.instrument),
             quantity: trade.quantity,
             buyer,
             seller,
@@ -209,16 +213,16 @@ impl StateMachine {
         let unbroken = known.filter(|trade| trade.quantity != 0);
         unbroken.map(|trade| MatchNumber(trade.match_number))
     }
-}
 
-fn position_view(position: &Position) -> PositionView {
-    PositionView {
-        firm: FirmId(position.firm),
-        instrument: InstrumentId(position.instrument),
-        net: position.net(),
-        bought: position.bought,
-        sold: position.sold,
-        open_buy: position.open_buy,
-        open_sell: position.open_sell,
+    fn position_view(&self, position: &Position) -> PositionView {
+        PositionView {
+            firm: FirmId(position.firm),
+            instrument: self.instruments.id(Locate(position.instrument)),
+            net: position.net(),
+            bought: position.bought,
+            sold: position.sold,
+            open_buy: position.open_buy,
+            open_sell: position.open_sell,
+        }
     }
 }

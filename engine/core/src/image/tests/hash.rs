@@ -28,7 +28,7 @@ fn protection(machine: &mut StateMachine) -> &mut Protection {
 
 fn position(machine: &mut StateMachine) -> &mut Position {
     let positions = &mut machine.risk.positions;
-    positions.find_mut(FirmId(1), InstrumentId(1)).unwrap()
+    positions.find_mut(FirmId(1), Locate(1)).unwrap()
 }
 
 /// Changes the only trade in the state.
@@ -162,9 +162,9 @@ fn every_field_changes_the_hash() {
         |m| instrument(m).tick_size += 1,
         |m| instrument(m).lot_size += 1,
         |m| instrument(m).retired = true,
-        |m| m.ticks.get_mut(InstrumentId(1)).count += 1,
-        |m| m.ticks.get_mut(InstrumentId(1)).bands[0].from_price += 1,
-        |m| m.ticks.get_mut(InstrumentId(1)).bands[0].tick_size += 1,
+        |m| m.ticks.get_mut(Locate(1)).count += 1,
+        |m| m.ticks.get_mut(Locate(1)).bands[0].from_price += 1,
+        |m| m.ticks.get_mut(Locate(1)).bands[0].tick_size += 1,
         |m| instrument(m).state = TradingState::Halted,
         |m| instrument(m).last_price += 1,
         |m| instrument(m).allocation = Allocation::ProRata { minimum: 0 },

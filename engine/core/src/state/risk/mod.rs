@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
 use lockstep_record::event::CancelReason;
-use lockstep_record::{FirmId, InstrumentId, SessionId, Side, Timestamp};
+use lockstep_record::{FirmId, Locate, SessionId, Side, Timestamp};
 use position::Positions;
 use protection::Protections;
 use throttle::Throttle;
@@ -113,7 +113,7 @@ const _: () = assert!(size_of::<Firm>() == 128);
 pub(crate) struct Counted {
     pub session: SessionId,
     pub firm: FirmId,
-    pub instrument: InstrumentId,
+    pub instrument: Locate,
     pub side: Side,
     /// In 1/10,000: its limit, or the valuation of a waiting stop or a pegged order. A market order that waits for an
     /// auction counts at 0 until the uncrossing.
@@ -203,7 +203,7 @@ impl Risk {
 
     /// Prefetches a firm's limits and its position in an instrument.
     #[inline(always)]
-    pub fn warm_firm(&self, firm: FirmId, instrument: InstrumentId) {
+    pub fn warm_firm(&self, firm: FirmId, instrument: Locate) {
         prefetch(&self.firms, firm.0 as usize);
         self.positions.warm(firm, instrument);
     }

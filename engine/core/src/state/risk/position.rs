@@ -7,7 +7,7 @@ use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
-use lockstep_record::{FirmId, InstrumentId, Side};
+use lockstep_record::{FirmId, Locate, Side};
 
 /// Position of a firm in an instrument, as quantities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -146,7 +146,7 @@ impl Positions {
 
     /// Prefetches the line where the search for a pair begins; see `apply/look_ahead.rs`.
     #[inline(always)]
-    pub fn warm(&self, firm: FirmId, instrument: InstrumentId) {
+    pub fn warm(&self, firm: FirmId, instrument: Locate) {
         if self.are_kept() {
             prefetch(&self.table, self.home(firm.0, instrument.0));
         }
@@ -176,7 +176,7 @@ impl Positions {
     }
 
     #[inline(always)]
-    pub fn find(&self, firm: FirmId, instrument: InstrumentId) -> Option<&Position> {
+    pub fn find(&self, firm: FirmId, instrument: Locate) -> Option<&Position> {
         if !self.are_kept() {
             return None;
         }
@@ -185,7 +185,7 @@ impl Positions {
     }
 
     #[inline(always)]
-    pub fn find_mut(&mut self, firm: FirmId, instrument: InstrumentId) -> Option<&mut Position> {
+    pub fn find_mut(&mut self, firm: FirmId, instrument: Locate) -> Option<&mut Position> {
         if !self.are_kept() {
             return None;
         }
@@ -195,13 +195,13 @@ impl Positions {
 
     /// Returns whether the pair has no position and the table is full.
     #[inline(always)]
-    pub fn lacks_capacity(&self, firm: FirmId, instrument: InstrumentId) -> bool {
+    pub fn lacks_capacity(&self, firm: FirmId, instrument: Locate) -> bool {
         self.are_kept() && self.live == self.positions_max && self.find(firm, instrument).is_none()
     }
 
     /// The pair's position; a new one if it has none. `None` if positions are not kept or the table is full.
     #[inline(always)]
-    pub fn claim(&mut self, firm: FirmId, instrument: InstrumentId) -> Option<&mut Position> {
+    pub fn claim(&mut self, firm: FirmId, instrument: Locate) -> Option<&mut Position> {
         if !self.are_kept() {
             return None;
         }
@@ -312,7 +312,7 @@ mod tests {
             positions.grow(positions_max, &mut || ());
             let mut wanted: BTreeMap<(u32, u32), u64> = BTreeMap::new();
             for (count, (firm, instrument, what)) in (1..).zip(steps) {
-                let (id, other) = (FirmId(firm), InstrumentId(instrument));
+                let (id, other) = (FirmId(firm), Locate(instrument));
                 if what == 0 {
                     positions.retain(|position| position.firm != firm);
                     wanted.retain(|pair, _| pair.0 != firm);
@@ -331,14 +331,14 @@ mod tests {
                 let sorted: Vec<_> = positions.sorted().iter().map(|p| ((p.firm, p.instrument), p.bought)).collect();
                 prop_assert_eq!(sorted, wanted.iter().map(|(k, v)| (*k, *v)).collect::<Vec<_>>());
                 for ((firm, instrument), bought) in &wanted {
-                    let found = positions.find(FirmId(*firm), InstrumentId(*instrument));
+                    let found = positions.find(FirmId(*firm), Locate(*instrument));
                     prop_assert_eq!(found.map(|found| found.bought), Some(*bought));
                 }
             }
             positions.grow(positions_max + 40, &mut || ());
             prop_assert_eq!(positions.sorted().len(), wanted.len());
             for (firm, instrument) in wanted.keys() {
-                prop_assert!(positions.find(FirmId(*firm), InstrumentId(*instrument)).is_some());
+                prop_assert!(positions.find(FirmId(*firm), Locate(*instrument)).is_some());
             }
         }
     }

@@ -6,7 +6,7 @@
 use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_record::event::Refusal;
-use lockstep_record::{FirmId, InstrumentId, Side};
+use lockstep_record::{FirmId, Locate, Side};
 
 /// One side of a trade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,7 +21,7 @@ pub(crate) struct TradeSide {
 pub(crate) struct Trade {
     /// 0 = the entry is empty.
     pub match_number: u64,
-    pub instrument: InstrumentId,
+    pub instrument: Locate,
     /// 0 = the trade was broken.
     pub quantity: u32,
     /// The aggressor's side. In an auction the buyer counts as the aggressor.
@@ -41,7 +41,7 @@ const NO_SIDE: TradeSide = TradeSide {
 
 pub(crate) const NO_TRADE: Trade = Trade {
     match_number: 0,
-    instrument: InstrumentId(0),
+    instrument: Locate(0),
     quantity: 0,
     side: Side::Buy,
     counted: false,

@@ -4,7 +4,7 @@ use crate::error::InvariantError;
 use crate::state::features::PRICE_CEILING;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;
-use lockstep_record::{InstrumentId, Price, Side, Timestamp};
+use lockstep_record::{Locate, Price, Side, Timestamp};
 
 impl StateMachine {
     /// Checks a pegged order.
@@ -31,7 +31,7 @@ impl StateMachine {
 
     /// Checks that no stop could trigger or activate and no pegged order could trade now, unless
     /// they are in the backlog.
-    pub(crate) fn check_settled(&self, id: InstrumentId) -> Result<(), &'static str> {
+    pub(crate) fn check_settled(&self, id: Locate) -> Result<(), &'static str> {
         if self.is_unsettled(id) && !self.touched.has(id.0) {
             return Err("a stop or a pegged order is due, but is not in the backlog");
         }
@@ -42,7 +42,7 @@ impl StateMachine {
     pub(crate) fn check_waiting(&self, slot: u32) -> Result<(), InvariantError> {
         let order = self.pool.order(slot);
         let wrong = |what| InvariantError::Book {
-            instrument: InstrumentId(order.book()),
+            instrument: self.instruments.id(Locate(order.book())),
             what,
         };
         let detail = &self.details[slot as usize];
@@ -64,7 +64,7 @@ impl StateMachine {
         {
             return Err(wrong("a waiting order and its trigger disagree"));
         }
-        let listing = self.instruments.get(InstrumentId(order.book()));
+        let listing = self.instruments.get(Locate(order.book()));
         let limit = !Price(waiting.price).is_market();
         let on_tick = waiting.price.is_multiple_of(u64::from(listing.tick_size));
         let legal = on_tick && (1..=PRICE_CEILING).contains(&waiting.price);

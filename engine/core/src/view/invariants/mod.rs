@@ -13,7 +13,7 @@ use crate::state::machine::StateMachine;
 use crate::state::session::owner_session;
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
-use lockstep_record::{InstrumentId, SessionId, Side, Timestamp};
+use lockstep_record::{Locate, SessionId, Side, Timestamp};
 
 pub(crate) type Check = Result<(), InvariantError>;
 
@@ -107,10 +107,10 @@ impl StateMachine {
         Ok(())
     }
 
-    fn check_book(&self, id: InstrumentId) -> Result<(u32, u32), InvariantError> {
+    fn check_book(&self, id: Locate) -> Result<(u32, u32), InvariantError> {
         let instrument = self.instruments.get(id);
         let wrong = |what| InvariantError::Book {
-            instrument: id,
+            instrument: self.instruments.id(id),
             what,
         };
         let mut counts = (0, 0);
@@ -137,7 +137,7 @@ impl StateMachine {
     }
 
     /// Checks that an instrument's trading state agrees with its books and times.
-    fn check_phase(&self, id: InstrumentId) -> Result<(), &'static str> {
+    fn check_phase(&self, id: Locate) -> Result<(), &'static str> {
         let state = self.instruments.get(id).state;
         let phase = self.instruments.phase(id);
         if state == TradingState::Trading && self.day.open && self.is_crossed(id, state) {

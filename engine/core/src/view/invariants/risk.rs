@@ -5,7 +5,7 @@ use crate::state::risk::{Exposure, notional};
 use crate::table::NONE;
 use crate::view::invariants::{Check, state};
 use alloc::collections::BTreeMap;
-use lockstep_record::{FirmId, InstrumentId};
+use lockstep_record::{FirmId, Locate};
 
 impl StateMachine {
     /// Compares the totals for limits with the live orders.
@@ -63,7 +63,7 @@ impl StateMachine {
             }
         }
         let there = |pair: &(u32, u32)| {
-            let (firm, instrument) = (FirmId(pair.0), InstrumentId(pair.1));
+            let (firm, instrument) = (FirmId(pair.0), Locate(pair.1));
             positions.find(firm, instrument).is_some()
         };
         if !open.keys().all(there) {

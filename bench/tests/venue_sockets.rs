@@ -86,7 +86,7 @@ fn poll_until(
 fn send_one(traders: &mut Traders<AnyDriver>, random: &mut Random) -> Result<(), RequestError> {
     let trader = random.below(3) as usize;
     let user_ref = 1 + random.below(u64::from(traders.traders()[trader].next_user_ref())) as u32;
-    let price = Price(10_000 + random.below(10));
+    let price = Price(10_000 + random.below(10).cast_signed());
     match random.below(10) {
         0..6 => {
             let order = NewOrder {

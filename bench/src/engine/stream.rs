@@ -413,7 +413,7 @@ impl StreamBuilder {
             executed: 0,
         });
         let order = EnterOrder {
-            price: record.price as u64 * TICK,
+            price: record.price * TICK.cast_signed(),
             symbol: symbol(market as u32 + 1),
             user_ref_num,
             quantity: record.quantity,
@@ -443,7 +443,7 @@ impl StreamBuilder {
         let user_ref_num = self.number(chain.session, market, record.id);
         self.markets[market].orders[record.id as usize].number = user_ref_num;
         let replace = ReplaceOrder {
-            price: record.price as u64 * TICK,
+            price: record.price * TICK.cast_signed(),
             original_user_ref_num: chain.number,
             user_ref_num,
             quantity: chain.executed + record.quantity,

@@ -254,7 +254,7 @@ impl Flow {
             } => {
                 let original = &mut self.user_refs[slot.0 as usize];
                 let replace = ReplaceOrder {
-                    price,
+                    price: price.cast_signed(),
                     original_user_ref_num: *original,
                     user_ref_num,
                     quantity: total,
@@ -280,7 +280,7 @@ impl Flow {
         time_in_force: u8,
     ) {
         let order = EnterOrder {
-            price,
+            price: price.cast_signed(),
             symbol: symbol(u32::from(instrument)),
             user_ref_num,
             quantity,

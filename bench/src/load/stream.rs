@@ -178,10 +178,11 @@ impl RequestStream {
     /// A price on `side` that never trades.
     fn resting_price(&mut self, side: Side) -> Price {
         let away = self.market.tick * (1 + self.random.below(SPREAD_TICKS));
-        Price(match side {
+        let price = match side {
             Side::Buy => self.market.price.saturating_sub(away).max(self.market.tick),
             Side::Sell => self.market.price + away,
-        })
+        };
+        Price(price.cast_signed())
     }
 
     fn enter(&mut self, out: &mut [u8]) -> Written {
@@ -198,12 +199,22 @@ impl RequestStream {
 
     fn target_bid(&mut self, out: &mut [u8]) -> Written {
         self.target_bids += 1;
-        self.write_enter(Side::Buy, Price(self.market.price), false, out)
+        self.write_enter(
+            Side::Buy,
+            Price(self.market.price.cast_signed()),
+            false,
+            out,
+        )
     }
 
     fn cross(&mut self, out: &mut [u8]) -> Written {
         self.target_bids -= 1;
-        let written = self.write_enter(Side::Sell, Price(self.market.price), true, out);
+        let written = self.write_enter(
+            Side::Sell,
+            Price(self.market.price.cast_signed()),
+            true,
+            out,
+        );
         Written {
             class: Class::Cross,
             ..written

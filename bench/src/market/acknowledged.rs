@@ -44,7 +44,9 @@ impl AcknowledgedLevels {
     fn add(&mut self, order: &Order) {
         if !order.is_immediate && order.open > 0 {
             let levels = &mut self.0[order.side as usize];
-            *levels.entry((order.symbol, order.price.0)).or_default() += u64::from(order.open);
+            *levels
+                .entry((order.symbol, order.price.0.cast_unsigned()))
+                .or_default() += u64::from(order.open);
         }
     }
 
@@ -53,7 +55,7 @@ impl AcknowledgedLevels {
             return;
         }
         let levels = &mut self.0[order.side as usize];
-        let key = (order.symbol, order.price.0);
+        let key = (order.symbol, order.price.0.cast_unsigned());
         // `Orders` has checked that the order has this quantity, so its level does too.
         if let Some(quantity) = levels.get_mut(&key) {
             *quantity = quantity.saturating_sub(u64::from(removed));

@@ -114,7 +114,7 @@ impl NaiveVenue {
                 index: 0,
             },
             quantity,
-            price: Price(price),
+            price: Price(price.cast_signed()),
             liquidity,
             match_number: MatchNumber(self.next_match),
         };
@@ -181,7 +181,7 @@ impl NaiveVenue {
         } else {
             Side::Sell
         };
-        let price = order.price.0;
+        let price = order.price.0.cast_unsigned();
         let mut open = quantity;
         let is_short = matches!(self.bug, Bug::TradesLess | Bug::ImmediateRests);
         let short = u32::from(is_short && open > 1);

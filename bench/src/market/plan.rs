@@ -312,7 +312,7 @@ impl Sent {
             side: terms.side,
             quantity: terms.open,
             symbol: self.symbol,
-            price: Price(terms.price),
+            price: Price(terms.price.cast_signed()),
             is_immediate: false,
         }
     }

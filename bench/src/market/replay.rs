@@ -264,7 +264,8 @@ impl Replay {
         let is_hashed = self.compared.events() > 0;
         for (order, key, terms) in orders {
             let tracked = self.orders[key.role.session()].get(OrderId::new(key.user_ref));
-            let reported = tracked.map(|order| (order.side, order.price.0, order.open));
+            let reported =
+                tracked.map(|order| (order.side, order.price.0.cast_unsigned(), order.open));
             if reported == Some((terms.side, terms.price, terms.open)) {
                 self.compared.open_orders += 1;
                 if is_hashed {

@@ -97,7 +97,7 @@ fn packets() -> Vec<Vec<u8>> {
     (0..MESSAGES as u32)
         .map(|number| {
             let mut payload = [0u8; OUT_LENGTH];
-            let price = Price(1_000_000 + u64::from(number) * 100);
+            let price = Price(1_000_000 + i64::from(number) * 100);
             let length = match number % 10 {
                 8 => encode_cancel(number, 0, &mut payload),
                 9 => encode_replace(number, number + 1, 200, price, &mut payload),
@@ -189,7 +189,7 @@ fn executed(number: u32) -> Executed {
     Executed {
         user_ref: UserRef { number, index: 0 },
         quantity: 100,
-        price: Price(1_000_000 + u64::from(number) * 100),
+        price: Price(1_000_000 + i64::from(number) * 100),
         liquidity: b'A',
         match_number: MatchNumber(u64::from(number) + 1),
     }

@@ -6,7 +6,7 @@ use lockstep_record::*;
 
 const MS: u64 = 1_000_000;
 
-fn limit(session: u32, number: u32, side: u8, quantity: u32, price: u64) -> Command {
+fn limit(session: u32, number: u32, side: u8, quantity: u32, price: i64) -> Command {
     command(session, 1, enter(number, side, quantity, price))
 }
 
@@ -19,7 +19,7 @@ fn for_auction(mut order: Command, cross_type: u8) -> Command {
 }
 
 /// Bids of session 1, asks of session 2, in pre-open.
-fn called(reference: u64, bids: &[(u32, u64)], asks: &[(u32, u64)]) -> Driver {
+fn called(reference: i64, bids: &[(u32, i64)], asks: &[(u32, i64)]) -> Driver {
     let mut driver = venue();
     let closed = [set_state(1, b'C'), set_state(1, b'P')];
     driver.send(&closed);
@@ -35,7 +35,7 @@ fn called(reference: u64, bids: &[(u32, u64)], asks: &[(u32, u64)]) -> Driver {
 
 /// Returns price, matched quantity, imbalance and imbalance side. Checks that the uncrossing agrees
 /// with the indication.
-fn outcome(driver: &mut Driver) -> (u64, u64, u64, char) {
+fn outcome(driver: &mut Driver) -> (i64, u64, u64, char) {
     let view = driver.machine.auction(InstrumentId(1)).unwrap();
     let outcome = view.outcome.unwrap();
     let output = driver.send(&[set_state(1, b'O')]);

@@ -8,7 +8,7 @@ use lockstep_record::*;
 
 const MS: u64 = 1_000_000;
 
-fn limit(session: u32, side: u8, price: u64) -> Command {
+fn limit(session: u32, side: u8, price: i64) -> Command {
     command(session, 1, enter(1, side, 5, price))
 }
 

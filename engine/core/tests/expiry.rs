@@ -6,7 +6,7 @@ use lockstep_record::*;
 const SECOND: u64 = 1_000_000_000;
 
 /// A bid that expires at an absolute time or after a number of seconds.
-fn timed(number: u32, price: u64, tag: PartTag, value: &[u8]) -> Command {
+fn timed(number: u32, price: i64, tag: PartTag, value: &[u8]) -> Command {
     let mut body = enter(number, b'B', 5, price);
     body.time_in_force = b'6';
     command(1, 1, body).option(tag, value)

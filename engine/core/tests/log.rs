@@ -32,7 +32,7 @@ fn limits_above_node_capacity_stop_the_node() {
 fn raising_limits_preserves_state() {
     let mut driver = venue();
     let commands: Vec<_> = (1..=64)
-        .map(|n| command(1, 1, enter(n, b'B', n, 10_000 + u64::from(n % 20) * 100)))
+        .map(|n| command(1, 1, enter(n, b'B', n, 10_000 + i64::from(n % 20) * 100)))
         .collect();
     driver.send(&commands);
     let orders: Vec<_> = driver

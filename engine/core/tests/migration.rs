@@ -213,7 +213,7 @@ fn a_million_orders_are_migrated_in_short_batches() {
         for from in (1..=MILLION).step_by(1_000) {
             let mut records = Records::default();
             for number in from..from + 1_000 {
-                let price = 10_000 + u64::from(number % 50) * 100;
+                let price = 10_000 + i64::from(number % 50) * 100;
                 command(1, 1, enter(number, b'B', 100, price)).write(&mut records);
             }
             driver.try_apply(BatchKind::Commands, &records).unwrap();

@@ -16,7 +16,7 @@ use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use std::collections::BTreeMap;
 
-const MARKET: u64 = 0x7FFF_FFFF;
+const MARKET: i64 = 0x7FFF_FFFF;
 
 fn limits(scope: u8, id: u32, (order_notional_max, open_notional_max): (u64, u64)) -> Command {
     operator(SetLimits {
@@ -45,11 +45,11 @@ fn under_each_limit(scenario: impl Fn(&mut Driver, &str)) {
     }
 }
 
-fn order(session: u32, number: u32, side: u8, quantity: u32, price: u64) -> Command {
+fn order(session: u32, number: u32, side: u8, quantity: u32, price: i64) -> Command {
     command(session, 1, enter(number, side, quantity, price))
 }
 
-fn hidden(session: u32, number: u32, side: u8, quantity: u32, price: u64) -> Command {
+fn hidden(session: u32, number: u32, side: u8, quantity: u32, price: i64) -> Command {
     let body = EnterOrder {
         display: b'N',
         ..enter(number, side, quantity, price)
@@ -201,7 +201,7 @@ fn auction_cancel_chain_takes_few_rounds() {
     for at in 0..20 {
         // The sells have caps of 10,000, 10,101, 10,204 and so on. Each bid takes one of them, at a rising price.
         let quantity = 100 - at;
-        let price = (1_000_000 / u64::from(quantity) / 100 + 1) * 100;
+        let price = (1_000_000 / i64::from(quantity) / 100 + 1) * 100;
         commands.push(order(1, at + 1, b'S', quantity, 100));
         commands.push(order(2, at + 1, b'B', quantity, price));
     }
@@ -286,7 +286,7 @@ fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usi
                     continue;
                 }
             };
-            let notional = executed.price.0 * u64::from(executed.quantity);
+            let notional = executed.price.0.unsigned_abs() * u64::from(executed.quantity);
             let key = (session, executed.user_ref.index, executed.user_ref.number);
             let sum = by_order.entry(key).or_insert(0);
             *sum += notional;

@@ -389,7 +389,7 @@ fn full_ladder_accepts_orders_at_existing_prices() {
 /// a buy at -5 at 3,000.
 #[test]
 fn o21_only_two_prices_mean_market() {
-    let minus_five = (-50_000i64).cast_unsigned();
+    let minus_five = -50_000;
     let invalid = [
         2_000_000_100,
         0x7FFF_FFFE,
@@ -398,9 +398,10 @@ fn o21_only_two_prices_mean_market() {
         0xFFFF_FFFF,
         (1 << 32) + 2_000_000_000,
         (1 << 32) + 10_000,
-        i64::MAX.cast_unsigned(),
+        i64::MAX,
+        i64::MIN,
         minus_five,
-        u64::MAX,
+        -1,
     ];
     for price in invalid {
         let mut driver = venue();

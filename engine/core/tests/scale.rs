@@ -101,7 +101,7 @@ fn definitions() -> Vec<Command> {
 /// A bid in each of the session's instruments, below all asks.
 fn bids(session: u32) -> impl Iterator<Item = Command> {
     (0..ORDERS).map(move |at| {
-        let mut order = enter(at + 1, b'B', 10, 10_000 + u64::from(at) * 100);
+        let mut order = enter(at + 1, b'B', 10, 10_000 + i64::from(at) * 100);
         order.symbol = symbol(1 + (session * ORDERS + at * 7) % INSTRUMENTS);
         command(session, 1, order)
     })

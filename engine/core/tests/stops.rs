@@ -39,7 +39,7 @@ fn a_triggered_stop_without_a_price_level_is_cancelled() {
 #[test]
 fn stops_expire_end_with_the_day_or_outlive_it() {
     let mut driver = venue();
-    let stop = |number, price: u64| {
+    let stop = |number, price: i64| {
         command(1, 1, enter(number, b'S', 5, 9_000))
             .option(PartTag::STOP_PRICE, price.to_le_bytes())
     };
@@ -164,7 +164,7 @@ fn long_stop_chain_completes() {
     driver.send(&commands);
     let mut chain = Vec::new();
     for at in 0..LENGTH {
-        let price = 1_000_000 - u64::from(at) * 100;
+        let price = 1_000_000 - i64::from(at) * 100;
         chain.push(command(1, 1, enter(at + 1, b'B', 1, price)));
         let body = enter(at + 1, b'S', 1, 100);
         chain.push(command(3, 1, body).option(PartTag::STOP_PRICE, price.to_le_bytes()));

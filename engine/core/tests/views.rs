@@ -14,7 +14,7 @@ fn depth_beyond_a_price_visits_a_limited_number_of_orders() {
         }
     }
     let machine = &driver.machine;
-    let levels_after = |behind: Option<u64>, orders_max| -> Vec<(u64, u64, Option<u32>)> {
+    let levels_after = |behind: Option<i64>, orders_max| -> Vec<(i64, u64, Option<u32>)> {
         let levels = machine.depth_after(InstrumentId(1), Side::Buy, behind.map(Price), orders_max);
         levels
             .map(|level| (level.price.0, level.quantity, level.order_count))
@@ -48,10 +48,10 @@ fn depth_beyond_a_price_visits_a_limited_number_of_orders() {
         all[1..],
         "no level at this price"
     );
-    assert_eq!(levels_after(Some(u64::MAX), 9), all);
+    assert_eq!(levels_after(Some(i64::MAX), 9), all);
     assert_eq!(levels_after(Some(0), 9), []);
     let asks = |behind| machine.depth_after(InstrumentId(1), Side::Sell, Some(Price(behind)), 9);
-    assert_eq!(asks(0).count() + asks(u64::MAX).count(), 0);
+    assert_eq!(asks(0).count() + asks(i64::MAX).count(), 0);
     let nothing = machine.depth_after(InstrumentId(99), Side::Buy, None, 9);
     assert_eq!(nothing.count(), 0, "no such instrument");
     assert_eq!(machine.position(FirmId(0), InstrumentId(0)), None);

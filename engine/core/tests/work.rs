@@ -55,7 +55,7 @@ impl Venue {
         }
     }
 
-    fn order(&mut self, session: u32, side: u8, quantity: u32, price: u64) -> Command {
+    fn order(&mut self, session: u32, side: u8, quantity: u32, price: i64) -> Command {
         let number = &mut self.numbers[session as usize];
         *number += 1;
         command(session, 1, enter(*number, side, quantity, price))
@@ -151,7 +151,7 @@ fn beside_pegged_orders(count: u32) {
     ];
     apply(&mut venue.driver, &quote);
     venue.rest(count, |venue, at| {
-        let order = venue.order(1, b'B', 1, 10_000 + u64::from(at % 5_000) * 100);
+        let order = venue.order(1, b'B', 1, 10_000 + i64::from(at % 5_000) * 100);
         pegged(order)
     });
     let order = venue.order(3, b'B', 1, 49_000);
@@ -181,7 +181,7 @@ fn with_a_minimum(count: u32) {
     for spread in [0, 100] {
         let mut venue = Venue::new(b'F');
         venue.rest(count, |venue, at| {
-            venue.order(1, b'S', 1, 10_000 + u64::from(at) * spread)
+            venue.order(1, b'S', 1, 10_000 + i64::from(at) * spread)
         });
         for mode in ["", "N", "O", "D"] {
             let order = venue.order(2, b'B', count + 1, 199_999_000);

@@ -214,7 +214,7 @@ impl Ledger {
     fn order(&self, session: u32, instrument: InstrumentId, terms: &OrderTerms<'_>) -> LiveOrder {
         let max_floor = terms.options.find(PartTag::MAX_FLOOR);
         let stop_price = terms.options.find(PartTag::STOP_PRICE);
-        let stop_price = stop_price.and_then(|part| part.u64()).unwrap_or(0);
+        let stop_price = stop_price.and_then(|part| part.i64()).unwrap_or(0);
         let stop_kind = terms.options.find(PartTag::STOP_KIND);
         let is_stop = match stop_kind.and_then(|part| part.u8()) {
             Some(kind) => kind != b'N',

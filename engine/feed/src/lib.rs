@@ -45,7 +45,7 @@ pub enum FeedError {
     )]
     Locate { instrument: u32 },
     #[error("price {price} does not fit an ITCH message")]
-    Price { price: u64 },
+    Price { price: i64 },
 }
 
 /// An order that the current record has entered.

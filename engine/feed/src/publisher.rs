@@ -33,7 +33,7 @@ pub struct Shown {
     locate: u16,
     reference: OrderReference,
     shares: u32,
-    price: u64,
+    price: i64,
 }
 
 /// What the feed has reported of an instrument.
@@ -58,7 +58,7 @@ pub fn action(state: u8) -> u8 {
 #[derive(Clone, Copy, Debug)]
 pub struct Imbalance {
     /// 0 = nothing would trade.
-    pub price: u64,
+    pub price: i64,
     pub paired: u64,
     pub shares: u64,
     /// `B`, `S` or `N`.
@@ -141,8 +141,8 @@ impl<O: Output> Publisher<O> {
     }
 
     /// Converts a price to ITCH's 32 bits. Limit prices and trades are far below this limit.
-    fn price(&mut self, price: u64) -> u32 {
-        u32::try_from(price).unwrap_or_else(|_| {
+    fn price(&mut self, price: i64) -> i32 {
+        i32::try_from(price).unwrap_or_else(|_| {
             self.error.get_or_insert(FeedError::Price { price });
             0
         })
@@ -363,7 +363,11 @@ impl<O: Output> Publisher<O> {
             paired_shares: imbalance.paired,
             imbalance_shares: imbalance.shares,
             // `O`: there are too few orders for a price.
-            imbalance_direction: if price == 0 { b'O' } else { imbalance.side },
+            imbalance_direction: if imbalance.paired == 0 {
+                b'O'
+            } else {
+                imbalance.side
+            },
             stock: listed.symbol,
             far_price: price,
             near_price: price,
@@ -392,7 +396,7 @@ impl<O: Output> Publisher<O> {
 #[derive(Clone, Copy, Debug)]
 pub struct Cross {
     pub shares: u64,
-    pub price: u64,
+    pub price: i64,
     /// Its first match number.
     pub match_number: u64,
     /// ITCH's cross type.

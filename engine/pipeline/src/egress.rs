@@ -221,7 +221,7 @@ fn flatten_market(control: &Control) -> Flat {
             kind: 8,
             session: instrument.0,
             small: u32::from(imbalance_side),
-            wide: price.0,
+            wide: price.0.cast_unsigned(),
             first: quantity,
             next: imbalance,
             ..Flat::default()
@@ -235,7 +235,7 @@ fn flatten_market(control: &Control) -> Flat {
             kind: 9,
             session: instrument.0,
             small: u32::from(cross_type),
-            wide: price.0,
+            wide: price.0.cast_unsigned(),
             first: quantity,
             ..Flat::default()
         },
@@ -318,14 +318,14 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
         },
         8 => Control::Indication {
             instrument: InstrumentId(session.0),
-            price: Price(wide),
+            price: Price(wide.cast_signed()),
             quantity: u64_at(payload, 24)?,
             imbalance: u64_at(payload, 32)?,
             imbalance_side: u8::try_from(small).ok()?,
         },
         9 => Control::Uncrossed {
             instrument: InstrumentId(session.0),
-            price: Price(wide),
+            price: Price(wide.cast_signed()),
             quantity: u64_at(payload, 24)?,
             cross_type: u8::try_from(small).ok()?,
         },
@@ -400,7 +400,7 @@ mod tests {
             },
             Control::Indication {
                 instrument: InstrumentId(1),
-                price: Price(u64::MAX),
+                price: Price(-1),
                 quantity: 1 << 40,
                 imbalance: 7,
                 imbalance_side: b'S',

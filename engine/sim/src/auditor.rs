@@ -60,7 +60,11 @@ impl StreamMessage {
             Ok(Outbound::Replaced(replaced)) => Some(order(replaced.order_reference().0)),
             Ok(Outbound::Executed(e)) => {
                 // What both sides have in common.
-                let terms = [e.timestamp(), e.price().0, e.quantity().into()];
+                let terms = [
+                    e.timestamp(),
+                    e.price().0.cast_unsigned(),
+                    e.quantity().into(),
+                ];
                 let terms = fingerprint(terms.map(u64::to_le_bytes).as_flattened());
                 Some((Key::MatchNumber(e.match_number().0), terms))
             }

@@ -506,7 +506,7 @@ impl SimClient {
     }
 
     fn price(&mut self) -> Price {
-        Price(10_000 * (95 + self.random.below(11)))
+        Price(10_000 * (95 + self.random.below(11).cast_signed()))
     }
 
     fn enter(&mut self, message: &mut [u8], trace: &Trace) -> usize {

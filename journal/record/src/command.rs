@@ -153,7 +153,7 @@ bodies! {
 
     /// OUCH `O`: enters a new order.
     EnterOrder / ArchivedEnterOrder = ENTER_ORDER(16, "enter_order") v 1 Reject, 48 bytes {
-        0 price: u64,
+        0 price: i64,
         8 symbol: [u8; 8],
         16 user_ref_num: u32,
         20 quantity: u32,
@@ -170,7 +170,7 @@ bodies! {
     /// OUCH `U`: replaces an order. `quantity` is the total of the chain, including the executed
     /// quantity.
     ReplaceOrder / ArchivedReplaceOrder = REPLACE_ORDER(17, "replace_order") v 1 Reject, 40 bytes {
-        0 price: u64,
+        0 price: i64,
         8 original_user_ref_num: u32,
         12 user_ref_num: u32,
         16 quantity: u32,
@@ -399,7 +399,7 @@ bodies! {
     /// prices.
     SetReferencePrice / ArchivedSetReferencePrice = SET_REFERENCE_PRICE(73, "set_reference_price") v 1 Halt, 16 bytes {
         /// In 1/10,000, a multiple of the tick size; 0 = none.
-        0 price: u64,
+        0 price: i64,
         8 instrument: u32,
         12 _reserved: u32,
     }

@@ -41,8 +41,9 @@ newtype! {
     OrderReference(u64);
     /// The id of a trade, reported to both sides; never reset or reused. See [`PARTITION_SHIFT`].
     MatchNumber(u64);
-    /// Unsigned price in 1/10,000 of the currency unit, as on the wire.
-    Price(u64);
+    /// A price in units of 10^-`price_decimals` of its instrument, as on the wire (two's complement). Zero and
+    /// negative values are ordinary prices of an instrument that allows them.
+    Price(i64);
     /// Number of a message on a session's outbound stream, from 1 each trading day.
     StreamNumber(u64);
 }
@@ -59,6 +60,8 @@ impl SessionId {
 }
 
 impl Price {
+    /// "No price" in a record's field. It is below every valid price.
+    pub const NONE: Self = Self(i64::MIN);
     /// 200,000.0000: the price reported for a market order that is waiting for an auction.
     pub const MARKET: Self = Self(2_000_000_000);
 

@@ -96,7 +96,7 @@ impl PartTag {
     pub const PRICE_TYPE: Self = Self(6);
     /// i32: added to the peg's reference price, in 1/10,000.
     pub const PEG_OFFSET: Self = Self(7);
-    /// u64. Discretion is not supported; only the default value is accepted.
+    /// i64. Discretion is not supported; only the default value is accepted.
     pub const DISCRETION_PRICE: Self = Self(9);
     /// A letter; see [`Self::DISCRETION_PRICE`].
     pub const DISCRETION_PRICE_TYPE: Self = Self(10);
@@ -125,7 +125,7 @@ impl PartTag {
     /// u8: the channel; each channel of a session has its own UserRefNums.
     pub const USER_REF_IDX: Self = Self(28);
     // The venue's own options.
-    /// u64: the trigger price of a stop order, in 1/10,000.
+    /// i64: the trigger price of a stop order, in 1/10,000.
     pub const STOP_PRICE: Self = Self(200);
     /// A letter: `N` none, `S` stop, `T` trailing stop.
     pub const STOP_KIND: Self = Self(201);
@@ -493,6 +493,10 @@ impl Part<'_> {
     /// The value as a little-endian integer, if it is exactly 8 bytes long.
     pub fn u64(&self) -> Option<u64> {
         self.value.try_into().ok().map(u64::from_le_bytes)
+    }
+    /// The value as a signed little-endian integer, if it is exactly 8 bytes long.
+    pub fn i64(&self) -> Option<i64> {
+        self.value.try_into().ok().map(i64::from_le_bytes)
     }
     /// The value as fixed-width text, if it is exactly `N` bytes long.
     pub fn alpha<const N: usize>(&self) -> Option<[u8; N]> {

@@ -40,7 +40,7 @@ macro_rules! integers {
     )*};
 }
 
-integers! { u8 u16 u32 u64 i32 }
+integers! { u8 u16 u32 u64 i32 i64 }
 
 macro_rules! newtypes {
     ($($type:ident)*) => {$(
@@ -49,7 +49,7 @@ macro_rules! newtypes {
 
             #[inline(always)]
             fn read(bytes: &[u8]) -> Self {
-                Self(u64::read(bytes))
+                Self(Field::read(bytes))
             }
 
             #[inline(always)]

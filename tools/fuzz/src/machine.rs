@@ -146,7 +146,7 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
 struct Checker {
     numbers: BTreeMap<u32, u64>,
     /// Maps a match number to (number of sides, quantity, price).
-    trades: BTreeMap<u64, (u32, u32, u64)>,
+    trades: BTreeMap<u64, (u32, u32, i64)>,
     epochs: [u32; SESSIONS as usize + 1],
 }
 
@@ -375,16 +375,17 @@ pub mod apply_orders {
 
     const SIDES: &[u8] = b"BSBSBSTEQ";
     const QUANTITIES: &[u32] = &[1, 10, 10, 20, 50, 100, 999_990, 0, 1_000_000, u32::MAX];
-    const MARKET: u64 = 2_000_000_000;
+    const MARKET: i64 = 2_000_000_000;
 
-    fn price(script: &mut Script<'_>) -> u64 {
+    fn price(script: &mut Script<'_>) -> i64 {
         match script.u8() {
-            choice @ 0..=239 => 1_000_000 + u64::from(TICK) * u64::from(choice % 24),
+            choice @ 0..=199 => 1_000_000 + i64::from(TICK) * i64::from(choice % 24),
+            choice @ 200..=239 => i64::from(TICK) * (i64::from(choice % 24) - 12),
             240..=245 => MARKET,
-            246..=250 => u64::from(script.u32()),
-            251 => MARKET - u64::from(TICK),
-            252 => u64::from(TICK),
-            _ => script.u64(),
+            246..=250 => i64::from(script.u32()),
+            251 => MARKET - i64::from(TICK),
+            252 => i64::from(TICK),
+            _ => script.u64().cast_signed(),
         }
     }
 

@@ -59,7 +59,7 @@ fn apply(machine: &mut StateMachine, record: &[u8]) -> bool {
     machine.apply(&batch, bytes.bytes(), &mut NullSink).is_ok()
 }
 
-fn order(number: u32, side: u8, price: u64, options: &[(PartTag, &[u8])]) -> Vec<u8> {
+fn order(number: u32, side: u8, price: i64, options: &[(PartTag, &[u8])]) -> Vec<u8> {
     let timed = options.iter().any(|(tag, _)| *tag == PartTag::EXPIRE_TIME);
     let body = EnterOrder {
         price,

@@ -167,7 +167,7 @@ impl Report<'_> {
                     Some(l) => (
                         l.order_count.to_string(),
                         l.quantity.to_string(),
-                        Price(l.price.0).to_string(),
+                        Price(l.price.0.cast_unsigned()).to_string(),
                     ),
                     None => Default::default(),
                 };
@@ -195,7 +195,7 @@ impl Report<'_> {
                 order.user_ref.number,
                 trimmed(&symbol),
                 text(&[order.side]),
-                Price(order.price.0),
+                Price(order.price.0.cast_unsigned()),
                 order.open,
                 order.executed,
                 text(&[order.time_in_force])

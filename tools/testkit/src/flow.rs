@@ -516,7 +516,7 @@ impl Market {
             side,
             quantity,
             symbol: self.symbols[usize::from(symbol)],
-            price: Price(price),
+            price: Price(price.cast_signed()),
             is_immediate,
         };
         match action {
@@ -564,7 +564,8 @@ impl Market {
                     return Ok(0);
                 };
                 let total = order.executed + open;
-                let replaced = traders.replace(trader, user_ref, total, Price(price))?;
+                let replaced =
+                    traders.replace(trader, user_ref, total, Price(price.cast_signed()))?;
                 self.user_refs[slot.0 as usize] = replaced;
             }
         }

@@ -125,8 +125,8 @@ impl Busy {
         *number
     }
 
-    fn price(&mut self) -> u64 {
-        1_000_000 + 100 * self.random.below(12)
+    fn price(&mut self) -> i64 {
+        1_000_000 + 100 * self.random.below(12).cast_signed()
     }
 
     fn enter(&mut self, session: u32) {

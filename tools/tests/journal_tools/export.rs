@@ -227,7 +227,7 @@ impl EventSink for Delivered {
         if let Event::Executed(e) = &event {
             self.executions += 1;
             self.total_quantity += u64::from(e.quantity);
-            let trade = (e.price.0, e.quantity.into());
+            let trade = (e.price.0.cast_unsigned(), e.quantity.into());
             let before = self.matches.insert(e.match_number.0, trade);
             assert!(before.is_none_or(|before| before == trade));
         }

@@ -73,7 +73,7 @@ pub fn displayed(machine: &StateMachine) -> Book {
         let id = instrument.instrument;
         for (side, letter) in [(Side::Buy, b'B'), (Side::Sell, b'S')] {
             for order in machine.book_orders(id, side).filter(|o| o.displayed != 0) {
-                let level = (u64::from(id.0), letter, order.price.0);
+                let level = (u64::from(id.0), letter, order.price.0.cast_unsigned());
                 *book.entry(level).or_default() += u64::from(order.displayed);
             }
         }

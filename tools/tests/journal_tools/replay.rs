@@ -80,7 +80,7 @@ fn a_replay_stops_in_the_middle_of_a_batch() {
         let mut records = Records::default();
         for number in 0..count {
             let order = EnterOrder {
-                price: 1_000_000 + 100 * u64::from(number % 2),
+                price: 1_000_000 + 100 * i64::from(number % 2),
                 symbol: *b"LKSA    ",
                 user_ref_num: number + 1,
                 quantity: 100,

@@ -230,7 +230,7 @@ pub fn order(user_ref: u32, side: lockstep_record::Side, price: u64) -> Vec<u8> 
         side,
         quantity: 100,
         symbol: symbol("AAPL").expect("a symbol"),
-        price: lockstep_record::Price(price),
+        price: lockstep_record::Price(price.cast_signed()),
         is_immediate: false,
     };
     let mut message = [0; REQUEST_LENGTH_MAX];

@@ -17,7 +17,7 @@ const BURST_MAX: u64 = 400;
 /// No new burst is sent while more requests than this are outstanding.
 const UNANSWERED_MAX: usize = 8_000;
 /// A price far below all prices of the other clients.
-const PRICE: u64 = 10_000;
+const PRICE: i64 = 10_000;
 
 pub struct SlowReaders {
     traders: Traders<AnyDriver>,
@@ -83,7 +83,7 @@ impl SlowReaders {
                     side: Side::Buy,
                     quantity: 1 + random.below(500) as u32,
                     symbol: self.symbol,
-                    price: Price(PRICE + 100 * random.below(50)),
+                    price: Price(PRICE + 100 * random.below(50).cast_signed()),
                     is_immediate: false,
                 };
                 let entered = self.traders.enter(trader, &order);

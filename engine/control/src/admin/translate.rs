@@ -38,7 +38,7 @@ pub async fn records(
         Command::StartAuction(start) => start_auction(start, known).await?,
         Command::SetSchedule(set) => set_schedule(set, known).await?,
         Command::SetReferencePrice(set) => unsigned(&body::SetReferencePrice {
-            price: set.price,
+            price: set.price.cast_signed(),
             instrument: instrument_id(&set.symbol, known).await?,
             _reserved: 0,
         }),

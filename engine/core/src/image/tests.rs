@@ -61,7 +61,7 @@ fn apply<B: Body>(machine: &mut StateMachine, session: u32, body: &B, parts: &[(
     machine.check_invariants().unwrap();
 }
 
-fn order(number: u32, side: u8, quantity: u32, price: u64) -> EnterOrder {
+fn order(number: u32, side: u8, quantity: u32, price: i64) -> EnterOrder {
     EnterOrder {
         price,
         symbol: *b"AAAA    ",

@@ -194,7 +194,7 @@ impl StateMachine {
         let lot = instrument.lot_size;
         let id = Locate(instrument.book.id);
         let floor = options.max_floor;
-        let market = Price(request.price).is_market();
+        let market = Price(request.price as i64).is_market();
         let auction = request.cross_type != b'N';
         let plain = request.time_in_force == b'3' || request.display == b'N' || market || auction;
         let random = options.random_reserves;
@@ -252,7 +252,7 @@ impl StateMachine {
         options: &Options,
     ) -> Result<(Limit, Option<u32>), RejectReason> {
         if request.price > self.features.fast_price_max {
-            if Price(request.price).is_market() && options.post_only != b'P' {
+            if Price(request.price as i64).is_market() && options.post_only != b'P' {
                 return Ok((Limit::Market, None));
             }
             if self.is_too_high(instrument, request.price) {

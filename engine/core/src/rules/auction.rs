@@ -65,7 +65,7 @@ impl StateMachine {
         };
         out.control(&Control::Indication {
             instrument: self.instruments.id(id),
-            price: Price(price),
+            price: Price(price as i64),
             quantity,
             imbalance,
             imbalance_side: side,
@@ -85,8 +85,9 @@ impl StateMachine {
         let Some(equilibrium) = self.equilibrium(id, state) else {
             return;
         };
-        let price =
-            Price(u64::from(equilibrium.tick) * u64::from(self.instruments.get(id).tick_size));
+        let price = Price(
+            (u64::from(equilibrium.tick) * u64::from(self.instruments.get(id).tick_size)) as i64,
+        );
         let first_match = self.last_match;
         let mut left = equilibrium.quantity;
         while left != 0 {

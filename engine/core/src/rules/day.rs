@@ -227,7 +227,7 @@ impl StateMachine {
                     user_ref: owner_ref(order.owner, order.number),
                     reason: b'R',
                     display_quantity: Some(shown),
-                    display_price: Some(Price(price)),
+                    display_price: Some(Price(price as i64)),
                     secondary_reference: Some(OrderReference(detail.reference)),
                     open_quantity: (self.day.timeline != 0 && open != shown).then_some(open),
                 };

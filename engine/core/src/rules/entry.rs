@@ -239,7 +239,7 @@ impl StateMachine {
 #[inline(always)]
 fn request_of(body: &ArchivedEnterOrder) -> OrderRequest {
     OrderRequest {
-        price: body.price.to_native(),
+        price: body.price.to_native().cast_unsigned(),
         quantity: body.quantity.to_native(),
         side: body.side,
         time_in_force: body.time_in_force,
@@ -292,7 +292,7 @@ impl Detail {
             side: self.side,
             quantity,
             symbol,
-            price: Price(price),
+            price: Price(price as i64),
             time_in_force: self.time_in_force,
             display: self.display,
             order_reference: OrderReference(self.reference),

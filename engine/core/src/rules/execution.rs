@@ -190,7 +190,7 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
 impl<S: EventSink> Executions<'_, '_, S> {
     #[inline(always)]
     fn price(&self, fill: &Fill) -> Price {
-        Price(u64::from(fill.tick) * u64::from(self.tick_size))
+        Price((u64::from(fill.tick) * u64::from(self.tick_size)) as i64)
     }
 
     /// The resting order's contribution to the risk totals.
@@ -200,7 +200,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
         let price = if detail.extension != NONE && self.pegs.holds(detail.extension) {
             u64::from(self.extensions.get(detail.extension).valuation)
         } else {
-            self.price(fill).0
+            self.price(fill).0.unsigned_abs()
         };
         Counted {
             session: owner_session(fill.owner),
@@ -528,7 +528,11 @@ impl StateMachine {
 /// The cap of a live order without a hidden reserve that was entered at the price `limit`. It is
 /// never below that price, because lowering a risk limit does not affect accepted orders.
 pub(crate) fn live_cap(risk: &Risk, counted: &Counted, order: &Order, limit: u64) -> u64 {
-    let floor = if Price(limit).is_market() { 0 } else { limit };
+    let floor = if Price(limit as i64).is_market() {
+        0
+    } else {
+        limit
+    };
     risk.price_cap(counted, order.open, order.executed)
         .max(floor)
 }

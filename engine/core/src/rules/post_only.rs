@@ -32,7 +32,7 @@ impl StateMachine {
         let tick_size = self.instruments.get(order.instrument).tick_size;
         let update = PriorityUpdate {
             user_ref: owner_ref(order.owner, order.number),
-            price: Price(u64::from(tick) * u64::from(tick_size)),
+            price: Price((u64::from(tick) * u64::from(tick_size)) as i64),
             display: detail.display,
             order_reference: OrderReference(detail.reference),
         };

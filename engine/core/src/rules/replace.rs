@@ -99,7 +99,7 @@ impl StateMachine {
         let plain = displayed || body.time_in_force == b'3';
         self.inherit_peg(&mut options, original, tick_size, plain);
         let request = OrderRequest {
-            price: body.price.to_native(),
+            price: body.price.to_native().cast_unsigned(),
             quantity: body.quantity.to_native(),
             side: if options.has(PartTag::SIDE) {
                 options.side

@@ -48,7 +48,7 @@ impl StateMachine {
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let id = self.locate(body.instrument.to_native());
-        let price = body.price.to_native();
+        let price = body.price.to_native().cast_unsigned();
         if !self.instruments.is_live(id) {
             return Err(Refusal::Undefined);
         }

@@ -156,7 +156,7 @@ impl StateMachine {
         detail.extension = NONE;
         let update = PriorityUpdate {
             user_ref: owner_ref(order.owner, order.number),
-            price: Price(price),
+            price: Price(price as i64),
             display: detail.display,
             order_reference: OrderReference(detail.reference),
         };
@@ -198,7 +198,7 @@ impl StateMachine {
         extension: &Extension,
         price: u64,
     ) -> Admitted {
-        let market = Price(price).is_market();
+        let market = Price(price as i64).is_market();
         let tick_size = self.instruments.get(instrument).tick_size;
         // The checks ensure that a limit price is on a tick and at most PRICE_CEILING.
         let tick = (price / u64::from(tick_size)) as u32;

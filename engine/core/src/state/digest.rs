@@ -107,7 +107,7 @@ impl Digest {
                 fold([
                     user_ref(e.user_ref) << 8 | u64::from(e.liquidity),
                     u64::from(e.quantity),
-                    e.price.0,
+                    e.price.0.cast_unsigned(),
                     e.match_number.0,
                 ]),
             ),
@@ -194,7 +194,10 @@ impl Digest {
                 imbalance_side,
             } => {
                 let which = u64::from(instrument.0) << 8 | u64::from(*imbalance_side);
-                (39, fold([which, price.0, *quantity, *imbalance]))
+                (
+                    39,
+                    fold([which, price.0.cast_unsigned(), *quantity, *imbalance]),
+                )
             }
             Control::Uncrossed {
                 instrument,
@@ -203,7 +206,7 @@ impl Digest {
                 cross_type,
             } => {
                 let which = u64::from(instrument.0) << 8 | u64::from(*cross_type);
-                (40, fold([which, price.0, *quantity, 0]))
+                (40, fold([which, price.0.cast_unsigned(), *quantity, 0]))
             }
             Control::FeatureChanged {
                 feature,
@@ -261,7 +264,7 @@ fn terms(instrument: u64, original: u64, terms: &OrderTerms<'_>) -> u64 {
         original << 32 | instrument,
         u64::from(terms.quantity),
         u64::from_le_bytes(terms.symbol),
-        terms.price.0,
+        terms.price.0.cast_unsigned(),
         terms.order_reference.0,
         letters,
         options,
@@ -279,7 +282,7 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
             fold([
                 user_ref(s.user_ref),
                 u64::from(s.decrement) << 32 | u64::from(s.quantity_prevented),
-                s.price.0,
+                s.price.0.cast_unsigned(),
                 u64::from(s.liquidity) << 8 | u64::from(s.strategy),
             ]),
         ),
@@ -299,7 +302,10 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         Event::CancelReject(u) => (10, fold([user_ref(*u), 0])),
         Event::PriorityUpdate(p) => {
             let who = user_ref(p.user_ref) << 8 | u64::from(p.display);
-            (11, fold([who, p.price.0, p.order_reference.0, 0]))
+            (
+                11,
+                fold([who, p.price.0.cast_unsigned(), p.order_reference.0, 0]),
+            )
         }
         Event::Modified(m) => {
             let who = user_ref(m.user_ref) << 8 | u64::from(m.side);
@@ -316,7 +322,7 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
                     user_ref(r.user_ref),
                     flags,
                     u64::from(r.display_quantity.unwrap_or(0)),
-                    r.display_price.map_or(0, |p| p.0),
+                    r.display_price.map_or(0, |p| p.0.cast_unsigned()),
                     r.secondary_reference.map_or(0, |r| r.0),
                     u64::from(r.open_quantity.unwrap_or(0)),
                 ]),
@@ -344,7 +350,7 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
             let words = [
                 who,
                 u64::from(e.quantity),
-                e.price.0,
+                e.price.0.cast_unsigned(),
                 e.match_number.0,
                 u64::from(other),
                 0,

@@ -29,7 +29,7 @@ impl StateMachine {
             return self.limit_of(slot);
         }
         if order.book_kind() != BookKind::Continuous && self.pool.is_at_market(order) {
-            return Price::MARKET.0;
+            return Price::MARKET.0.cast_unsigned();
         }
         let tick_size = self.instruments.get(order.instrument()).tick_size;
         u64::from(self.pool.tick(order)) * u64::from(tick_size)
@@ -53,7 +53,7 @@ impl StateMachine {
         let index = self.details[slot as usize].extension;
         (order.is_held() && self.stops.holds(index)).then(|| {
             let price = self.stops.trigger(index).price(order.side());
-            Price(u64::from(price))
+            Price((u64::from(price)) as i64)
         })
     }
 
@@ -122,6 +122,6 @@ impl StateMachine {
     pub(crate) fn peg_limit(&self, id: Locate, peg: &Peg) -> Option<u32> {
         let tick_size = u64::from(self.instruments.get(id).tick_size);
         // The checks at entry ensure that a limit is at most PRICE_CEILING, which is within a tick's range.
-        (!Price(peg.price).is_market()).then(|| (peg.price / tick_size) as u32)
+        (!Price(peg.price as i64).is_market()).then(|| (peg.price / tick_size) as u32)
     }
 }

@@ -96,7 +96,7 @@ impl StateMachine {
         let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
         let bid = instrument.book.best_of_all(Side::Buy).unwrap_or(0);
         let bid = u64::from(bid) * u64::from(instrument.tick_size);
-        Price(bid.max(instrument.last_price.max(phase.reference_price).into()))
+        Price((bid.max(instrument.last_price.max(phase.reference_price).into())) as i64)
     }
 
     /// Prices and volume of an instrument on this day.
@@ -129,7 +129,7 @@ impl StateMachine {
         let accumulates = instrument.state.accumulates();
         let outcome = accumulates.then(|| self.equilibrium(id, instrument.state));
         let outcome = outcome.flatten().map(|e| OutcomeView {
-            price: Price(u64::from(e.tick) * u64::from(instrument.tick_size)),
+            price: Price((u64::from(e.tick) * u64::from(instrument.tick_size)) as i64),
             quantity: e.quantity,
             imbalance: e.imbalance,
             imbalance_side: match e.surplus {
@@ -141,7 +141,7 @@ impl StateMachine {
         Some(AuctionView {
             state: instrument.state,
             call_ends: phase.call_ends,
-            reference_price: Price(u64::from(phase.reference_price)),
+            reference_price: Price((u64::from(phase.reference_price)) as i64),
             outcome,
         })
     }

@@ -74,7 +74,7 @@ impl StateMachine {
         defined.into_iter().flat_map(move |instrument| {
             let levels = crate::book::depth(&self.pool, &instrument.book, lane(side, false));
             levels.map(|(tick, quantity, order_count)| LevelView {
-                price: Price(u64::from(tick) * u64::from(instrument.tick_size)),
+                price: Price((u64::from(tick) * u64::from(instrument.tick_size)) as i64),
                 quantity,
                 order_count,
             })
@@ -100,8 +100,8 @@ impl StateMachine {
         let tick_size = instrument.map_or(1, |instrument| u64::from(instrument.tick_size));
         let (mut left, mut at) = (orders_max, None);
         let mut behind = behind.map(|price| match side {
-            Side::Buy => price.0.div_ceil(tick_size),
-            Side::Sell => price.0 / tick_size,
+            Side::Buy => price.0.max(0).cast_unsigned().div_ceil(tick_size),
+            Side::Sell => price.0.max(0).cast_unsigned() / tick_size,
         });
         core::iter::from_fn(move || {
             let book = &instrument?.book;
@@ -124,7 +124,7 @@ impl StateMachine {
             left -= walked.min(left);
             at = Some(level);
             Some(DepthView {
-                price: Price(u64::from(tick) * tick_size),
+                price: Price((u64::from(tick) * tick_size) as i64),
                 quantity: self.pool.level(level).quantity,
                 order_count,
             })
@@ -173,7 +173,7 @@ impl StateMachine {
             let priced = self.pegs.next(walk.as_mut()?)?;
             let tick_size = u64::from(self.instruments.get(id).tick_size);
             Some(OrderView {
-                price: Price(u64::from(priced.tick) * tick_size),
+                price: Price((u64::from(priced.tick) * tick_size) as i64),
                 ..self.order_view(priced.slot)
             })
         })
@@ -242,7 +242,7 @@ impl StateMachine {
             instrument,
             reference: OrderReference(detail.reference),
             side: detail.side,
-            price: Price(self.price_of(slot)),
+            price: Price((self.price_of(slot)) as i64),
             open: self.open_of(slot),
             shown: order.open,
             displayed: self.displayed_of(slot, max_floor),

@@ -96,7 +96,7 @@ pub fn set_schedule(instrument: u32, times_ms: [u32; 5], random_end_ms: u32) -> 
     })
 }
 
-pub fn set_reference(instrument: u32, price: u64) -> Command {
+pub fn set_reference(instrument: u32, price: i64) -> Command {
     operator(SetReferencePrice {
         price,
         instrument,
@@ -249,7 +249,7 @@ pub fn small_venue() -> Vec<Command> {
 }
 
 /// A day limit order on AAAA.
-pub fn enter(user_ref_num: u32, side: u8, quantity: u32, price: u64) -> EnterOrder {
+pub fn enter(user_ref_num: u32, side: u8, quantity: u32, price: i64) -> EnterOrder {
     EnterOrder {
         price,
         symbol: *b"AAAA    ",
@@ -266,7 +266,7 @@ pub fn enter(user_ref_num: u32, side: u8, quantity: u32, price: u64) -> EnterOrd
     }
 }
 
-pub fn replace(original: u32, user_ref_num: u32, quantity: u32, price: u64) -> ReplaceOrder {
+pub fn replace(original: u32, user_ref_num: u32, quantity: u32, price: i64) -> ReplaceOrder {
     ReplaceOrder {
         price,
         original_user_ref_num: original,

@@ -62,7 +62,7 @@ fn terms(instrument: InstrumentId, terms: &OrderTerms<'_>) -> Terms {
         side: terms.side,
         quantity: terms.quantity,
         symbol: terms.symbol,
-        price: terms.price.0,
+        price: terms.price.0.cast_unsigned(),
         time_in_force: terms.time_in_force,
         display: terms.display,
         order_reference: terms.order_reference.0,

@@ -177,8 +177,8 @@ impl Step {
     }
 
     /// Bids are mostly below asks, so that a book builds up.
-    fn price(&self, symbol: &[u8; 8]) -> u64 {
-        let ticks = 1_000 + u64::from(self.price) + if self.side < 4 { 0 } else { 12 };
+    fn price(&self, symbol: &[u8; 8]) -> i64 {
+        let ticks = 1_000 + i64::from(self.price) + if self.side < 4 { 0 } else { 12 };
         if symbol == b"BBBB    " {
             ticks * 5
         } else {
@@ -561,11 +561,11 @@ impl Step {
                 set_schedule(instrument, times, random_end_ms)
             }
             11..=12 => {
-                let price = 100_000 + u64::from(self.price) * 100;
+                let price = 100_000 + i64::from(self.price) * 100;
                 let price = if instrument == 2 { price / 20 } else { price };
                 set_reference(
                     instrument,
-                    price * u64::from(!(self.pick / 16).is_multiple_of(4)),
+                    price * i64::from(!(self.pick / 16).is_multiple_of(4)),
                 )
             }
             13 if self.variation.is_multiple_of(8) && oracle.is_in_auction() => close_day(),
@@ -649,11 +649,11 @@ impl Step {
             (24, Request::EnterOrder(body)) => body.intermarket_sweep = letter,
             (25, Request::EnterOrder(body)) => body.cross_type = letter,
             (26, Request::EnterOrder(body)) => body.quantity = value,
-            (27, Request::EnterOrder(body)) => body.price = u64::from(value),
-            (28, Request::EnterOrder(body)) => body.price = u64::from(value) << 31,
+            (27, Request::EnterOrder(body)) => body.price = i64::from(value),
+            (28, Request::EnterOrder(body)) => body.price = i64::from(value) << 31,
             (29, Request::EnterOrder(body)) => body.symbol[0] = letter,
             (30, Request::EnterOrder(body)) => body.price = 0,
-            (31, Request::ReplaceOrder(body)) => body.price = u64::from(value),
+            (31, Request::ReplaceOrder(body)) => body.price = i64::from(value),
             (32, Request::ReplaceOrder(body)) => body.quantity = value,
             (33, Request::ReplaceOrder(body)) => body.time_in_force = letter,
             (34, Request::ReplaceOrder(body)) => body.display = letter,
@@ -700,8 +700,8 @@ fn at_few_prices(mut command: Command, draw: u32) -> Command {
         && body.price < 2_000_000_000
     {
         let tick = if body.symbol == *b"BBBB    " { 5 } else { 100 };
-        let away = u64::from(draw % 2) * if body.side == b'B' { 0 } else { 2 };
-        body.price = (1_010 + u64::from(draw / 2 % 2) + away) * tick;
+        let away = i64::from(draw % 2) * if body.side == b'B' { 0 } else { 2 };
+        body.price = (1_010 + i64::from(draw / 2 % 2) + away) * tick;
     }
     command
 }

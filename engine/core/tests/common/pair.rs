@@ -334,7 +334,7 @@ impl Pair {
                         o.session.0,
                         number,
                         channel,
-                        o.price.0,
+                        o.price.0.cast_unsigned(),
                         (o.open, o.shown),
                         o.executed,
                         o.reference.0,
@@ -378,7 +378,14 @@ impl Pair {
             return Err(format!("{id}\nmachine: {prices:?}\noracle: {wanted:?}"));
         }
         let outcome = machine.auction(id).and_then(|auction| auction.outcome);
-        let outcome = outcome.map(|o| (o.price.0, o.quantity, o.imbalance, o.imbalance_side));
+        let outcome = outcome.map(|o| {
+            (
+                o.price.0.cast_unsigned(),
+                o.quantity,
+                o.imbalance,
+                o.imbalance_side,
+            )
+        });
         let accumulates = b"POVL".contains(&state);
         let wanted = self.oracle.outcome(id.0, state).filter(|_| accumulates);
         if outcome != wanted {

@@ -31,7 +31,7 @@ fn number<T: std::str::FromStr>(word: &str) -> Parsed<T> {
 }
 
 /// A price in 1/10,000, or `@market`.
-fn price(word: &str) -> Parsed<u64> {
+fn price(word: &str) -> Parsed<i64> {
     if word == "@market" {
         return Ok(0x7FFF_FFFF);
     }

@@ -214,7 +214,7 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
             cross_type,
         } => {
             let line = info("auction traded").with("symbol", &*names.symbol(instrument.0));
-            let line = line.with("price", &*short_price(price.0));
+            let line = line.with("price", &*short_price(price.0.cast_unsigned()));
             let line = line.with("quantity", quantity);
             line.with("auction", cross_name(cross_type))
         }

@@ -255,7 +255,7 @@ impl<S: Storage> NodeRun<S> {
         self.number += 1;
         let number = self.number;
         let order = EnterOrder {
-            price: 10_000 + u64::from(number % 7) * 100,
+            price: 10_000 + i64::from(number % 7) * 100,
             symbol: *b"AAAA    ",
             user_ref_num: number,
             quantity: 10 + number % 5,

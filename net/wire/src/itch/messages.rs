@@ -85,15 +85,15 @@ messages! {
         /// Seconds since midnight.
         19 release_time: u32,
         23 qualifier: u8,
-        24 price: u32,
+        24 price: i32,
     }
 
     /// `J`: collars of the auction after a volatility pause.
     AuctionCollar / AuctionCollarView = b'J', 35 bytes {
         11 stock: [u8; 8],
-        19 reference_price: u32,
-        23 upper_price: u32,
-        27 lower_price: u32,
+        19 reference_price: i32,
+        23 upper_price: i32,
+        27 lower_price: i32,
         31 extension: u32,
     }
 
@@ -111,7 +111,7 @@ messages! {
         19 side: u8,
         20 shares: u32,
         24 stock: [u8; 8],
-        32 price: u32,
+        32 price: i32,
     }
 
     /// `F`: a new displayed order with its market participant.
@@ -120,7 +120,7 @@ messages! {
         19 side: u8,
         20 shares: u32,
         24 stock: [u8; 8],
-        32 price: u32,
+        32 price: i32,
         36 attribution: [u8; 4],
     }
 
@@ -138,7 +138,7 @@ messages! {
         23 match_number: MatchNumber,
         /// `N`: another message reports this volume; do not count it twice.
         31 printable: u8,
-        32 price: u32,
+        32 price: i32,
     }
 
     /// `X`: an order is partially cancelled.
@@ -157,7 +157,7 @@ messages! {
         11 original_reference: OrderReference,
         19 order_reference: OrderReference,
         27 shares: u32,
-        31 price: u32,
+        31 price: i32,
     }
 
     /// `P`: a trade of an order that is not displayed.
@@ -168,7 +168,7 @@ messages! {
         19 side: u8,
         20 shares: u32,
         24 stock: [u8; 8],
-        32 price: u32,
+        32 price: i32,
         36 match_number: MatchNumber,
     }
 
@@ -176,7 +176,7 @@ messages! {
     CrossTrade / CrossTradeView = b'Q', 40 bytes {
         11 shares: u64,
         19 stock: [u8; 8],
-        27 price: u32,
+        27 price: i32,
         31 match_number: MatchNumber,
         /// `O` opening, `C` closing, `H` halted or new issue.
         39 cross_type: u8,
@@ -194,9 +194,9 @@ messages! {
         /// `B`, `S`, `N`, or `O`: there are too few orders for a price.
         27 imbalance_direction: u8,
         28 stock: [u8; 8],
-        36 far_price: u32,
-        40 near_price: u32,
-        44 reference_price: u32,
+        36 far_price: i32,
+        40 near_price: i32,
+        44 reference_price: i32,
         48 cross_type: u8,
         /// Distance between the near price and the reference price, as a letter.
         49 price_variation: u8,
@@ -212,9 +212,9 @@ messages! {
     DirectListing / DirectListingView = b'O', 48 bytes {
         11 stock: [u8; 8],
         19 eligibility: u8,
-        20 price_min: u32,
-        24 price_max: u32,
-        28 near_price: u32,
+        20 price_min: i32,
+        24 price_max: i32,
+        28 near_price: i32,
         32 near_time: u64,
         40 lower_collar: u32,
         44 upper_collar: u32,

@@ -110,7 +110,7 @@ fn every_message_becomes_its_body_with_raw_values() {
         original_user_ref_num: 7,
         user_ref_num: 8,
         quantity: 9,
-        price: lockstep_record::Price(u64::MAX),
+        price: lockstep_record::Price(-1),
         time_in_force: 0xFF,
         display: 0,
         intermarket_sweep: b'?',
@@ -119,7 +119,7 @@ fn every_message_becomes_its_body_with_raw_values() {
     assert_eq!(
         body_of::<command::ReplaceOrder>(&bytes_of(|out| replace.encode(Appendage::EMPTY, out))),
         command::ReplaceOrder {
-            price: u64::MAX,
+            price: -1,
             original_user_ref_num: 7,
             user_ref_num: 8,
             quantity: 9,

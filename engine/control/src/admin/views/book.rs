@@ -77,7 +77,7 @@ pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookVie
     }
     let id = find_instrument(queries, &request.symbol).await?;
     let want = |behind: Option<u64>| Want {
-        behind: behind.map(Price),
+        behind: behind.map(|price| Price(i64::try_from(price).unwrap_or(i64::MAX))),
         levels: request.levels as usize,
     };
     let (mut bids, mut asks) = (want(request.bids_below), want(request.asks_above));
@@ -98,7 +98,7 @@ pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookVie
         .state
         .ok_or_else(|| not_found(format!("no instrument {:?}", request.symbol)))?;
     let level = |level: &DepthView| LevelView {
-        price: level.price.0,
+        price: level.price.0.cast_unsigned(),
         quantity: level.quantity,
         orders: level.order_count,
     };

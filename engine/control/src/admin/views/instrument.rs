@@ -110,10 +110,10 @@ pub async fn instrument(
         schedule: details.schedule.into(),
         retired: details.retired,
         state: lower(details.auction.state),
-        reference_price: details.auction.reference_price.0,
+        reference_price: details.auction.reference_price.0.cast_unsigned(),
         call_ends: details.auction.call_ends.0,
         outcome: details.auction.outcome.map(|outcome| OutcomeView {
-            price: outcome.price.0,
+            price: outcome.price.0.cast_unsigned(),
             quantity: outcome.quantity,
             imbalance: outcome.imbalance,
             imbalance_side: letter(outcome.imbalance_side),

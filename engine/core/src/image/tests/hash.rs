@@ -264,7 +264,7 @@ fn every_field_changes_the_hash() {
 /// A resting order's price and priority are part of the image, too.
 #[test]
 fn price_and_priority_change_the_hash() {
-    let with = |orders: &[(u32, u64)]| {
+    let with = |orders: &[(u32, i64)]| {
         let mut machine = empty();
         for (number, price) in orders {
             apply(&mut machine, 1, &order(*number, b'B', 10, *price), &[]);
@@ -294,7 +294,7 @@ fn image_does_not_depend_on_memory_layout() {
             apply(
                 machine,
                 1,
-                &order(number, b'B', 1, 9_000 + u64::from(number) * 100),
+                &order(number, b'B', 1, 9_000 + i64::from(number) * 100),
                 &[],
             );
             if machine.pool.live() == 6 {
@@ -334,7 +334,7 @@ fn content_does_not_depend_on_batching() {
         for number in 1..=12u32 {
             let side = if number.is_multiple_of(3) { b'S' } else { b'B' };
             let mut bytes = Aligned([0; RECORD_LENGTH_MAX]);
-            let body = order(number, side, number, 10_000 + u64::from(number % 2) * 100);
+            let body = order(number, side, number, 10_000 + i64::from(number % 2) * 100);
             let length = RecordWriter::new(&mut bytes.0, source, &body).finish();
             all.push((bytes, length));
         }

@@ -16,7 +16,7 @@ impl StateMachine {
             return Err("a pegged order is not live, or displayed, or in the book");
         }
         let peg = self.pegs.get(index);
-        let limit = !Price(peg.price).is_market();
+        let limit = !Price(peg.price as i64).is_market();
         if peg.price == 0 || (limit && peg.price > PRICE_CEILING) {
             return Err("a pegged order has an invalid limit");
         }
@@ -65,7 +65,7 @@ impl StateMachine {
             return Err(wrong("a waiting order and its trigger disagree"));
         }
         let listing = self.instruments.get(Locate(order.book()));
-        let limit = !Price(waiting.price).is_market();
+        let limit = !Price(waiting.price as i64).is_market();
         let on_tick = waiting.price.is_multiple_of(u64::from(listing.tick_size));
         let legal = on_tick && (1..=PRICE_CEILING).contains(&waiting.price);
         if limit && !legal {

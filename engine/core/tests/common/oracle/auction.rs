@@ -174,7 +174,7 @@ impl Oracle {
                 let executed = Executed {
                     user_ref: order.terms.user_ref,
                     quantity: shares as u32,
-                    price: Price(price),
+                    price: Price(price.cast_signed()),
                     liquidity: cross_type(state),
                     match_number: MatchNumber(self.matches),
                 };
@@ -197,7 +197,7 @@ impl Oracle {
         }
         self.output.push(Output::Control(Control::Uncrossed {
             instrument: InstrumentId(id),
-            price: Price(price),
+            price: Price(price.cast_signed()),
             quantity,
             cross_type: cross_type(state),
         }));

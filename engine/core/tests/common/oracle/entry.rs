@@ -18,7 +18,7 @@ impl Oracle {
             side: body.side,
             quantity: body.quantity,
             symbol: body.symbol,
-            price: body.price,
+            price: body.price.cast_unsigned(),
             time_in_force: body.time_in_force,
             display: body.display,
             order_reference: 0,
@@ -381,7 +381,7 @@ impl Oracle {
         terms.user_ref = user_ref;
         terms.side = merged.letter(27, original.terms.side);
         terms.quantity = body.quantity;
-        terms.price = body.price;
+        terms.price = body.price.cast_unsigned();
         terms.time_in_force = body.time_in_force;
         terms.display = body.display;
         terms.intermarket_sweep = body.intermarket_sweep;

@@ -285,7 +285,7 @@ impl Oracle {
         order.terms.price = price;
         let update = PriorityUpdate {
             user_ref: order.terms.user_ref,
-            price: Price(price),
+            price: Price(price.cast_signed()),
             display: order.terms.display,
             order_reference: OrderReference(order.terms.order_reference),
         };
@@ -359,7 +359,7 @@ impl Oracle {
         resting.shown = resting.shown.saturating_sub(resting_loss);
         order.open -= own_loss;
         order.first = order.first.saturating_sub(own_loss);
-        let price = Price(resting.price());
+        let price = Price(resting.price().cast_signed());
         let (session, resting_ref, left) = (resting.session, resting.terms.user_ref, resting.open);
         let sides = [
             (session, resting_ref, resting_loss, b'A'),
@@ -448,7 +448,7 @@ impl Oracle {
         let mut executed = Executed {
             user_ref: resting.terms.user_ref,
             quantity,
-            price: Price(printed),
+            price: Price(printed.cast_signed()),
             liquidity: if hidden(&resting.terms) { b'J' } else { b'A' },
             match_number: MatchNumber(self.matches),
         };

@@ -327,7 +327,7 @@ impl Oracle {
                     floor if called => order.open.min(floor),
                     _ => order.shown(),
                 }),
-                display_price: Some(Price(order.price())),
+                display_price: Some(Price(order.price().cast_signed())),
                 secondary_reference: Some(OrderReference(order.terms.order_reference)),
                 open_quantity: None,
             };

@@ -155,10 +155,13 @@ impl Oracle {
         let price_max = self.feature_for("price_max", body.instrument);
         if let Some(instrument) = self.instruments.get_mut(&body.instrument)
             && !instrument.retired
-            && body.price <= price_max
-            && body.price.is_multiple_of(instrument.tick_size)
+            && body.price.cast_unsigned() <= price_max
+            && body
+                .price
+                .cast_unsigned()
+                .is_multiple_of(instrument.tick_size)
         {
-            instrument.reference = body.price;
+            instrument.reference = body.price.cast_unsigned();
         }
     }
 
@@ -249,7 +252,7 @@ impl Oracle {
         let (price, quantity, imbalance, imbalance_side) = outcome;
         self.output.push(Output::Control(Control::Indication {
             instrument: InstrumentId(id),
-            price: Price(price),
+            price: Price(price.cast_signed()),
             quantity,
             imbalance,
             imbalance_side,

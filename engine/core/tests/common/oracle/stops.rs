@@ -270,7 +270,7 @@ impl Oracle {
         }
         let update = PriorityUpdate {
             user_ref: order.terms.user_ref,
-            price: Price(order.terms.price),
+            price: Price(order.terms.price.cast_signed()),
             display: order.terms.display,
             order_reference: OrderReference(order.terms.order_reference),
         };

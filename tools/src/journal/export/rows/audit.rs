@@ -286,7 +286,7 @@ fn request(record: &Record<'_>) -> Option<Request> {
         return Some(Request::Order {
             symbol: Some(order.symbol),
             side: Some(order.side),
-            price: order.price.to_native(),
+            price: order.price.to_native().cast_unsigned(),
             quantity: order.quantity.to_native(),
         });
     }
@@ -294,7 +294,7 @@ fn request(record: &Record<'_>) -> Option<Request> {
         return Some(Request::Order {
             symbol: None,
             side: None,
-            price: replace.price.to_native(),
+            price: replace.price.to_native().cast_unsigned(),
             quantity: replace.quantity.to_native(),
         });
     }

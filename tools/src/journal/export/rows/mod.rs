@@ -130,11 +130,14 @@ impl Rows {
             _ => None,
         };
         let (price, quantity) = match event {
-            Event::Executed(e) => (Some(e.price.0), Some(e.quantity)),
-            Event::Canceled(e) => (order.map(|o| o.price.0), Some(e.quantity)),
-            Event::SelfMatchCanceled(e) => (Some(e.price.0), Some(e.decrement)),
-            Event::Restated(e) => (order.map(|o| o.price.0), e.display_quantity),
-            _ => (order.map(|o| o.price.0), order.map(|o| o.open)),
+            Event::Executed(e) => (Some(e.price.0.cast_unsigned()), Some(e.quantity)),
+            Event::Canceled(e) => (order.map(|o| o.price.0.cast_unsigned()), Some(e.quantity)),
+            Event::SelfMatchCanceled(e) => (Some(e.price.0.cast_unsigned()), Some(e.decrement)),
+            Event::Restated(e) => (order.map(|o| o.price.0.cast_unsigned()), e.display_quantity),
+            _ => (
+                order.map(|o| o.price.0.cast_unsigned()),
+                order.map(|o| o.open),
+            ),
         };
         let letter = match event {
             Event::Canceled(e) => Some(e.reason as u8),
@@ -205,7 +208,7 @@ impl Rows {
             order.key.index.into(),
             (&order.symbol).into(),
             (&order.side).into(),
-            executed.price.0.into(),
+            executed.price.0.cast_unsigned().into(),
             executed.quantity.into(),
             (&executed.liquidity).into(),
             order.open.into(),
@@ -246,7 +249,7 @@ impl Rows {
         let cells = [
             executed.match_number.0.into(),
             (&order.symbol).into(),
-            executed.price.0.into(),
+            executed.price.0.cast_unsigned().into(),
             executed.quantity.into(),
             aggressor.into(),
             buy.session.into(),

@@ -512,7 +512,7 @@ impl Market {
         symbol: u16,
         action: FlowAction,
     ) -> Result<usize, RequestError> {
-        let order = |side, quantity, price, is_immediate| NewOrder {
+        let order = |side, quantity, price: u64, is_immediate| NewOrder {
             side,
             quantity,
             symbol: self.symbols[usize::from(symbol)],

@@ -252,7 +252,7 @@ fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> 
             },
             shares: some(shares)?,
             symbol,
-            price: u64::from(price),
+            price: u64::from(price.cast_unsigned()),
         })
     };
     Ok(Some(match message {
@@ -273,7 +273,7 @@ fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> 
         Message::OrderExecutedWithPrice(m) => ItchKind::Execute {
             order: m.order_reference().0,
             shares: some(m.shares())?,
-            printed: Some(u64::from(m.price())),
+            printed: Some(u64::from(m.price().cast_unsigned())),
         },
         Message::OrderCancel(m) => ItchKind::Cancel {
             order: m.order_reference().0,
@@ -286,7 +286,7 @@ fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> 
             original: m.original_reference().0,
             order: m.order_reference().0,
             shares: some(m.shares())?,
-            price: u64::from(m.price()),
+            price: u64::from(m.price().cast_unsigned()),
         },
         _ => return Ok(None),
     }))

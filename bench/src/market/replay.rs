@@ -208,7 +208,7 @@ impl Replay {
             hash.number(u64::from(key.user_ref));
             for fill in &traded.1 {
                 hash.number(u64::from(fill.quantity));
-                hash.number(traded.0.0);
+                hash.number(traded.0.0.cast_unsigned());
             }
         }
     }

@@ -242,7 +242,7 @@ fn order_event(message: &Message<'_>) -> Result<Option<ItchKind>, &'static str> 
             Ok(shares)
         }
     };
-    let add = |order, side, shares, symbol, price| {
+    let add = |order, side, shares, symbol, price: i32| {
         Ok(ItchKind::Add {
             order,
             side: match side {

@@ -28,6 +28,7 @@ impl ClientLog {
 
 fn disconnect_reason(why: u8) -> DisconnectCause {
     match why {
+        reason::TOO_SLOW => DisconnectCause::TooSlow,
         reason::TIMED_OUT => DisconnectCause::Silent,
         reason::VIOLATION => DisconnectCause::Violation,
         reason::IO_ERROR => DisconnectCause::NetworkError,
@@ -71,7 +72,7 @@ impl<S: StreamSource> OrderEntry<S> {
             LoginRefusal::UnknownUser | LoginRefusal::TooMany => {
                 &mut self.client_log.unauthenticated
             }
-            LoginRefusal::WrongPassword | LoginRefusal::Session(_) => {
+            LoginRefusal::WrongPassword | LoginRefusal::NotRetained | LoginRefusal::Session(_) => {
                 &mut self.client_log.participants
             }
         };

@@ -9,6 +9,7 @@ use lockstep_record::SessionId;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
 use lockstep_runtime::event_log::{DisconnectCause, LoginRefusal};
 use lockstep_runtime::fatal::Fatal;
+use lockstep_storage::streams::StreamDay;
 use lockstep_wire::soup;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -124,6 +125,9 @@ impl<S: StreamSource> OrderEntry<S> {
                 self.end_connection(id, why == ConnectionEnd::Superseded, out);
             }
             Control::DayOpened { session_name, .. } => self.open_streams(&session_name, out),
+            Control::DayRolled {
+                date, session_name, ..
+            } => (self.streams).begin_day(StreamDay::first(&session_name).rolled(date)),
             Control::DayClosed { .. } => self.close_streams(out),
             // The connection belongs to another instance of order entry.
             _ => {}
@@ -158,7 +162,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Starts new streams at number 1, and closes connections that are still reading the previous
     /// day's stream.
     fn open_streams(&mut self, session_name: &[u8; 10], out: &mut impl Out) {
-        self.streams.begin_day(session_name);
+        self.streams.begin_day(StreamDay::first(session_name));
         self.day_over = false;
         for slot in 0..self.connections.len() {
             if let Some(id) = self.connections[slot]
@@ -262,6 +266,10 @@ impl<S: StreamSource> OrderEntry<S> {
             return Ok(Replay::SendBlocked);
         }
         let from = connection.next_to_send;
+        if let Some(session_name) = self.streams.rolled_past(session, from) {
+            self.request_past_messages(id, session_name, capacity);
+            return Ok(Replay::NotWritten);
+        }
         let (bytes, packets) = self
             .streams
             .read(session, from, &mut self.scratch[..capacity])?;
@@ -286,7 +294,7 @@ enum Replay {
     /// The connection has all messages, or is closed.
     Done,
     Sent,
-    /// The stream store has not written the messages yet.
+    /// The stream store has not written the messages yet, or the history worker has not read them.
     NotWritten,
     /// The send buffer is full.
     SendBlocked,

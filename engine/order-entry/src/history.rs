@@ -1,16 +1,17 @@
-//! Serves clients that read the stream of an earlier trading day.
+//! Serves clients that read the stream of an earlier trading session.
 //!
 //! Such a connection is read-only: its input is ignored, and it does not affect the session's other
 //! connection. A worker thread reads the files ([`StreamHistory`]), with one buffer per reader. End
-//! of Session (`Z`) is sent only after the last message of that day; without it the stream is
+//! of Session (`Z`) is sent only after the last message of that session; without it the stream is
 //! incomplete.
 
+use super::rolled::send_first_available;
 use super::{OrderEntry, Out, PendingLogin, StreamSource, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{SessionId, StreamNumber};
 use lockstep_runtime::event_log::LoginRefusal;
-use lockstep_storage::streams::{Response, StreamCursor, StreamHistory};
+use lockstep_storage::streams::{Response, StreamCursor, StreamHistory, Unavailable};
 use lockstep_wire::soup;
 use std::collections::VecDeque;
 
@@ -37,7 +38,7 @@ struct Reader {
 /// All connections that read earlier days.
 #[derive(Debug)]
 pub(super) struct Readers {
-    streams: StreamHistory,
+    pub streams: StreamHistory,
     readers: Vec<Reader>,
     readers_max: usize,
     /// Logins waiting for a free reader, at most one per connection, and whether their session is
@@ -81,6 +82,13 @@ impl<S: StreamSource> OrderEntry<S> {
             return;
         };
         let (session, day) = (connection.verified, login.requested_session);
+        let cursor = StreamCursor {
+            session_name: day.map(|letter| letter.max(b' ')),
+            session: session.0,
+            date_min: connection.other_user_until + 1,
+            number: login.requested_number,
+            end: None,
+        };
         // The newest login for a day wins, because the earlier connection may have failed without notice.
         let same = |reader: &Reader| reader.session == session && reader.day == day;
         if let Some(older) = self.earlier.readers.iter().find(|r| same(r)).map(|r| r.id) {
@@ -89,12 +97,7 @@ impl<S: StreamSource> OrderEntry<S> {
         }
         let earlier = &mut self.earlier;
         let has_capacity = earlier.readers.len() < earlier.readers_max;
-        let number = login.requested_number;
-        if !has_capacity
-            || !earlier
-                .streams
-                .find(id.0, day, session.0, number, is_forked)
-        {
+        if !has_capacity || !earlier.streams.find(id.0, cursor, is_forked) {
             // Any previous connection in the same slot is closed by now.
             earlier
                 .waiting
@@ -122,11 +125,11 @@ impl<S: StreamSource> OrderEntry<S> {
             return;
         };
         let cursor = StreamCursor {
-            day: login.requested_session,
+            session_name: login.requested_session,
             session: connection.verified.0,
+            date_min: 0,
             number: 1,
-            offset: 0,
-            end: 0,
+            end: Some(1),
         };
         self.begin_earlier_day(id, cursor, out);
         self.end_connection(id, true, out);
@@ -141,19 +144,37 @@ impl<S: StreamSource> OrderEntry<S> {
                 Response::Found { reader, cursor } => {
                     self.begin_earlier_day(ConnectionId(reader), cursor, out);
                 }
-                Response::NotFound { reader } => {
+                Response::First { reader, cursor } => {
+                    self.handle_first(ConnectionId(reader), &cursor, out);
+                }
+                Response::NotFound {
+                    reader,
+                    cursor,
+                    why,
+                } => {
                     let id = ConnectionId(reader);
                     self.earlier.remove(id);
-                    self.refuse_earlier_day(id, out);
+                    match why {
+                        Unavailable::Trimmed(first) => {
+                            self.refuse_trimmed(id, &cursor.session_name, first, out);
+                        }
+                        Unavailable::Unreadable => self.refuse_earlier_day(id, out),
+                    }
                 }
                 Response::Packets {
                     reader,
                     length,
                     next,
                     buffer,
-                } => self.send_earlier(reader, length, next, buffer, out),
+                } => match next.end {
+                    Some(_) => self.send_earlier(reader, length, next, buffer, out),
+                    None => {
+                        self.send_past_messages(ConnectionId(reader), (length, next), buffer, out)
+                    }
+                },
             }
         }
+        self.retry_retention_check();
         let mut at = 0;
         while at < self.earlier.readers.len() {
             if self.continue_reader(at, out) {
@@ -185,9 +206,10 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         let mut response = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
         let first = StreamNumber(cursor.number);
-        let accepted = connection
-            .soup
-            .login_accepted(&cursor.day, first, now_ns, &mut response);
+        let accepted =
+            connection
+                .soup
+                .login_accepted(&cursor.session_name, first, now_ns, &mut response);
         let (peer, session) = (connection.peer, connection.verified);
         let login = connection.login.take();
         if accepted.is_none() {
@@ -195,7 +217,7 @@ impl<S: StreamSource> OrderEntry<S> {
         }
         if let Some(login) = login {
             let user = *login.user.padded();
-            self.log_login(user, session, peer, first.0, Some(cursor.day));
+            self.log_login(user, session, peer, first.0, Some(cursor.session_name));
         }
         self.counters.logins_accepted.add(1);
         out.refund_accept();
@@ -211,7 +233,7 @@ impl<S: StreamSource> OrderEntry<S> {
     fn send_earlier(
         &mut self,
         id: u64,
-        length: usize,
+        length: Result<usize, Unavailable>,
         next: StreamCursor,
         buffer: Box<[u8]>,
         out: &mut impl Out,
@@ -223,11 +245,14 @@ impl<S: StreamSource> OrderEntry<S> {
         let (id, Some(cursor)) = (reader.id, &mut reader.cursor) else {
             return;
         };
-        if length == 0 {
+        let Ok(length) = length else {
+            if let Err(Unavailable::Trimmed(first)) = length {
+                send_first_available(id, &next.session_name, first, out);
+            }
             self.earlier.remove(id);
             self.drop_connection(id, reason::IO_ERROR, true, out);
             return;
-        }
+        };
         // If the chunk no longer fits, it is read again later.
         if out.send_all(id, &buffer[..length]) {
             *cursor = next;
@@ -265,7 +290,7 @@ impl<S: StreamSource> OrderEntry<S> {
             }
             return !is_stalled;
         }
-        if cursor.offset == cursor.end {
+        if cursor.end == Some(cursor.number) {
             self.end_connection(id, true, out);
             return false;
         }

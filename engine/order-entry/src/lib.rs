@@ -20,6 +20,7 @@ pub mod passwords;
 mod proxy;
 mod rate_limit;
 mod redirect;
+mod rolled;
 #[cfg(test)]
 mod tests;
 
@@ -46,6 +47,7 @@ use lockstep_wire::soup::{Password, ServerSession, TimerAction, Timing, User};
 use login_limits::LoginLimits;
 use proxy::Prelude;
 use rate_limit::RateLimiter;
+use rolled::PastReads;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use zeroize::Zeroizing;
@@ -116,6 +118,10 @@ struct Connection {
     login: Option<PendingLogin>,
     /// The user's session, set once the password is verified.
     verified: SessionId,
+    /// See [`Credential::other_user_until`](passwords::Credential::other_user_until). Set with `verified`.
+    other_user_until: u32,
+    /// When messages from before the last roll may be requested for it (monotonic ns); `u64::MAX` while a request is pending.
+    past_due_ns: u64,
 }
 
 /// How the driver was instructed to close a connection.
@@ -162,6 +168,8 @@ mod reason {
     pub const TIMED_OUT: u8 = 2;
     pub const VIOLATION: u8 = 3;
     pub const IO_ERROR: u8 = 4;
+    /// The client's next message is no longer retained.
+    pub const TOO_SLOW: u8 = 6;
     /// Only for the event log: no record is written after a term has ended.
     pub const TERM_ENDED: u8 = u8::MAX;
 }
@@ -265,6 +273,7 @@ pub struct OrderEntry<S> {
     lagging_blocked: usize,
     streams: S,
     earlier: Readers,
+    past: PastReads,
     /// Set if a session needs messages that the stream store has not flushed yet.
     flush_wanted: std::sync::Arc<std::sync::atomic::AtomicBool>,
     scratch: Box<[u8]>,
@@ -351,6 +360,7 @@ impl<S: StreamSource> OrderEntry<S> {
             lagging_blocked: 0,
             streams: parts.streams,
             earlier: Readers::new(parts.history, parts.earlier_readers_max),
+            past: PastReads::new(slots),
             flush_wanted: parts.flush_wanted,
             scratch: vec![0; REPLAY_CHUNK].into_boxed_slice(),
             timer_slot: 0,
@@ -469,6 +479,8 @@ impl<S: StreamSource> OrderEntry<S> {
             has_priority: false,
             login: None,
             verified: SessionId::NONE,
+            other_user_until: 0,
+            past_due_ns: 0,
         });
         if self.open > self.connections_max {
             self.evict_excess(out);

@@ -94,11 +94,14 @@ impl<S: StreamSource> OrderEntry<S> {
                 Finding::Right(session) | Finding::Cached(session) => {
                     if let Some(connection) = self.connection(id) {
                         connection.verified = SessionId(session);
+                        connection.other_user_until = verdict.other_user_until;
                         if let Some(login) = &mut connection.login {
                             login.credential_sequence = verdict.credential_sequence;
                         }
                     }
-                    self.wait(Waiting::Login(id, SessionId(session)));
+                    if !self.check_retention(id) {
+                        self.wait(Waiting::Login(id, SessionId(session)));
+                    }
                 }
                 Finding::Wrong | Finding::Limited => {
                     self.log_rejection(id, refusal(&verdict));

@@ -91,7 +91,11 @@ struct FakeStreams {
 }
 
 impl StreamSource for FakeStreams {
-    fn begin_day(&mut self, _: &[u8; 10]) {
+    fn rolled_past(&self, _: SessionId, _: u64) -> Option<[u8; 10]> {
+        None
+    }
+
+    fn begin_day(&mut self, _: lockstep_storage::streams::StreamDay) {
         self.packets.lock().unwrap().clear();
     }
 
@@ -156,6 +160,7 @@ impl Harness {
         let (engine, mut egress) = ring::create(64 << 10, 1).unwrap();
         let password = Password::new("secret").unwrap();
         let credential = Credential {
+            other_user_until: 0,
             user: User::new("ALICE").unwrap(),
             session: SESSION.0,
             password_argon2id: hash_password(&password, HashCost::CHEAP).unwrap().into(),

@@ -1,6 +1,7 @@
 //! The stream agent: stores each session's sequenced messages of the day, as they were sent.
 //! Commits never wait for it.
 
+use lockstep_journal::stream::StreamDay;
 use lockstep_pipeline::egress::{self, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_pipeline::poison::mark;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
@@ -16,6 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Most frames taken in one duty cycle.
 const FRAMES_MAX: usize = 1024;
+/// Most streams flushed in one duty cycle. After a roll each session needs two new files, and the agent may share its
+/// thread with the order path.
+const FLUSHES_MAX: usize = 4;
 /// Messages wait in memory at most this long before they are written to the files.
 const FLUSH_PERIOD_NS: u64 = 100_000_000;
 
@@ -27,13 +31,29 @@ const DISK_FULL_RETRY_NS: u64 = 50_000_000;
 
 /// The stream files. `lockstep-journal` implements them.
 pub trait StreamStore {
-    fn begin_day(&mut self, session_name: &[u8; 10]) -> Result<(), Fatal>;
+    fn begin_day(&mut self, day: StreamDay) -> Result<(), Fatal>;
     fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal>;
     /// Returns whether the store already has this message, so that a replay need not write it again.
     fn holds(&mut self, session: SessionId, number: u64) -> Result<bool, Fatal>;
     /// Writes the buffered messages.
     fn flush(&mut self) -> Result<(), Fatal>;
-    fn holds_unwritten(&self) -> bool;
+    /// Writes the buffered messages of the stream that has waited longest.
+    fn flush_next(&mut self) -> Result<(), Fatal> {
+        self.flush()
+    }
+    /// The number of streams with buffered messages.
+    fn unwritten_count(&self) -> usize;
+}
+
+/// The trading day that a control begins.
+pub fn begun_day(control: &Control) -> Option<StreamDay> {
+    match control {
+        Control::DayOpened { session_name, .. } => Some(StreamDay::first(session_name)),
+        Control::DayRolled {
+            date, session_name, ..
+        } => Some(StreamDay::first(session_name).rolled(*date)),
+        _ => None,
+    }
 }
 
 #[derive(Debug)]
@@ -42,6 +62,8 @@ pub struct StreamAgent<T> {
     store: T,
     flush_wanted: Arc<AtomicBool>,
     flush_due_ns: u64,
+    /// The number of streams that the current flush has yet to write.
+    flushes_left: usize,
     /// Changed before each flush, so that the health check detects a write that hangs.
     progress: Arc<AtomicU64>,
     /// Set while a message waits for space on a full disk: since when, and when to try again.
@@ -62,6 +84,7 @@ impl<T: StreamStore> StreamAgent<T> {
             store,
             flush_wanted,
             flush_due_ns: 0,
+            flushes_left: 0,
             progress: Arc::default(),
             full: None,
             bytes,
@@ -109,8 +132,14 @@ impl<T: StreamStore> StreamAgent<T> {
             }
             TAG_CONTROL => {
                 if let Some(control) = egress::read_control(frame.payload) {
-                    if let Control::DayOpened { session_name, .. } = control {
-                        self.store.begin_day(&session_name)?;
+                    if let Some(day) = begun_day(&control) {
+                        // The day's last flush is spread over duty cycles, too.
+                        if self.store.unwritten_count() > FLUSHES_MAX {
+                            self.store.flush_next()?;
+                            self.flushes_left = self.store.unwritten_count();
+                            return Ok(false);
+                        }
+                        self.store.begin_day(day)?;
                     }
                     // Log last, because a frame is retried if the disk is full.
                     log_market_event(&control);
@@ -154,13 +183,18 @@ impl<T: StreamStore> Agent for StreamAgent<T> {
             if wanted {
                 self.flush_wanted.store(false, Ordering::Release);
             }
-            if self.store.holds_unwritten() {
-                match self.store.flush() {
-                    // The messages stay in memory, and the next flush writes them.
-                    Err(fatal) if fatal.code == ExitCode::DiskFull => {}
-                    flushed => flushed?,
+            self.flushes_left = self.store.unwritten_count();
+        }
+        for _ in 0..self.flushes_left.min(FLUSHES_MAX) {
+            self.flushes_left -= 1;
+            work += 1;
+            match self.store.flush_next() {
+                // The messages stay in memory, and the next flush writes them.
+                Err(fatal) if fatal.code == ExitCode::DiskFull => {
+                    self.flushes_left = 0;
+                    break;
                 }
-                work += 1;
+                flushed => flushed?,
             }
         }
         Ok(work)
@@ -229,8 +263,8 @@ impl<T: StreamStore> EventSink for StreamSink<'_, T> {
     }
 
     fn control(&mut self, control: &Control) {
-        if let Control::DayOpened { session_name, .. } = control {
-            let result = self.store.begin_day(session_name);
+        if let Some(day) = begun_day(control) {
+            let result = self.store.begin_day(day);
             self.record_error(result);
         }
     }
@@ -260,7 +294,7 @@ mod tests {
     }
 
     impl StreamStore for Store {
-        fn begin_day(&mut self, _: &[u8; 10]) -> Result<(), Fatal> {
+        fn begin_day(&mut self, _: StreamDay) -> Result<(), Fatal> {
             self.check_space()
         }
         fn append(&mut self, _: SessionId, number: u64, _: &[u8]) -> Result<(), Fatal> {
@@ -274,8 +308,8 @@ mod tests {
         fn flush(&mut self) -> Result<(), Fatal> {
             self.check_space()
         }
-        fn holds_unwritten(&self) -> bool {
-            true
+        fn unwritten_count(&self) -> usize {
+            1
         }
     }
 

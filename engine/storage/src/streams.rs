@@ -1,51 +1,35 @@
 //! Stream files, written by the stream agent and read by order entry: one directory per trading
-//! day, with files by session id.
+//! day, with files by session id. A roll begins a directory in which the numbers continue.
 
 mod day_end;
 mod history;
 mod live;
 mod owner;
+mod readers;
+mod retained;
 mod retention;
 
-pub use history::{Response, StreamCursor, StreamHistory};
+pub use history::{HistoryWorker, Response, StreamHistory, Unavailable};
 pub use live::LiveStreams;
+pub use lockstep_journal::stream::StreamDay;
 pub use owner::{StreamExtent, StreamOwner};
-pub use retention::{awaits_seal, date_count, day_bytes, day_directory, days as day_directories};
+pub use readers::{DayReaders, OPEN_READERS_MAX, StreamSource};
+pub use retained::StreamCursor;
+pub use retention::{awaits_seal, date_count, day_bytes, days as day_directories};
 
 use crate::stream_agent::StreamStore;
 use lockstep_api::config::{STREAM_DIRECTORY, StreamsConfig};
 use lockstep_journal::BootId;
-use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError, WriteMode, exists};
 use lockstep_journal::stream::{
-    Begin, DayEnd, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX, StreamError, StreamMarks,
-    StreamOptions, StreamProgress, StreamReader, StreamSlot, StreamWriter, matches_mark,
-    truncate_to_mark,
+    Begin, DayEnd, STREAM_SESSIONS_MAX, StreamError, StreamMarks, StreamOptions, StreamSlot,
+    StreamWriter, matches_mark, truncate_to_mark,
 };
 use lockstep_pipeline::journal::{storage_code, storage_fatal};
-use lockstep_pipeline::repairs::Repairs;
 use lockstep_record::SessionId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Reads a session's stored messages for retransmission.
-pub trait StreamSource {
-    /// Called when order entry reads the start of a day. From then on, numbers refer to that day's
-    /// messages.
-    fn begin_day(&mut self, session_name: &[u8; 10]);
-    /// Copies whole packets from number `from` on into `out`. Returns (bytes, packets), or (0, 0) if they are not
-    /// written yet.
-    fn read(
-        &mut self,
-        session: SessionId,
-        from: u64,
-        out: &mut [u8],
-    ) -> Result<(usize, u64), Fatal>;
-}
-
-/// Number of sessions whose files a reader keeps open. Other files are opened when they are needed.
-pub const OPEN_READERS_MAX: usize = 128;
 
 /// Marker in the streams directory: a recovery has met damage in a file of the open day, so the next one rebuilds
 /// all of them from the log.
@@ -55,12 +39,6 @@ const DAMAGED: &str = "damaged";
 pub fn is_marked_damaged<S: Storage>(data: &S) -> bool {
     let root = data.open_directory(STREAM_DIRECTORY);
     root.and_then(|root| exists(&root, DAMAGED)) == Ok(true)
-}
-
-/// The file of a session's stream, in the directory of `day`.
-fn stream_file(day: &str, session: u32) -> Option<FileName> {
-    let day = format!("{day:>10}").as_bytes().try_into().ok()?;
-    Some(FileName::Stream { day, session })
 }
 
 /// Like [`stream_fatal`], but marks damage so that the next start does not continue the files.
@@ -97,21 +75,19 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     /// By session id, up to the highest id that has a stream.
     own_slots: Vec<Option<StreamSlot>>,
     directory: Option<S>,
-    /// The trading session that is being written.
-    session_name: [u8; 10],
+    /// The trading day that is being written.
+    day: StreamDay,
     open_day: live::OpenDay,
     /// Until [`DayStreams::settle`]: the retention of earlier days, which a replay rewrites and
     /// prunes as it proceeds.
     keep: Option<StreamsConfig>,
-    unwritten: bool,
     /// Until [`DayStreams::settle`]: true if the files were written by an earlier process in this boot and can be
     /// continued.
     continuing: bool,
-    /// True if the current day's files are incomplete. Nothing is written until the next day
-    /// begins.
-    is_abandoned: bool,
+    /// Set if the current day's files are incomplete. Until the next day begins, messages are only counted.
+    abandoned: Option<StreamMarks>,
     /// Days that have begun since the replay started.
-    begun: Vec<[u8; 10]>,
+    begun: Vec<StreamDay>,
 }
 
 impl<S: Storage> DayStreams<S> {
@@ -123,12 +99,11 @@ impl<S: Storage> DayStreams<S> {
             writer: StreamWriter::new(StreamOptions::default()),
             own_slots: Vec::new(),
             directory: None,
-            session_name: [b' '; 10],
-            open_day: Arc::default(),
+            day: StreamDay::default(),
+            open_day: live::OpenDay::default(),
             keep: None,
-            unwritten: false,
             continuing: false,
-            is_abandoned: false,
+            abandoned: None,
             begun: Vec::new(),
         })
     }
@@ -169,10 +144,7 @@ impl<S: Storage> DayStreams<S> {
     pub fn incomplete(&self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
         // Do not create the directory: an empty one is indistinguishable from a day lost in a power
         // failure.
-        let directory = match self
-            .root
-            .open_directory(&day_directory(marks.session_name()))
-        {
+        let directory = match self.root.open_directory(&marks.day().directory()) {
             Err(StorageError::NotFound { .. }) => {
                 return Ok(marks.iter().next().map(|(session, _)| session));
             }
@@ -187,27 +159,36 @@ impl<S: Storage> DayStreams<S> {
         Ok(None)
     }
 
-    fn day(&self, session_name: &[u8; 10]) -> Result<S, Fatal> {
-        let directory = self.root.create_directory(&day_directory(session_name));
+    /// The trading day that is being written, or the last one.
+    pub fn day(&self) -> StreamDay {
+        self.day
+    }
+
+    fn create_directory(&self, day: StreamDay) -> Result<S, Fatal> {
+        let directory = self.root.create_directory(&day.directory());
         directory.map_err(|e| storage_fatal(&e))
+    }
+
+    /// Makes the day of `marks` the one that is written.
+    fn open(&mut self, directory: S, begin: Begin, marks: StreamMarks) -> Result<(), Fatal> {
+        let begun = self.writer.begin_day_at(directory.clone(), begin, &marks);
+        begun.map_err(|e| stream_fatal(&e))?;
+        self.clear_sessions();
+        (self.day, self.directory, self.abandoned) = (marks.day(), Some(directory), None);
+        *self.open_day.lock() = (self.writer.progress().day(), marks);
+        Ok(())
     }
 
     /// Continues a day after a snapshot. The files must be complete up to the marks. Unless they
     /// are continued, they are truncated to the marks. Returns a session whose file cannot be
     /// continued, if there is one.
     pub fn resume(&mut self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
-        let directory = self.day(marks.session_name())?;
+        let directory = self.create_directory(marks.day())?;
         if !self.continuing {
             self.remove_unmarked(&directory, marks)?;
             DayEnd::remove(&directory).map_err(|e| storage_fatal(&e))?;
         }
-        self.clear_sessions();
-        self.session_name = *marks.session_name();
-        self.directory = Some(directory.clone());
-        self.writer
-            .begin_day(directory.clone(), Begin::Resume)
-            .map_err(|e| stream_fatal(&e))?;
-        self.publish_day();
+        self.open(directory.clone(), Begin::Resume, marks.clone())?;
         for (session, mark) in marks.iter() {
             if !self.continuing {
                 truncate_to_mark(&directory, session, mark).map_err(|e| stream_fatal(&e))?;
@@ -220,16 +201,16 @@ impl<S: Storage> DayStreams<S> {
                 return Ok(Some(session));
             }
         }
-        self.begun.push(*marks.session_name());
+        self.begun.push(marks.day());
         Ok(None)
     }
 
     /// Use this instead of [`Self::resume`] if the day is known to be over. Its files stay as they are, and the replay
     /// writes nothing until the next day begins.
-    pub fn abandon_day(&mut self) {
+    pub fn abandon_day(&mut self, marks: &StreamMarks) {
         self.clear_sessions();
         self.directory = None;
-        self.is_abandoned = true;
+        (self.day, self.abandoned) = (marks.day(), Some(marks.clone()));
         // Files of later days must be checked, too.
         self.continuing = false;
     }
@@ -310,19 +291,11 @@ impl<S: Storage> DayStreams<S> {
         self.own_slots.fill(None);
     }
 
-    fn publish_day(&self) {
-        let mut day = self
-            .open_day
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
-        *day = (self.writer.progress().day(), self.session_name);
-    }
-
-    /// Creates the view for the repair worker.
+    /// Creates the view for a worker.
     pub fn live(&self) -> LiveStreams<S> {
         LiveStreams {
             root: self.root.clone(),
-            day: Arc::clone(&self.open_day),
+            day: self.open_day.clone(),
             progress: Arc::clone(self.writer.progress()),
         }
     }
@@ -330,20 +303,11 @@ impl<S: Storage> DayStreams<S> {
     /// Creates the readers for order entry. Do not call it while a day is being begun.
     pub fn readers(&self) -> DayReaders<S> {
         let progress = Arc::clone(self.writer.progress());
-        DayReaders {
-            root: self.root.clone(),
-            day: self
-                .directory
-                .as_ref()
-                .map(|_| day_directory(&self.session_name)),
-            repairs: Arc::default(),
-            damaged: Vec::new(),
-            files_version: 0,
-            directory: self.directory.clone(),
-            expected_day: progress.day(),
-            open: Vec::with_capacity(OPEN_READERS_MAX),
-            progress,
-        }
+        let open = self
+            .directory
+            .clone()
+            .map(|directory| (self.day, directory));
+        DayReaders::new(self.root.clone(), open, progress)
     }
 
     #[cold]
@@ -361,26 +325,19 @@ impl<S: Storage> DayStreams<S> {
 }
 
 impl<S: Storage> StreamStore for DayStreams<S> {
-    fn begin_day(&mut self, session_name: &[u8; 10]) -> Result<(), Fatal> {
-        self.end_day(session_name)?;
-        let directory = self.day(session_name)?;
-        self.clear_sessions();
-        self.is_abandoned = false;
-        self.session_name = *session_name;
-        self.directory = Some(directory.clone());
+    fn begin_day(&mut self, day: StreamDay) -> Result<(), Fatal> {
+        let mut marks = self.end_day(day)?;
+        marks.begin_day(day);
+        let directory = self.create_directory(day)?;
         // If a name comes twice, the existing files can only belong to the later day.
-        let begin = if self.continuing && !self.begun.contains(session_name) {
-            self.begun.push(*session_name);
+        let begin = if self.continuing && !self.begun.contains(&day) {
+            self.begun.push(day);
             Begin::Resume
         } else {
             DayEnd::remove(&directory).map_err(|e| storage_fatal(&e))?;
             Begin::Fresh
         };
-        self.writer
-            .begin_day(directory, begin)
-            .map_err(|e| stream_fatal(&e))?;
-        self.publish_day();
-        Ok(())
+        self.open(directory, begin, marks)
     }
 
     #[inline]
@@ -390,7 +347,6 @@ impl<S: Storage> StreamStore for DayStreams<S> {
         }
         let slot = match self.slot(session.0) {
             Some(slot) => slot,
-            None if self.is_abandoned => return Ok(true),
             None => self.add_session(session)?,
         };
         Ok(number < self.writer.next_number(slot))
@@ -400,10 +356,16 @@ impl<S: Storage> StreamStore for DayStreams<S> {
     fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal> {
         let slot = match self.slot(session.0) {
             Some(slot) => slot,
-            None if self.is_abandoned => return Ok(()),
-            None => self.add_session(session)?,
+            None => match &mut self.abandoned {
+                None => self.add_session(session)?,
+                Some(marks) => {
+                    if let Some(mark) = marks.of(session.0) {
+                        mark.append(packet);
+                    }
+                    return Ok(());
+                }
+            },
         };
-        self.unwritten = true;
         self.writer
             .append(slot, number, packet)
             .map(drop)
@@ -414,247 +376,18 @@ impl<S: Storage> StreamStore for DayStreams<S> {
         if self.directory.is_some() {
             self.writer.flush_all().map_err(|e| stream_fatal(&e))?;
         }
-        self.unwritten = false;
         Ok(())
     }
 
-    fn holds_unwritten(&self) -> bool {
-        self.unwritten
-    }
-}
-
-/// Reads streams. Belongs to one thread.
-#[derive(Debug)]
-pub struct DayReaders<S: Storage = DirectStorage> {
-    root: S,
-    /// Name of the day's directory. It is opened once the writer has begun the day.
-    day: Option<String>,
-    directory: Option<S>,
-    repairs: Arc<Repairs>,
-    /// Sessions whose file awaits its repair.
-    damaged: Vec<SessionId>,
-    /// The [`StreamProgress::files_version`] of the open files and of `damaged`.
-    files_version: u64,
-    /// The writer's day counter that this reader expects. Nothing is read while only one side has
-    /// begun a day, so that a number of one day never returns a message of another.
-    expected_day: u64,
-    /// The open files with their sessions, oldest first.
-    open: Vec<(SessionId, StreamReader<S>)>,
-    progress: Arc<StreamProgress>,
-}
-
-/// The writer increments its day counter twice per day: before and after it begins the day.
-const DAY_STEP: u64 = 2;
-
-impl<S: Storage> DayReaders<S> {
-    /// Sets where damaged files are reported.
-    pub fn reporting_to(mut self, repairs: Arc<Repairs>) -> Self {
-        self.repairs = repairs;
-        self
+    fn flush_next(&mut self) -> Result<(), Fatal> {
+        let written = self.writer.do_work();
+        written.map(drop).map_err(|e| stream_fatal(&e))
     }
 
-    /// Makes the session's client wait until its file is repaired. All others are served meanwhile.
-    #[cold]
-    fn await_repair(&mut self, session: SessionId) -> (usize, u64) {
-        self.damaged.push(session);
-        if let Some(file) = self
-            .day
-            .as_ref()
-            .and_then(|day| stream_file(day, session.0))
-        {
-            self.repairs.report_unreadable(file);
-        }
-        (0, 0)
-    }
-
-    fn close_all(&mut self) {
-        self.open.clear();
-        self.damaged.clear();
-    }
-
-    fn open_directory(&mut self) -> Result<(), Fatal> {
-        if self.directory.is_none()
-            && let Some(day) = &self.day
-        {
-            let directory = self.root.open_directory(day);
-            self.directory = Some(directory.map_err(|e| storage_fatal(&e))?);
-        }
-        Ok(())
-    }
-
-    fn close_oldest(&mut self) {
-        if !self.open.is_empty() {
-            self.open.remove(0);
-        }
-    }
-
-    fn open_reader(&mut self, session: SessionId) -> Result<bool, StreamError> {
-        let written = self.progress.written(session.0, self.expected_day);
-        let has_packets = written.is_some_and(|written| written.count != 0);
-        let Some(directory) = self.directory.as_ref().filter(|_| has_packets) else {
-            return Ok(false);
-        };
-        let progress = Arc::clone(&self.progress);
-        let reader = StreamReader::live(directory, session.0, progress)?;
-        if self.open.len() == OPEN_READERS_MAX {
-            self.close_oldest();
-        }
-        self.open.push((session, reader));
-        Ok(true)
-    }
-}
-
-impl<S: Storage> StreamSource for DayReaders<S> {
-    fn begin_day(&mut self, session_name: &[u8; 10]) {
-        self.day = Some(day_directory(session_name));
-        self.directory = None;
-        self.expected_day += DAY_STEP;
-        self.close_all();
-    }
-
-    fn read(
-        &mut self,
-        session: SessionId,
-        from: u64,
-        out: &mut [u8],
-    ) -> Result<(usize, u64), Fatal> {
-        if self.progress.day() != self.expected_day || out.len() < STREAM_PACKET_LENGTH_MAX {
-            return Ok((0, 0));
-        }
-        let version = self.progress.files_version();
-        if std::mem::replace(&mut self.files_version, version) != version {
-            self.close_all();
-        }
-        if self.damaged.contains(&session) {
-            return Ok((0, 0));
-        }
-        self.open_directory()?;
-        if !self.open.iter().any(|(id, _)| *id == session) {
-            match self.open_reader(session) {
-                Ok(true) => {}
-                Ok(false) => return Ok((0, 0)),
-                // This client waits for a free descriptor; the venue continues.
-                Err(StreamError::Storage(error)) if error.is_out_of_descriptors() => {
-                    self.close_oldest();
-                    return Ok((0, 0));
-                }
-                Err(_) => return Ok(self.await_repair(session)),
-            }
-        }
-        let Some((_, reader)) = self.open.iter_mut().find(|(id, _)| *id == session) else {
-            return Ok((0, 0));
-        };
-        match reader.read(from, out) {
-            Ok(read) => Ok((read.length, read.count)),
-            // The writer has begun the next day, and this reader will follow.
-            Err(StreamError::DayOver) => Ok((0, 0)),
-            Err(_) => Ok(self.await_repair(session)),
-        }
+    fn unwritten_count(&self) -> usize {
+        self.writer.unwritten_count()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use lockstep_journal::storage::MemoryStorage;
-
-    fn packet(number: u64) -> Vec<u8> {
-        let mut packet = vec![0, 61, b'S'];
-        packet.resize(63, number as u8);
-        packet
-    }
-
-    /// If order entry begins a new day before the stream store does, it must not read the old day's
-    /// messages under the new day's numbers, nor the reverse.
-    #[test]
-    fn days_are_never_mixed() {
-        let mut streams = DayStreams::new(MemoryStorage::new(), BootId::ZERO).unwrap();
-        let mut readers = streams.readers();
-        let mut out = vec![0; 8192];
-        let session = SessionId(7);
-        streams.begin_day(b"  20261121").unwrap();
-        for number in 1..=3 {
-            streams.append(session, number, &packet(number)).unwrap();
-        }
-        streams.flush().unwrap();
-        assert_eq!(
-            readers.read(session, 1, &mut out).unwrap(),
-            (0, 0),
-            "the reader has not begun the day"
-        );
-        readers.begin_day(b"  20261121");
-        assert_eq!(readers.read(session, 2, &mut out).unwrap(), (126, 2));
-        assert_eq!(&out[..63], packet(2));
-        assert_eq!(
-            readers.read(SessionId(8), 1, &mut out).unwrap(),
-            (0, 0),
-            "the session has no messages"
-        );
-        readers.begin_day(b"  20261122");
-        assert_eq!(
-            readers.read(session, 1, &mut out).unwrap(),
-            (0, 0),
-            "the store is behind"
-        );
-        streams.begin_day(b"  20261122").unwrap();
-        assert_eq!(
-            readers.read(session, 1, &mut out).unwrap(),
-            (0, 0),
-            "no messages yet"
-        );
-        streams.append(session, 1, &packet(77)).unwrap();
-        streams.flush().unwrap();
-        assert_eq!(readers.read(session, 1, &mut out).unwrap(), (63, 1));
-        assert_eq!(&out[..63], packet(77));
-    }
-
-    /// Regression: the tables had 4,096 entries, and the file that ends a day had room for 5,459 sessions. A longer one
-    /// counted as damaged.
-    #[test]
-    fn holds_thousands_of_sessions_and_the_highest_id() {
-        let root = MemoryStorage::new();
-        let mut streams = DayStreams::new(root.clone(), BootId::ZERO).unwrap();
-        let mut readers = streams.readers();
-        streams.begin_day(b"  20261121").unwrap();
-        readers.begin_day(b"  20261121");
-        let ids = || (1..=6_000).chain([70_000, lockstep_core::SESSIONS_MAX]);
-        let mut out = vec![0; 4096];
-        for id in ids() {
-            let packet = packet(u64::from(id));
-            streams.append(SessionId(id), 1, &packet).unwrap();
-            streams.flush().unwrap();
-            assert_eq!(readers.read(SessionId(id), 1, &mut out).unwrap(), (63, 1));
-            assert_eq!(&out[..63], packet);
-        }
-        streams.begin_day(b"  20261122").unwrap();
-        let day = root.open_directory(&day_directory(b"  20261121")).unwrap();
-        let end = DayEnd::read(&day).unwrap().expect("the day's end");
-        assert!(ids().all(|id| end.of(id).packets == 1));
-    }
-
-    /// If more sessions read than files may be open, each still gets its own messages.
-    #[test]
-    fn readers_are_bounded() {
-        let mut streams = DayStreams::new(MemoryStorage::new(), BootId::ZERO).unwrap();
-        streams.begin_day(b"  20261121").unwrap();
-        for id in 1..=300 {
-            streams
-                .append(SessionId(id), 1, &packet(u64::from(id)))
-                .unwrap();
-        }
-        streams.flush().unwrap();
-        let mut readers = streams.readers();
-        let mut out = vec![0; 4096];
-        for round in 0..2 {
-            for id in 1..=300 {
-                assert_eq!(
-                    readers.read(SessionId(id), 1, &mut out).unwrap(),
-                    (63, 1),
-                    "{round}"
-                );
-                assert_eq!(&out[..63], packet(u64::from(id)));
-                assert!(readers.open.len() <= OPEN_READERS_MAX);
-            }
-        }
-    }
-}
+mod tests;

@@ -154,6 +154,7 @@ impl StateMachine {
             user: session.user,
             password: session.password,
             sequence: session.credential_sequence,
+            other_user_until: session.other_user_until,
         })
     }
 

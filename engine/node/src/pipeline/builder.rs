@@ -279,6 +279,7 @@ impl<'a> Builder<'a> {
             unreachable!("the egress ring has two readers");
         };
         let (history, stream_loader) = StreamHistory::new(streams.root().clone(), &config.streams);
+        let stream_loader = stream_loader.in_node(&streams.live(), Arc::clone(&self.status));
         let flush_wanted = Arc::<AtomicBool>::default();
         let store = StreamAgent::new(
             to_streams,
@@ -290,7 +291,7 @@ impl<'a> Builder<'a> {
         self.add_agent(AgentName::Stream, store);
 
         let (verifier, cache_checker, hashers) = Verifier::new(sessions.verifier);
-        self.add_worker(stream_loader.reporting_to(Arc::clone(&self.status.repairs)));
+        self.add_worker(stream_loader);
         self.add_worker(cache_checker);
         hashers
             .into_iter()

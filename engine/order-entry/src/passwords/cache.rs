@@ -425,6 +425,7 @@ mod tests {
 
     fn credential(user: &str, session: u32, hash: &str) -> Credential {
         Credential {
+            other_user_until: 0,
             user: User::new(user).unwrap(),
             session,
             password_argon2id: hash.to_owned().into(),

@@ -29,6 +29,8 @@ pub struct Credential {
     pub password_argon2id: Secret,
     /// The record that set it. A login carries this into the log, so the state machine detects a stale copy.
     pub sequence: u64,
+    /// See [`lockstep_core::Credential::other_user_until`].
+    pub other_user_until: u32,
 }
 
 impl Credential {
@@ -40,6 +42,7 @@ impl Credential {
             session: logged.session.0,
             password_argon2id: String::from_utf8_lossy(password).into_owned().into(),
             sequence: logged.sequence.0,
+            other_user_until: logged.other_user_until,
         })
     }
 }

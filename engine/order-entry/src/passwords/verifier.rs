@@ -34,6 +34,8 @@ pub struct Verdict {
     pub finding: Finding,
     /// [`Credential::sequence`] of the credential that was checked; 0 if the user does not exist.
     pub credential_sequence: u64,
+    /// [`Credential::other_user_until`] of the same credential.
+    pub other_user_until: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -238,6 +240,7 @@ impl Shared {
             is_known: known.is_some(),
             finding,
             credential_sequence: known.map_or(0, |credential| credential.sequence),
+            other_user_until: known.map_or(0, |credential| credential.other_user_until),
         };
         // Increment the count first, because order entry reads no more verdicts than it counts.
         // Sending fails only after order entry has stopped.
@@ -362,6 +365,7 @@ mod tests {
     fn credential(user: &str, password: &str, session: u32) -> Credential {
         let password = Password::new(password).unwrap();
         Credential {
+            other_user_until: 0,
             user: User::new(user).unwrap(),
             session,
             password_argon2id: hash_password(&password, HashCost::CHEAP).unwrap().into(),

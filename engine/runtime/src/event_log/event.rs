@@ -15,6 +15,7 @@ pub enum LoginRefusal {
     UnknownUser,
     WrongPassword,
     TooMany,
+    NotRetained,
     /// The state machine refused it.
     Session(LoginRejectReason),
 }
@@ -25,6 +26,7 @@ impl LoginRefusal {
             Self::UnknownUser => "no such user",
             Self::WrongPassword => "wrong password",
             Self::TooMany => "rate limited after too many logins or failures",
+            Self::NotRetained => "the requested sequence number is older than the retained streams",
             Self::Session(LoginRejectReason::NotAuthorized) => "the session is not defined",
             Self::Session(_) => {
                 "the requested session or sequence number is not available, or no day is open"
@@ -42,6 +44,7 @@ pub enum DisconnectCause {
     Superseded,
     Operator,
     Silent,
+    TooSlow,
     Violation,
     NetworkError,
     /// This node is no longer the leader.
@@ -55,6 +58,7 @@ impl DisconnectCause {
             Self::LoggedOut => "logged out",
             Self::Superseded => "the session logged in again",
             Self::Operator => "an operator disconnected the session, or changed its user or firm",
+            Self::TooSlow => "its next message is older than the retained streams",
             Self::Silent => "timeout",
             Self::Violation => "protocol violation",
             Self::NetworkError => "network error",

@@ -12,7 +12,7 @@ mod start_point;
 mod stream_pipe;
 
 use crate::repair::Missing;
-use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner, day_directory};
+use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner};
 use apply::{MembersRecord, Replay, Replayed};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
@@ -376,10 +376,10 @@ pub fn try_recover<S: Storage>(
     } = replayed;
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
     streams.settle(machine.sessions().map(sent))?;
-    streams.remove_later_than(&machine.day().session_name)?;
+    streams.remove_later_days()?;
     streams.clear_damage();
     if let Some(extent) = extent {
-        let replayed = StreamExtent::of(streams.root(), day_directory(&machine.day().session_name));
+        let replayed = StreamExtent::of(streams.root(), streams.day().directory());
         // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
         if extent > replayed.map_err(|e| storage_fatal(&e))? {
             report(ROLLED_BACK);

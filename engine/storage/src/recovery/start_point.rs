@@ -3,7 +3,7 @@
 
 use crate::replay::Replayer;
 use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, load};
-use crate::streams::{DayStreams, day_directory};
+use crate::streams::DayStreams;
 use lockstep_core::image::LoadError;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::JournalMeta;
@@ -68,10 +68,10 @@ fn rebuild_from<S: Storage>(
     let Some((_, newest)) = snapshots().next() else {
         return Ok(u64::MAX);
     };
-    for day in streams.incomplete_days(newest.session_name())? {
+    for day in streams.incomplete_days(newest.day())? {
         let mut from = (first == 0).then_some(0);
         for (index, marks) in snapshots() {
-            let its_day = day_directory(marks.session_name());
+            let its_day = marks.day().directory();
             if its_day == day {
                 streams.rewrite_files();
             }
@@ -101,7 +101,7 @@ fn choose_at_most<S: Storage>(
     report: &dyn Fn(&str),
 ) -> Result<StartPoint, Fatal> {
     let (mut witness_index, mut cause) = (0, None);
-    // The last batch that is known to have opened a day.
+    // The last batch that is known to have opened or rolled a day.
     let mut day_index = 0;
     let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
     for index in indices.into_iter().rev() {
@@ -271,11 +271,10 @@ fn resume_streams_of_earlier_day<S: Storage>(
         return Ok(loaded);
     }
     if streams.incomplete(marks)?.is_some() || streams.resume(marks)?.is_some() {
-        streams.abandon_day();
-        let day = String::from_utf8_lossy(marks.session_name());
+        streams.abandon_day(marks);
+        let day = marks.day().directory();
         report(&format!(
-            "recovery: the stream files of the earlier day {} are not complete: logins that request them are rejected",
-            day.trim()
+            "recovery: the stream files of the earlier day {day} are not complete: logins that request them are rejected"
         ));
     }
     Ok(loaded)

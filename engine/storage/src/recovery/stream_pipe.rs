@@ -2,6 +2,7 @@
 //! them.
 
 use crate::stream_agent::StreamStore;
+use lockstep_journal::stream::StreamDay;
 use lockstep_record::SessionId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
@@ -14,7 +15,7 @@ const HEAD_LENGTH: usize = 16;
 
 enum Work {
     Packets(Vec<u8>),
-    BeginDay([u8; 10]),
+    BeginDay(StreamDay),
 }
 
 /// The replay's end of the pipe. Order is preserved. A failure of the writer surfaces at the next
@@ -60,9 +61,9 @@ impl StreamsSender {
 }
 
 impl StreamStore for StreamsSender {
-    fn begin_day(&mut self, session_name: &[u8; 10]) -> Result<(), Fatal> {
+    fn begin_day(&mut self, day: StreamDay) -> Result<(), Fatal> {
         self.hand_over()?;
-        self.send(Work::BeginDay(*session_name))
+        self.send(Work::BeginDay(day))
     }
 
     #[inline]
@@ -87,8 +88,8 @@ impl StreamStore for StreamsSender {
         self.hand_over()
     }
 
-    fn holds_unwritten(&self) -> bool {
-        !self.chunk.is_empty()
+    fn unwritten_count(&self) -> usize {
+        usize::from(!self.chunk.is_empty())
     }
 }
 
@@ -97,7 +98,7 @@ impl StreamsWriter {
     pub fn run<T: StreamStore>(self, store: &mut T) -> Result<(), Fatal> {
         for work in self.work {
             match work {
-                Work::BeginDay(session_name) => store.begin_day(&session_name)?,
+                Work::BeginDay(day) => store.begin_day(day)?,
                 Work::Packets(mut chunk) => {
                     write(&chunk, store)?;
                     chunk.clear();
@@ -129,14 +130,14 @@ mod tests {
     #[derive(Default)]
     struct Recorder {
         packets: Vec<(u32, u64, Vec<u8>)>,
-        days: Vec<(usize, [u8; 10])>,
+        days: Vec<(usize, StreamDay)>,
         flushed: usize,
         fails_at: Option<usize>,
     }
 
     impl StreamStore for Recorder {
-        fn begin_day(&mut self, session_name: &[u8; 10]) -> Result<(), Fatal> {
-            self.days.push((self.packets.len(), *session_name));
+        fn begin_day(&mut self, day: StreamDay) -> Result<(), Fatal> {
+            self.days.push((self.packets.len(), day));
             Ok(())
         }
 
@@ -157,8 +158,8 @@ mod tests {
             Ok(())
         }
 
-        fn holds_unwritten(&self) -> bool {
-            false
+        fn unwritten_count(&self) -> usize {
+            0
         }
     }
 
@@ -171,7 +172,7 @@ mod tests {
     fn send_all(mut sender: StreamsSender) -> Result<(), Fatal> {
         for number in 0..COUNT {
             if number % 30_000 == 0 {
-                sender.begin_day(b"20260102  ")?;
+                sender.begin_day(StreamDay::first(b"20260102  "))?;
             }
             let session = SessionId(number as u32 % 7);
             sender.append(session, number as u64, &packet(number))?;

@@ -7,7 +7,7 @@ use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, StreamMarkSink, load, save};
 use lockstep_core::StateMachine;
 use lockstep_journal::archive::LayeredStorage;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
-use lockstep_journal::repair::{Check, FileName, day_directory};
+use lockstep_journal::repair::{Check, FileName};
 use lockstep_journal::snapshot::{self, SnapshotFile, read_back};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::StreamMarks;
@@ -136,9 +136,7 @@ fn base<S: Storage>(
         let snapshot = SnapshotFile::open(storage, index, parts.meta.cluster_id).ok()?;
         if let FileName::Stream { day, session } = file {
             let marks = StreamMarks::decode(snapshot.verified_section(STREAMS_TAG)?)?;
-            let mark = marks.iter().find(|(id, _)| *id == session);
-            let length = mark.map_or(0, |(_, mark)| mark.stored_length());
-            if (day_directory(marks.session_name()), length) > (day_directory(&day), offset) {
+            if (marks.day(), marks.get(session).stored_length()) > (day, offset) {
                 return None;
             }
         }
@@ -162,12 +160,17 @@ impl<S: Storage> EventSink for Sink<'_, S> {
         let FileName::Stream { day, session } = self.file else {
             return self.streams.deliver(to, event);
         };
-        if to.session.0 == session
-            && self.streams.marks.session_name().trim_ascii() == day.trim_ascii()
-        {
+        if to.session.0 != session {
+            return;
+        }
+        // Its messages of earlier days are counted too, because they determine the day's first number.
+        self.streams.deliver(to, event);
+        let marks = &self.streams.marks;
+        if marks.day() == day {
             let mut packet = [0; SEQUENCED_LENGTH_MAX];
             let length = encode_sequenced(to, &event, &mut packet);
-            self.check.handle_packet(to.number.0, &packet[..length]);
+            let number = marks.get(session).packets;
+            self.check.handle_packet(number, &packet[..length]);
         }
     }
 

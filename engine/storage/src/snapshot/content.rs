@@ -1,5 +1,6 @@
 //! The content of a snapshot: the sections of the state image, and the length of each outbound stream.
 
+use crate::stream_agent::begun_day;
 use lockstep_core::image::{IMAGE_VERSION, ImageHash, ImageSink, LoadError, Section};
 use lockstep_core::{Capacity, Counted, Part, StateMachine};
 use lockstep_journal::snapshot::{
@@ -21,7 +22,7 @@ pub const STREAMS_TAG: u32 = 16;
 #[derive(Clone, Default, Debug)]
 pub struct StreamMarkSink {
     pub marks: StreamMarks,
-    /// Index of the batch that opened the current or most recent day; 0 = none yet.
+    /// Index of the batch that opened or rolled to the current or most recent day; 0 = none yet.
     pub stream_index: u64,
     /// Index of the batch that is being applied.
     pub index: u64,
@@ -44,8 +45,8 @@ impl EventSink for StreamMarkSink {
 
     fn control(&mut self, control: &Control) {
         // The streams of a past day can still be requested until the next day opens.
-        if let Control::DayOpened { session_name, .. } = control {
-            self.marks.begin_day(session_name);
+        if let Some(day) = begun_day(control) {
+            self.marks.begin_day(day);
             self.stream_index = self.index;
         }
     }
@@ -248,18 +249,15 @@ fn agree(marks: &StreamMarks, machine: &StateMachine) -> bool {
             .session(lockstep_record::SessionId(session))
             .is_some()
     };
-    let mut marks_of = marks.clone();
-    let all_known = marks.iter().all(|(session, _)| known(session));
+    let all_known = marks.all().all(|(session, _)| known(session));
     let same = |session: lockstep_core::inspect::SessionView| {
-        let sent = marks_of
-            .of(session.session.0)
-            .map_or(0, |mark| mark.packets);
-        session.next_outbound.0 == sent + 1
+        session.next_outbound.0 == marks.get(session.session.0).last() + 1
     };
-    let day = machine.day();
-    let name_is_same = day.session_name == *marks.session_name();
+    let (day, own) = (machine.day(), marks.day());
+    let name_is_same =
+        day.session_name == own.session_name && (!own.is_rolled() || own.roll_date == day.date);
     // The log has no day yet, or an earlier version wrote the snapshot and did not keep the streams of a past day.
-    let none_kept = marks.iter().next().is_none() && *marks.session_name() == [0; 10];
+    let none_kept = marks.all().next().is_none() && own.session_name == [0; 10];
     all_known && ((none_kept && !day.open) || (name_is_same && machine.sessions().all(same)))
 }
 

@@ -3,14 +3,19 @@
 //!
 //! Old files are not in memory, so no agent's thread may block on them. Order entry sends queries
 //! through one bounded queue and receives responses through another. A file is open only while it
-//! is read, so any number of readers needs only three file descriptors. Nothing is sent before the
-//! whole file is verified.
+//! is read, so any number of readers needs only three file descriptors. Every packet is verified
+//! before it is sent.
 
-use super::retention::{day_directory, days, prune};
-use lockstep_api::config::StreamsConfig;
+use super::LiveStreams;
+use super::retained::{PastDays, PastFile, StreamCursor};
+use super::retention::{days, prune};
+use lockstep_api::config::{AgentName, StreamsConfig};
+use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{Storage, StorageError};
-use lockstep_journal::stream::{DayEnd, StreamError, StreamScan, read_packets};
-use lockstep_pipeline::repairs::Repairs;
+use lockstep_journal::stream::{
+    DayEnd, SealProgress, StreamDay, StreamError, StreamReader, StreamScan,
+};
+use lockstep_pipeline::status::Status;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
 use std::collections::{BTreeSet, VecDeque};
@@ -24,29 +29,20 @@ const CHUNK_LENGTH: usize = 256 << 10;
 const PAUSE: Duration = Duration::from_micros(200);
 /// Interval between scans for files to seal or remove.
 const SCAN_PERIOD: Duration = Duration::from_secs(5);
-/// Longest wait for a day's end marker. The store writes it shortly after order entry has begun the
-/// next day.
-const END_MARKER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The position of a reader in a session's file of a past day.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct StreamCursor {
-    pub day: [u8; 10],
-    pub session: u32,
-    /// Number of the next packet, and where it begins in the file.
-    pub number: u64,
-    pub offset: u64,
-    /// Length of the file.
-    pub end: u64,
-}
+/// Longest wait for the end of a trading session. The store writes its end marker shortly after order entry has begun the
+/// next one.
+const END_TIMEOUT: Duration = Duration::from_secs(5);
+/// Queries that may be pending for connections of the current trading session.
+const CURRENT_QUERIES_MAX: usize = 16;
 
 #[derive(Debug)]
 enum Query {
-    /// Checks that the stream exists and finds the offset of `number`; 0 = after the last message.
+    /// Finds the first available number of the current trading session.
+    First { reader: u64, cursor: StreamCursor },
+    /// Checks that an earlier trading session has the cursor's number; 0 = after the last message.
     Find {
         reader: u64,
         cursor: StreamCursor,
-        number: u64,
         is_forked: bool,
     },
     /// Reads up to `length_max` bytes of packets.
@@ -58,22 +54,31 @@ enum Query {
     },
 }
 
+/// Why a message cannot be sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unavailable {
+    /// It is older than the first available message, which has this number.
+    Trimmed(u64),
+    /// There is no such message, or its file is damaged.
+    Unreadable,
+}
+
 /// The response to one query of `reader`.
 #[derive(Debug)]
 pub enum Response {
-    Found {
-        reader: u64,
-        cursor: StreamCursor,
-    },
-    /// There is no such day or number, or the files do not match what was sent.
+    /// The cursor is at the first available message.
+    First { reader: u64, cursor: StreamCursor },
+    /// The cursor has its number and its end.
+    Found { reader: u64, cursor: StreamCursor },
     NotFound {
         reader: u64,
+        cursor: StreamCursor,
+        why: Unavailable,
     },
-    /// Whole packets in the first `length` bytes, and the cursor after them. `length` is 0 if the
-    /// file is no longer readable.
+    /// Whole packets in the first `length` bytes, and the cursor after them.
     Packets {
         reader: u64,
-        length: usize,
+        length: Result<usize, Unavailable>,
         next: StreamCursor,
         buffer: Box<[u8]>,
     },
@@ -93,13 +98,14 @@ impl StreamHistory {
     /// directory.
     pub fn new<S: Storage>(root: S, config: &StreamsConfig) -> (Self, HistoryWorker<S>) {
         // Each reader has at most one pending query, and so has the reader that it replaced.
-        let pending_max = 2 * config.readers_max as usize + 1;
+        let pending_max = 2 * config.readers_max as usize + CURRENT_QUERIES_MAX;
         let (queries, to_worker) = sync_channel(pending_max);
         let (from_worker, responses) = sync_channel(pending_max);
         let worker = HistoryWorker {
-            root,
+            past: PastDays::new(root),
             config: config.clone(),
-            repairs: Arc::default(),
+            status: None,
+            last_unreadable: None,
             searches: VecDeque::new(),
             sealing: None,
             unsealable: BTreeSet::new(),
@@ -118,7 +124,8 @@ impl StreamHistory {
         (streams, worker)
     }
 
-    fn has_capacity(&self) -> bool {
+    /// Whether another query may be submitted.
+    pub fn has_capacity(&self) -> bool {
         self.pending < self.pending_max
     }
 
@@ -130,28 +137,18 @@ impl StreamHistory {
         is_sent
     }
 
+    /// Requests the first available number of the current trading session. Returns false if too many queries are pending.
+    pub fn first(&mut self, reader: u64, cursor: StreamCursor) -> bool {
+        self.has_capacity() && self.submit(Query::First { reader, cursor })
+    }
+
     /// Returns false if too many queries are pending. `is_forked`: the tail of the stream may have
     /// been lost, so a number beyond it means its end.
-    pub fn find(
-        &mut self,
-        reader: u64,
-        day: [u8; 10],
-        session: u32,
-        number: u64,
-        is_forked: bool,
-    ) -> bool {
-        let cursor = StreamCursor {
-            day,
-            session,
-            number: 0,
-            offset: 0,
-            end: 0,
-        };
+    pub fn find(&mut self, reader: u64, cursor: StreamCursor, is_forked: bool) -> bool {
         self.has_capacity()
             && self.submit(Query::Find {
                 reader,
                 cursor,
-                number,
                 is_forked,
             })
     }
@@ -195,19 +192,21 @@ impl StreamHistory {
 struct Search {
     reader: u64,
     cursor: StreamCursor,
-    number: u64,
     is_forked: bool,
-    /// Deadline for the day's end marker to appear.
+    /// Deadline for the trading session to end in the store.
     until_ns: u64,
-    scan: Option<StreamScan>,
+    /// Verifies the first file that the reader needs, before its login is accepted.
+    scan: Option<(StreamDay, StreamScan)>,
 }
 
 /// The worker that serves the queries.
 #[derive(Debug)]
 pub struct HistoryWorker<S: Storage> {
-    root: S,
+    past: PastDays<S>,
     config: StreamsConfig,
-    repairs: Arc<Repairs>,
+    status: Option<Arc<Status>>,
+    /// The file that was logged last. A connected client retries until its file is repaired.
+    last_unreadable: Option<FileName>,
     searches: VecDeque<Search>,
     sealing: Option<Sealing<S>>,
     /// Days whose files do not match what was sent. Each is logged once.
@@ -225,7 +224,7 @@ struct Sealing<S> {
     day: String,
     directory: S,
     end: DayEnd,
-    after: u32,
+    progress: SealProgress,
 }
 
 impl<S: Storage> Worker for HistoryWorker<S> {
@@ -267,140 +266,152 @@ impl<S: Storage> Worker for HistoryWorker<S> {
 }
 
 impl<S: Storage> HistoryWorker<S> {
-    /// Sets where damaged files are reported.
-    pub fn reporting_to(mut self, repairs: Arc<Repairs>) -> Self {
-        self.repairs = repairs;
+    /// Connects the worker to its node: it follows the open day, reports damaged files, and wakes order entry.
+    pub fn in_node(mut self, live: &LiveStreams<S>, status: Arc<Status>) -> Self {
+        (self.past.open, self.status) = (live.day.clone(), Some(status));
         self
     }
 
-    fn report_unreadable(&self, day: &str, session: u32) {
-        if let Some(file) = super::stream_file(day, session) {
-            self.repairs.report_unreadable(file);
+    fn report_unreadable(&mut self, day: StreamDay, session: u32, error: &StreamError) {
+        let file = FileName::Stream { day, session };
+        if self.last_unreadable.replace(file) != Some(file) {
+            tracing::warn!(day = day.directory(), %error, "the stream of an earlier day does not match what was sent");
+        }
+        if let Some(status) = &self.status {
+            status.repairs.report_unreadable(file);
         }
     }
 
     /// Sends a response. If order entry is gone, the worker stops at its next poll.
     fn respond(&self, response: Response) {
         let _ = self.responses.send(response);
-    }
-
-    fn directory(&self, cursor: &StreamCursor) -> Result<S, StreamError> {
-        Ok(self.root.open_directory(&day_directory(&cursor.day))?)
+        if let Some(status) = &self.status {
+            status.wakers.wake(AgentName::OrderEntry);
+        }
     }
 
     fn take(&mut self, query: Query, now: Now) {
         match query {
+            Query::First { reader, mut cursor } => {
+                // If that is unknown now, the login is accepted, and its replay finds out.
+                let retained = self.past.retained(&cursor).ok().flatten();
+                cursor.number = retained.map_or(1, |retained| retained.first);
+                self.respond(Response::First { reader, cursor });
+            }
             Query::Find {
                 reader,
                 cursor,
-                number,
                 is_forked,
-            } => self.searches.push_back(Search {
-                reader,
-                cursor,
-                number,
-                is_forked,
-                until_ns: now.monotonic_ns + END_MARKER_TIMEOUT.as_nanos() as u64,
-                scan: None,
-            }),
+            } => {
+                self.past.clear_cache();
+                self.searches.push_back(Search {
+                    reader,
+                    cursor,
+                    is_forked,
+                    until_ns: now.monotonic_ns + END_TIMEOUT.as_nanos() as u64,
+                    scan: None,
+                });
+            }
             Query::Read {
                 reader,
-                cursor,
+                mut cursor,
                 length_max,
                 mut buffer,
             } => {
-                let target = &mut buffer[..length_max];
-                let read = self.directory(&cursor).and_then(|directory| {
-                    let first = (cursor.session, cursor.number);
-                    read_packets(&directory, first, (cursor.offset, cursor.end), target)
-                });
-                let mut next = cursor;
-                let length = match read {
-                    Ok(read) => {
-                        next.number += read.count;
-                        next.offset += read.stored_length();
-                        read.length
-                    }
-                    Err(error) => {
-                        tracing::warn!(day = day_name(&cursor), %error, "cannot read the rest of an earlier day's stream");
-                        self.report_unreadable(&day_name(&cursor), cursor.session);
-                        0
-                    }
-                };
+                let length = self.read(&mut cursor, &mut buffer[..length_max]);
                 self.respond(Response::Packets {
                     reader,
                     length,
-                    next,
+                    next: cursor,
                     buffer,
                 });
             }
         }
     }
 
-    fn search(&mut self, mut search: Search, now: Now) {
-        let reader = search.reader;
-        match self.search_on(&mut search, now) {
-            Ok(Some(response)) => self.respond(response),
-            Ok(None) => self.searches.push_back(search),
+    /// Reads at least one packet, all from one day, and moves the cursor past them. Returns their length.
+    fn read(&mut self, cursor: &mut StreamCursor, target: &mut [u8]) -> Result<usize, Unavailable> {
+        let retained = self.past.retained(cursor).ok().flatten();
+        let retained = retained.ok_or(Unavailable::Unreadable)?;
+        if cursor.number < retained.first {
+            return Err(Unavailable::Trimmed(retained.first));
+        }
+        let file = retained.file_of(cursor.number);
+        let PastFile { day, mark, .. } = *file.ok_or(Unavailable::Unreadable)?;
+        let directory = self.past.root.open_directory(&day.directory());
+        let read = directory.map_err(StreamError::from).and_then(|directory| {
+            let mut reader = StreamReader::ended(&directory, cursor.session, &mark)?;
+            reader.read(cursor.number - mark.before, target)
+        });
+        match read {
+            Ok(read) => {
+                cursor.number += read.count;
+                Ok(read.length)
+            }
             Err(error) => {
-                let day = day_name(&search.cursor);
-                tracing::warn!(day, %error, "the stream of an earlier day does not match what was sent: the login is rejected");
-                self.report_unreadable(&day, search.cursor.session);
-                self.respond(Response::NotFound { reader });
+                self.report_unreadable(day, cursor.session, &error);
+                Err(Unavailable::Unreadable)
             }
         }
     }
 
-    /// Verifies one chunk. Returns the response once it is known.
-    fn search_on(
-        &mut self,
-        search: &mut Search,
-        now: Now,
-    ) -> Result<Option<Response>, StreamError> {
-        let reader = search.reader;
-        let not_found = Ok(Some(Response::NotFound { reader }));
-        // The day is not retained.
-        let Ok(directory) = self.directory(&search.cursor) else {
-            return not_found;
-        };
-        let Some(scan) = &mut search.scan else {
-            let Some(end) = DayEnd::read(&directory)? else {
-                let waits = now.monotonic_ns < search.until_ns;
-                return if waits { Ok(None) } else { not_found };
-            };
-            let mark = end.of(search.cursor.session);
-            if search.number == 0 || (search.is_forked && search.number > mark.packets) {
-                search.number = mark.packets + 1;
-            }
-            if search.number > mark.packets + 1 {
-                return not_found;
-            }
-            let (session, sealed) = (search.cursor.session, end.is_sealed());
-            search.cursor.end = mark.stored_length();
-            search.scan = Some(StreamScan::new(session, mark, search.number, sealed));
-            return Ok(None);
-        };
-        if !scan.advance(&directory, &mut self.buffer)? {
-            return Ok(None);
+    fn search(&mut self, mut search: Search, now: Now) {
+        let found = self.search_on(&mut search, now);
+        let (reader, cursor) = (search.reader, search.cursor);
+        match found {
+            Ok(true) => self.respond(Response::Found { reader, cursor }),
+            Ok(false) => self.searches.push_back(search),
+            Err(why) => self.respond(Response::NotFound {
+                reader,
+                cursor,
+                why,
+            }),
         }
-        let offset = scan.offset();
-        Ok(Some(Response::Found {
-            reader,
-            cursor: StreamCursor {
-                number: search.number,
-                offset,
-                ..search.cursor
-            },
-        }))
+    }
+
+    /// Locates the stream, or verifies one chunk. Returns true when the cursor is ready.
+    fn search_on(&mut self, search: &mut Search, now: Now) -> Result<bool, Unavailable> {
+        let cursor = &mut search.cursor;
+        if let Some((day, scan)) = &mut search.scan {
+            let directory = self.past.root.open_directory(&day.directory());
+            let directory = directory.map_err(|_| Unavailable::Unreadable)?;
+            let advanced = scan.advance(&directory, &mut self.buffer);
+            return advanced.map_err(|error| {
+                self.report_unreadable(*day, cursor.session, &error);
+                Unavailable::Unreadable
+            });
+        }
+        let retained = self.past.retained(cursor).ok().flatten();
+        let retained = retained.ok_or(Unavailable::Unreadable)?;
+        if retained.is_open {
+            let waits = now.monotonic_ns < search.until_ns;
+            return waits.then_some(false).ok_or(Unavailable::Unreadable);
+        }
+        if cursor.number == 0 || (search.is_forked && cursor.number > retained.end) {
+            cursor.number = retained.end;
+        }
+        if cursor.number > retained.end {
+            return Err(Unavailable::Unreadable);
+        }
+        if cursor.number < retained.first {
+            return Err(Unavailable::Trimmed(retained.first));
+        }
+        cursor.end = Some(retained.end);
+        let file = retained.file_of(cursor.number).or(retained.files.first());
+        let file = file.ok_or(Unavailable::Unreadable)?;
+        let scan = StreamScan::new(cursor.session, file.mark, file.is_sealed);
+        search.scan = Some((file.day, scan));
+        Ok(false)
     }
 
     /// Removes expired days, and selects the latest unsealed past day for sealing.
     fn scan_days(&mut self) {
-        let days = days(&self.root).unwrap_or_default();
+        let days = days(&self.past.root).unwrap_or_default();
+        self.unsealable.retain(|day| days.contains(day));
         let Some((current, earlier)) = days.split_first() else {
             return;
         };
-        match prune(&self.root, &self.config, current) {
+        match prune(&self.past.root, &self.config, current) {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => tracing::info!(days = removed.join(", "), "removed old stream files"),
             Err(error) => tracing::warn!(%error, "old stream files cannot be removed"),
@@ -409,7 +420,7 @@ impl<S: Storage> HistoryWorker<S> {
             if self.unsealable.contains(day) {
                 continue;
             }
-            let Ok(directory) = self.root.open_directory(day) else {
+            let Ok(directory) = self.past.root.open_directory(day) else {
                 continue;
             };
             match DayEnd::read(&directory) {
@@ -419,7 +430,7 @@ impl<S: Storage> HistoryWorker<S> {
                         day: day.clone(),
                         directory,
                         end,
-                        after: 0,
+                        progress: SealProgress::default(),
                     });
                     return;
                 }
@@ -435,27 +446,18 @@ impl<S: Storage> HistoryWorker<S> {
     }
 
     fn seal(&mut self, mut sealing: Sealing<S>) {
-        let Sealing {
-            directory,
-            end,
-            after,
-            ..
-        } = &mut sealing;
-        match end.seal(directory, *after, &mut self.buffer) {
-            Ok(Some(session)) => {
-                sealing.after = session;
-                self.sealing = Some(sealing);
-            }
+        let (directory, progress) = (&sealing.directory, &mut sealing.progress);
+        match sealing.end.seal(directory, progress, &mut self.buffer) {
+            Ok(false) => self.sealing = Some(sealing),
             // Further days may be waiting.
-            Ok(None) => self.next_scan_ns = 0,
+            Ok(true) => self.next_scan_ns = 0,
             Err(StreamError::Storage(error)) if !matches!(error, StorageError::NotFound { .. }) => {
                 tracing::warn!(day = sealing.day, %error, "cannot seal the stream files of an earlier day; retrying");
             }
             // The next scan tries again, after the repair.
-            Err(_) => {
-                let session = end.sessions().find(|session| *session > *after);
-                if let Some(session) = session {
-                    self.report_unreadable(&sealing.day, session);
+            Err(error) => {
+                if let Some(day) = StreamDay::parse(&sealing.day) {
+                    self.report_unreadable(day, sealing.progress.session, &error);
                 }
             }
         }
@@ -469,10 +471,6 @@ impl<S: Storage> HistoryWorker<S> {
         );
         self.unsealable.insert(day.to_owned());
     }
-}
-
-fn day_name(cursor: &StreamCursor) -> String {
-    String::from_utf8_lossy(&cursor.day).trim().to_owned()
 }
 
 #[cfg(test)]
@@ -489,15 +487,14 @@ mod tests {
             ..StreamsConfig::default()
         };
         let (mut streams, mut worker) = StreamHistory::new(MemoryStorage::new(), &config);
-        let day = *b"  20261121";
-        while streams.find(1, day, 1, 1, false) {}
         let cursor = StreamCursor {
-            day,
+            session_name: *b"  20261121",
             session: 1,
+            date_min: 0,
             number: 1,
-            offset: 0,
-            end: 10,
+            end: Some(10),
         };
+        while streams.find(1, cursor, false) {}
         let mut buffer = Some(vec![0; 8192].into_boxed_slice());
         assert!(streams.read(2, cursor, 8192, &mut buffer));
         assert!(buffer.is_some(), "the buffer is left for a retry");

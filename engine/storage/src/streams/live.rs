@@ -1,10 +1,17 @@
-//! The streams of the open trading day, as the repair worker sees them.
+//! The streams of the open trading day, as workers see them.
 
-use lockstep_journal::stream::{StreamProgress, Written};
-use std::sync::{Arc, Mutex, PoisonError};
+use lockstep_journal::stream::{StreamDay, StreamMarks, StreamProgress, Written};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The name of the trading session that is being written, with its [`StreamProgress::day`].
-pub(super) type OpenDay = Arc<Mutex<(u64, [u8; 10])>>;
+/// The day that is being written: its [`StreamProgress::day`], and its first numbers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OpenDay(Arc<Mutex<(u64, StreamMarks)>>);
+
+impl OpenDay {
+    pub fn lock(&self) -> MutexGuard<'_, (u64, StreamMarks)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 #[derive(Debug)]
 pub struct LiveStreams<S> {
@@ -15,17 +22,22 @@ pub struct LiveStreams<S> {
 }
 
 impl<S> LiveStreams<S> {
+    /// The day that is being written.
+    pub fn day(&self) -> StreamDay {
+        self.day.lock().1.day()
+    }
+
     /// What is in a session's file; `None` unless `day` is being written.
-    pub fn written(&self, day: &[u8; 10], session: u32) -> Option<Written> {
-        let (number, name) = *self.day.lock().unwrap_or_else(PoisonError::into_inner);
-        if name.trim_ascii() != day.trim_ascii() {
+    pub fn written(&self, day: &StreamDay, session: u32) -> Option<Written> {
+        let open = self.day.lock();
+        if open.1.day() != *day {
             return None;
         }
-        self.progress.written(session, number)
+        self.progress.written(session, open.0)
     }
 
     /// The sessions that have a file, if `day` is being written.
-    pub fn sessions(&self, day: &[u8; 10]) -> Vec<u32> {
+    pub fn sessions(&self, day: &StreamDay) -> Vec<u32> {
         let is_of_day = |session: &u32| self.written(day, *session).is_some();
         self.progress.sessions().filter(is_of_day).collect()
     }

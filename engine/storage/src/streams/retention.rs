@@ -2,9 +2,8 @@
 
 use lockstep_api::config::StreamsConfig;
 use lockstep_journal::BootId;
-pub use lockstep_journal::repair::day_directory;
 use lockstep_journal::storage::{Storage, StorageError};
-use lockstep_journal::stream::DayEnd;
+use lockstep_journal::stream::{DayEnd, StreamDay};
 use lockstep_record::SessionName;
 
 /// The latest day that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
@@ -21,7 +20,7 @@ pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<Strin
     Ok(None)
 }
 
-/// Directory names of trading sessions ([`SessionName`]), latest first. Other entries of `root` are
+/// Directory names of trading days ([`StreamDay`]), latest first. Other entries of `root` are
 /// ignored.
 pub fn days<S: Storage>(root: &S) -> Result<Vec<String>, StorageError> {
     let mut names = root.list()?;
@@ -31,7 +30,13 @@ pub fn days<S: Storage>(root: &S) -> Result<Vec<String>, StorageError> {
 }
 
 pub(super) fn date_of(name: &str) -> Option<u32> {
-    SessionName::parse(name.as_bytes()).map(|name| name.date)
+    let day = StreamDay::parse(name)?;
+    let opened = SessionName::parse(&day.session_name)?.date;
+    Some(if day.is_rolled() {
+        day.roll_date
+    } else {
+        opened
+    })
 }
 
 /// Number of different dates among the names from [`days`].
@@ -47,17 +52,21 @@ pub fn prune<S: Storage>(
     current: &str,
 ) -> Result<Vec<String>, StorageError> {
     let mut removed = Vec::new();
-    let mut bytes = day_bytes(root, current);
+    let measure = |day: &str| match keep.keep_bytes {
+        0 => 0,
+        _ => day_bytes(root, day),
+    };
+    let mut bytes = measure(current);
     let before = days(root)?.into_iter().filter(|day| day.as_str() < current);
     let (mut dates, mut last_date) = (0, date_of(current));
     for day in before {
-        bytes += day_bytes(root, &day);
+        bytes += measure(&day);
         if date_of(&day) != last_date {
             dates += 1;
             last_date = date_of(&day);
         }
         let too_many = dates > keep.keep_days;
-        let too_much = keep.keep_bytes != 0 && bytes > keep.keep_bytes;
+        let too_much = bytes > keep.keep_bytes;
         if too_many || too_much {
             root.remove_directory(&day)?;
             removed.push(day);

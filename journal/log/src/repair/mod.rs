@@ -24,6 +24,7 @@ use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
 use crate::state_sync::ChunkPosition;
 use crate::storage::{Storage, StorageError};
+use crate::stream::StreamDay;
 use std::fmt;
 use thiserror::Error;
 
@@ -34,17 +35,18 @@ pub enum FileName {
     Segment(u64),
     /// A snapshot, by the index of its last batch.
     Snapshot(u64),
-    /// The messages to one session in one trading session.
+    /// The messages to one session on one trading day.
     Stream {
-        /// The name of the trading session: digits and capital letters, padded on the left with spaces.
-        day: [u8; 10],
+        /// Its session name has digits and capital letters, padded on the left with spaces.
+        day: StreamDay,
         /// The session id.
         session: u32,
     },
 }
 
 /// In a [`ChunkPosition::list`], the bits from here on hold the kind of a file that is requested by name. List ids count from 1 and
-/// never get there. The bits below hold the name of a trading session, six for each character.
+/// never get there. The bits below hold the name of a trading session, six for each character. [`ChunkPosition::file`]
+/// then has the date of the roll in its upper half, and the session id in its lower.
 const KIND_SHIFT: u32 = 60;
 const SEGMENT: u64 = 8;
 const SNAPSHOT: u64 = 9;
@@ -57,9 +59,12 @@ impl FileName {
             Self::Segment(number) => (SEGMENT << KIND_SHIFT, number),
             Self::Snapshot(index) => (SNAPSHOT << KIND_SHIFT, index),
             Self::Stream { day, session } => {
-                let digits = day.iter().map(|byte| byte.wrapping_sub(b' ') & 63);
+                let digits = day
+                    .session_name
+                    .iter()
+                    .map(|byte| byte.wrapping_sub(b' ') & 63);
                 let list = digits.fold(STREAM, |list, digit| list << 6 | u64::from(digit));
-                (list, session.into())
+                (list, u64::from(day.roll_date) << 32 | u64::from(session))
             }
         };
         ChunkPosition { list, file, offset }
@@ -72,8 +77,9 @@ impl FileName {
             SEGMENT => Self::Segment(at.file),
             SNAPSHOT => Self::Snapshot(at.file),
             STREAM => Self::Stream {
-                day: std::array::from_fn(character),
-                session: at.file.try_into().ok()?,
+                day: StreamDay::first(&std::array::from_fn(character))
+                    .rolled((at.file >> 32) as u32),
+                session: at.file as u32,
             },
             _ => return None,
         };
@@ -81,18 +87,12 @@ impl FileName {
     }
 }
 
-/// The name of a trading session's directory. It has only letters and digits, so a peer cannot name a file outside the streams directory.
-pub fn day_directory(session_name: &[u8; 10]) -> String {
-    let name = session_name.iter().map(|&b| char::from(b));
-    name.filter(char::is_ascii_alphanumeric).collect()
-}
-
 impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Segment(number) => f.write_str(&segment_name(*number)),
             Self::Snapshot(index) => f.write_str(&snapshot_name(*index)),
-            Self::Stream { day, session } => write!(f, "{}/{session}.stream", day_directory(day)),
+            Self::Stream { day, session } => write!(f, "{}/{session}.stream", day.directory()),
         }
     }
 }
@@ -151,7 +151,7 @@ pub trait Check<S: Storage>: Send + fmt::Debug {
         true
     }
 
-    /// Offers message `number` of a replay, if the file is a stream that needs it.
+    /// Offers packet `number` of the day from a replay, if the file is a stream that needs it.
     fn handle_packet(&mut self, _number: u64, _packet: &[u8]) {}
 }
 

@@ -1,6 +1,6 @@
 //! Reads chunks of files that are requested by name. It verifies nothing: a damaged file still has parts that another node may need.
 
-use super::{FileName, day_directory, if_exists};
+use super::{FileName, if_exists};
 use crate::LogPosition;
 use crate::archive::{Archive, ArchiveError, ArchiveKind, open_segment_name};
 use crate::position::BLOCK_LENGTH;
@@ -73,7 +73,7 @@ impl<S: Storage> FileServer<S> {
     fn open(&self, name: FileName) -> Result<Option<S::File>, StorageError> {
         if_exists(match (name, &self.journal, &self.streams) {
             (FileName::Stream { day, session }, _, Some(streams)) => streams
-                .open_directory(&day_directory(&day))
+                .open_directory(&day.directory())
                 .and_then(|day| day.open_to_read(&crate::stream::stream_name(session))),
             (FileName::Segment(_) | FileName::Snapshot(_), Some(journal), _) => {
                 journal.open_to_read(&name.to_string())

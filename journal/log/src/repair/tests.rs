@@ -6,7 +6,7 @@ use crate::directory::{AcknowledgementPolicy, HardStateLoad, JournalMeta};
 use crate::recovery::{CommitMode, RecoveryError, RecoveryOptions, recover};
 use crate::seal::Sealer;
 use crate::storage::{MemoryStorage, StorageFile, WriteMode};
-use crate::stream::{Begin, StreamOptions, StreamWriter};
+use crate::stream::{Begin, StreamDay, StreamOptions, StreamWriter};
 use crate::testing::{DATA_LENGTH, Harness};
 use crate::{BootId, LogPosition, LogTail};
 
@@ -322,7 +322,7 @@ fn a_repaired_segment_replaces_its_damaged_copy_in_the_archive() {
 
 #[test]
 fn a_stream_and_its_index_are_repaired_in_place() {
-    let (day, session) = (*b"  20261217", 7);
+    let (day, session) = (StreamDay::first(b"  20261217"), 7);
     let root = MemoryStorage::new();
     let mut writer = StreamWriter::new(StreamOptions::default());
     let directory = root.create_directory("20261217").unwrap();
@@ -366,7 +366,7 @@ fn a_stream_and_its_index_are_repaired_in_place() {
 #[test]
 fn a_position_names_one_file_and_none_outside_the_directories() {
     let stream = |day: &[u8; 10]| FileName::Stream {
-        day: *day,
+        day: StreamDay::first(day),
         session: 70_000,
     };
     for name in [
@@ -374,6 +374,10 @@ fn a_position_names_one_file_and_none_outside_the_directories() {
         FileName::Snapshot(u64::MAX),
         stream(b" 20261217Z"),
         stream(b"ZZZZZZZZZZ"),
+        FileName::Stream {
+            day: StreamDay::first(b"  20261217").rolled(20_270_101),
+            session: 3,
+        },
     ] {
         assert_eq!(FileName::of(name.at(8_192)), Some(name));
     }

@@ -20,7 +20,8 @@ use crate::directory::{RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME, S
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
-use zerocopy::little_endian::U64;
+use crate::stream::StreamDay;
+use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Bytes of a chunk, except the last of a file. Chunks begin at block boundaries.
@@ -62,7 +63,9 @@ struct RawEntry {
     kind: U64,
     number: U64,
     length: U64,
-    day: [u8; 16],
+    /// Padded with zeros; all zeros for a file in the journal.
+    session_name: [u8; 12],
+    roll_date: U32,
 }
 const _: () = assert!(size_of::<RawEntry>() == ENTRY_LENGTH);
 
@@ -97,8 +100,8 @@ struct FileEntry {
     number: u64,
     /// Bytes of the file; for the last segment, only the committed prefix.
     length: u64,
-    /// Directory name of the trading day, padded with zeros.
-    day: [u8; 16],
+    /// `None`: the file is in the journal.
+    day: Option<StreamDay>,
 }
 
 impl FileEntry {
@@ -114,7 +117,7 @@ impl FileEntry {
     }
 
     /// The file of a trading day with this name; `None` for other files.
-    fn of_day(day: [u8; 16], name: &str, length: u64) -> Option<Self> {
+    fn of_day(day: StreamDay, name: &str, length: u64) -> Option<Self> {
         let (kind, number) = match name.split_once('.') {
             Some((session, "stream")) => (Kind::Stream, session.parse().ok()?),
             Some((session, "index")) => (Kind::StreamIndex, session.parse().ok()?),
@@ -125,7 +128,7 @@ impl FileEntry {
             kind,
             number,
             length,
-            day,
+            day: Some(day),
         })
     }
 
@@ -138,18 +141,20 @@ impl FileEntry {
     }
 
     /// The directory of a trading day; `None`: the file is in the journal.
-    fn directory(&self) -> Option<&str> {
-        let end = self.day.iter().position(|byte| *byte == 0);
-        let day = self.day.get(..end?).filter(|day| !day.is_empty())?;
-        std::str::from_utf8(day).ok()
+    fn directory(&self) -> Option<String> {
+        self.day.map(|day| day.directory())
     }
 
     fn encode(&self) -> [u8; ENTRY_LENGTH] {
+        let (day, mut session_name) = (self.day.unwrap_or_default(), [0; 12]);
+        let name = day.session_name.trim_ascii();
+        session_name[..name.len()].copy_from_slice(name);
         zerocopy::transmute!(RawEntry {
             kind: (self.kind as u64).into(),
             number: self.number.into(),
             length: self.length.into(),
-            day: self.day
+            session_name,
+            roll_date: day.roll_date.into()
         })
     }
 
@@ -168,34 +173,24 @@ impl FileEntry {
         let kind = kinds
             .into_iter()
             .find(|kind| *kind as u64 == raw.kind.get())?;
+        let day = match kind {
+            Kind::Snapshot | Kind::Segment | Kind::Skipped => None,
+            Kind::Stream | Kind::StreamIndex | Kind::DayEnd => {
+                let name = str::from_utf8(&raw.session_name).ok()?;
+                let first = StreamDay::parse(name.trim_end_matches('\0'))?;
+                Some(StreamDay::parse(
+                    &first.rolled(raw.roll_date.get()).directory(),
+                )?)
+            }
+        };
         let listed = Self {
             kind,
             number: raw.number.get(),
             length: raw.length.get(),
-            day: raw.day,
+            day,
         };
-        let is_of_day = !matches!(kind, Kind::Snapshot | Kind::Segment | Kind::Skipped);
-        let is_possible = match listed.directory() {
-            Some(day) => is_of_day && is_day(day),
-            None => !is_of_day && listed.day == [0; 16],
-        };
-        (is_possible && listed.length > 0).then_some(listed)
+        (listed.encode()[..] == *bytes && listed.length > 0).then_some(listed)
     }
-}
-
-/// Whether `name` is that of a trading day's directory: a date, with a letter if the date was
-/// reopened, or ten digits and capital letters on a later timeline.
-fn is_day(name: &str) -> bool {
-    let name = name.as_bytes();
-    let is_plain = |byte: &u8| byte.is_ascii_digit() || byte.is_ascii_uppercase();
-    let has_form = match name.len() {
-        8 | 9 => {
-            name[..8].iter().all(u8::is_ascii_digit) && name[8..].iter().all(u8::is_ascii_uppercase)
-        }
-        10 => name[0].is_ascii_uppercase(),
-        _ => false,
-    };
-    has_form && name.iter().all(is_plain)
 }
 
 #[cfg(test)]

@@ -266,7 +266,7 @@ impl<S: Storage> StateSyncReceiver<S> {
             return Ok(begin);
         }
         let directory = match file.directory() {
-            Some(day) => self.streams.open_directory(day),
+            Some(day) => self.streams.open_directory(&day),
             None => Ok(self.journal.clone()),
         };
         let directory = match directory {
@@ -326,7 +326,7 @@ impl<S: Storage> StateSyncReceiver<S> {
         }
         let (part, kept) = (format!("{name}{PART_SUFFIX}"), name + KEPT_SUFFIX);
         let directory = match listed.directory() {
-            Some(day) => self.streams.create_directory(day)?,
+            Some(day) => self.streams.create_directory(&day)?,
             None => self.journal.clone(),
         };
         remove_file(&directory, &part)?;
@@ -370,7 +370,7 @@ impl<S: Storage> StateSyncReceiver<S> {
             return Ok(());
         }
         let directory = match listed.directory() {
-            Some(day) => self.streams.open_directory(day)?,
+            Some(day) => self.streams.open_directory(&day)?,
             None => self.journal.clone(),
         };
         let name = listed.name();

@@ -1,12 +1,13 @@
 //! The sender of a state sync: lists the files that a new node needs, and reads chunks of them.
 
-use super::{CHUNK_LENGTH, ChunkPosition, FileEntry, Kind, ListHead, is_day};
+use super::{CHUNK_LENGTH, ChunkPosition, FileEntry, Kind, ListHead};
 use crate::archive::retention::{Retention, plan};
 use crate::directory::{HardStateError, HardStateLoad, JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::segment::{segment_file_length, segment_number};
 use crate::snapshot::{self, SnapshotFile};
 use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
+use crate::stream::StreamDay;
 use crate::{LogBuffer, LogPosition};
 use std::sync::Arc;
 use zerocopy::IntoBytes;
@@ -192,7 +193,7 @@ impl<S: Storage> StateSyncSender<S> {
             kind,
             number,
             length,
-            day: [0; 16],
+            day: None,
         };
         let (mut snapshots, mut files) = (Vec::new(), Vec::new());
         for index in snapshot::list(&self.journal)? {
@@ -237,14 +238,15 @@ impl<S: Storage> StateSyncSender<S> {
         let Some(streams) = &self.streams else {
             return Ok(());
         };
-        let mut days = streams.list()?;
-        days.retain(|name| is_day(name));
+        let names = streams.list()?;
+        let mut days: Vec<_> = names
+            .iter()
+            .filter_map(|name| StreamDay::parse(name))
+            .collect();
         days.pop();
-        for name in days {
-            let mut day = [0; 16];
-            day[..name.len()].copy_from_slice(name.as_bytes());
+        for day in days {
             // Retention may be removing an old day concurrently.
-            let directory = streams.open_directory(&name);
+            let directory = streams.open_directory(&day.directory());
             let names = directory.as_ref().map(Storage::list);
             let (Ok(directory), Ok(Ok(names))) = (&directory, names) else {
                 continue;
@@ -267,7 +269,7 @@ fn open<S: Storage>(
 ) -> Result<Option<S::File>, StorageError> {
     let directory = match (listed.directory(), streams) {
         (None, _) => Ok(journal.clone()),
-        (Some(day), Some(streams)) => streams.open_directory(day),
+        (Some(day), Some(streams)) => streams.open_directory(&day),
         (Some(_), None) => return Ok(None),
     };
     match directory.and_then(|directory| directory.open_to_read(&listed.name())) {

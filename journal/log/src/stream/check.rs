@@ -4,8 +4,8 @@
 
 use super::writer::create_files;
 use super::{
-    STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, Written, checksum, index_name, stored_length,
-    stream_name,
+    STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX, StreamDay, Written, checksum, index_name,
+    stored_length, stream_name,
 };
 use crate::repair::{Check, FileName, Remote, RepairError, Step, Window, if_exists};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
@@ -14,7 +14,7 @@ use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 #[derive(Debug)]
 pub struct StreamCheck<S: Storage> {
     directory: S,
-    day: [u8; 10],
+    day: StreamDay,
     session: u32,
     end: Written,
     verified: Written,
@@ -30,7 +30,7 @@ impl<S: Storage> StreamCheck<S> {
     /// read of another would force out its dirty pages, and delay its writer.
     pub fn new(
         directory: S,
-        (day, session): ([u8; 10], u32),
+        (day, session): (StreamDay, u32),
         end: Written,
         is_synced: bool,
         window: &mut Window<S::File>,
@@ -133,7 +133,12 @@ impl<S: Storage> Check<S> for StreamCheck<S> {
 
     fn missing(&mut self, _: &mut Window<S::File>) -> String {
         let (first, last) = (self.verified.count + 1, self.end.count);
-        format!("messages {first} to {last} cannot be replayed to the session")
+        let of_day = if self.day.is_rolled() {
+            " of that day"
+        } else {
+            ""
+        };
+        format!("messages {first} to {last}{of_day} cannot be replayed to the session")
     }
 
     fn handle_packet(&mut self, number: u64, packet: &[u8]) {

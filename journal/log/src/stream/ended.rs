@@ -6,8 +6,8 @@
 //! layout is in docs/journal-format.md, "Stream files".
 
 use super::{
-    CHECKSUM_LENGTH, STREAM_PACKET_LENGTH_MAX, StreamError, StreamMark, StreamMarks, StreamRead,
-    index_name, remove_checksums, stored_length, stream_name, truncate_to_mark, whole_packets,
+    CHECKSUM_LENGTH, StreamError, StreamMark, StreamMarks, index_name, stored_length, stream_name,
+    truncate_to_mark,
 };
 use crate::BootId;
 use crate::header_block::FORMAT_VERSION;
@@ -89,8 +89,8 @@ impl DayEnd {
     /// Whether both have the same counts. Checksums are not compared.
     pub fn has_same_counts(&self, other: &Self) -> bool {
         let counts = |end: &Self| -> Vec<_> {
-            let all = end.marks.iter();
-            all.map(|(id, mark)| (id, mark.packets, mark.bytes))
+            let all = end.marks.all();
+            all.map(|(id, mark)| (id, mark.before, mark.packets, mark.bytes))
                 .collect()
         };
         counts(self) == counts(other)
@@ -158,60 +158,65 @@ impl DayEnd {
         }
     }
 
-    /// Syncs the files of the next session after `after`, calculates their checksum, and returns
-    /// that session. When none is left, it writes the sealed file and returns `None`.
+    /// Hashes as much of one file as `buffer` holds, and syncs the file at its end. After the last file, it writes the sealed
+    /// `ended` and returns true.
     pub fn seal<S: Storage>(
         &mut self,
         directory: &S,
-        after: u32,
+        progress: &mut SealProgress,
         buffer: &mut [u8],
-    ) -> Result<Option<u32>, StreamError> {
-        let Some((session, mark)) = self.marks.after(after) else {
-            self.boot_id = None;
-            self.write(directory)?;
-            return Ok(None);
+    ) -> Result<bool, StreamError> {
+        let scan = match &mut progress.scan {
+            Some(scan) => scan,
+            None => {
+                let Some((session, mark)) = self.marks.after(progress.session) else {
+                    self.boot_id = None;
+                    self.write(directory)?;
+                    return Ok(true);
+                };
+                progress.session = session;
+                progress.scan.insert(StreamScan::new(session, mark, false))
+            }
         };
-        let mut scan = StreamScan::new(session, mark, 1, false);
-        while !scan.advance(directory, buffer)? {}
-        for name in [stream_name(session), index_name(session)] {
-            directory.open(&name, WriteMode::Buffered)?.sync()?;
+        if scan.advance(directory, buffer)? {
+            for name in [stream_name(scan.session), index_name(scan.session)] {
+                directory.open(&name, WriteMode::Buffered)?.sync()?;
+            }
+            if let Some(own) = self.marks.of(scan.session) {
+                own.crc = scan.done.crc;
+            }
+            progress.scan = None;
         }
-        if let Some(own) = self.marks.of(session) {
-            own.crc = scan.done.crc;
-        }
-        Ok(Some(session))
+        Ok(false)
     }
 }
 
-/// Verifies a whole stream file incrementally before any of it is sent. It compares the file with
-/// the day's mark, and finds the offset of one packet.
+/// How far [`DayEnd::seal`] has come.
+#[derive(Debug, Default)]
+pub struct SealProgress {
+    /// The session whose file was read last.
+    pub session: u32,
+    scan: Option<StreamScan>,
+}
+
+/// Verifies a whole stream file incrementally, and compares it with the day's mark.
 #[derive(Debug)]
 pub struct StreamScan {
     session: u32,
     expected: StreamMark,
     has_checksum: bool,
-    /// The number of packets before the wanted one.
-    before: u64,
-    offset: u64,
     done: StreamMark,
 }
 
 impl StreamScan {
-    /// Searches for packet `number`, which may be one more than the last.
-    pub fn new(session: u32, expected: StreamMark, number: u64, has_checksum: bool) -> Self {
+    /// `has_checksum`: whether the checksum of the mark is set.
+    pub fn new(session: u32, expected: StreamMark, has_checksum: bool) -> Self {
         Self {
             session,
             expected,
             has_checksum,
-            before: number.saturating_sub(1),
-            offset: 0,
             done: StreamMark::default(),
         }
-    }
-
-    /// Offset of the wanted packet. It is valid after [`Self::advance`] has returned true.
-    pub fn offset(&self) -> u64 {
-        self.offset
     }
 
     /// Reads as much as `buffer` holds, at least one packet. Returns true at the end. Damage is an error.
@@ -236,9 +241,6 @@ impl StreamScan {
             {
                 self.done.append(&bytes[at..at + length - CHECKSUM_LENGTH]);
                 at += length;
-                if self.done.packets == self.before {
-                    self.offset = self.done.stored_length();
-                }
             }
             if at == 0 {
                 return Err(damaged);
@@ -255,44 +257,11 @@ impl StreamScan {
     }
 }
 
-/// Copies whole packets of a session's file from `offset`, where packet `first` begins; only the
-/// first `end` bytes of the file are valid. Returns at least one packet, unless `offset` is the
-/// end. `target` must have at least [`STREAM_PACKET_LENGTH_MAX`] bytes.
-pub fn read_packets<S: Storage>(
-    directory: &S,
-    (session, first): (u32, u64),
-    (offset, end): (u64, u64),
-    target: &mut [u8],
-) -> Result<StreamRead, StreamError> {
-    if target.len() < STREAM_PACKET_LENGTH_MAX {
-        return Err(StreamError::TargetTooSmall);
-    }
-    let limit = (target.len() as u64).min(end.saturating_sub(offset)) as usize;
-    if limit == 0 {
-        return Ok(StreamRead {
-            first,
-            count: 0,
-            length: 0,
-        });
-    }
-    let file = directory.open(&stream_name(session), WriteMode::Buffered)?;
-    let read = file.read_at(offset, &mut target[..limit])?;
-    let (count, length) = whole_packets((session, first), offset, &target[..read], u64::MAX)?;
-    if count == 0 {
-        return Err(StreamError::Damaged { session, offset });
-    }
-    Ok(StreamRead {
-        first,
-        count,
-        length: remove_checksums(&mut target[..length]),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::storage::MemoryStorage;
-    use crate::stream::checksum;
+    use crate::stream::{STREAM_PACKET_LENGTH_MAX, StreamDay, StreamReader, checksum};
 
     const BOOT: BootId = BootId([5; 16]);
 
@@ -314,7 +283,7 @@ mod tests {
     fn day() -> (MemoryStorage, DayEnd, Vec<u8>) {
         let directory = MemoryStorage::new();
         let mut marks = StreamMarks::default();
-        marks.begin_day(b"  20261121");
+        marks.begin_day(StreamDay::first(b"  20261121"));
         let mut all = Vec::new();
         for number in 1..=200 {
             all.extend(stored(7, number));
@@ -332,17 +301,15 @@ mod tests {
 
     fn sealed() -> (MemoryStorage, DayEnd, Vec<u8>) {
         let (directory, mut end, all) = day();
-        let mut after = 0;
-        while let Some(done) = end.seal(&directory, after, &mut [0; 8192]).unwrap() {
-            after = done;
-        }
+        let (mut progress, mut buffer) = (SealProgress::default(), [0; 4096]);
+        while !end.seal(&directory, &mut progress, &mut buffer).unwrap() {}
         (directory, end, all)
     }
 
-    fn scan(directory: &MemoryStorage, end: &DayEnd, number: u64) -> Result<u64, StreamError> {
-        let mut scan = StreamScan::new(7, end.of(7), number, end.is_sealed());
+    fn scan(directory: &MemoryStorage, end: &DayEnd) -> Result<(), StreamError> {
+        let mut scan = StreamScan::new(7, end.of(7), end.is_sealed());
         while !scan.advance(directory, &mut [0; STREAM_PACKET_LENGTH_MAX])? {}
-        Ok(scan.offset())
+        Ok(())
     }
 
     #[test]
@@ -369,24 +336,17 @@ mod tests {
     #[test]
     fn every_number_is_found_and_read_to_the_end() {
         let (directory, end, _) = sealed();
-        let mut begin = 0;
+        assert!(truncate_to_mark(&directory, 7, &end.of(7)).unwrap());
+        let mut target = [0; 2 * STREAM_PACKET_LENGTH_MAX];
         for number in 1..=201 {
-            let offset = scan(&directory, &end, number).unwrap();
-            assert_eq!(offset, begin as u64, "packet {number}");
-            begin += stored(7, number).len();
+            let mut reader = StreamReader::ended(&directory, 7, &end.of(7)).unwrap();
+            let read = reader.read(number, &mut target).unwrap();
+            let rest: Vec<u8> = (number..=200).flat_map(packet).collect();
+            assert_eq!(
+                (&target[..read.length], read.count),
+                (&rest[..], 201 - number)
+            );
         }
-        let (mut sent, mut next, mut offset) = (Vec::new(), 1, 0);
-        let mut target = [0; STREAM_PACKET_LENGTH_MAX];
-        let length = end.of(7).stored_length();
-        while offset < length {
-            let range = (offset, length);
-            let read = read_packets(&directory, (7, next), range, &mut target).unwrap();
-            sent.extend_from_slice(&target[..read.length]);
-            next += read.count;
-            offset += read.stored_length();
-        }
-        let all: Vec<u8> = (1..=200).flat_map(packet).collect();
-        assert_eq!((sent, next), (all, 201));
     }
 
     /// A flipped bit, a truncated file, and zeros after a power cut must never be sent as messages.
@@ -397,17 +357,17 @@ mod tests {
             let mut wrong = all.clone();
             wrong[at] ^= 0x10;
             directory.put("7.stream", &wrong);
-            assert!(scan(&directory, &end, 3).is_err(), "byte {at}");
+            assert!(scan(&directory, &end).is_err(), "byte {at}");
         }
         for length in [0, 1, all.len() / 2, all.len() - 1] {
             directory.put("7.stream", &all[..length]);
-            assert!(scan(&directory, &end, 3).is_err(), "{length} bytes");
+            assert!(scan(&directory, &end).is_err(), "{length} bytes");
             let mut zeros = all[..length].to_vec();
             zeros.resize(all.len(), 0);
             directory.put("7.stream", &zeros);
-            assert!(scan(&directory, &end, 3).is_err(), "zeros from {length}");
+            assert!(scan(&directory, &end).is_err(), "zeros from {length}");
         }
         directory.put("7.stream", &all);
-        assert!(scan(&directory, &end, 3).is_ok());
+        assert!(scan(&directory, &end).is_ok());
     }
 }

@@ -3,14 +3,16 @@
 //! The layout is in docs/journal-format.md, "Snapshot", section 16.
 
 use super::writer::{create_files, repair};
-use super::{CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamError, StreamScan, Written, stream_name};
+use super::{
+    CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamDay, StreamError, StreamScan, Written, stream_name,
+};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 use std::collections::BTreeMap;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const HEAD_LENGTH: usize = 16;
-const ENTRY_LENGTH: usize = 24;
+const ENTRY_LENGTH: usize = 32;
 /// Bytes read at a time when a file is checked.
 const READ_LENGTH: usize = 1 << 20;
 
@@ -19,7 +21,8 @@ const READ_LENGTH: usize = 1 << 20;
 #[repr(C)]
 struct RawHead {
     session_name: [u8; 10],
-    reserved: [u8; 6],
+    reserved: [u8; 2],
+    roll_date: U32,
 }
 const _: () = assert!(size_of::<RawHead>() == HEAD_LENGTH);
 
@@ -31,12 +34,15 @@ struct RawMark {
     crc: U32,
     packets: U64,
     bytes: U64,
+    before: U64,
 }
 const _: () = assert!(size_of::<RawMark>() == ENTRY_LENGTH);
 
-/// How much a session was sent since the day opened.
+/// How much a session was sent on one trading day.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct StreamMark {
+    /// The number of messages on the earlier days of the trading session. The day's first message has the next number.
+    pub before: u64,
     /// The number of packets.
     pub packets: u64,
     /// Bytes of all packets, without their checksums in the file.
@@ -47,12 +53,18 @@ pub struct StreamMark {
 
 impl StreamMark {
     /// Describes what is in a file, without the checksum.
-    pub fn of_file(written: Written) -> Self {
+    pub fn of_file(before: u64, written: Written) -> Self {
         Self {
+            before,
             packets: written.count,
             bytes: written.bytes - written.count * CHECKSUM_LENGTH as u64,
             crc: 0,
         }
+    }
+
+    /// Number of the stream's last message; 0 = none.
+    pub fn last(&self) -> u64 {
+        self.before + self.packets
     }
 
     /// Accounts for one more packet.
@@ -69,11 +81,11 @@ impl StreamMark {
     }
 }
 
-/// The marks of all sessions that were sent anything on this day.
+/// The marks of all sessions that were sent anything in this trading session.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct StreamMarks {
-    /// Name of the open trading session, or of the last one; zeros before the first.
-    session_name: [u8; 10],
+    /// The open trading day, or the last one.
+    day: StreamDay,
     /// Marks by session id.
     marks: BTreeMap<u32, StreamMark>,
 }
@@ -100,36 +112,46 @@ impl StreamMarks {
         later.find(|(_, mark)| mark.packets != 0)
     }
 
-    /// Begins a new day.
-    pub fn begin_day(&mut self, session_name: &[u8; 10]) {
-        self.marks.clear();
-        self.session_name = *session_name;
+    /// Begins a new day. After a roll the numbers continue; otherwise they begin at 1.
+    pub fn begin_day(&mut self, day: StreamDay) {
+        self.day = day;
+        self.marks.retain(|_, mark| {
+            *mark = StreamMark::of_file(mark.last(), Written::default());
+            day.is_rolled() && mark.before != 0
+        });
     }
 
-    /// Name of the open trading session, or of the last one; zeros before the first.
-    pub fn session_name(&self) -> &[u8; 10] {
-        &self.session_name
+    /// The open trading day, or the last one.
+    pub fn day(&self) -> StreamDay {
+        self.day
     }
 
-    /// Session ids with their marks.
+    /// The sessions that have a file on this day, with their marks.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &StreamMark)> {
+        self.all().filter(|(_, mark)| mark.packets != 0)
+    }
+
+    /// Like [`Self::iter`], but includes sessions that were sent messages only on earlier days.
+    pub fn all(&self) -> impl Iterator<Item = (u32, &StreamMark)> {
         let all = self.marks.iter().map(|(session, mark)| (*session, mark));
-        all.filter(|(_, mark)| mark.packets != 0)
+        all.filter(|(_, mark)| mark.last() != 0)
     }
 
     /// Encodes the section.
     pub fn encode(&self) -> Vec<u8> {
         let head = RawHead {
-            session_name: self.session_name,
-            reserved: [0; 6],
+            session_name: self.day.session_name,
+            reserved: [0; 2],
+            roll_date: self.day.roll_date.into(),
         };
         let mut bytes = head.as_bytes().to_vec();
-        for (session, mark) in self.iter() {
+        for (session, mark) in self.all() {
             let entry = RawMark {
                 session: session.into(),
                 crc: mark.crc.into(),
                 packets: mark.packets.into(),
                 bytes: mark.bytes.into(),
+                before: mark.before.into(),
             };
             bytes.extend_from_slice(entry.as_bytes());
         }
@@ -140,20 +162,26 @@ impl StreamMarks {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (head, entries) = RawHead::ref_from_prefix(bytes).ok()?;
         let entries = <[RawMark]>::ref_from_bytes(entries).ok()?;
-        if head.reserved != [0; 6] {
+        if head.reserved != [0; 2] {
             return None;
         }
         let mut marks = Self::default();
-        marks.begin_day(&head.session_name);
+        marks.begin_day(StreamDay::first(&head.session_name).rolled(head.roll_date.get()));
         let mut least = 0;
         for entry in entries {
             let session = entry.session.get();
             let mark = StreamMark {
+                before: entry.before.get(),
                 crc: entry.crc.get(),
                 packets: entry.packets.get(),
                 bytes: entry.bytes.get(),
             };
-            if session < least || mark.packets == 0 || mark.bytes < 3 * mark.packets {
+            // The limit keeps all sums of lengths and numbers from overflowing.
+            let is_possible = mark.before.max(mark.bytes) < 1 << 62
+                && mark.packets <= mark.bytes / 3
+                && mark.last() != 0
+                && (mark.before == 0 || marks.day.is_rolled());
+            if session < least || !is_possible {
                 return None;
             }
             *marks.of(session)? = mark;
@@ -182,7 +210,7 @@ pub fn matches_mark<S: Storage>(
         return Ok(true);
     }
     let mut buffer = vec![0; READ_LENGTH.min(mark.stored_length() as usize)];
-    let mut scan = StreamScan::new(session, *mark, 1, true);
+    let mut scan = StreamScan::new(session, *mark, true);
     loop {
         match scan.advance(directory, &mut buffer) {
             Ok(false) => {}
@@ -216,9 +244,26 @@ mod tests {
     use crate::stream::checksum;
 
     #[test]
+    fn numbers_continue_across_rolls_and_restart_with_a_session() {
+        let (mut marks, day) = (StreamMarks::default(), StreamDay::first(b"  20261121"));
+        marks.begin_day(day);
+        for (session, date) in [(7, 20_261_122), (7, 20_261_123), (9, 20_261_124)] {
+            marks.of(session).unwrap().append(b"\x00\x02Sc");
+            marks.begin_day(day.rolled(date));
+        }
+        marks.of(9).unwrap().append(b"\x00\x02Sc");
+        let read = StreamMarks::decode(&marks.encode()).unwrap();
+        assert_eq!(read, marks);
+        assert_eq!((read.get(7).before, read.get(9).last()), (2, 2));
+        assert_eq!(read.iter().count(), 1, "only session 9 has a file");
+        marks.begin_day(StreamDay::first(b"  20261125"));
+        assert_eq!(marks.get(7).last(), 0);
+    }
+
+    #[test]
     fn marks_read_back_and_files_are_compared() {
         let mut marks = StreamMarks::default();
-        marks.begin_day(b"20261121  ");
+        marks.begin_day(StreamDay::first(b"20261121  "));
         let packets = [&b"\x00\x03Sab"[..], b"\x00\x02Sc"];
         for packet in packets {
             marks.of(7).unwrap().append(packet);
@@ -228,7 +273,7 @@ mod tests {
         let bytes = marks.encode();
         assert_eq!(bytes.len(), HEAD_LENGTH + 2 * ENTRY_LENGTH);
         let read = StreamMarks::decode(&bytes).unwrap();
-        assert_eq!(read.session_name(), b"20261121  ");
+        assert_eq!(read.day().session_name, *b"20261121  ");
         assert!(read.iter().eq(marks.iter()));
         for length in 0..bytes.len() {
             let whole =

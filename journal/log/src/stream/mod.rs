@@ -1,11 +1,15 @@
 //! Stream files: all messages to each session on one trading day, so that a client can request any
 //! of them again.
 //!
+//! Each file counts its packets from 1. After a roll, message numbers continue: packet *n* of a file is
+//! message [`StreamMark::before`] + *n* of the stream.
+//!
 //! A replay of the log rebuilds them. So they are never synced, and recovery of the journal never
 //! needs them. There is one writer, and a reader never sees an incomplete packet. The layout is in
 //! docs/journal-format.md, "Stream files".
 
 mod check;
+mod day;
 mod ended;
 mod mark;
 mod progress;
@@ -13,7 +17,8 @@ mod reader;
 mod writer;
 
 pub use check::StreamCheck;
-pub use ended::{DayEnd, StreamScan, read_packets};
+pub use day::StreamDay;
+pub use ended::{DayEnd, SealProgress, StreamScan};
 pub use mark::{StreamMark, StreamMarks, matches_mark, truncate_to_mark};
 pub use progress::{StreamProgress, Written};
 pub use reader::{StreamRead, StreamReader};

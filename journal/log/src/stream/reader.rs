@@ -1,7 +1,7 @@
-//! Reads whole packets of one stream from any message number, for retransmission to a client.
+//! Reads whole packets of one stream from any packet of its file, for retransmission to a client.
 
 use super::{
-    CHECKSUM_LENGTH, STREAM_PACKET_LENGTH_MAX, StreamError, StreamFiles, StreamProgress, Written,
+    STREAM_PACKET_LENGTH_MAX, StreamError, StreamFiles, StreamMark, StreamProgress, Written,
     remove_checksums, whole_packets,
 };
 use crate::storage::{Storage, StorageFile};
@@ -18,13 +18,6 @@ pub struct StreamRead {
     pub length: usize,
 }
 
-impl StreamRead {
-    /// Length of these packets in the file.
-    pub fn stored_length(&self) -> u64 {
-        self.length as u64 + self.count * CHECKSUM_LENGTH as u64
-    }
-}
-
 #[derive(Debug)]
 enum Extent {
     /// The writer in this process publishes the extent.
@@ -32,6 +25,8 @@ enum Extent {
         progress: Arc<StreamProgress>,
         day: u64,
     },
+    /// The day is over, and this much was written.
+    Ended(Written),
     /// There is no writer: all complete packets in the files count.
     Files,
 }
@@ -64,6 +59,15 @@ impl<S: Storage> StreamReader<S> {
         })
     }
 
+    /// Reads the file of a day that is over.
+    pub fn ended(directory: &S, session: u32, mark: &StreamMark) -> Result<Self, StreamError> {
+        let (count, bytes) = (mark.packets, mark.stored_length());
+        Ok(Self {
+            extent: Extent::Ended(Written { count, bytes }),
+            ..Self::of_files(directory, session)?
+        })
+    }
+
     /// Reads files without a writer.
     pub fn of_files(directory: &S, session: u32) -> Result<Self, StreamError> {
         let files = StreamFiles::open(directory, session)?;
@@ -81,6 +85,7 @@ impl<S: Storage> StreamReader<S> {
             Extent::Live { progress, day } => progress
                 .written(self.session, *day)
                 .ok_or(StreamError::DayOver),
+            Extent::Ended(written) => Ok(*written),
             Extent::Files => Ok(Written {
                 count: u64::MAX,
                 bytes: self.files.stream.length()?,
@@ -126,7 +131,7 @@ impl<S: Storage> StreamReader<S> {
         let most = written.count - number + 1;
         let first = (self.session, number);
         let (count, length) = whole_packets(first, offset, &target[..read], most)?;
-        if count == 0 && matches!(self.extent, Extent::Live { .. }) {
+        if count == 0 && !matches!(self.extent, Extent::Files) {
             // The writer has written this packet, but the file ends before it does.
             let session = self.session;
             return Err(StreamError::Damaged { session, offset });

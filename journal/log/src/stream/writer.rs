@@ -3,8 +3,8 @@
 
 use super::{
     CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, STREAM_PACKET_LENGTH_MAX,
-    STREAM_SESSIONS_MAX, StreamError, StreamFiles, StreamProgress, Written, checksum, index_name,
-    packet_length, stream_name,
+    STREAM_SESSIONS_MAX, StreamError, StreamFiles, StreamMark, StreamMarks, StreamProgress,
+    Written, checksum, index_name, packet_length, stream_name,
 };
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 use std::collections::{BTreeMap, VecDeque};
@@ -54,6 +54,8 @@ pub struct StreamSlot(usize);
 #[derive(Debug)]
 struct Stream<F> {
     session: u32,
+    /// See [`StreamMark::before`].
+    before: u64,
     /// How much is in the file.
     written: Written,
     /// The number of appended packets, including those in `chunk`.
@@ -72,6 +74,9 @@ struct Stream<F> {
 pub struct StreamWriter<S: Storage> {
     options: StreamOptions,
     day: Option<S>,
+    begin: Begin,
+    /// The marks with which the day was begun.
+    begun: StreamMarks,
     streams: Vec<Stream<S::File>>,
     slots: BTreeMap<u32, StreamSlot>,
     progress: Arc<StreamProgress>,
@@ -95,6 +100,8 @@ impl<S: Storage> StreamWriter<S> {
         Self {
             options,
             day: None,
+            begin: Begin::Fresh,
+            begun: StreamMarks::default(),
             streams: Vec::new(),
             slots: BTreeMap::new(),
             progress: StreamProgress::new(),
@@ -115,13 +122,24 @@ impl<S: Storage> StreamWriter<S> {
         &self.progress
     }
 
-    /// Begins a trading day in its own directory. The streams of the previous day are flushed and
-    /// closed.
+    /// Like [`Self::begin_day_at`], for a day whose streams begin at number 1.
     pub fn begin_day(&mut self, directory: S, begin: Begin) -> Result<(), StreamError> {
+        self.begin_day_at(directory, begin, &StreamMarks::default())
+    }
+
+    /// Begins a trading day in its own directory, with the first numbers of `marks`. The streams of the previous day are
+    /// flushed and closed.
+    pub fn begin_day_at(
+        &mut self,
+        directory: S,
+        begin: Begin,
+        marks: &StreamMarks,
+    ) -> Result<(), StreamError> {
         if self.day.is_some() {
             self.flush_all()?;
         }
-        self.progress.begin_day();
+        self.progress.begin_day(marks);
+        (self.begin, self.begun) = (begin, marks.clone());
         self.streams.clear();
         self.unwritten.clear();
         self.slots.clear();
@@ -138,8 +156,8 @@ impl<S: Storage> StreamWriter<S> {
         Ok(())
     }
 
-    /// Returns the stream of `session`, and creates it if necessary. This allocates memory: call it only at start or
-    /// when a session is defined.
+    /// Returns the stream of `session`, and creates it if necessary. This allocates memory: call it once per
+    /// session and day. In a fresh directory, the files are created by the first flush.
     pub fn add_session(&mut self, session: u32) -> Result<StreamSlot, StreamError> {
         if let Some(slot) = self.slots.get(&session) {
             return Ok(*slot);
@@ -148,11 +166,15 @@ impl<S: Storage> StreamWriter<S> {
             return Err(StreamError::UnknownSession { session });
         }
         let directory = self.day.as_ref().ok_or(StreamError::NoDay)?;
-        let written = repair(&create_files(directory, session)?, session)?;
+        let written = match self.begin {
+            Begin::Fresh => Written::default(),
+            Begin::Resume => repair(&create_files(directory, session)?, session)?,
+        };
         let slot = StreamSlot(self.streams.len());
         let entries = self.options.chunk_length / (3 * STREAM_INDEX_INTERVAL as usize) + 1;
         self.streams.push(Stream {
             session,
+            before: self.begun.get(session).before,
             written,
             count: written.count,
             chunk: Vec::with_capacity(self.options.chunk_length),
@@ -176,13 +198,29 @@ impl<S: Storage> StreamWriter<S> {
     pub fn next_number(&self, slot: StreamSlot) -> u64 {
         self.streams
             .get(slot.0)
-            .map_or(1, |stream| stream.count + 1)
+            .map_or(1, |stream| stream.before + stream.count + 1)
     }
 
     /// What is in each session's file, in any order.
     pub fn written(&self) -> impl Iterator<Item = (u32, Written)> {
         let all = self.streams.iter();
         all.map(|stream| (stream.session, stream.written))
+    }
+
+    /// The day's marks, for what is in the files. They have no checksums.
+    pub fn marks(&self) -> StreamMarks {
+        let mut marks = self.begun.clone();
+        for stream in &self.streams {
+            if let Some(mark) = marks.of(stream.session) {
+                *mark = StreamMark::of_file(stream.before, stream.written);
+            }
+        }
+        marks
+    }
+
+    /// The number of streams that may have buffered packets. So many calls of [`Self::do_work`] write them all.
+    pub fn unwritten_count(&self) -> usize {
+        self.unwritten.len()
     }
 
     /// Returns the offset after packet `count` in the file; `None` if the file has fewer packets.
@@ -204,7 +242,7 @@ impl<S: Storage> StreamWriter<S> {
             .map(Some)
     }
 
-    /// Appends packet `number` in the form in which it is sent: length, `S`, payload. It writes to the file only if the
+    /// Appends message `number` in the form in which it is sent: length, `S`, payload. It writes to the file only if the
     /// chunk is full.
     #[inline]
     pub fn append(
@@ -218,14 +256,16 @@ impl<S: Storage> StreamWriter<S> {
         if packet_length(packet) != Ok(Some(packet.len())) {
             return Err(StreamError::Packet { session });
         }
+        // From here on, the number within the file.
+        let number = number.saturating_sub(stream.before);
         if number <= stream.count {
             return Ok(Appended::Known);
         }
         if number != stream.count + 1 {
             return Err(StreamError::Gap {
                 session,
-                last: stream.count,
-                number,
+                last: stream.before + stream.count,
+                number: stream.before + number,
             });
         }
         if stream.chunk.len() + packet.len() + CHECKSUM_LENGTH > self.options.chunk_length {
@@ -305,12 +345,13 @@ impl<S: Storage> StreamWriter<S> {
         Ok(())
     }
 
-    /// Truncates a stream to its first `count` packets. Recovery does so to match a snapshot,
+    /// Truncates a stream after message `last`. Recovery does so to match a snapshot,
     /// before there is any reader.
-    pub fn cut(&mut self, slot: StreamSlot, count: u64) -> Result<(), StreamError> {
+    pub fn cut(&mut self, slot: StreamSlot, last: u64) -> Result<(), StreamError> {
         self.flush(slot)?;
         self.open_files(slot.0)?;
         let stream = &mut self.streams[slot.0];
+        let count = last.saturating_sub(stream.before);
         if count >= stream.written.count {
             return Ok(());
         }
@@ -362,7 +403,7 @@ impl<S: Storage> StreamWriter<S> {
                 Err(error) if error.is_out_of_descriptors() && self.open_count > 0 => {
                     self.close_one();
                 }
-                // The file was deleted. Its beginning is restored by a repair.
+                // This is its first flush. Or the file was deleted, and a repair restores its beginning.
                 Err(StorageError::NotFound { .. }) => break create_files(directory, session)?,
                 opened => break opened?,
             }

@@ -5,12 +5,12 @@ use crate::repair::job::Job;
 use crate::streams::{LiveStreams, day_directories};
 use lockstep_journal::archive::{ArchiveKind, archive_location};
 use lockstep_journal::repair::{
-    FileName, LogEnd, SegmentCheck, SnapshotCheck, StreamCheck, Window, day_directory,
+    FileName, LogEnd, SegmentCheck, SnapshotCheck, StreamCheck, Window,
 };
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::snapshot::{self, snapshot_name};
 use lockstep_journal::storage::{Storage, StorageError, exists};
-use lockstep_journal::stream::{DayEnd, Written};
+use lockstep_journal::stream::{DayEnd, StreamDay, Written};
 use lockstep_journal::{LogBuffer, LogPosition};
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ impl<S: Storage> Inventory<S> {
         let snapshots = self.update_files()?;
         let mut files = Vec::new();
         for name in day_directories(&self.streams.root)?.iter().rev() {
-            let Ok(day) = format!("{name:>10}").as_bytes().try_into() else {
+            let Some(day) = StreamDay::parse(name) else {
                 continue;
             };
             let sessions = match self.day_end(&day)? {
@@ -129,8 +129,8 @@ impl<S: Storage> Inventory<S> {
     }
 
     /// The directory of a trading day that is over, and what it must hold.
-    fn day_end(&self, day: &[u8; 10]) -> Result<Option<(S, DayEnd)>, StorageError> {
-        match self.streams.root.open_directory(&day_directory(day)) {
+    fn day_end(&self, day: &StreamDay) -> Result<Option<(S, DayEnd)>, StorageError> {
+        match self.streams.root.open_directory(&day.directory()) {
             Err(StorageError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
             Ok(directory) => Ok(DayEnd::read(&directory)?.map(|end| (directory, end))),
@@ -161,7 +161,7 @@ impl<S: Storage> Inventory<S> {
             FileName::Stream { day, session } => {
                 let (directory, end, is_synced) = match self.streams.written(&day, session) {
                     Some(end) => {
-                        let directory = self.streams.root.create_directory(&day_directory(&day));
+                        let directory = self.streams.root.create_directory(&day.directory());
                         (directory?, end, false)
                     }
                     None => {

@@ -1,0 +1,126 @@
+//! Finds the directories that hold a session's messages of past days.
+
+use super::live::OpenDay;
+use super::retention::{date_of, days};
+use lockstep_journal::storage::{Storage, StorageError};
+use lockstep_journal::stream::{DayEnd, StreamDay, StreamMark};
+use std::collections::BTreeMap;
+
+/// The position of a reader in a session's stream.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StreamCursor {
+    pub session_name: [u8; 10],
+    pub session: u32,
+    /// Days before this date (YYYYMMDD) are private to an earlier user of the session id.
+    pub date_min: u32,
+    /// Number of the next message.
+    pub number: u64,
+    /// The number after the last message of an earlier trading session; `None` for the current one.
+    pub end: Option<u64>,
+}
+
+/// One session's file of a past day.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PastFile {
+    pub day: StreamDay,
+    pub mark: StreamMark,
+    pub is_sealed: bool,
+}
+
+/// The part of a stream that past days hold. It has no gap, and ends where the stream ends or its open day begins.
+#[derive(Debug)]
+pub(super) struct Retained {
+    /// Number of the first available message.
+    pub first: u64,
+    /// The number after the last message in `files`.
+    pub end: u64,
+    /// Latest first.
+    pub files: Vec<PastFile>,
+    /// Whether the trading session is still being written.
+    pub is_open: bool,
+}
+
+impl Retained {
+    /// The file that has message `number`.
+    pub fn file_of(&self, number: u64) -> Option<&PastFile> {
+        let has = |file: &&PastFile| file.mark.before < number && number <= file.mark.last();
+        self.files.iter().find(has)
+    }
+}
+
+/// The stream directories, with a cache of their end markers.
+#[derive(Debug)]
+pub(super) struct PastDays<S> {
+    pub root: S,
+    pub open: OpenDay,
+    ends: BTreeMap<String, DayEnd>,
+}
+
+impl<S: Storage> PastDays<S> {
+    pub fn new(root: S) -> Self {
+        Self {
+            root,
+            open: OpenDay::default(),
+            ends: BTreeMap::new(),
+        }
+    }
+
+    /// Drops the cached end markers.
+    pub fn clear_cache(&mut self) {
+        self.ends.clear();
+    }
+
+    /// What the cursor's reader can get. `None`: the trading session is unknown, or its last day is incomplete.
+    pub fn retained(&mut self, cursor: &StreamCursor) -> Result<Option<Retained>, StorageError> {
+        let (open, open_mark) = {
+            let open = self.open.lock();
+            (open.1.day(), open.1.get(cursor.session))
+        };
+        let is_open = open.is_of(&cursor.session_name);
+        let mut end = is_open.then_some(open_mark.before + 1);
+        let (mut first, mut files) = (end, Vec::new());
+        let names = days(&self.root)?;
+        self.ends.retain(|name, _| names.contains(name));
+        for name in names {
+            let is_past =
+                |day: &StreamDay| day.is_of(&cursor.session_name) && !(is_open && *day >= open);
+            let Some(day) = StreamDay::parse(&name).filter(is_past) else {
+                continue;
+            };
+            if date_of(&name) < Some(cursor.date_min) {
+                break;
+            }
+            let Some(ended) = self.end_of(name)? else {
+                break;
+            };
+            let (mark, is_sealed) = (ended.of(cursor.session), ended.is_sealed());
+            if first.is_some_and(|first| first != mark.last() + 1) {
+                break;
+            }
+            end.get_or_insert(mark.last() + 1);
+            first = Some(mark.before + 1);
+            files.push(PastFile {
+                day,
+                mark,
+                is_sealed,
+            });
+        }
+        Ok(first.zip(end).map(|(first, end)| Retained {
+            first,
+            end,
+            files,
+            is_open,
+        }))
+    }
+
+    fn end_of(&mut self, name: String) -> Result<Option<&DayEnd>, StorageError> {
+        if !self.ends.contains_key(&name) {
+            let end = match self.root.open_directory(&name) {
+                Err(StorageError::NotFound { .. }) => None,
+                opened => DayEnd::read(&opened?)?,
+            };
+            self.ends.extend(end.map(|end| (name.clone(), end)));
+        }
+        Ok(self.ends.get(&name))
+    }
+}

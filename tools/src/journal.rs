@@ -58,7 +58,7 @@ pub enum JournalCommand {
     Replay(replay::ReplayArguments),
     /// Find the first difference between two journals; exit code 1 if there is one
     Diff(diff::DiffArguments),
-    /// Export tables as CSV or Parquet, or a trading day as ITCH 5.0
+    /// Export tables as CSV or Parquet, or trading days as ITCH 5.0
     Export(export::ExportArguments),
     /// List the log buffers in this host's shared memory, and whether their journals still need them
     Buffers(log_buffers::BuffersArguments),

@@ -126,7 +126,7 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
     let whole = opened
         .snapshots
         .iter()
-        .filter(|listed| listed.info.is_some());
+        .filter(|listed| opened.snapshot_info(listed).is_some());
     let snapshots = whole.map(|listed| (ArchiveKind::Snapshot, listed.index));
     let before = archive.entries().len();
     let files: Vec<_> = segments.chain(snapshots).collect();

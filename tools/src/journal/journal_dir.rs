@@ -23,6 +23,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 /// A journal opened for reading: everything except the log itself.
 #[derive(Debug)]
@@ -39,7 +40,7 @@ pub struct OpenedJournal {
     pub holder: Option<u32>,
     /// Numbers of the existing segments, in ascending order.
     pub segments: Vec<u64>,
-    /// Snapshots in ascending order. `info` is `None` if the header is damaged.
+    /// Snapshots in ascending order.
     pub snapshots: Vec<SnapshotEntry>,
     /// Problems of the meta file, the hard state or the log buffer.
     pub findings: Vec<Finding>,
@@ -76,7 +77,8 @@ pub struct ArchiveArguments {
 #[derive(Clone, Debug)]
 pub struct SnapshotEntry {
     pub index: u64,
-    pub info: Option<SnapshotInfo>,
+    /// Read on first use, because an archived snapshot must be unpacked for it.
+    info: OnceLock<Option<SnapshotInfo>>,
 }
 
 /// Opens a journal. `directory` is the data directory or the journal directory in it. `log_buffer`
@@ -166,7 +168,7 @@ fn open_storage(
     let meta = meta(&storage, &segments, &mut findings)?;
     let hard_state = hard_state(&storage, &meta, &segments, &mut findings)?;
     let holder = holder(&directory);
-    let snapshots = snapshots(&storage, &meta)?;
+    let snapshots = snapshots(&storage)?;
     let mut opened = OpenedJournal {
         directory,
         storage,
@@ -250,7 +252,8 @@ impl OpenedJournal {
         let mut info = self
             .snapshots
             .iter()
-            .filter_map(|entry| entry.info.as_ref());
+            .rev()
+.filter_map(|entry| self.snapshot_info(entry));
         info.any(|info| info.tail.position.segment(length) >= first)
     }
 
@@ -278,12 +281,21 @@ impl OpenedJournal {
         Fatal::new(ExitCode::Incomplete, message)
     }
 
+    /// A snapshot's header; `None` if it is damaged.
+    pub fn snapshot_info<'a>(&self, entry: &'a SnapshotEntry) -> Option<&'a SnapshotInfo> {
+        let read = || {
+            let file = SnapshotFile::open(&self.storage, entry.index, self.meta.cluster_id);
+            file.ok().map(|file| file.header().info.clone())
+        };
+        entry.info.get_or_init(read).as_ref()
+    }
+
     /// The newest snapshot according to the headers.
     pub fn newest_snapshot(&self) -> Option<&SnapshotInfo> {
         self.snapshots
             .iter()
             .rev()
-            .find_map(|entry| entry.info.as_ref())
+            .find_map(|entry| self.snapshot_info(entry))
     }
 
     fn observe_own(&mut self) -> Result<(), Failure> {
@@ -410,15 +422,12 @@ pub fn locate(directory: &Path) -> Result<PathBuf, Failure> {
     Err(Failure::new(ExitCode::JournalMissing, message))
 }
 
-fn snapshots(storage: &LayeredStorage, meta: &JournalMeta) -> Result<Vec<SnapshotEntry>, Failure> {
+fn snapshots(storage: &LayeredStorage) -> Result<Vec<SnapshotEntry>, Failure> {
     let indices = snapshot::list(storage)
         .map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
-    let entries = indices.into_iter().map(|index| {
-        let file = SnapshotFile::open(storage, index, meta.cluster_id);
-        SnapshotEntry {
-            index,
-            info: file.ok().map(|file| file.header().info.clone()),
-        }
+    let entries = indices.into_iter().map(|index| SnapshotEntry {
+        index,
+        info: OnceLock::new(),
     });
     Ok(entries.collect())
 }

@@ -96,6 +96,10 @@ pub trait LogSink: EventSink {
     fn batch_applied(&mut self, _: &StateMachine) -> Result<(), Failure> {
         Ok(())
     }
+    /// Called after each batch. `true` ends the replay without an error.
+    fn is_done(&self) -> bool {
+        false
+    }
 }
 
 impl LogSink for NullSink {}
@@ -163,15 +167,6 @@ pub struct Replayed {
 }
 
 impl Replayed {
-    /// Like [`Self::result`], for results that need the log from its start.
-    pub fn full_log_result(&self, opened: &OpenedJournal, extent: &Extent) -> Result<(), Fatal> {
-        self.result(extent)?;
-        if self.first_sequence > 1 && extent.from_snapshot.is_none() {
-            return Err(opened.incomplete("the result is valid only", self.first_sequence));
-        }
-        Ok(())
-    }
-
     /// Warns on standard error if a torn tail was skipped, for commands whose output does not show
     /// that.
     pub fn warn_of_torn_tail(&self) {
@@ -387,7 +382,9 @@ impl<S: LogSink> Run<S> {
             self.done = true;
             return Ok(());
         }
-        self.sink.batch_applied(&self.replayer.machine)
+        self.sink.batch_applied(&self.replayer.machine)?;
+        self.done |= self.sink.is_done();
+        Ok(())
     }
 
     /// Applies the first records of a batch as a separate batch with the same index and time. The result is the

@@ -63,7 +63,7 @@ fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
         let serves = |info: &&SnapshotInfo| {
             info.tail.position.segment(length) >= first && is_within(info, extent)
         };
-        if listed.info.as_ref().filter(serves).is_none() {
+        if opened.snapshot_info(listed).filter(serves).is_none() {
             continue;
         }
         match from_snapshot(opened, listed.index) {
@@ -78,6 +78,43 @@ fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
     Err(opened.incomplete(&message, opened.first_sequence()).into())
 }
 
+/// The index of the newest usable snapshot within `extent` whose state is accepted. `accepts` must hold for all states
+/// up to some point of the log and for none after it: the search is binary, since it loads each snapshot that it tries.
+pub fn newest_snapshot(
+    opened: &OpenedJournal,
+    extent: &Extent,
+    accepts: impl Fn(&StateMachine) -> bool,
+) -> Option<u64> {
+    let first_segment = opened.segments.first().copied().unwrap_or(0);
+    let mut candidates: Vec<_> = opened.snapshots.iter().collect();
+    let mut newest = None;
+    while !candidates.is_empty() {
+        let middle = candidates.len() / 2;
+        let index = candidates[middle].index;
+        let Some(info) = opened.snapshot_info(candidates[middle]) else {
+            candidates.remove(middle);
+            continue;
+        };
+        if info.tail.position.segment(opened.meta.segment_data_length) < first_segment {
+            // The log that follows it is gone.
+            candidates.drain(..=middle);
+            continue;
+        }
+        let loaded = is_within(info, extent).then(|| from_snapshot(opened, index));
+        match loaded {
+            Some(Ok(begin)) if accepts(&begin.replayer.machine) => {
+                newest = Some(index);
+                candidates.drain(..=middle);
+            }
+            Some(Err(_)) => {
+                candidates.remove(middle);
+            }
+            _ => candidates.truncate(middle),
+        }
+    }
+    newest
+}
+
 /// Returns whether the snapshot contains nothing after the requested end.
 fn is_within(info: &SnapshotInfo, extent: &Extent) -> bool {
     extent
@@ -88,7 +125,7 @@ fn is_within(info: &SnapshotInfo, extent: &Extent) -> bool {
             .is_none_or(|until| Utc(info.tail.timestamp) <= until)
 }
 
-fn from_snapshot(opened: &OpenedJournal, index: u64) -> Result<Begin, Unusable> {
+pub fn from_snapshot(opened: &OpenedJournal, index: u64) -> Result<Begin, Unusable> {
     let file = SnapshotFile::open(&opened.storage, index, opened.meta.cluster_id)?;
     let loaded = load(&file, Capacity::default())?;
     Ok(Begin {

@@ -1,15 +1,16 @@
-//! Exports a trading day as the public market data feed (`lockstep_feed`), one file for each trading session.
+//! Exports the public market data feed (`lockstep_feed`), one self-contained file for each trading day.
 //!
-//! A day that was reopened has more than one trading session.
+//! A day that was reopened has more than one trading session, and a file for each.
 
 use super::super::output::Failure;
 use super::super::replay::LogSink;
+use super::selection::{Day, Selection};
 use super::{NewFile, Written};
 use lockstep_core::StateMachine;
 use lockstep_feed::{Feed, Output};
 use lockstep_journal::BatchHeader;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{Record, Sequence};
+use lockstep_record::{Record, Sequence, SessionName};
 use lockstep_runtime::fatal::ExitCode;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -28,179 +29,120 @@ impl ItchFile {
         self.file.write_all(message)
     }
 
-    /// Writes a length of zero, which ends the file.
-    fn end(&mut self) -> io::Result<()> {
-        self.file.write_all(&[0, 0])
+    fn finish(self) -> Result<Written, Failure> {
+        let (path, bytes) = self.file.finish()?;
+        Ok(Written {
+            name: "itch",
+            path,
+            bytes,
+            count: self.messages,
+        })
     }
 }
 
-/// The files of the requested day.
+/// The files of the selected days.
+#[derive(Default)]
 struct Files {
-    /// The requested date or trading session; `None` = the last date.
-    wanted: Option<String>,
     directory: PathBuf,
-    /// Date of the day that was written; 0 = none.
-    date: u32,
-    /// Names of the sessions that were written.
-    sessions: Vec<String>,
-    /// Files of that day's earlier sessions.
-    earlier: Vec<ItchFile>,
-    current: ItchFile,
-    complete: bool,
+    selection: Selection,
+    /// The day and time of the current event.
+    day: Day,
+    timestamp: u64,
+    /// Date, session name and file stem of each file that was begun.
+    begun: Vec<(u32, String, String)>,
+    written: Vec<Written>,
+    current: Option<ItchFile>,
     failure: Option<Failure>,
 }
 
 impl Files {
-    fn is_wanted_session(&self, name: &str) -> bool {
-        // The first session of a day is named after the date, and a date selects all sessions of
-        // that day.
-        let is_date = |wanted: &str| wanted.bytes().all(|byte| byte.is_ascii_digit());
-        let wanted = self.wanted.as_deref();
-        wanted.is_some_and(|wanted| !is_date(wanted) && wanted.eq_ignore_ascii_case(name))
-    }
-
-    fn wants(&self, date: u32, name: &str) -> bool {
-        let wanted = self.wanted.as_ref();
-        wanted.is_none_or(|wanted| *wanted == date.to_string()) || self.is_wanted_session(name)
-    }
-
-    /// The venue names sessions after their date. If a log has other names, its files are named by date, with a number
-    /// if the date has several sessions.
-    fn file_stem(&self, date: u32, name: &str) -> String {
-        let date_text = date.to_string();
+    /// A file is named after its session if that begins with the date. Otherwise it is named by date, with a number if the
+    /// name is taken.
+    fn file_stem(&self, day: u32, name: &str) -> String {
+        let date = day.to_string();
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        if is_plain && name.starts_with(&date_text) {
-            name.to_owned()
-        } else if lockstep_record::SessionName::parse(name.as_bytes())
-            .is_some_and(|name| name.timeline != 0)
-        {
-            format!("{date_text}-{name}")
-        } else if self.date == date {
-            format!("{date_text}-{}", self.sessions.len() + 1)
-        } else {
-            date_text
+        let stem = match SessionName::parse(name.as_bytes()) {
+            _ if is_plain && name.starts_with(&date) => name.to_owned(),
+            Some(parsed) if parsed.timeline != 0 => format!("{date}-{name}"),
+            _ => date,
+        };
+        if self.begun.iter().all(|(_, _, other)| *other != stem) {
+            return stem;
         }
+        let earlier = self.begun.iter().filter(|(other, ..)| *other == day);
+        format!("{stem}-{}", earlier.count() + 1)
     }
 
-    fn keep(&mut self, written: io::Result<()>) {
-        if let Err(error) = written {
-            let failure = self.current.file.failed(&error);
-            self.failure.get_or_insert(failure);
-        }
+    fn fail(&mut self, failure: Failure) {
+        self.failure.get_or_insert(failure);
+        self.current = None;
     }
 }
 
 impl Output for Files {
     fn begin(&mut self, date: u32, session: &str) -> bool {
-        if !self.wants(date, session) {
+        if !self.selection.contains(&self.day, self.timestamp) {
             return false;
         }
-        let name = format!("{}.itch", self.file_stem(date, session));
-        let file = match NewFile::begin(&self.directory, &name) {
-            Ok(file) => file,
-            Err(failure) => {
-                self.failure.get_or_insert(failure);
-                return false;
-            }
-        };
-        let before = std::mem::replace(&mut self.current, ItchFile { file, messages: 0 });
-        if self.date == date {
-            self.earlier.push(before);
-        } else {
-            self.earlier.clear();
-            self.sessions.clear();
+        let stem = self.file_stem(date, session);
+        match NewFile::create(&self.directory, &format!("{stem}.itch")) {
+            Ok(file) => self.current = Some(ItchFile { file, messages: 0 }),
+            Err(failure) => self.fail(failure),
         }
-        self.sessions.push(session.to_owned());
-        self.date = date;
-        self.complete = false;
+        self.begun.push((date, session.to_owned(), stem));
         true
     }
 
     fn message(&mut self, message: &[u8]) {
-        let written = self.current.message(message);
-        self.keep(written);
+        if let Some(current) = &mut self.current
+            && let Err(error) = current.message(message)
+        {
+            let failure = current.file.failed(&error);
+            self.fail(failure);
+        }
     }
 
     fn end(&mut self) {
-        let written = self.current.end();
-        self.keep(written);
-        self.complete = true;
+        let Some(mut current) = self.current.take() else {
+            return;
+        };
+        // A length of zero ends the file.
+        let ended = current.file.write_all(&[0, 0]);
+        let ended = ended.map_err(|error| current.file.failed(&error));
+        match ended.and_then(|()| current.finish()) {
+            Ok(written) => self.written.push(written),
+            Err(failure) => self.fail(failure),
+        }
     }
 }
 
-/// Receives the events of a replay and writes the requested day.
+/// Receives the events of a replay and writes the selected days.
 pub struct DayFeed {
     feed: Feed<Files>,
-    /// Date of the last day that began before the replayed part.
-    date_before: u32,
 }
 
 impl DayFeed {
-    pub fn new(wanted: Option<String>, directory: &Path) -> Result<Self, Failure> {
-        // This placeholder is never written. Creating it fails early if the directory is not
-        // writable.
-        let file = NewFile::begin(directory, "day.itch")?;
-        let files = Files {
-            wanted,
+    pub fn new(selection: Selection, directory: &Path) -> Self {
+        let feed = Feed::new(Files {
+            selection,
             directory: directory.to_owned(),
-            date: 0,
-            sessions: Vec::new(),
-            earlier: Vec::new(),
-            current: ItchFile { file, messages: 0 },
-            complete: false,
-            failure: None,
-        };
-        Ok(Self {
-            feed: Feed::new(files),
-            date_before: 0,
-        })
+            ..Files::default()
+        });
+        Self { feed }
     }
 
+    /// The last day, the session of each file, and whether the last file reaches the end of its day.
     pub fn report(&self) -> Value {
         let files = self.feed.output();
-        json!({ "day": files.date, "sessions": files.sessions, "complete": files.complete })
+        let day = files.begun.last().map(|(date, ..)| date);
+        let sessions: Vec<_> = files.begun.iter().map(|(_, name, _)| name).collect();
+        json!({ "day": day, "sessions": sessions, "complete": files.current.is_none() })
     }
 
-    /// Returns whether the requested day began in the replayed part.
-    pub fn has_day(&self) -> bool {
-        self.feed.output().date != 0
-    }
-
-    /// Returns whether the requested day had a session before the replayed part, which would then be missing.
-    pub fn misses_earlier_session(&self) -> bool {
-        let files = self.feed.output();
-        let is_one_wanted = files
-            .sessions
-            .iter()
-            .any(|name| files.is_wanted_session(name));
-        files.date != 0 && files.date == self.date_before && !is_one_wanted
-    }
-
-    /// Gives each session's file its final name.
     pub fn finish(self) -> Result<Vec<Written>, Failure> {
-        let files = self.feed.into_output();
-        if files.date == 0 {
-            let message = match files.wanted {
-                Some(wanted) => format!("no trading day or session {wanted} is in the log"),
-                None => "no trading day is in the log".to_owned(),
-            };
-            return Err(Failure::new(ExitCode::CheckFailed, message));
-        }
-        let mut written = files.earlier;
-        written.push(files.current);
-        for itch in &written {
-            itch.file.refuse_to_overwrite()?;
-        }
-        let written = written.into_iter().map(|itch| {
-            let (path, bytes) = itch.file.finish()?;
-            Ok(Written {
-                name: "itch",
-                path,
-                bytes,
-                count: itch.messages,
-            })
-        });
-        written.collect()
+        let mut files = self.feed.into_output();
+        files.written.extend(files.current.map(ItchFile::finish).transpose()?);
+        Ok(files.written)
     }
 }
 
@@ -218,6 +160,7 @@ impl EventSink for DayFeed {
     }
 
     fn control(&mut self, control: &Control) {
+        self.feed.output_mut().day.follow(control);
         self.feed.control(control);
     }
 }
@@ -225,12 +168,17 @@ impl EventSink for DayFeed {
 impl LogSink for DayFeed {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         self.feed.begin(machine);
-        self.date_before = machine.day().date;
+        self.feed.output_mut().day = Day::of(machine);
         Ok(())
     }
 
     fn batch(&mut self, header: &BatchHeader) {
         self.feed.batch(header.timestamp);
+        let files = self.feed.output_mut();
+        files.timestamp = header.timestamp;
+        if files.begun.is_empty() && files.selection.contains(&files.day, header.timestamp) {
+            self.feed.join();
+        }
     }
 
     fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
@@ -239,5 +187,10 @@ impl LogSink for DayFeed {
             return Err(failure);
         }
         result.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))
+    }
+
+    fn is_done(&self) -> bool {
+        let files = self.feed.output();
+        files.selection.ends_before(&files.day)
     }
 }

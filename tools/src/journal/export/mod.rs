@@ -1,4 +1,4 @@
-//! `lockstep journal export`: writes tables as CSV or Parquet, and a trading day as ITCH 5.0.
+//! `lockstep journal export`: writes tables as CSV or Parquet, and trading days as ITCH 5.0.
 //!
 //! All data comes from the events of a replay, so it matches what clients received. A file is
 //! renamed into place only when it is complete, and an existing file is never overwritten.
@@ -8,6 +8,7 @@ mod csv;
 mod feed;
 mod parquet;
 mod rows;
+mod selection;
 mod table;
 
 use super::arguments::JournalArguments;
@@ -17,6 +18,7 @@ use super::replay::{Extent, Replayed, replay};
 use crate::output::write_code;
 use clap::{Args, ValueEnum};
 use lockstep_runtime::fatal::ExitCode;
+use selection::Selection;
 use serde_json::{Value, json};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -29,7 +31,7 @@ pub enum Format {
     Csv,
     /// One Snappy-compressed file for each table
     Parquet,
-    /// Nasdaq TotalView-ITCH 5.0 of one trading day, as BinaryFILE
+    /// Nasdaq TotalView-ITCH 5.0, one BinaryFILE for each trading day
     Itch,
 }
 
@@ -46,10 +48,8 @@ pub struct ExportArguments {
     /// Export only this table (CSV, Parquet); can be repeated [default: all]
     #[arg(long, value_enum)]
     table: Vec<Table>,
-    /// Trading day to export (ITCH): YYYYMMDD for all its trading sessions, or a session name such as 20261217B
-    /// [default: the last day]
-    #[arg(long, value_name = "DATE|SESSION")]
-    day: Option<String>,
+    #[command(flatten)]
+    selection: Selection,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -95,14 +95,14 @@ impl Write for NewFile {
 
 impl NewFile {
     fn create(directory: &Path, name: &str) -> Result<Self, Failure> {
-        let file = Self::begin(directory, name)?;
-        file.refuse_to_overwrite()?;
-        Ok(file)
-    }
-
-    /// Creates a file that may never be finished, so the check for an existing target is deferred.
-    fn begin(directory: &Path, name: &str) -> Result<Self, Failure> {
         let path = directory.join(name);
+        if path.exists() {
+            let message = format!(
+                "{} already exists and is not overwritten: remove it or change --out",
+                path.display()
+            );
+            return Err(Failure::new(ExitCode::Usage, message));
+        }
         let partial = directory.join(format!("{name}.partial"));
         // A leftover of an earlier run is incomplete and can be truncated.
         let options = OpenOptions::new()
@@ -116,17 +116,6 @@ impl NewFile {
         let partial = Partial(partial);
         let out = BufWriter::with_capacity(1 << 20, file);
         Ok(Self { path, partial, out })
-    }
-
-    fn refuse_to_overwrite(&self) -> Result<(), Failure> {
-        if self.path.exists() {
-            let message = format!(
-                "{} already exists and is not overwritten: remove it or change --out",
-                self.path.display()
-            );
-            return Err(Failure::new(ExitCode::Usage, message));
-        }
-        Ok(())
     }
 
     fn failed(&self, error: &io::Error) -> Failure {
@@ -162,36 +151,42 @@ pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Fail
             "--table applies only to CSV and Parquet",
         ));
     }
-    if arguments.day.is_some() && !is_itch {
-        return Err(Failure::new(ExitCode::Usage, "--day applies only to ITCH"));
+    let mut selection = arguments.selection;
+    if let Some((from, until)) = selection.from_time.zip(arguments.extent.until_time)
+        && from > until
+    {
+        let message = format!("--from-time {from} is after --until-time {until}");
+        return Err(Failure::new(ExitCode::Usage, message));
     }
+    if is_itch && !selection.is_set() {
+        selection = Selection::last_day(&opened, &arguments.extent)?;
+    }
+    let (extent, available_from) = selection.start(&opened, &arguments.extent)?;
     fs::create_dir_all(&arguments.out).map_err(|e| io_failure(&arguments.out, &e))?;
-    let (replayed, written, more) = if is_itch {
-        let feed = feed::DayFeed::new(arguments.day.clone(), &arguments.out)?;
-        let (replayed, feed) = replay(&opened, &arguments.extent, feed)?;
-        let more = feed.report();
-        if !feed.has_day() && replayed.first_sequence > 1 {
-            let message = "the requested trading day does not start in the log";
-            return Err(opened.incomplete(message, replayed.first_sequence).into());
+    let (replayed, more, written) = if is_itch {
+        if let Some(sequence) = available_from {
+            let message = "the selection may begin before the log, which can be replayed only";
+            return Err(opened.incomplete(message, sequence).into());
         }
-        if feed.misses_earlier_session() {
-            let message = "the day's earlier trading sessions are missing; the log is available";
-            return Err(opened.incomplete(message, replayed.first_sequence).into());
-        }
-        (replayed, feed.finish()?, more)
+        let feed = feed::DayFeed::new(selection, &arguments.out);
+        let (replayed, feed) = replay(&opened, &extent, feed)?;
+        (replayed, feed.report(), feed.finish()?)
     } else {
-        let broken = broken::broken_trades(&opened, &arguments.extent)?;
-        let sink = rows::Rows::new(writers(arguments)?, broken);
-        let (replayed, sink) = replay(&opened, &arguments.extent, sink)?;
-        let more = sink.report();
-        (replayed, sink.finish()?, more)
+        let writers = writers(arguments)?;
+        let broken = broken::broken_trades(&opened, &extent, selection)?;
+        let rows = rows::Rows::new(writers, broken, selection);
+        let (replayed, rows) = replay(&opened, &extent, rows)?;
+        (replayed, rows.report(), rows.finish()?)
     };
-    print(arguments, &replayed, &written, &more, out)?;
-    if is_itch {
-        // If the day was found, it was written from its beginning.
-        return Ok(replayed.result(&arguments.extent)?);
+    if !written.is_empty() {
+        print(arguments, &replayed, &written, &more, out)?;
     }
-    Ok(replayed.full_log_result(&opened, &arguments.extent)?)
+    replayed.result(&extent)?;
+    match available_from {
+        Some(sequence) => Err(opened.incomplete("the result is valid only", sequence).into()),
+        None if written.is_empty() => Err(selection.not_found()),
+        None => Ok(()),
+    }
 }
 
 fn writers(arguments: &ExportArguments) -> Result<Writers, Failure> {

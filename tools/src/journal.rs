@@ -27,6 +27,7 @@ mod record_line;
 mod repair;
 mod replay;
 mod replay_report;
+mod scales;
 mod segment_table;
 pub mod snapshots;
 mod start;

@@ -4,6 +4,7 @@
 //! activated immediately, which is read from the state at the end of the batch, and the start of a
 //! call phase, which [`Displays::state`] receives.
 
+use crate::is_auction_execution;
 use crate::ledger::{Ledger, LiveOrder, OrderKey, Touched};
 use lockstep_core::StateMachine;
 use lockstep_record::SessionId;
@@ -65,7 +66,7 @@ impl Displays {
     }
 
     /// Call this for every event of an order, also on days whose feed is not written.
-    pub fn follow(&mut self, event: &Event<'_>, touched: &Touched) {
+    pub fn follow(&mut self, event: &Event<'_>, touched: &Touched, ledger: &mut Ledger) {
         let order = &touched.after;
         let key = order.key;
         if let Some(original) = &touched.original {
@@ -89,9 +90,16 @@ impl Displays {
                 }
             }
             // Executions as the aggressor do not reduce what an order will display.
-            Event::Executed(e) if e.liquidity != b'R' => self.reduce_displayed(&key, e.quantity),
+            Event::Executed(e) if e.liquidity != b'R' => {
+                // An auction takes from the whole quantity, and the order keeps its priority.
+                if self.reduce_displayed(&key, e.quantity) && !is_auction_execution(e.liquidity) {
+                    ledger.requeue(&key);
+                }
+            }
             Event::SelfMatchCanceled(c) if c.liquidity != b'R' => {
-                self.reduce_displayed(&key, c.decrement)
+                if self.reduce_displayed(&key, c.decrement) {
+                    ledger.requeue(&key);
+                }
             }
             Event::Restated(restated) if order.max_floor != 0 => {
                 if let Some(shown) = restated.display_quantity {
@@ -105,10 +113,12 @@ impl Displays {
         }
     }
 
-    fn reduce_displayed(&mut self, key: &OrderKey, quantity: u32) {
-        if let Some(shown) = self.reserves.get_mut(key) {
+    /// Returns whether a reserve order has used up its display.
+    fn reduce_displayed(&mut self, key: &OrderKey, quantity: u32) -> bool {
+        self.reserves.get_mut(key).is_some_and(|shown| {
             *shown = shown.saturating_sub(quantity);
-        }
+            *shown == 0
+        })
     }
 
     fn remove_order(&mut self, key: &OrderKey) {

@@ -4,9 +4,10 @@
 //! instrument, side, price and originating record. It must never apply trading rules: the events
 //! alone determine which orders are live, and their quantities.
 
+use crate::Scales;
 use lockstep_core::StateMachine;
 use lockstep_record::event::{Delivery, Event, OrderState, OrderTerms, UserRef};
-use lockstep_record::{InstrumentId, OrderReference, PartTag, Price};
+use lockstep_record::{InstrumentId, OrderReference, PartTag, Price, Record, Scale, Side};
 use std::collections::HashMap;
 
 /// Identifies an order by its session and user reference.
@@ -63,6 +64,10 @@ pub struct LiveOrder {
     pub reference: OrderReference,
     pub instrument: InstrumentId,
     pub symbol: [u8; 8],
+    /// The units of its price and quantities.
+    pub scale: Scale,
+    /// Its time priority: within a price level, the order with the lowest value is first.
+    pub queued: u64,
     /// OUCH side: `B`, `S`, `T` or `E`.
     pub side: u8,
     pub price: Price,
@@ -100,6 +105,9 @@ pub struct Ledger {
     live: HashMap<OrderKey, LiveOrder>,
     /// Sequence of the current record.
     sequence: u64,
+    /// The highest [`LiveOrder::queued`].
+    queued: u64,
+    scales: Scales,
 }
 
 /// If an order is older than the available log, its `life` is this value plus its order reference.
@@ -109,6 +117,7 @@ impl Ledger {
     /// Initializes from the live orders of a state. Used after a snapshot, if the log before it is
     /// not available.
     pub fn begin(&mut self, machine: &StateMachine) {
+        self.scales.begin(machine);
         let symbols: HashMap<u32, [u8; 8]> = machine
             .instruments()
             .map(|instrument| (instrument.instrument.0, instrument.symbol))
@@ -125,6 +134,8 @@ impl Ledger {
                         .get(&order.instrument.0)
                         .copied()
                         .unwrap_or([b' '; 8]),
+                    scale: self.scales.of(order.instrument).unwrap_or_default(),
+ queued: 0,
                     side: order.side,
                     price: order.price,
                     open: order.open,
@@ -142,6 +153,30 @@ impl Ledger {
                 };
                 self.live.insert(key, live);
             }
+        }
+        for instrument in machine.instruments() {
+            for side in [Side::Buy, Side::Sell] {
+                for order in machine.book_orders(instrument.instrument, side) {
+                    self.requeue(&OrderKey::new(order.session.0, order.user_ref));
+                }
+            }
+        }
+    }
+
+    /// Call this for every definition that takes effect.
+    pub fn defined(&mut self, record: &Record<'_>) {
+        self.scales.defined(record);
+    }
+
+    pub fn scales(&self) -> &Scales {
+        &self.scales
+    }
+
+    /// Moves a live order to the back of its price level.
+    pub(crate) fn requeue(&mut self, key: &OrderKey) {
+        if let Some(order) = self.live.get_mut(key) {
+            self.queued += 1;
+            order.queued = self.queued;
         }
     }
 
@@ -194,11 +229,13 @@ impl Ledger {
                 order.side = m.side;
                 order.open = m.quantity;
             }),
-            Event::PriorityUpdate(p) => self.change(key(p.user_ref), |order| {
+            Event::PriorityUpdate(p) => {
+                self.requeue(&key(p.user_ref));
+                self.change(key(p.user_ref), |order| {
                 order.price = p.price;
                 order.display = p.display;
                 order.reference = p.order_reference;
-            }),
+            })}
             Event::Restated(r) => self.change(key(r.user_ref), |order| {
                 if let Some(price) = r.display_price {
                     order.price = price;
@@ -229,6 +266,8 @@ impl Ledger {
             reference: terms.order_reference,
             instrument,
             symbol: terms.symbol,
+ scale: self.scales.of(instrument).unwrap_or_default(),
+ queued: self.queued + 1,
             side: terms.side,
             price: terms.price,
             open: if dead { 0 } else { terms.quantity },
@@ -245,6 +284,7 @@ impl Ledger {
     }
 
     fn open(&mut self, opened: LiveOrder, original: Option<LiveOrder>) -> Option<Touched> {
+        self.queued = opened.queued;
         if opened.open > 0 {
             self.live.insert(opened.key, opened);
         }

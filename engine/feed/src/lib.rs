@@ -14,6 +14,9 @@
 mod display;
 pub mod ledger;
 mod publisher;
+mod scales;
+
+pub use scales::Scales;
 
 use crate::display::Displays;
 use crate::ledger::{Ledger, OrderKey, Touched};
@@ -27,13 +30,13 @@ use thiserror::Error;
 
 /// Receives the feed's messages.
 pub trait Output {
-    /// Begins a trading session. Returns false to skip its messages.
+    /// Begins a trading session, or the part of it that follows a day roll. Returns false to skip its messages.
     fn begin(&mut self, date: u32, session: &str) -> bool;
 
     /// The next message of the session, without framing.
     fn message(&mut self, message: &[u8]);
 
-    /// The trading session is over. No more messages of it follow.
+    /// The trading session is over, or its day has rolled.
     fn end(&mut self);
 }
 
@@ -48,6 +51,11 @@ pub enum FeedError {
     Price { price: i64 },
 }
 
+/// The last system events of a trading session.
+const CLOSE: &[SystemCode] = &[SystemCode::EndOfMarketHours, SystemCode::EndOfSystemHours, SystemCode::EndOfMessages];
+/// The last system event of a day that rolls. The market stays open.
+const ROLL: &[SystemCode] = &[SystemCode::EndOfMessages];
+
 /// An order that the current record has entered.
 #[derive(Clone, Copy, Debug)]
 struct Incoming {
@@ -56,10 +64,20 @@ struct Incoming {
     original: Option<OrderKey>,
 }
 
+/// The open trading day.
+#[derive(Clone, Copy, Debug)]
+struct OpenDay {
+    date: u32,
+    /// In ns since the Unix epoch.
+    midnight: u64,
+    session_name: [u8; 10],
+}
+
 /// The feed. Call in this order: [`Feed::begin`] with the state that the log continues, then for each batch
 /// [`Feed::batch`], the events through [`EventSink`], and [`Feed::batch_applied`].
 #[derive(Debug)]
 pub struct Feed<O> {
+    day: Option<OpenDay>,
     /// True while a trading session is being reported.
     open: bool,
     publisher: Publisher<O>,
@@ -82,6 +100,7 @@ pub struct Feed<O> {
 impl<O: Output> Feed<O> {
     pub fn new(output: O) -> Self {
         Self {
+            day: None,
             open: false,
             publisher: Publisher::new(output),
             ledger: Ledger::default(),
@@ -108,9 +127,15 @@ impl<O: Output> Feed<O> {
         self.publisher.into_output()
     }
 
-    /// Initializes from the state that the log continues, including its live orders. A trading
-    /// session is published only from its beginning.
+    /// Initializes from the state that the log continues, including its live orders. An open day is not published
+    /// unless [`Feed::join`] is called.
     pub fn begin(&mut self, machine: &StateMachine) {
+        let day = machine.day();
+        self.day = day.open.then_some(OpenDay {
+            date: day.date,
+            midnight: day.midnight,
+            session_name: day.session_name,
+        });
         self.ledger.begin(machine);
         self.displays.begin(machine, &self.ledger);
         self.take_definitions(machine);
@@ -133,8 +158,20 @@ impl<O: Output> Feed<O> {
         self.publisher.result()
     }
 
-    fn begin_session(&mut self, date: u32, name: &str, midnight: u64) {
-        if !self.publisher.begin(date, name, midnight) {
+    /// Begins to publish the open day, if there is one, with the directory and the whole book.
+    pub fn join(&mut self) {
+        if !self.open {
+            self.begin_session();
+            self.show_book();
+        }
+    }
+
+    fn begin_session(&mut self) {
+        let Some(day) = self.day else {
+            return;
+        };
+        let name = String::from_utf8_lossy(&day.session_name);
+        if !self.publisher.begin(day.date, name.trim(), day.midnight) {
             return;
         }
         self.open = true;
@@ -147,21 +184,26 @@ impl<O: Output> Feed<O> {
         self.publisher.system(SystemCode::StartOfMarketHours);
     }
 
-    /// Publishes all live orders, oldest first. Their restatements arrive by session, which is not
-    /// their priority order.
+    /// Publishes all live orders, by instrument and price level, and within a level in order of priority.
     fn show_book(&mut self) {
-        let live = self.ledger.live().map(|order| (order.reference, order.key));
+        if !self.open {
+            return;
+        }
+        let live = self.ledger.live();
+        let live = live.map(|o| ((o.instrument, o.side != b'B', o.price, o.queued), o.key));
         let mut live: Vec<_> = live.collect();
-        live.sort_unstable_by_key(|(reference, _)| *reference);
+        live.sort_unstable();
         live.iter().for_each(|(_, key)| self.refresh(key));
     }
 
-    fn end_session(&mut self) {
-        self.publisher.system(SystemCode::EndOfMarketHours);
-        self.publisher.system(SystemCode::EndOfSystemHours);
-        self.publisher.system(SystemCode::EndOfMessages);
-        self.publisher.end();
-        self.open = false;
+    /// Ends what is being published with these system events.
+    fn end_session(&mut self, codes: &[SystemCode]) {
+        if self.open {
+            self.settle();
+            codes.iter().for_each(|code| self.publisher.system(*code));
+            self.publisher.end();
+            self.open = false;
+        }
     }
 
     /// Reports a new instrument, or what has changed about it.
@@ -295,10 +337,11 @@ impl<O: Output> EventSink for Feed<O> {
         self.settle();
         let kind = record.header().kind;
         self.starts_timeline = kind == Kind::START_TIMELINE;
-        self.redefined |= kind == Kind::DAY_OPEN;
+        self.redefined |= kind == Kind::DAY_OPEN || kind == Kind::DAY_ROLL;
     }
 
     fn defined(&mut self, record: &Record<'_>) {
+        self.ledger.defined(record);
         if let Some(defined) = record.body::<DefineInstrument>() {
             self.redefined = true;
             let id = defined.instrument.to_native();
@@ -317,7 +360,7 @@ impl<O: Output> EventSink for Feed<O> {
         let event = event.plain();
         let touched = self.ledger.event(to, &event);
         if let Some(touched) = &touched {
-            self.displays.follow(&event, touched);
+            self.displays.follow(&event, touched, &mut self.ledger);
         }
         if !self.open {
             return;
@@ -339,21 +382,24 @@ impl<O: Output> EventSink for Feed<O> {
                 date,
                 midnight,
                 session_name,
-            } => {
-                let name = String::from_utf8_lossy(session_name);
+            } | Control::DayRolled { date, midnight, session_name } => {
                 // A session begins within the open day when a timeline starts.
-                if self.open {
-                    self.settle();
-                    self.end_session();
-                }
-                self.begin_session(*date, name.trim(), *midnight);
-                if self.starts_timeline {
+                let has_rolled = matches!(control, Control::DayRolled { .. });
+                self.end_session(if has_rolled { ROLL } else { CLOSE });
+                self.day = Some(OpenDay {
+                    date: *date,
+                    midnight: *midnight,
+                    session_name: *session_name,
+                });
+                self.begin_session();
+                // A roll restates no orders, and a timeline restates them by session, not by priority.
+                if has_rolled || self.starts_timeline {
                     self.show_book();
                 }
             }
-            Control::DayClosed { .. } if self.open => {
-                self.settle();
-                self.end_session();
+            Control::DayClosed { .. } => {
+                self.end_session(CLOSE);
+                self.day = None;
             }
             Control::InstrumentState { instrument, state } => self.state(instrument.0, *state),
             Control::Uncrossed {

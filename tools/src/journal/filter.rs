@@ -330,7 +330,7 @@ impl<'a> Filter<'a> {
 }
 
 /// The field `instrument` of a record, whatever its kind; 0 = all.
-fn instrument_of(record: &Record<'_>) -> Option<u32> {
+pub fn instrument_of(record: &Record<'_>) -> Option<u32> {
     let fields = fields::body(record)?;
     let (_, id) = fields.iter().find(|(name, _)| *name == "instrument")?;
     id.as_u64()?.try_into().ok()

@@ -9,6 +9,7 @@ use super::log_end::{self, LogEnd};
 use super::output::{Failure, row};
 use super::progress::Progress;
 use super::record_line::RecordLine;
+use super::scales::RecordScales;
 use super::segment_table::SegmentRow;
 use super::walk::{Break, Location, SegmentFile, Visitor, walk};
 use clap::{Args, ValueEnum};
@@ -127,6 +128,7 @@ struct Inspection<'a, W: Write> {
     opened: &'a OpenedJournal,
     arguments: &'a InspectArguments,
     filter: Filter<'a>,
+    scales: RecordScales<'a>,
     out: &'a mut W,
     segments: Vec<SegmentRow>,
     missing: Vec<(u64, u64)>,
@@ -151,6 +153,7 @@ impl<'a, W: Write> Inspection<'a, W> {
             opened,
             arguments,
             filter: Filter::new(&arguments.filter),
+            scales: RecordScales::new(opened),
             out,
             segments: Vec::new(),
             missing: Vec::new(),
@@ -186,11 +189,12 @@ impl<'a, W: Write> Inspection<'a, W> {
             if self.filter.wants(&batch.header, sequence, &record)? {
                 self.matched += 1;
                 *self.kinds.entry(record.header().kind).or_default() += 1;
-                self.print_record(&RecordLine {
+                self.print_record(RecordLine {
                     batch: &batch.header,
                     sequence,
                     record: &record,
-                    after_break,
+  scale: None,
+                  after_break,
                     log_buffer: self.in_log_buffer,
                 })?;
             }
@@ -198,7 +202,7 @@ impl<'a, W: Write> Inspection<'a, W> {
         Ok(())
     }
 
-    fn print_record(&mut self, line: &RecordLine<'_>) -> Result<(), Failure> {
+    fn print_record(&mut self, mut line: RecordLine<'_>) -> Result<(), Failure> {
         let more = self
             .arguments
             .limit
@@ -210,6 +214,7 @@ impl<'a, W: Write> Inspection<'a, W> {
             self.progress.finish();
         }
         self.printed += 1;
+        line.scale = self.scales.of(line.batch, line.sequence, line.record);
         if self.arguments.json {
             writeln!(self.out, "{}", line.to_json())?;
         } else {

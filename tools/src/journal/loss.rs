@@ -12,8 +12,11 @@ use super::fields;
 use super::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use super::log_end;
 use super::output::Failure;
-use super::readable::field;
-use super::record_line::fields_text;
+use super::readable::{decimals, field};
+use super::record_line::{fields_text, record_decimals};
+use super::scales::scale_of_record;
+use lockstep_feed::ledger::Ledger;
+use lockstep_record::Scale;
 use super::replay::{Extent, LogSink, replay};
 use clap::Args;
 use lockstep_core::StateMachine;
@@ -71,6 +74,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         json,
         out: &mut *out,
         users: HashMap::new(),
+ ledger: Ledger::default(),
         now: (0, 0),
         committed_index: log_end::committed_index(&old)?,
         is_committed: true,
@@ -264,6 +268,7 @@ struct Lost<'a, W> {
     json: bool,
     out: &'a mut W,
     users: HashMap<u32, [u8; 6]>,
+ ledger: Ledger,
     /// Sequence and time of the current record.
     now: (u64, u64),
     /// The last batch known to be committed, and whether the current batch is.
@@ -276,7 +281,7 @@ struct Lost<'a, W> {
 }
 
 impl<W: Write> Lost<'_, W> {
-    fn line(&self, to: &Delivery, event: &Event<'_>) -> String {
+    fn line(&self, to: &Delivery, event: &Event<'_>, scale: Option<Scale>) -> String {
         let (sequence, timestamp) = self.now;
         let (name, named) = (event_name(event), event_fields(event));
         let user = self.users.get(&to.session.0).copied().unwrap_or_default();
@@ -291,6 +296,7 @@ impl<W: Write> Lost<'_, W> {
                 "session": to.session.0,
                 "user": user,
                 "number": to.number.0,
+                "decimal": decimals(named.iter().map(|(name, value)| (name, value)), scale),
                 "fields": fields::object(named),
                 "committed": self.is_committed,
             });
@@ -303,7 +309,7 @@ impl<W: Write> Lost<'_, W> {
             to.number.0
         );
         for (name, value) in &named {
-            line += &format!(" {}", field(name, value));
+            line += &format!(" {}", field(name, value, scale));
         }
         line
     }
@@ -317,6 +323,7 @@ impl<W: Write> Lost<'_, W> {
         }
         let by = record.parts().find(PartTag::OPERATOR)?;
         let (by, kind) = (String::from_utf8_lossy(by.value), fields::kind_name(kind));
+        let scale = scale_of_record(record, &self.ledger);
         let signature = [
             PartTag::OPERATOR,
             PartTag::OPERATOR_REQUEST,
@@ -333,6 +340,7 @@ impl<W: Write> Lost<'_, W> {
                 "kind": kind,
                 "by": by,
                 "fields": fields::body(record).map(fields::object),
+                "decimal": record_decimals(record, scale),
                 "parts": parts.collect::<serde_json::Map<_, _>>(),
                 "committed": self.is_committed,
             });
@@ -342,7 +350,7 @@ impl<W: Write> Lost<'_, W> {
             "{sequence:>10} {} {:<14} {kind:<12} {} by \"{}\"",
             Utc(timestamp),
             "operator",
-            fields_text(record, &signature),
+            fields_text(record, scale, &signature),
             escaped(&by)
         ))
     }
@@ -377,12 +385,14 @@ impl<W: Write> EventSink for Lost<'_, W> {
     }
 
     fn defined(&mut self, record: &Record<'_>) {
+        self.ledger.defined(record);
         if let Some(defined) = record.body::<DefineSession>() {
             self.users.insert(defined.session.to_native(), defined.user);
         }
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        let touched = self.ledger.event(to, &event);
         if self.now.0 <= self.after {
             return;
         }
@@ -391,7 +401,7 @@ impl<W: Write> EventSink for Lost<'_, W> {
         self.counts.accepted += u64::from(matches!(event, Event::Accepted(_)));
         self.counts.executed += u64::from(matches!(event.plain(), Event::Executed(_)));
         self.counts.sessions.insert(to.session.0);
-        let line = self.line(to, &event);
+        let line = self.line(to, &event, touched.map(|touched| touched.after.scale));
         self.print(&line);
     }
 
@@ -406,6 +416,7 @@ impl<W: Write> EventSink for Lost<'_, W> {
 
 impl<W: Write> LogSink for Lost<'_, W> {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
+        self.ledger.begin(machine);
         for session in machine.sessions() {
             self.users.insert(session.session.0, session.user);
         }

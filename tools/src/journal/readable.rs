@@ -4,40 +4,70 @@
 
 use super::fields::word;
 use lockstep_api::config::definition::InstrumentFields;
+use lockstep_record::{Price, Scale};
 use lockstep_runtime::notation::utc::Utc;
-use lockstep_runtime::notation::{clock_time, duration, escaped, short_price};
+use lockstep_runtime::notation::{Decimal, clock_time, duration, escaped, short_price};
 use serde_json::Value;
 
-/// Formats `name=value` in human-readable notation.
-pub fn field(name: &str, value: &Value) -> String {
-    let number = value.as_u64();
-    let text = match (name, number) {
-        ("tick_band", _) => value.as_str().and_then(tick_band),
-        ("peg_offset" | "trail_offset" | "discretion_peg_offset", None) => {
-            let below = value.as_i64().map(i64::unsigned_abs);
-            below.map(|units| format!("-{}", short_price(units)))
-        }
-        (_, None) => None,
-        (_, Some(number)) => readable(name, number),
-    };
+/// Formats `name=value` in human-readable notation. `scale` is that of the record's instrument, if it is known.
+pub fn field(name: &str, value: &Value, scale: Option<Scale>) -> String {
+    let text = scaled(name, value, scale).or_else(|| readable(name, value.as_u64()?));
     let text = text.unwrap_or_else(|| escaped(&word(value)).into_owned());
     // The value already has its unit.
     format!("{}={text}", name.strip_suffix("_ms").unwrap_or(name))
 }
 
+/// The prices and quantities among some fields, as a JSON object of decimal strings; null if the scale is unknown.
+pub fn decimals<'a>(
+    fields: impl Iterator<Item = (impl AsRef<str>, &'a Value)>,
+    scale: Option<Scale>,
+) -> Value {
+    let decimals = fields.filter_map(|(name, value)| {
+        // A record can have many tick bands.
+        let name = Some(name.as_ref()).filter(|name| *name != "tick_band")?;
+        Some((name.to_owned(), Value::from(scaled(name, value, scale)?)))
+    });
+    scale.map_or(Value::Null, |_| decimals.collect())
+}
+
+/// A price or quantity whose scale is unknown, marked so that it is not taken for a decimal.
+pub fn unscaled(units: i128) -> String {
+    format!("{units}units")
+}
+
+/// `None` unless the field is a price or a quantity of an instrument.
+fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
+    let price = |units: i128| match scale {
+        Some(scale) => Decimal::price(units, scale).short().to_string(),
+        None => unscaled(units),
+    };
+    if name == "tick_band" {
+        let (from_price, tick_size) = value.as_str()?.split_once(':')?;
+        let (from_price, tick_size) = (from_price.parse().ok()?, tick_size.parse().ok()?);
+        return Some(format!("{}:{}", price(from_price), price(tick_size)));
+    }
+    let units = value.as_number()?.as_i128()?;
+    Some(match name {
+        "price" if units == Price::NONE.0.into() => "none".to_owned(),
+        "price" | "display_price" if i64::try_from(units).is_ok_and(|p| Price(p).is_market()) => {
+            "market".to_owned()
+        }
+        "price" | "display_price" | "stop_price" | "discretion_price" | "price_min" | "tick_size"
+        | "peg_offset" | "trail_offset" | "discretion_peg_offset" => price(units),
+        "quantity" | "open" | "executed" | "lot_size" | "min_quantity" | "max_floor"
+        | "random_reserves" | "decrement" | "quantity_prevented" | "display_quantity"
+        | "open_quantity" | "allocation_minimum" | "position" => match scale {
+            Some(scale) => Decimal::quantity(units, scale).trimmed().to_string(),
+            None => unscaled(units),
+        },
+        _ => return None,
+    })
+}
+
 fn readable(name: &str, number: u64) -> Option<String> {
     const MS: u64 = 1_000_000;
     Some(match name {
-        "price"
-        | "display_price"
-        | "stop_price"
-        | "discretion_price"
-        | "tick_size"
-        | "order_notional_max"
-        | "open_notional_max"
-        | "peg_offset"
-        | "trail_offset"
-        | "discretion_peg_offset" => short_price(number),
+        "order_notional_max" | "open_notional_max" => short_price(number),
         "window" | "grace" => duration(number),
         "duration_ms" | "random_end_ms" => duration(number.checked_mul(MS)?),
         "pre_open_ms" | "opening_auction_ms" | "trading_ms" | "closing_auction_ms"
@@ -48,13 +78,6 @@ fn readable(name: &str, number: u64) -> Option<String> {
         "midnight" | "expire_date_time" if number != 0 => Utc(number).to_string(),
         _ => InstrumentFields::format_part(name, number)?,
     })
-}
-
-/// `100000:500` as `10.00:0.05`.
-fn tick_band(text: &str) -> Option<String> {
-    let (from_price, tick_size) = text.split_once(':')?;
-    let price = |units: &str| units.parse().ok().map(short_price);
-    Some(format!("{}:{}", price(from_price)?, price(tick_size)?))
 }
 
 #[cfg(test)]
@@ -81,7 +104,23 @@ mod tests {
             ("operator", Value::from("a\x1b[2J"), "operator=a\\x1b[2J"),
         ];
         for (name, value, wanted) in cases {
-            assert_eq!(field(name, &value), wanted);
+            assert_eq!(field(name, &value, Some(Scale::DEFAULT)), wanted);
+        }
+    }
+
+    #[test]
+    fn prices_and_quantities_follow_the_scale() {
+        let (coin, shib) = (Scale::new(2, -5), Scale::new(8, 3));
+        for (name, units, scale, wanted) in [
+            ("price", 25_000_001, coin, "price=250000.01"),
+            ("price", -525, coin, "price=-5.25"),
+            ("price", 2_000_000_000, coin, "price=market"),
+            ("quantity", 1, coin, "quantity=0.00001"),
+            ("price", 1234, shib, "price=0.00001234"),
+            ("quantity", 5_000_000, shib, "quantity=5000000000"),
+            ("price", 1234, None, "price=1234units"),
+        ] {
+            assert_eq!(field(name, &Value::from(units), scale), wanted);
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Prints one record as a line of text or as a JSON object.
 
 use super::fields;
-use super::readable::field;
+use super::readable::{decimals, field};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::ActivateFeature;
-use lockstep_record::{PartTag, Record};
+use lockstep_record::{PartTag, Record, Scale};
 use lockstep_runtime::notation::short_price;
 use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
@@ -14,6 +14,8 @@ pub struct RecordLine<'a> {
     pub batch: &'a BatchHeader,
     pub sequence: u64,
     pub record: &'a Record<'a>,
+    /// Of the record's instrument, if that is known.
+    pub scale: Option<Scale>,
     /// True if the log has a break before it.
     pub after_break: bool,
     /// True if it is only in the log buffer so far.
@@ -51,6 +53,7 @@ impl RecordLine<'_> {
             "epoch": header.source.epoch.0,
             "gateway": header.source.gateway.0,
             "partition": header.partition.0,
+            "decimal": record_decimals(self.record, self.scale),
             "fields": known.map(fields::object),
             "body": body,
             "parts": parts,
@@ -69,7 +72,7 @@ impl RecordLine<'_> {
             fields::kind_name(header.kind),
             header.source.session.0,
             header.source.epoch.0,
-            fields_text(self.record, &[])
+            fields_text(self.record, self.scale, &[])
         );
         if self.after_break {
             line += " [after a break]";
@@ -85,16 +88,25 @@ impl RecordLine<'_> {
     }
 }
 
+/// The prices and quantities of a record's body and parts: see [`decimals`].
+pub fn record_decimals(record: &Record<'_>, scale: Option<Scale>) -> Value {
+    let body = fields::body(record).unwrap_or_default().into_iter();
+    let parts = record.parts();
+    let parts = parts.map(|part| (fields::part_name(part.tag), fields::part_value(&part)));
+    let all: Vec<_> = body.map(|(name, value)| (name.to_owned(), value)).chain(parts).collect();
+    decimals(all.iter().map(|(name, value)| (name, value)), scale)
+}
+
 /// Formats `field=value … +part=value …` in human-readable notation, omitting the parts in
 /// `without`.
-pub fn fields_text(record: &Record<'_>, without: &[PartTag]) -> String {
+pub fn fields_text(record: &Record<'_>, scale: Option<Scale>, without: &[PartTag]) -> String {
     let mut words = Vec::new();
     match fields::body(record) {
         Some(named) => {
             let of_feature = value_of_feature(record);
             words.extend(named.iter().map(|(name, value)| {
                 let text = value.as_u64().and_then(|value| of_feature(name, value));
-                text.unwrap_or_else(|| field(name, value))
+                text.unwrap_or_else(|| field(name, value, scale))
             }));
         }
         None => {
@@ -104,7 +116,7 @@ pub fn fields_text(record: &Record<'_>, without: &[PartTag]) -> String {
     }
     for part in record.parts().filter(|part| !without.contains(&part.tag)) {
         let (name, value) = (fields::part_name(part.tag), fields::part_value(&part));
-        words.push(format!("+{}", field(&name, &value)));
+        words.push(format!("+{}", field(&name, &value, scale)));
     }
     words.join(" ")
 }
@@ -166,7 +178,7 @@ mod tests {
             }
             let length = writer.finish();
             let (record, _) = Record::parse(&buffer.0[..length]).unwrap();
-            fields_text(&record, &[])
+            fields_text(&record, None, &[])
         };
         let letters: &[u8] = b"N none, O oldest";
         let cases = [

@@ -167,6 +167,15 @@ pub struct Replayed {
 }
 
 impl Replayed {
+    /// Like [`Self::result`], for results that need the log from its start.
+    pub fn full_log_result(&self, opened: &OpenedJournal, extent: &Extent) -> Result<(), Fatal> {
+        self.result(extent)?;
+        if self.first_sequence > 1 && extent.from_snapshot.is_none() {
+            return Err(opened.incomplete("the result is valid only", self.first_sequence));
+        }
+        Ok(())
+    }
+
     /// Warns on standard error if a torn tail was skipped, for commands whose output does not show
     /// that.
     pub fn warn_of_torn_tail(&self) {

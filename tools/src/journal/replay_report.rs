@@ -1,6 +1,7 @@
 //! Prints the state that `journal replay` computed.
 
 use super::fields::{text, trimmed};
+use super::readable::decimals;
 use super::journal_dir::OpenedJournal;
 use super::output::{Failure, per_second, row};
 use super::replay::{Detail, ReplayArguments, Replayed};
@@ -8,7 +9,8 @@ use super::stream_hash::StreamHashes;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{InstrumentView, LevelView, OrderView, SessionView};
 use lockstep_record::Side;
-use lockstep_runtime::notation::Price;
+use lockstep_record::{InstrumentId, Scale};
+use lockstep_runtime::notation::Decimal;
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
@@ -144,14 +146,19 @@ impl Report<'_> {
         Ok(write!(out, "\n{table}")?)
     }
 
+    fn scale(&self, id: InstrumentId) -> Scale {
+        self.machine().reference_data(id).unwrap_or_default().scale
+    }
+
     fn print_books(&self, out: &mut impl Write) -> Result<(), Failure> {
         for instrument in self.machine().instruments() {
+            let scale = self.scale(instrument.instrument);
             writeln!(
                 out,
                 "\n{} (instrument {}, tick {}, {:?})",
                 trimmed(&instrument.symbol),
                 instrument.instrument,
-                Price(u64::from(instrument.tick_size)),
+                Decimal::price(instrument.tick_size, scale),
                 instrument.state
             )?;
             let header = ["orders", "quantity", "bid", "ask", "quantity", "orders"];
@@ -166,8 +173,8 @@ impl Report<'_> {
                 let cell = |level: Option<LevelView>| match level {
                     Some(l) => (
                         l.order_count.to_string(),
-                        l.quantity.to_string(),
-                        Price(l.price.0.cast_unsigned()).to_string(),
+                        Decimal::quantity(l.quantity, scale).to_string(),
+                        Decimal::price(l.price.0, scale).to_string(),
                     ),
                     None => Default::default(),
                 };
@@ -187,6 +194,8 @@ impl Report<'_> {
             "reference", "session", "user ref", "symbol", "price", "open", "executed"
         )?;
         for (symbol, order) in self.orders() {
+            let scale = self.scale(order.instrument);
+            let limit = (!order.price.is_market()).then(|| Decimal::price(order.price.0, scale));
             writeln!(
                 out,
                 "{:>12} {:>8} {:>10} {:<8} {:<4} {:>14} {:>10} {:>10} {}",
@@ -195,9 +204,9 @@ impl Report<'_> {
                 order.user_ref.number,
                 trimmed(&symbol),
                 text(&[order.side]),
-                Price(order.price.0.cast_unsigned()),
-                order.open,
-                order.executed,
+                limit.map_or_else(|| "market".to_owned(), |price| price.to_string()),
+                Decimal::quantity(order.open, scale),
+                Decimal::quantity(order.executed, scale),
                 text(&[order.time_in_force])
             )?;
         }
@@ -286,7 +295,10 @@ impl Report<'_> {
             );
         }
         if arguments.shows(Detail::Orders) {
-            put("orders", self.orders().map(order_json).collect());
+            let json = |(symbol, order): (_, OrderView)| {
+                with_decimals(order_json(symbol, &order), self.scale(order.instrument))
+            };
+            put("orders", self.orders().map(json).collect());
         }
         if let Some(streams) = self.streams {
             let rows = streams.sessions.iter().map(|(session, stream)| {
@@ -303,6 +315,7 @@ impl Report<'_> {
     }
 
     fn book_json(&self, instrument: &InstrumentView) -> Value {
+        let scale = self.scale(instrument.instrument);
         let side = |side| -> Vec<Value> {
             let levels = self.machine().depth(instrument.instrument, side);
             levels
@@ -313,9 +326,10 @@ impl Report<'_> {
                         "orders": level.order_count,
                     })
                 })
+                .map(|level| with_decimals(level, scale))
                 .collect()
         };
-        json!({
+        let book = json!({
             "instrument": instrument.instrument.0,
             "symbol": trimmed(&instrument.symbol),
             "tick_size": instrument.tick_size,
@@ -323,8 +337,14 @@ impl Report<'_> {
             "state": format!("{:?}", instrument.state),
             "bids": side(Side::Buy),
             "asks": side(Side::Sell),
-        })
+        });
+        with_decimals(book, scale)
     }
+}
+
+fn with_decimals(mut object: Value, scale: Scale) -> Value {
+    object["decimal"] = decimals(object.as_object().into_iter().flatten(), Some(scale));
+    object
 }
 
 fn session_json(session: SessionView) -> Value {
@@ -339,7 +359,7 @@ fn session_json(session: SessionView) -> Value {
     })
 }
 
-fn order_json((symbol, order): ([u8; 8], OrderView)) -> Value {
+fn order_json(symbol: [u8; 8], order: &OrderView) -> Value {
     json!({
         "reference": order.reference.to_string(),
         "session": order.session.0,

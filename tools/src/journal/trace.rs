@@ -11,16 +11,17 @@ use super::fields;
 use super::filter::key;
 use super::journal_dir::ArchiveArguments;
 use super::output::Failure;
-use super::readable::field;
+use super::readable::{decimals, field};
 use super::record_line::RecordLine;
 use super::replay::{Extent, LogSink, replay};
+use super::scales::scale_of_record;
 use clap::Args;
 use lockstep_core::StateMachine;
 use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder, OrderKey};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, DefineSession, EnterOrder, ModifyOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{Record, Sequence};
+use lockstep_record::{Record, Scale, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_wire::soup::User;
@@ -316,6 +317,7 @@ impl<W: Write> Printer<'_, W> {
             batch: &batch,
             sequence,
             record,
+ scale: scale_of_record(record, &self.ledger),
             after_break: false,
             log_buffer: false,
         };
@@ -330,9 +332,12 @@ impl<W: Write> Printer<'_, W> {
         self.print_line(&text);
     }
 
-    fn print_event(&mut self, chain: u64, to: &Delivery, event: &Event<'_>, more: &Value) {
+    fn print_event(&mut self, chain: u64, to: &Delivery, event: &Event<'_>, order: Option<&LiveOrder>) {
         let timestamp = self.now.batch.map_or(0, |batch| batch.timestamp);
         let named = event_fields(event);
+        let scale = order.map(|order| order.scale);
+        let open = order.map(|order| ("open", Value::from(order.open)));
+        let all: fields::Fields = named.iter().cloned().chain(open).collect();
         let text = if self.json {
             let object = json!({
                 "type": "event",
@@ -346,11 +351,12 @@ impl<W: Write> Printer<'_, W> {
                 "cause": self.now.in_record.then_some(&self.now.kind),
                 "cause_session": self.now.in_record.then_some(self.now.session),
                 "fields": fields::object(named),
-                "order": more,
+                "decimal": decimals(all.iter().map(|(name, value)| (name, value)), scale),
+                "order": order.map(|o| json!({ "reference": o.reference.to_string(), "open": o.open })),
             });
             object.to_string()
         } else {
-            self.event_text(timestamp, to, event, &named, more)
+            self.event_text(timestamp, to, event, &all, scale)
         };
         self.print_line(&text);
     }
@@ -362,7 +368,7 @@ impl<W: Write> Printer<'_, W> {
         to: &Delivery,
         event: &Event<'_>,
         named: &fields::Fields,
-        more: &Value,
+        scale: Option<Scale>,
     ) -> String {
         let mut line = format!(
             "{:>10} {}   {:<18} s{}#{}",
@@ -373,10 +379,7 @@ impl<W: Write> Printer<'_, W> {
             to.number.0
         );
         for (name, value) in named {
-            line += &format!(" {}", field(name, value));
-        }
-        if let Some(open) = more["open"].as_u64() {
-            line += &format!(" open={open}");
+            line += &format!(" {}", field(name, value, scale));
         }
         if !self.now.in_record {
             line += " by time";
@@ -396,6 +399,10 @@ impl<W: Write> Printer<'_, W> {
 }
 
 impl<W: Write> EventSink for Printer<'_, W> {
+    fn defined(&mut self, record: &Record<'_>) {
+        self.ledger.defined(record);
+    }
+
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.ledger.record(sequence.0);
         let header = record.header();
@@ -428,8 +435,7 @@ impl<W: Write> EventSink for Printer<'_, W> {
                 self.matches
                     .insert((to.session.0, e.match_number.0), order.life);
             }
-            let more = json!({ "reference": order.reference.to_string(), "open": order.open });
-            return self.print_event(order.life, to, &event, &more);
+            return self.print_event(order.life, to, &event, Some(order));
         }
         // The event concerns an order that has ended, or a request without effect.
         let chain = match &event {
@@ -438,7 +444,7 @@ impl<W: Write> EventSink for Printer<'_, W> {
             _ => None,
         };
         if let Some(chain) = chain {
-            self.print_event(chain, to, &event, &Value::Null);
+            self.print_event(chain, to, &event, None);
         }
     }
 

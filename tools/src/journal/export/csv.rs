@@ -1,9 +1,9 @@
-//! Writes rows as comma-separated values (RFC 4180, lines end in LF), with times in RFC 3339 and prices as decimals.
+//! Writes rows as comma-separated values (RFC 4180, lines end in LF), with times in RFC 3339 and the decimal
+//! places of each row's instrument.
 
 use super::super::output::Failure;
 use super::table::{Cell, ColumnType, Table, TableWriter};
 use super::{NewFile, Written};
-use lockstep_runtime::notation::Price;
 use lockstep_runtime::notation::utc::Utc;
 use std::io::{self, Write};
 
@@ -33,7 +33,6 @@ impl CsvWriter {
             let text = &mut self.text;
             text.clear();
             match (cell, column.holds) {
-                (Cell::Number(number), ColumnType::Price) => write!(text, "{}", Price(*number))?,
                 (Cell::Number(number), ColumnType::Time) => write!(text, "{}", Utc(*number))?,
                 (Cell::Number(number), _) => write!(text, "{number}")?,
                 (cell, _) => cell.put(text),

@@ -1,4 +1,4 @@
-//! Writes rows as Parquet: integers, decimals with four places, timestamps in ns UTC and UTF-8 text, compressed with
+//! Writes rows as Parquet: integers, exact decimals, timestamps in ns UTC and UTF-8 text, compressed with
 //! Snappy.
 //!
 //! It writes one row group at a time, column by column, so the memory that it needs does not grow with the log.
@@ -6,10 +6,11 @@
 use super::super::output::Failure;
 use super::table::{Cell, Column, ColumnType, Table, TableWriter};
 use super::{NewFile, Partial, Written, io_failure};
+use lockstep_record::Scale;
 use lockstep_runtime::fatal::ExitCode;
 use parquet::basic::Compression;
 use parquet::column::writer::ColumnWriter;
-use parquet::data_type::ByteArray;
+use parquet::data_type::{ByteArray, FixedLenByteArray};
 use parquet::errors::ParquetError;
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
@@ -22,15 +23,25 @@ use std::sync::Arc;
 /// Number of rows in a row group.
 const ROW_GROUP_ROWS: usize = 1 << 16;
 
-/// Highest value of a price column, with 18 digits. Only rejected orders have more.
-const DECIMAL_MAX: u64 = 999_999_999_999_999_999;
+/// Digits of a decimal column, which is stored in 16 bytes: the most that common readers support.
+const DECIMAL_DIGITS: u32 = 38;
+
+/// Decimal places of a column. A column has one number of places, so it has the most that any instrument can have, and
+/// every export has the same schema.
+fn places(holds: ColumnType) -> Option<u8> {
+    match holds {
+        ColumnType::Price => Some(Scale::PRICE_DECIMALS_MAX),
+        ColumnType::Quantity => Some(Scale::QUANTITY_EXPONENT_MAX),
+        _ => None,
+    }
+}
 
 /// The buffered cells of one column in the current row group. Strings share one buffer: with
 /// millions of separate strings, allocation took 90 % of an export's time.
 enum Cells {
     Numbers(Vec<i64>),
-    /// The concatenated strings, and the end offset of each.
-    Texts(Vec<u8>, Vec<usize>),
+    /// The concatenated strings or decimals, and the end offset of each.
+    Bytes(Vec<u8>, Vec<usize>),
 }
 
 struct BufferedColumn {
@@ -43,28 +54,33 @@ impl BufferedColumn {
     fn new(column: &Column) -> Self {
         Self {
             cells: match column.holds {
-                ColumnType::Text => Cells::Texts(Vec::new(), Vec::new()),
-                _ => Cells::Numbers(Vec::new()),
+                ColumnType::Unsigned | ColumnType::Time => Cells::Numbers(Vec::new()),
+                _ => Cells::Bytes(Vec::new(), Vec::new()),
             },
             present: Vec::new(),
         }
     }
 
-    fn push(&mut self, cell: &Cell<'_>, holds: ColumnType) {
-        self.present.push(i16::from(*cell != Cell::Empty));
-        match (&mut self.cells, cell) {
-            (_, Cell::Empty) => {}
-            (Cells::Numbers(numbers), Cell::Number(number)) => numbers.push(match holds {
-                ColumnType::Price => (*number).min(DECIMAL_MAX) as i64,
-                // An unsigned value is stored as the signed value with the same bits.
-                _ => *number as i64,
-            }),
-            (Cells::Texts(bytes, ends), text) => {
+    fn push(&mut self, cell: &Cell<'_>, column: &Column) -> Result<(), ParquetError> {
+        let unfit = || ParquetError::General(format!("{cell:?} does not fit column {}", column.name));
+        self.present.push(i16::from(!matches!(cell, Cell::Empty)));
+        match (&mut self.cells, cell, places(column.holds)) {
+            (_, Cell::Empty, _) => {}
+            // An unsigned value is stored as the signed value with the same bits.
+            (Cells::Numbers(numbers), Cell::Number(number), _) => numbers.push(*number as i64),
+            (Cells::Bytes(bytes, ends), Cell::Decimal(decimal), Some(places)) => {
+                let units = decimal.to_units::<i128>(-(places as i8)).ok();
+                let units = units.filter(|units| units.unsigned_abs() < 10u128.pow(DECIMAL_DIGITS));
+                bytes.extend_from_slice(&units.ok_or_else(unfit)?.to_be_bytes());
+                ends.push(bytes.len());
+            }
+            (Cells::Bytes(bytes, ends), text, None) => {
                 text.put(bytes);
                 ends.push(bytes.len());
             }
-            (Cells::Numbers(_), _) => debug_assert!(false, "text in a column of numbers"),
+            _ => return Err(unfit()),
         }
+        Ok(())
     }
 
     fn write(
@@ -78,15 +94,12 @@ impl BufferedColumn {
                 writer.write_batch(numbers, levels, None)?;
                 numbers.clear();
             }
-            (ColumnWriter::ByteArrayColumnWriter(writer), Cells::Texts(bytes, ends)) => {
-                // All values are slices of one shared buffer.
-                let whole = ByteArray::from(std::mem::take(bytes));
-                let begins = std::iter::once(0).chain(ends.iter().copied());
-                let values = begins
-                    .zip(ends.iter())
-                    .map(|(begin, end)| whole.slice(begin, end - begin));
-                writer.write_batch(&values.collect::<Vec<_>>(), levels, None)?;
-                ends.clear();
+            (ColumnWriter::ByteArrayColumnWriter(writer), Cells::Bytes(bytes, ends)) => {
+                writer.write_batch(&take_values::<ByteArray>(bytes, ends), levels, None)?;
+            }
+            (ColumnWriter::FixedLenByteArrayColumnWriter(writer), Cells::Bytes(bytes, ends)) => {
+                let values = take_values::<FixedLenByteArray>(bytes, ends);
+                writer.write_batch(&values, levels, None)?;
             }
             _ => {
                 let message = format!("column {} has an unsupported type", column.name);
@@ -96,6 +109,17 @@ impl BufferedColumn {
         self.present.clear();
         Ok(())
     }
+}
+
+/// Empties the buffer. All values are slices of one shared allocation.
+fn take_values<T: From<ByteArray>>(bytes: &mut Vec<u8>, ends: &mut Vec<usize>) -> Vec<T> {
+    let whole = ByteArray::from(std::mem::take(bytes));
+    let mut begin = 0;
+    let value = |end| {
+        let begin = std::mem::replace(&mut begin, end);
+        whole.slice(begin, end - begin).into()
+    };
+    ends.drain(..).map(value).collect()
 }
 
 pub struct ParquetWriter {
@@ -118,9 +142,11 @@ fn schema(table: Table) -> String {
         } else {
             "required"
         };
+        let places = places(column.holds).unwrap_or(0);
+        let decimal = format!("DECIMAL({DECIMAL_DIGITS},{places})");
         let (physical, logical) = match column.holds {
             ColumnType::Unsigned => ("int64", "INTEGER(64,false)"),
-            ColumnType::Price => ("int64", "DECIMAL(18,4)"),
+            ColumnType::Price | ColumnType::Quantity => ("fixed_len_byte_array(16)", &decimal[..]),
             ColumnType::Time => ("int64", "TIMESTAMP(NANOS,true)"),
             ColumnType::Text => ("binary", "UTF8"),
         };
@@ -185,7 +211,8 @@ impl TableWriter for ParquetWriter {
             .zip(cells)
             .zip(self.table.columns())
         {
-            buffered.push(cell, column.holds);
+            let pushed = buffered.push(cell, column);
+            pushed.map_err(|e| failure(&self.partial.0, &e))?;
         }
         self.count += 1;
         self.rows += 1;

@@ -6,6 +6,8 @@ use super::super::fields::put_text;
 use super::super::output::Failure;
 use super::Written;
 use clap::ValueEnum;
+use lockstep_runtime::notation::Decimal;
+use std::io::Write;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Table {
@@ -27,12 +29,14 @@ pub enum Table {
     Operator,
 }
 
-/// The type of a column. All values are integers or text.
+/// The type of a column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ColumnType {
     Unsigned,
-    /// In 1/10,000.
+    /// A decimal number. Its places depend on the row's instrument.
     Price,
+    /// Like `Price`.
+    Quantity,
     /// ns since the Unix epoch, UTC.
     Time,
     Text,
@@ -51,6 +55,7 @@ pub struct Column {
 pub enum Cell<'a> {
     Empty,
     Number(u64),
+    Decimal(Decimal),
     Text(&'a str),
     /// Text from the wire protocol: padded with spaces, and possibly with any bytes in it.
     Wire(&'a [u8]),
@@ -62,6 +67,8 @@ impl Cell<'_> {
         match self {
             Self::Text(text) => out.extend_from_slice(text.as_bytes()),
             Self::Wire(bytes) => put_text(bytes, out),
+            // Writing to a Vec cannot fail.
+            Self::Decimal(decimal) => drop(write!(out, "{decimal}")),
             Self::Empty | Self::Number(_) => {}
         }
     }
@@ -70,6 +77,12 @@ impl Cell<'_> {
 impl From<u64> for Cell<'_> {
     fn from(number: u64) -> Self {
         Self::Number(number)
+    }
+}
+
+impl From<Decimal> for Cell<'_> {
+    fn from(decimal: Decimal) -> Self {
+        Self::Decimal(decimal)
     }
 }
 
@@ -126,7 +139,7 @@ const fn optional(name: &'static str, holds: ColumnType) -> Column {
     }
 }
 
-use ColumnType::{Price, Text, Time, Unsigned};
+use ColumnType::{Price, Quantity, Text, Time, Unsigned};
 
 /// Defines a table's columns. They follow those in [`LOCATION`], which all tables have.
 macro_rules! columns {
@@ -158,11 +171,12 @@ const ORDERS: &[Column] = columns![
     column("user_ref_num", Unsigned),
     column("user_ref_idx", Unsigned),
     optional("original_user_ref_num", Unsigned),
+    optional("instrument", Unsigned),
     optional("symbol", Text),
     optional("side", Text),
     optional("price", Price),
-    optional("quantity", Unsigned),
-    optional("open", Unsigned),
+    optional("quantity", Quantity),
+    optional("open", Quantity),
     optional("time_in_force", Text),
     optional("display", Text),
     optional("capacity", Text),
@@ -180,21 +194,23 @@ const EXECUTIONS: &[Column] = columns![
     column("order_reference", Unsigned),
     column("user_ref_num", Unsigned),
     column("user_ref_idx", Unsigned),
+    column("instrument", Unsigned),
     column("symbol", Text),
     column("side", Text),
     column("price", Price),
-    column("quantity", Unsigned),
+    column("quantity", Quantity),
     column("liquidity", Text),
-    column("open", Unsigned),
+    column("open", Quantity),
     column("client_order_id", Text),
     optional("broken_at", Time),
 ];
 
 const TRADES: &[Column] = columns![
     column("match_number", Unsigned),
+    column("instrument", Unsigned),
     column("symbol", Text),
     column("price", Price),
-    column("quantity", Unsigned),
+    column("quantity", Quantity),
     optional("aggressor", Text),
     column("buy_session", Unsigned),
     column("buy_firm", Text),
@@ -217,9 +233,9 @@ const REJECTS: &[Column] = columns![
     column("user_ref_idx", Unsigned),
     optional("symbol", Text),
     optional("side", Text),
-    // This is text, because a client may send a price that no decimal column can hold.
+    // These are text, because the scale is unknown if the symbol is.
     optional("price", Text),
-    optional("quantity", Unsigned),
+    optional("quantity", Text),
     column("reason", Text),
     column("reason_name", Text),
     column("client_order_id", Text),
@@ -247,8 +263,16 @@ const SESSIONS: &[Column] = columns![
 const INSTRUMENTS: &[Column] = columns![
     column("instrument", Unsigned),
     column("symbol", Text),
+    optional("name", Text),
+    optional("base_currency", Text),
+    optional("quote_currency", Text),
+    optional("isin", Text),
+    column("locate", Unsigned),
+    // The value of 1 in a price or quantity field of OUCH and ITCH.
+    column("price_unit", Price),
+    column("quantity_unit", Quantity),
     column("tick_size", Price),
-    column("lot_size", Unsigned),
+    column("lot_size", Quantity),
     column("retired", Text),
 ];
 

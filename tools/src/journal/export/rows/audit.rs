@@ -1,6 +1,7 @@
 //! The audit tables: logins, operator commands and rejected requests.
 
 use super::super::super::fields::{address, kind_name, trimmed};
+use super::super::super::readable::unscaled;
 use super::super::super::record_line::fields_text;
 use super::super::table::{Cell, Table};
 use super::definitions::Definitions;
@@ -10,8 +11,8 @@ use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder};
 use lockstep_record::event::{
     ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected,
 };
-use lockstep_record::{Kind, PartTag, Record};
-use lockstep_runtime::notation::Price;
+use lockstep_record::{Kind, PartTag, Record, Scale};
+use lockstep_runtime::notation::Decimal;
 
 /// The current record's request, with the fields that a reject or login row needs.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +20,7 @@ enum Request {
     Order {
         symbol: Option<[u8; 8]>,
         side: Option<u8>,
-        price: u64,
+        price: i64,
         quantity: u32,
     },
     Login {
@@ -43,6 +44,8 @@ struct Command {
 #[derive(Default)]
 pub struct AuditTrail {
     request: Option<Request>,
+    /// Of the request's instrument, if that is known.
+    scale: Option<Scale>,
     commands: Vec<Command>,
     /// Number of records that the state machine had rejected before the current batch.
     refused: u64,
@@ -56,11 +59,13 @@ impl AuditTrail {
     pub fn record(
         &mut self,
         record: &Record<'_>,
+ scale: Option<Scale>,
         location: &Location,
         definitions: &Definitions,
         out: &mut Out,
     ) {
         self.request = request(record);
+ self.scale = scale;
         let source = record.header().source.session.0;
         if source == 0 && out.wants(Table::Operator) {
             let operator = record.parts().find(PartTag::OPERATOR);
@@ -69,7 +74,7 @@ impl AuditTrail {
                 operator: operator.map(|part| trimmed(part.value)),
                 name: kind_name(record.header().kind),
                 arguments: fields_text(
-                    record,
+                    record, scale,
                     &[
                         PartTag::OPERATOR,
                         PartTag::OPERATOR_REQUEST,
@@ -213,6 +218,10 @@ impl AuditTrail {
         out: &mut Out,
     ) {
         let owner = definitions.owner(to.session.0);
+        let text = |units: i64, decimal: fn(i64, Scale) -> Decimal| match self.scale {
+            Some(scale) => decimal(units, scale).to_string(),
+            None => unscaled(units.into()),
+        };
         let (symbol, side, price, quantity) = match &self.request {
             Some(Request::Order {
                 symbol,
@@ -222,8 +231,8 @@ impl AuditTrail {
             }) => (
                 symbol.as_ref(),
                 side.as_ref(),
-                Some(Price(*price).to_string()),
-                Some(*quantity),
+                Some(text(*price, Decimal::price)),
+                Some(text(i64::from(*quantity), Decimal::quantity)),
             ),
             _ => (None, None, None, None),
         };
@@ -240,7 +249,7 @@ impl AuditTrail {
             symbol.into(),
             side.into(),
             price.as_deref().into(),
-            quantity.into(),
+            quantity.as_deref().into(),
             reason.as_str().into(),
             why.as_str().into(),
             (&rejected.client_order_id).into(),
@@ -286,7 +295,7 @@ fn request(record: &Record<'_>) -> Option<Request> {
         return Some(Request::Order {
             symbol: Some(order.symbol),
             side: Some(order.side),
-            price: order.price.to_native().cast_unsigned(),
+            price: order.price.to_native(),
             quantity: order.quantity.to_native(),
         });
     }
@@ -294,7 +303,7 @@ fn request(record: &Record<'_>) -> Option<Request> {
         return Some(Request::Order {
             symbol: None,
             side: None,
-            price: replace.price.to_native().cast_unsigned(),
+            price: replace.price.to_native(),
             quantity: replace.quantity.to_native(),
         });
     }

@@ -5,7 +5,8 @@ use super::{Location, Out};
 use lockstep_core::StateMachine;
 use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession, RetireInstrument};
 use lockstep_record::{FirmId, InstrumentId, Record, SessionId};
-use std::collections::HashMap;
+use lockstep_runtime::notation::Decimal;
+use std::collections::{HashMap, HashSet};
 
 /// The owner of a session, as the tables show it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,7 +21,7 @@ const UNKNOWN_OWNER: Owner = Owner {
 };
 
 /// A definition in the current batch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Defined {
     Session(SessionId),
     Instrument(InstrumentId),
@@ -33,6 +34,8 @@ pub struct Definitions {
     /// Definitions of the current batch.
     defined: Vec<(Location, Defined)>,
     changed: bool,
+    /// See [`Self::list_all`].
+    all_at: Option<Location>,
 }
 
 impl Definitions {
@@ -49,15 +52,10 @@ impl Definitions {
         }
     }
 
-    /// Loads the definitions from a state, and writes a row for each session and instrument.
-    pub fn begin(&mut self, machine: &StateMachine, location: Location, out: &mut Out) {
-        self.take(machine);
-        let sessions = machine.sessions().map(|s| Defined::Session(s.session));
-        let instruments = machine.instruments();
-        let instruments = instruments.map(|i| Defined::Instrument(i.instrument));
-        for defined in sessions.chain(instruments) {
-            row(machine, &location, defined, out);
-        }
+    /// Gives every session and instrument a row at the end of the batch, so that the tables describe all that is in
+    /// effect where a selection begins.
+    pub fn list_all(&mut self, location: Location) {
+        self.all_at = Some(location);
     }
 
     /// Must be called for every definition that takes effect, because a new session can act in the batch that defines it.
@@ -87,12 +85,23 @@ impl Definitions {
         if std::mem::take(&mut self.changed) {
             self.take(machine);
         }
+        if let Some(location) = self.all_at.take() {
+            let later = self.defined.iter().filter(|(at, _)| out.selects(at));
+            let later: HashSet<_> = later.map(|(_, defined)| *defined).collect();
+            let sessions = machine.sessions().map(|s| Defined::Session(s.session));
+            let instruments = machine.instruments();
+            let all = sessions.chain(instruments.map(|i| Defined::Instrument(i.instrument)));
+            for defined in all.filter(|defined| !later.contains(defined)) {
+                row(machine, &location, defined, out);
+            }
+        }
         for (location, defined) in self.defined.drain(..) {
             row(machine, &location, defined, out);
         }
     }
 
-    fn take(&mut self, machine: &StateMachine) {
+    /// Loads the firms and users from a state.
+    pub fn take(&mut self, machine: &StateMachine) {
         self.firms = machine.firms().map(|f| (f.firm.0, f.code)).collect();
         let owner = |firm: FirmId, user| Owner {
             firm: self
@@ -135,11 +144,19 @@ fn row(machine: &StateMachine, location: &Location, defined: Defined, out: &mut 
             let Some(instrument) = machine.instrument(id) else {
                 return;
             };
+            let data = machine.reference_data(id).unwrap_or_default();
             let cells = [
                 id.0.into(),
                 (&instrument.symbol).into(),
-                instrument.tick_size.into(),
-                instrument.lot_size.into(),
+                data.name.get().into(),
+                data.base_currency.get().into(),
+                data.quote_currency.get().into(),
+                data.isin.get().into(),
+                instrument.locate.0.into(),
+                Decimal::price(1, data.scale).into(),
+                Decimal::quantity(1, data.scale).into(),
+                Decimal::price(instrument.tick_size, data.scale).into(),
+                Decimal::quantity(instrument.lot_size, data.scale).into(),
                 yes_or_no(instrument.retired),
             ];
             out.row(Table::Instruments, location, &cells);

@@ -6,7 +6,9 @@ mod definitions;
 use super::super::event_fields::{event_name, event_user_ref};
 use super::super::output::Failure;
 use super::super::replay::LogSink;
+use super::super::scales::scale_of_record;
 use super::Written;
+use super::selection::{Day, Selection};
 use super::table::{Cell, Table, TableWriter, Writers};
 use audit::AuditTrail;
 use definitions::Definitions;
@@ -14,7 +16,8 @@ use lockstep_core::StateMachine;
 use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder};
 use lockstep_journal::BatchHeader;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed};
-use lockstep_record::{Record, Sequence};
+use lockstep_record::{Price, Record, Sequence};
+use lockstep_runtime::notation::Decimal;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
@@ -38,8 +41,7 @@ pub struct Location {
     position: Option<u64>,
     timestamp: u64,
     sequence: u64,
-    /// Date of the trading day; 0 = none is open.
-    day: u32,
+    day: Day,
     /// Name of the record's kind, or `time` before a batch's first record.
     cause: &'static str,
     session: Option<u32>,
@@ -47,6 +49,7 @@ pub struct Location {
 
 /// The files of the tables.
 pub struct Out {
+    selection: Selection,
     /// Indexed by `Table`.
     writers: [Option<Box<dyn TableWriter>>; Table::ALL.len()],
     failure: Option<Failure>,
@@ -57,13 +60,20 @@ impl Out {
         self.writers[table as usize].is_some()
     }
 
-    /// Writes a row. `cells` follow the location columns.
+    fn selects(&self, location: &Location) -> bool {
+        self.selection.contains(&location.day, location.timestamp)
+    }
+
+    /// Writes a row if its location is selected. `cells` follow the location columns.
     pub fn row(&mut self, table: Table, location: &Location, cells: &[Cell<'_>]) {
+        if !self.selects(location) {
+            return;
+        }
         let (None, Some(writer)) = (&self.failure, &mut self.writers[table as usize]) else {
             return;
         };
         let mut whole = [Cell::Empty; CELLS_MAX];
-        let day = (location.day != 0).then_some(location.day);
+        let day = location.day.is_open.then_some(location.day.date);
         let at: [Cell<'_>; 5] = [
             location.sequence.into(),
             location.index.into(),
@@ -86,11 +96,14 @@ pub struct Rows {
     pending_sides: HashMap<u64, MatchSide>,
     location: Location,
     broken: Broken,
+    /// True if the replay has reached the selection.
+    has_begun: bool,
 }
 
 impl Rows {
-    pub fn new(writers: Writers, broken: Broken) -> Self {
+    pub fn new(writers: Writers, broken: Broken, selection: Selection) -> Self {
         let mut out = Out {
+ selection,
             writers: [const { None }; Table::ALL.len()],
             failure: None,
         };
@@ -105,6 +118,7 @@ impl Rows {
             pending_sides: HashMap::new(),
             location: Location::default(),
             broken,
+ has_begun: false,
         }
     }
 
@@ -116,9 +130,21 @@ impl Rows {
         })
     }
 
+    /// Finishes the files. There are none if the selected days are not in the log.
     pub fn finish(self) -> Result<Vec<Written>, Failure> {
+        if !self.has_begun && self.out.selection.days.is_some() {
+            return Ok(Vec::new());
+        }
         let writers = self.out.writers.into_iter().flatten();
         writers.map(|writer| writer.finish()).collect()
+    }
+
+    /// Begins the tables of definitions when the replay reaches the selection.
+    fn begin_if_selected(&mut self) {
+        if !self.has_begun && self.out.selects(&self.location) {
+            self.has_begun = true;
+            self.definitions.list_all(self.location);
+        }
     }
 
     fn order_row(&mut self, to: &Delivery, event: &Event<'_>, order: Option<&LiveOrder>) {
@@ -130,12 +156,12 @@ impl Rows {
             _ => None,
         };
         let (price, quantity) = match event {
-            Event::Executed(e) => (Some(e.price.0.cast_unsigned()), Some(e.quantity)),
-            Event::Canceled(e) => (order.map(|o| o.price.0.cast_unsigned()), Some(e.quantity)),
-            Event::SelfMatchCanceled(e) => (Some(e.price.0.cast_unsigned()), Some(e.decrement)),
-            Event::Restated(e) => (order.map(|o| o.price.0.cast_unsigned()), e.display_quantity),
+            Event::Executed(e) => (Some(e.price), Some(e.quantity)),
+            Event::Canceled(e) => (order.map(|o| o.price), Some(e.quantity)),
+            Event::SelfMatchCanceled(e) => (Some(e.price), Some(e.decrement)),
+            Event::Restated(e) => (order.map(|o| o.price), e.display_quantity),
             _ => (
-                order.map(|o| o.price.0.cast_unsigned()),
+                order.map(|o| o.price),
                 order.map(|o| o.open),
             ),
         };
@@ -179,11 +205,12 @@ impl Rows {
             user_ref.number.into(),
             user_ref.index.into(),
             original.into(),
+            order.map(|o| o.instrument.0).into(),
             order.map(|o| &o.symbol).into(),
             order.map(|o| &o.side).into(),
-            price.into(),
-            quantity.into(),
-            order.map(|o| o.open).into(),
+            price.zip(order).map(|(p, o)| price_cell(p, o)).into(),
+            quantity.zip(order).map(|(q, o)| quantity_cell(q, o)).into(),
+            order.map(|o| quantity_cell(o.open, o)).into(),
             order.map(|o| &o.time_in_force).into(),
             order.map(|o| &o.display).into(),
             order.map(|o| &o.capacity).into(),
@@ -206,12 +233,13 @@ impl Rows {
             order.reference.0.into(),
             order.key.number.into(),
             order.key.index.into(),
+            order.instrument.0.into(),
             (&order.symbol).into(),
             (&order.side).into(),
-            executed.price.0.cast_unsigned().into(),
-            executed.quantity.into(),
+            price_cell(executed.price, order),
+            quantity_cell(executed.quantity, order),
             (&executed.liquidity).into(),
-            order.open.into(),
+            quantity_cell(order.open, order),
             (&order.client_order_id).into(),
             self.broken.get(&executed.match_number.0).copied().into(),
         ];
@@ -248,9 +276,10 @@ impl Rows {
         let (buyer, seller) = ((firm(buy), user(buy)), (firm(sell), user(sell)));
         let cells = [
             executed.match_number.0.into(),
+            order.instrument.0.into(),
             (&order.symbol).into(),
-            executed.price.0.cast_unsigned().into(),
-            executed.quantity.into(),
+            price_cell(executed.price, order),
+            quantity_cell(executed.quantity, order),
             aggressor.into(),
             buy.session.into(),
             (&buyer.0).into(),
@@ -266,6 +295,16 @@ impl Rows {
     }
 }
 
+/// Empty for a market order.
+fn price_cell(price: Price, order: &LiveOrder) -> Cell<'static> {
+    let limit = (!price.is_market()).then_some(price.0);
+    limit.map(|units| Decimal::price(units, order.scale)).into()
+}
+
+fn quantity_cell(quantity: u32, order: &LiveOrder) -> Cell<'static> {
+    Decimal::quantity(quantity, order.scale).into()
+}
+
 impl EventSink for Rows {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.ledger.record(sequence.0);
@@ -273,17 +312,22 @@ impl EventSink for Rows {
         self.location.sequence = sequence.0;
         self.location.cause = header.kind.name().unwrap_or("unknown");
         self.location.session = Some(header.source.session.0);
+        let scale = scale_of_record(record, &self.ledger);
         self.audit
-            .record(record, &self.location, &self.definitions, &mut self.out);
+            .record(record, scale, &self.location, &self.definitions, &mut self.out);
     }
 
     fn defined(&mut self, record: &Record<'_>) {
+        self.ledger.defined(record);
         self.definitions.define(record, &self.location);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let event = event.plain();
         let touched = self.ledger.event(to, &event);
+        if !self.out.selects(&self.location) {
+ return;
+}
         let order = touched.map(|touched| touched.after);
         if self.out.wants(Table::Orders) && is_order_event(&event) {
             self.order_row(to, &event, order.as_ref());
@@ -311,13 +355,10 @@ impl EventSink for Rows {
     }
 
     fn control(&mut self, control: &Control) {
-        match control {
-            Control::DayOpened { date, .. } => self.location.day = *date,
-            Control::DayClosed { .. } => self.location.day = 0,
-            _ => self
-                .audit
-                .control(control, &self.location, &self.definitions, &mut self.out),
-        }
+        self.location.day.follow(control);
+        self.begin_if_selected();
+        self.audit
+            .control(control, &self.location, &self.definitions, &mut self.out);
     }
 }
 
@@ -335,19 +376,19 @@ fn is_order_event(event: &Event<'_>) -> bool {
 
 impl LogSink for Rows {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        let day = machine.day();
         self.location = Location {
             index: machine.last_index().0,
             position: None,
             timestamp: machine.last_timestamp().0,
             sequence: machine.last_sequence().0,
-            day: if day.open { day.date } else { 0 },
+            day: Day::of(machine),
             cause: "snapshot",
             session: None,
         };
         self.ledger.begin(machine);
-        self.definitions
-            .begin(machine, self.location, &mut self.out);
+        self.definitions.take(machine);
+        self.begin_if_selected();
+        self.definitions.end_batch(machine, &mut self.out);
         self.audit.begin(machine.counters().refused);
         Ok(())
     }
@@ -362,11 +403,16 @@ impl LogSink for Rows {
             cause: "time",
             session: None,
         };
+        self.begin_if_selected();
     }
 
     fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         self.definitions.end_batch(machine, &mut self.out);
         self.audit.end_batch(machine, &mut self.out);
         self.out.failure.take().map_or(Ok(()), Err)
+    }
+
+    fn is_done(&self) -> bool {
+        self.out.selection.ends_before(&self.location.day)
     }
 }

@@ -135,7 +135,7 @@ impl Ledger {
                         .copied()
                         .unwrap_or([b' '; 8]),
                     scale: self.scales.of(order.instrument).unwrap_or_default(),
- queued: 0,
+                    queued: 0,
                     side: order.side,
                     price: order.price,
                     open: order.open,
@@ -232,10 +232,11 @@ impl Ledger {
             Event::PriorityUpdate(p) => {
                 self.requeue(&key(p.user_ref));
                 self.change(key(p.user_ref), |order| {
-                order.price = p.price;
-                order.display = p.display;
-                order.reference = p.order_reference;
-            })}
+                    order.price = p.price;
+                    order.display = p.display;
+                    order.reference = p.order_reference;
+                })
+            }
             Event::Restated(r) => self.change(key(r.user_ref), |order| {
                 if let Some(price) = r.display_price {
                     order.price = price;
@@ -266,8 +267,8 @@ impl Ledger {
             reference: terms.order_reference,
             instrument,
             symbol: terms.symbol,
- scale: self.scales.of(instrument).unwrap_or_default(),
- queued: self.queued + 1,
+            scale: self.scales.of(instrument).unwrap_or_default(),
+            queued: self.queued + 1,
             side: terms.side,
             price: terms.price,
             open: if dead { 0 } else { terms.quantity },

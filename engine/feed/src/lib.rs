@@ -52,7 +52,11 @@ pub enum FeedError {
 }
 
 /// The last system events of a trading session.
-const CLOSE: &[SystemCode] = &[SystemCode::EndOfMarketHours, SystemCode::EndOfSystemHours, SystemCode::EndOfMessages];
+const CLOSE: &[SystemCode] = &[
+    SystemCode::EndOfMarketHours,
+    SystemCode::EndOfSystemHours,
+    SystemCode::EndOfMessages,
+];
 /// The last system event of a day that rolls. The market stays open.
 const ROLL: &[SystemCode] = &[SystemCode::EndOfMessages];
 
@@ -382,7 +386,12 @@ impl<O: Output> EventSink for Feed<O> {
                 date,
                 midnight,
                 session_name,
-            } | Control::DayRolled { date, midnight, session_name } => {
+            }
+            | Control::DayRolled {
+                date,
+                midnight,
+                session_name,
+            } => {
                 // A session begins within the open day when a timeline starts.
                 let has_rolled = matches!(control, Control::DayRolled { .. });
                 self.end_session(if has_rolled { ROLL } else { CLOSE });

@@ -193,8 +193,8 @@ impl<'a, W: Write> Inspection<'a, W> {
                     batch: &batch.header,
                     sequence,
                     record: &record,
-  scale: None,
-                  after_break,
+                    scale: None,
+                    after_break,
                     log_buffer: self.in_log_buffer,
                 })?;
             }

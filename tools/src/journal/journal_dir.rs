@@ -253,7 +253,7 @@ impl OpenedJournal {
             .snapshots
             .iter()
             .rev()
-.filter_map(|entry| self.snapshot_info(entry));
+            .filter_map(|entry| self.snapshot_info(entry));
         info.any(|info| info.tail.position.segment(length) >= first)
     }
 

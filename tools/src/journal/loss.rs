@@ -14,13 +14,13 @@ use super::log_end;
 use super::output::Failure;
 use super::readable::{decimals, field};
 use super::record_line::{fields_text, record_decimals};
-use super::scales::scale_of_record;
-use lockstep_feed::ledger::Ledger;
-use lockstep_record::Scale;
 use super::replay::{Extent, LogSink, replay};
+use super::scales::scale_of_record;
 use clap::Args;
 use lockstep_core::StateMachine;
+use lockstep_feed::ledger::Ledger;
 use lockstep_journal::{BatchHeader, BatchView};
+use lockstep_record::Scale;
 use lockstep_record::command::DefineSession;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Kind, PartTag, Record, Sequence};
@@ -74,7 +74,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         json,
         out: &mut *out,
         users: HashMap::new(),
- ledger: Ledger::default(),
+        ledger: Ledger::default(),
         now: (0, 0),
         committed_index: log_end::committed_index(&old)?,
         is_committed: true,
@@ -268,7 +268,7 @@ struct Lost<'a, W> {
     json: bool,
     out: &'a mut W,
     users: HashMap<u32, [u8; 6]>,
- ledger: Ledger,
+    ledger: Ledger,
     /// Sequence and time of the current record.
     now: (u64, u64),
     /// The last batch known to be committed, and whether the current batch is.

@@ -52,8 +52,15 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
         "price" | "display_price" if i64::try_from(units).is_ok_and(|p| Price(p).is_market()) => {
             "market".to_owned()
         }
-        "price" | "display_price" | "stop_price" | "discretion_price" | "price_min" | "tick_size"
-        | "peg_offset" | "trail_offset" | "discretion_peg_offset" => price(units),
+        "price"
+        | "display_price"
+        | "stop_price"
+        | "discretion_price"
+        | "price_min"
+        | "tick_size"
+        | "peg_offset"
+        | "trail_offset"
+        | "discretion_peg_offset" => price(units),
         "quantity" | "open" | "executed" | "lot_size" | "min_quantity" | "max_floor"
         | "random_reserves" | "decrement" | "quantity_prevented" | "display_quantity"
         | "open_quantity" | "allocation_minimum" | "position" => match scale {

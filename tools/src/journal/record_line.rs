@@ -93,7 +93,10 @@ pub fn record_decimals(record: &Record<'_>, scale: Option<Scale>) -> Value {
     let body = fields::body(record).unwrap_or_default().into_iter();
     let parts = record.parts();
     let parts = parts.map(|part| (fields::part_name(part.tag), fields::part_value(&part)));
-    let all: Vec<_> = body.map(|(name, value)| (name.to_owned(), value)).chain(parts).collect();
+    let all: Vec<_> = body
+        .map(|(name, value)| (name.to_owned(), value))
+        .chain(parts)
+        .collect();
     decimals(all.iter().map(|(name, value)| (name, value)), scale)
 }
 

@@ -1,9 +1,9 @@
 //! Prints the state that `journal replay` computed.
 
 use super::fields::{text, trimmed};
-use super::readable::decimals;
 use super::journal_dir::OpenedJournal;
 use super::output::{Failure, per_second, row};
+use super::readable::decimals;
 use super::replay::{Detail, ReplayArguments, Replayed};
 use super::stream_hash::StreamHashes;
 use lockstep_core::StateMachine;

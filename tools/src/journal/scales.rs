@@ -65,7 +65,12 @@ impl<'a> RecordScales<'a> {
     }
 
     /// Records must come in the order of the log.
-    pub fn of(&mut self, header: &BatchHeader, sequence: u64, record: &Record<'_>) -> Option<Scale> {
+    pub fn of(
+        &mut self,
+        header: &BatchHeader,
+        sequence: u64,
+        record: &Record<'_>,
+    ) -> Option<Scale> {
         if !std::mem::replace(&mut self.is_started, true) {
             self.start(header);
         }

@@ -317,7 +317,7 @@ impl<W: Write> Printer<'_, W> {
             batch: &batch,
             sequence,
             record,
- scale: scale_of_record(record, &self.ledger),
+            scale: scale_of_record(record, &self.ledger),
             after_break: false,
             log_buffer: false,
         };
@@ -332,7 +332,13 @@ impl<W: Write> Printer<'_, W> {
         self.print_line(&text);
     }
 
-    fn print_event(&mut self, chain: u64, to: &Delivery, event: &Event<'_>, order: Option<&LiveOrder>) {
+    fn print_event(
+        &mut self,
+        chain: u64,
+        to: &Delivery,
+        event: &Event<'_>,
+        order: Option<&LiveOrder>,
+    ) {
         let timestamp = self.now.batch.map_or(0, |batch| batch.timestamp);
         let named = event_fields(event);
         let scale = order.map(|order| order.scale);

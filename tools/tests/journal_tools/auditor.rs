@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tempfile::TempDir;
 
-fn journal(batches: &[Vec<Command>]) -> ClosedJournal {
+pub fn journal(batches: &[Vec<Command>]) -> ClosedJournal {
     let memory = memory_directory();
     let options = BuildOptions {
         directory: memory.path().join("journal"),
@@ -42,7 +42,7 @@ fn journal(batches: &[Vec<Command>]) -> ClosedJournal {
     }
 }
 
-fn break_trade(match_number: u64) -> Command {
+pub fn break_trade(match_number: u64) -> Command {
     let body = BreakTrade {
         match_number,
         reason: b'E',
@@ -55,7 +55,7 @@ fn break_trade(match_number: u64) -> Command {
 }
 
 /// Returns the rows of a table, each as a map from column name to value.
-fn rows(directory: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
+pub fn rows(directory: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
     let lines = csv(&directory.join(format!("{table}.csv")));
     let row = |line: &Vec<String>| lines[0].iter().cloned().zip(line.iter().cloned()).collect();
     lines[1..].iter().map(row).collect()

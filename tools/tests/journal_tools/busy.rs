@@ -7,7 +7,7 @@ use super::fixture::{OpenJournal, begin};
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
-    CancelOrder, DayClose, DayOpen, EnterOrder, Login, ModifyOrder, ReplaceOrder,
+    CancelOrder, DayClose, DayOpen, DayRoll, EnterOrder, Login, ModifyOrder, ReplaceOrder,
     SetInstrumentState, StartTimeline,
 };
 use lockstep_record::event::EventSink;
@@ -211,6 +211,20 @@ impl Busy {
     /// Ends the day and opens the next one, with all sessions logged in again.
     pub fn next_day(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
         self.next_session(open_journal, *b"  20260103", sink);
+    }
+
+    /// Rolls to `date`, in a batch of its own. The sessions stay logged in.
+    pub fn roll(&mut self, open_journal: &mut OpenJournal, date: u32, sink: &mut dyn EventSink) {
+        let midnight = open_journal.builder.next_timestamp();
+        let roll = DayRoll {
+            midnight,
+            times_from: midnight,
+            evening_times_from: midnight,
+            date,
+            evening_ms: u32::MAX,
+        };
+        self.put(Source::default(), &roll, &[]);
+        self.append(open_journal, sink);
     }
 
     /// Ends the session and opens another one on the second day.

@@ -2,9 +2,9 @@
 //! order book.
 
 use crate::busy::{Busy, FIRST_DAY, SECOND_DAY, two_days};
-use crate::feed_book::displayed;
+use crate::feed_book::{displayed, queues};
 use crate::fixture::{ClosedJournal, begin, stopped};
-use crate::itch_reader::{Reader, Side, messages};
+use crate::itch_reader::{Reader, Side, added_queues, messages};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, NullSink};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
@@ -14,7 +14,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-fn export(fixture: &ClosedJournal, directory: &Path, more: &[&str]) -> Value {
+pub fn export(fixture: &ClosedJournal, directory: &Path, more: &[&str]) -> Value {
     let mut arguments = vec![
         "export",
         "{dir}",
@@ -181,6 +181,7 @@ fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
     busy.batches(&mut open_journal, 20, &mut NullSink);
     busy.start_timeline(&mut open_journal, &mut NullSink);
     let at_fork = displayed(&open_journal.builder.machine);
+    let queues_at_fork = queues(&open_journal.builder.machine);
     busy.batches(&mut open_journal, 20, &mut NullSink);
     let fixture = open_journal.stop();
     let name = String::from_utf8(fixture.machine.day().session_name.to_vec()).unwrap();
@@ -201,12 +202,8 @@ fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
         let forked_ns = new[0].number(5, 6);
         let opening = &new[..new.partition_point(|m| m.number(5, 6) == forked_ns)];
         assert_eq!(Reader::read(opening).book(), at_fork);
-        let added = opening.iter().filter(|m| m.kind() == b'A');
-        let references: Vec<_> = added.map(|m| m.number(11, 8)).collect();
-        assert!(
-            references.len() > 10 && references.is_sorted(),
-            "{references:?}"
-        );
+        assert!(queues_at_fork.values().flatten().count() > 10);
+        assert_eq!(added_queues(opening), queues_at_fork);
         let whole = Reader::read(&new);
         assert!(whole.volume > 0 && whole.book() == displayed(&fixture.machine));
     }
@@ -256,17 +253,26 @@ fn csv_line(line: &str) -> Vec<String> {
     cells
 }
 
-/// Formats a Parquet value as the CSV file does.
-fn printed(field: &Field) -> String {
+fn trim_zeros(decimal: &str) -> &str {
+    if decimal.contains('.') {
+        decimal.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        decimal
+    }
+}
+
+/// Formats a Parquet value as the CSV file does, but a decimal without trailing zeros. It uses none of the venue's code.
+pub fn printed(field: &Field) -> String {
     match field {
         Field::Null => String::new(),
         Field::ULong(number) => number.to_string(),
         Field::Str(text) => text.clone(),
         Field::Decimal(decimal) => {
-            let bytes = decimal.data().iter();
-            let value = bytes.fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
-            assert_eq!(decimal.scale(), 4);
-            format!("{}.{:04}", value / 10_000, value % 10_000)
+            let value = i128::from_be_bytes(decimal.data().try_into().unwrap());
+            let (sign, places) = (if value < 0 { "-" } else { "" }, decimal.scale() as usize);
+            let one = 10i128.pow(places as u32);
+            let (whole, fraction) = (value.abs() / one, value.abs() % one);
+            trim_zeros(&format!("{sign}{whole}.{fraction:0places$}")).to_owned()
         }
         other => panic!("{other:?}"),
     }
@@ -319,7 +325,7 @@ fn tables_contain_the_messages_to_clients() {
 }
 
 /// The CSV file and the Parquet file have the same rows.
-fn compare(path: &Path) {
+pub fn compare(path: &Path) {
     let rows = csv(&path.with_extension("csv"));
     let file = File::open(path.with_extension("parquet")).unwrap();
     let reader = SerializedFileReader::new(file).unwrap();
@@ -335,7 +341,9 @@ fn compare(path: &Path) {
                 // exactly.
                 assert_ne!(field, &Field::Null);
             } else {
-                assert_eq!(&printed(field), cell, "{name}");
+                let is_decimal = matches!(field, Field::Decimal(_));
+                let cell = if is_decimal { trim_zeros(cell) } else { cell };
+                assert_eq!(printed(field), cell, "{name}");
             }
         }
         compared += 1;

@@ -11,9 +11,10 @@ use crate::common::oracle::Oracle;
 use crate::common::oracle::fault::Fault;
 use crate::common::{Command, Request, small_venue};
 use crate::fixture::{ClosedJournal, memory_directory};
-use crate::itch_reader::{Message, Reader, messages};
+use crate::itch_reader::{Message, Queues, Reader, messages};
 use lockstep_bench::replay::builder::{BEGIN_NS, BuildOptions, JournalBuilder, Records};
 use lockstep_core::StateMachine;
+use lockstep_core::inspect::OrderView;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{PartTag, Side};
@@ -58,7 +59,7 @@ impl EventSink for Volumes {
 
     fn control(&mut self, control: &Control) {
         match control {
-            Control::DayOpened { date, .. } => self.date = *date,
+            Control::DayOpened { date, .. } | Control::DayRolled { date, .. } => self.date = *date,
             Control::Uncrossed { quantity, .. } => {
                 *self.crossed.entry(self.date).or_default() += quantity;
             }
@@ -67,18 +68,33 @@ impl EventSink for Volumes {
     }
 }
 
-pub fn displayed(machine: &StateMachine) -> Book {
-    let mut book = Book::new();
+/// The displayed orders in order of priority, each with its locate code, side and price in two's complement.
+fn displayed_orders(machine: &StateMachine) -> Vec<((u64, u8, u64), OrderView)> {
+    let mut orders = Vec::new();
     for instrument in machine.instruments() {
-        let id = instrument.instrument;
+        let (id, locate) = (instrument.instrument, u64::from(instrument.locate.0));
         for (side, letter) in [(Side::Buy, b'B'), (Side::Sell, b'S')] {
-            for order in machine.book_orders(id, side).filter(|o| o.displayed != 0) {
-                let level = (u64::from(id.0), letter, order.price.0.cast_unsigned());
-                *book.entry(level).or_default() += u64::from(order.displayed);
-            }
+            let shown = machine.book_orders(id, side).filter(|o| o.displayed != 0);
+            orders.extend(shown.map(|o| ((locate, letter, u64::from(o.price.0 as u32)), o)));
         }
     }
+    orders
+}
+
+pub fn displayed(machine: &StateMachine) -> Book {
+    let mut book = Book::new();
+    for (level, order) in displayed_orders(machine) {
+        *book.entry(level).or_default() += u64::from(order.displayed);
+    }
     book
+}
+
+pub fn queues(machine: &StateMachine) -> Queues {
+    let mut queues = Queues::new();
+    for (level, order) in displayed_orders(machine) {
+        queues.entry(level).or_default().push(order.reference.0);
+    }
+    queues
 }
 
 /// Appends the command, shifting its times from the flow's clock, which starts at 0, to the log's.
@@ -86,6 +102,11 @@ pub fn put(command: &Command, records: &mut Records) {
     let mut command = command.clone();
     if let Request::DayOpen(day) = &mut command.request {
         day.midnight += BEGIN_NS;
+    }
+    if let Request::DayRoll(day) = &mut command.request {
+        day.midnight += BEGIN_NS;
+        day.times_from += BEGIN_NS;
+        day.evening_times_from += BEGIN_NS;
     }
     for (tag, _, value) in &mut command.parts {
         if *tag == PartTag::EXPIRE_DATE_TIME.0
@@ -132,7 +153,8 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment
         if machine.day().open {
             let states = machine
                 .instruments()
-                .map(|i| (u64::from(i.instrument.0), i.state as u8));
+                .filter(|i| !i.retired)
+                .map(|i| (u64::from(i.locate.0), i.state as u8));
             moments.push(Moment {
                 date: machine.day().date,
                 time_ns: machine.last_timestamp().0 - machine.day().midnight,

@@ -68,6 +68,19 @@ pub fn messages(path: &Path) -> (Vec<Message>, bool) {
     (found, false)
 }
 
+/// Order references in order of priority, by locate code, side and price.
+pub type Queues = BTreeMap<(u64, u8, u64), Vec<u64>>;
+
+/// The queues that the Add Order messages build.
+pub fn added_queues(messages: &[Message]) -> Queues {
+    let mut queues = Queues::new();
+    for m in messages.iter().filter(|m| m.kind() == b'A') {
+        let level = (m.number(1, 2), m.bytes[19], m.number(32, 4));
+        queues.entry(level).or_default().push(m.number(11, 8));
+    }
+    queues
+}
+
 /// Quantity by price on one side of the book.
 pub type Side = BTreeMap<u64, u64>;
 

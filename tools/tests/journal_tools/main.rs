@@ -16,6 +16,7 @@ mod itch_reader;
 mod pipes;
 mod repair;
 mod replay;
+mod selection;
 mod snapshots;
 mod trace;
 mod verify;

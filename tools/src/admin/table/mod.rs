@@ -333,14 +333,18 @@ fn record_fields(applied: &Applied) -> String {
     {
         return format!("{} {}", escaped(symbol), state.1);
     }
+    let scale = lockstep_record::ReferenceData::read(record.parts()).map(|data| data.scale);
     let mut words: Vec<String> = fields::body(&record)
         .unwrap_or_default()
         .iter()
-        .map(|(name, value)| readable::field(name, value))
+        .map(|(name, value)| readable::field(name, value, scale))
         .collect();
     words.extend(record.parts().map(|part| {
         let value = fields::part_value(&part);
-        format!("+{}", readable::field(&fields::part_name(part.tag), &value))
+        format!(
+            "+{}",
+            readable::field(&fields::part_name(part.tag), &value, scale)
+        )
     }));
     words.join(" ")
 }

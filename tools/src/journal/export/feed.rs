@@ -141,7 +141,9 @@ impl DayFeed {
 
     pub fn finish(self) -> Result<Vec<Written>, Failure> {
         let mut files = self.feed.into_output();
-        files.written.extend(files.current.map(ItchFile::finish).transpose()?);
+        files
+            .written
+            .extend(files.current.map(ItchFile::finish).transpose()?);
         Ok(files.written)
     }
 }

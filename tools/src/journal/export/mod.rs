@@ -183,7 +183,9 @@ pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Fail
     }
     replayed.result(&extent)?;
     match available_from {
-        Some(sequence) => Err(opened.incomplete("the result is valid only", sequence).into()),
+        Some(sequence) => Err(opened
+            .incomplete("the result is valid only", sequence)
+            .into()),
         None if written.is_empty() => Err(selection.not_found()),
         None => Ok(()),
     }

@@ -62,7 +62,8 @@ impl BufferedColumn {
     }
 
     fn push(&mut self, cell: &Cell<'_>, column: &Column) -> Result<(), ParquetError> {
-        let unfit = || ParquetError::General(format!("{cell:?} does not fit column {}", column.name));
+        let unfit =
+            || ParquetError::General(format!("{cell:?} does not fit column {}", column.name));
         self.present.push(i16::from(!matches!(cell, Cell::Empty)));
         match (&mut self.cells, cell, places(column.holds)) {
             (_, Cell::Empty, _) => {}

@@ -190,7 +190,13 @@ fn parse_days(text: &str) -> Result<Days, String> {
         let (month, day) = (date / 100 % 100, date % 100);
         ((1..=12).contains(&month) && (1..=31).contains(&day)).then_some(date)
     };
-    let end = |digits: &str, open| if digits.is_empty() { Some(open) } else { date(digits) };
+    let end = |digits: &str, open| {
+        if digits.is_empty() {
+            Some(open)
+        } else {
+            date(digits)
+        }
+    };
     let dates = match text.split_once("..") {
         Some((first, last)) => end(first, 0).zip(end(last, u32::MAX)),
         None => date(text).zip(date(text)),
@@ -203,7 +209,9 @@ fn parse_days(text: &str) -> Result<Days, String> {
     // A date names all sessions of its day, not only the first.
     let name = format!("{:>10}", text.to_ascii_uppercase());
     match <[u8; 10]>::try_from(name.as_bytes()) {
-        Ok(name) if text.len() > 8 && SessionName::parse(&name).is_some() => Ok(Days::Session(name)),
+        Ok(name) if text.len() > 8 && SessionName::parse(&name).is_some() => {
+            Ok(Days::Session(name))
+        }
         _ => Err(format!(
             "`{text}` is not a date (20261217), a range (20261201..20261231) or a session name (20261217B)"
         )),

@@ -59,13 +59,13 @@ impl AuditTrail {
     pub fn record(
         &mut self,
         record: &Record<'_>,
- scale: Option<Scale>,
+        scale: Option<Scale>,
         location: &Location,
         definitions: &Definitions,
         out: &mut Out,
     ) {
         self.request = request(record);
- self.scale = scale;
+        self.scale = scale;
         let source = record.header().source.session.0;
         if source == 0 && out.wants(Table::Operator) {
             let operator = record.parts().find(PartTag::OPERATOR);
@@ -74,7 +74,8 @@ impl AuditTrail {
                 operator: operator.map(|part| trimmed(part.value)),
                 name: kind_name(record.header().kind),
                 arguments: fields_text(
-                    record, scale,
+                    record,
+                    scale,
                     &[
                         PartTag::OPERATOR,
                         PartTag::OPERATOR_REQUEST,

@@ -103,7 +103,7 @@ pub struct Rows {
 impl Rows {
     pub fn new(writers: Writers, broken: Broken, selection: Selection) -> Self {
         let mut out = Out {
- selection,
+            selection,
             writers: [const { None }; Table::ALL.len()],
             failure: None,
         };
@@ -118,7 +118,7 @@ impl Rows {
             pending_sides: HashMap::new(),
             location: Location::default(),
             broken,
- has_begun: false,
+            has_begun: false,
         }
     }
 
@@ -160,10 +160,7 @@ impl Rows {
             Event::Canceled(e) => (order.map(|o| o.price), Some(e.quantity)),
             Event::SelfMatchCanceled(e) => (Some(e.price), Some(e.decrement)),
             Event::Restated(e) => (order.map(|o| o.price), e.display_quantity),
-            _ => (
-                order.map(|o| o.price),
-                order.map(|o| o.open),
-            ),
+            _ => (order.map(|o| o.price), order.map(|o| o.open)),
         };
         let letter = match event {
             Event::Canceled(e) => Some(e.reason as u8),
@@ -313,8 +310,13 @@ impl EventSink for Rows {
         self.location.cause = header.kind.name().unwrap_or("unknown");
         self.location.session = Some(header.source.session.0);
         let scale = scale_of_record(record, &self.ledger);
-        self.audit
-            .record(record, scale, &self.location, &self.definitions, &mut self.out);
+        self.audit.record(
+            record,
+            scale,
+            &self.location,
+            &self.definitions,
+            &mut self.out,
+        );
     }
 
     fn defined(&mut self, record: &Record<'_>) {
@@ -326,8 +328,8 @@ impl EventSink for Rows {
         let event = event.plain();
         let touched = self.ledger.event(to, &event);
         if !self.out.selects(&self.location) {
- return;
-}
+            return;
+        }
         let order = touched.map(|touched| touched.after);
         if self.out.wants(Table::Orders) && is_order_event(&event) {
             self.order_row(to, &event, order.as_ref());

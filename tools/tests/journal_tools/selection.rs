@@ -1,0 +1,214 @@
+//! `journal export --day` and `--from-time`, on a venue that rolls.
+
+use crate::auditor::{break_trade, journal, rows};
+use crate::busy::{Busy, FIRST_DAY};
+use crate::common::{command, enter, risk_bounds, roll_day, small_venue};
+use crate::export::export;
+use crate::feed_book::{Book, displayed, queues};
+use crate::fixture::{ClosedJournal, OpenJournal, begin, run_tool};
+use crate::itch_reader::{Queues, Reader, added_queues, messages};
+use lockstep_record::event::NullSink;
+use std::collections::BTreeMap;
+use std::fs;
+use tempfile::TempDir;
+
+const DAYS: u32 = 4;
+
+/// A point of the log between two batches.
+struct Point {
+    sequence: u64,
+    /// Of the preceding batch.
+    time: u64,
+    book: Book,
+    queues: Queues,
+}
+
+impl Point {
+    fn at(open_journal: &OpenJournal) -> Self {
+        let machine = &open_journal.builder.machine;
+        Self {
+            sequence: machine.last_sequence().0,
+            time: machine.last_timestamp().0,
+            book: displayed(machine),
+            queues: queues(machine),
+        }
+    }
+}
+
+struct Day {
+    /// After the roll that begins the day.
+    start: Point,
+    snapshot: Point,
+    /// Between the snapshot and the end.
+    afternoon: Point,
+    end: Point,
+}
+
+/// Days that follow each other by rolls, with a snapshot in the middle of each.
+fn rolled_days() -> (ClosedJournal, Vec<Day>) {
+    let mut open_journal = begin(&mut NullSink);
+    let mut busy = Busy::new(5);
+    let days = (FIRST_DAY..FIRST_DAY + DAYS).map(|date| {
+        if date != FIRST_DAY {
+            busy.roll(&mut open_journal, date, &mut NullSink);
+        }
+        let mut trade = |open_journal: &mut OpenJournal, batches| {
+            busy.batches(open_journal, batches, &mut NullSink);
+            Point::at(open_journal)
+        };
+        let (start, snapshot) = (trade(&mut open_journal, 0), trade(&mut open_journal, 40));
+        open_journal.builder.drain().unwrap();
+        let take = ["snapshot", "take", "{dir}", "--log-buffer", "{log}"];
+        assert_eq!(run_tool(open_journal.directory.path(), &take).code, 0);
+        Day {
+            start,
+            snapshot,
+            afternoon: trade(&mut open_journal, 20),
+            end: trade(&mut open_journal, 20),
+        }
+    });
+    let days = days.collect();
+    (open_journal.stop(), days)
+}
+
+type Rows = Vec<BTreeMap<String, String>>;
+
+/// Exports CSV. Returns the first replayed sequence number and a table.
+fn table(fixture: &ClosedJournal, name: &str, selection: &[&str]) -> (u64, Rows) {
+    let out = TempDir::new().unwrap();
+    let arguments = [&["--format", "csv", "--table", name], selection].concat();
+    let report = export(fixture, out.path(), &arguments);
+    (
+        report["first_sequence"].as_u64().unwrap(),
+        rows(out.path(), name),
+    )
+}
+
+#[test]
+fn days_and_times_are_exported_from_the_nearest_snapshot() {
+    let (fixture, days) = rolled_days();
+    let archive = TempDir::new().unwrap();
+    let to = archive.path().to_str().unwrap();
+    let (_, all) = table(&fixture, "trades", &[]);
+    let trim = [
+        "archive",
+        "{dir}",
+        "--out",
+        to,
+        "--trim",
+        "--retain-snapshots",
+        "1",
+    ];
+    assert_eq!(fixture.run(&trim).code, 0);
+    assert!(!fixture.segment(0).exists(), "nothing was trimmed");
+    let between = |after: &Point, until: &Point| -> Rows {
+        let sequences = after.sequence + 1..=until.sequence;
+        let rows = all.iter();
+        let rows = rows.filter(|row| sequences.contains(&row["sequence"].parse().unwrap()));
+        let rows: Rows = rows.cloned().collect();
+        assert!(rows.len() > 5, "too few trades");
+        rows
+    };
+    let after_snapshot = |day: usize| days[day].snapshot.sequence + 1;
+    for (text, first, last, replayed_from) in [
+        ("20260102", 0, 0, 1),
+        ("20260104", 2, 2, after_snapshot(1)),
+        ("20260103..20260104", 1, 2, after_snapshot(0)),
+        ("..20260103", 0, 1, 1),
+        ("20260105..", 3, 3, after_snapshot(2)),
+    ] {
+        let wanted = (replayed_from, between(&days[first].start, &days[last].end));
+        assert!(
+            table(&fixture, "trades", &["--day", text]) == wanted,
+            "{text}"
+        );
+    }
+    let from = (days[1].afternoon.time + 1).to_string();
+    let until = days[2].afternoon.time.to_string();
+    let times = ["--from-time", &from, "--until-time", &until];
+    let wanted = between(&days[1].afternoon, &days[2].afternoon);
+    assert!(table(&fixture, "trades", &times) == (after_snapshot(1), wanted));
+    // The instruments were defined before the replayed part.
+    let (_, instruments) = table(&fixture, "instruments", &["--day", "20260104"]);
+    let listed = instruments.iter().map(|row| [&row["symbol"], &row["day"]]);
+    let listed: Vec<_> = listed.collect();
+    assert_eq!(listed, [["LKSA", "20260104"], ["LKSB", "20260104"]]);
+
+    for format in ["csv", "itch"] {
+        let code = |more: &[&str]| {
+            let out = TempDir::new().unwrap();
+            let out = out.path().to_str().unwrap();
+            let export = ["export", "{dir}", "--format", format, "--out", out];
+            fixture.run(&[&export, more].concat()).code
+        };
+        assert_eq!(code(&["--day", "20260102", "--no-archive"]), 27, "{format}");
+        assert_eq!(code(&["--day", "20260201"]), 1, "{format}");
+        assert_eq!(code(&["--from-time", &until, "--until-time", &from]), 2);
+    }
+}
+
+#[test]
+fn an_itch_file_begins_with_the_book_in_order_of_priority() {
+    let (fixture, days) = rolled_days();
+    let check = |out: &TempDir, day: usize, start: &Point| {
+        let path = out.path().join(format!("{}.itch", FIRST_DAY + day as u32));
+        let (all, is_complete) = messages(&path);
+        // Timestamps count from the day's midnight, which is at its roll here.
+        let times = start.time - days[day].start.time..days[day].end.time - days[day].start.time;
+        assert!(times.contains(&all[0].number(5, 6)));
+        let orders = start.queues.values().flatten().count();
+        assert!(orders > 0, "no order has survived the roll");
+        // Three system events, and two messages for each of two instruments.
+        assert_eq!(added_queues(&all[..7 + orders]), start.queues, "{day}");
+        let reader = Reader::read(&all);
+        assert_eq!(
+            (reader.kinds[&'R'], reader.book()),
+            (2, days[day].end.book.clone())
+        );
+        assert_eq!(is_complete, day + 1 < days.len());
+        assert_eq!(
+            reader.events,
+            if is_complete { &b"OSQC"[..] } else { b"OSQ" }
+        );
+        fs::read(path).unwrap()
+    };
+    let itch = |selection: &[&str]| {
+        let out = TempDir::new().unwrap();
+        export(
+            &fixture,
+            out.path(),
+            &[&["--format", "itch"], selection].concat(),
+        );
+        out
+    };
+    let all = itch(&["--day", "20260102.."]);
+    for day in 1..days.len() {
+        let alone = itch(&["--day", &(FIRST_DAY + day as u32).to_string()]);
+        assert_eq!(fs::read_dir(alone.path()).unwrap().count(), 1);
+        let start = &days[day].start;
+        assert!(
+            check(&all, day, start) == check(&alone, day, start),
+            "{day}"
+        );
+        let from = (days[day].afternoon.time + 1).to_string();
+        check(&itch(&["--from-time", &from]), day, &days[day].afternoon);
+    }
+}
+
+#[test]
+fn a_trade_that_is_broken_after_the_roll_is_marked() {
+    let mut begin = small_venue();
+    begin.insert(1, risk_bounds(8, 8, 0));
+    let fixture = journal(&[
+        begin,
+        vec![
+            command(1, 1, enter(1, b'B', 10, 100_000)),
+            command(2, 1, enter(1, b'S', 10, 100_000)),
+        ],
+        vec![roll_day(20_250_102)],
+        vec![break_trade(1)],
+    ]);
+    let (_, trades) = table(&fixture, "trades", &["--day", "20250101"]);
+    assert_eq!(trades.len(), 1);
+    assert_ne!(trades[0]["broken_at"], "");
+}

@@ -8,7 +8,7 @@ import struct
 
 # name -> (struct code, width); integers are big-endian, alpha is left-justified and space-padded.
 PRICE_UNIT = 10_000
-SIDE, REF, QUANTITY, PRICE, TIME = "c", "I", "I", "Q", "Q"
+SIDE, REF, QUANTITY, PRICE, TIME = "c", "I", "I", "q", "Q"
 CLIENT_ORDER_ID, SYMBOL, FIRM = "14s", "8s", "4s"
 
 # Client to venue: type -> (name, fields, fixed length including the length field if that is required,
@@ -67,11 +67,11 @@ OUTBOUND = {
 OPTIONS = {
     1: ("secondary_reference", "Q"), 2: ("firm", "4s"), 3: ("min_quantity", "I"),
     4: ("customer_type", "c"), 5: ("max_floor", "I"), 6: ("price_type", "c"),
-    7: ("peg_offset", "i"), 9: ("discretion_price", "Q"), 10: ("discretion_price_type", "c"),
+    7: ("peg_offset", "i"), 9: ("discretion_price", "q"), 10: ("discretion_price_type", "c"),
     11: ("discretion_peg_offset", "i"), 12: ("post_only", "c"), 13: ("random_reserves", "I"),
     14: ("route", "4s"), 15: ("expire_time", "I"), 16: ("trade_now", "c"),
     17: ("handle_inst", "c"), 18: ("bbo_weight", "c"), 22: ("display_quantity", "I"),
-    23: ("display_price", "Q"), 24: ("group_id", "H"), 25: ("shares_located", "c"),
+    23: ("display_price", "q"), 24: ("group_id", "H"), 25: ("shares_located", "c"),
     26: ("locate_broker", "4s"), 27: ("side", "c"), 28: ("user_ref_idx", "B"),
 }
 TAG_OF = {name: tag for tag, (name, _) in OPTIONS.items()}

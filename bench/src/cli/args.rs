@@ -71,7 +71,7 @@ pub struct LoadArgs {
     /// Symbol to trade; if repeated, symbols are assigned to sessions round-robin.
     #[arg(long = "symbol", value_name = "SYMBOL", default_value = "LKST", value_parser = parse_symbol)]
     pub symbols: Vec<Symbol>,
-    /// Price around which orders are entered
+    /// Price around which orders are entered. The symbols must have the default scale: four price decimals
     #[arg(long, value_name = "PRICE", default_value = "100", value_parser = parse_price)]
     pub price: u64,
     /// Tick size of the symbols

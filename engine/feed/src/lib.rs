@@ -16,6 +16,7 @@ pub mod ledger;
 mod publisher;
 mod scales;
 
+pub use scales::DefaultData;
 pub use scales::Scales;
 
 use crate::display::Displays;

@@ -53,3 +53,11 @@ impl Scales {
         (!self.has_other_than_default).then_some(Scale::DEFAULT)
     }
 }
+
+/// Temporary, until the state stores reference data.
+pub trait DefaultData {
+    fn reference_data(&self, _: InstrumentId) -> Option<ReferenceData> {
+        Some(ReferenceData::DEFAULT)
+    }
+}
+impl DefaultData for StateMachine {}

@@ -3,6 +3,7 @@
 use super::super::table::{Cell, Table};
 use super::{Location, Out};
 use lockstep_core::StateMachine;
+use lockstep_feed::DefaultData;
 use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession, RetireInstrument};
 use lockstep_record::{FirmId, InstrumentId, Record, SessionId};
 use lockstep_runtime::notation::Decimal;

@@ -254,6 +254,7 @@ impl Operator {
     /// Submits the records that the calendar and the disk monitor require. Returns false if the
     /// node stops first.
     async fn check(&self, context: &mut CommandContext, clock: &mut ClockWatch) -> bool {
+        context.confirm_roll().await;
         let due = context.schedule.due(context.venue_now_ns());
         clock.check(context.clock_ahead_ns());
         let now = self.now();

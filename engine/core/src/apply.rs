@@ -9,6 +9,7 @@ pub(crate) mod records;
 
 use crate::error::ApplyError;
 use crate::rules::outbox::Outbox;
+use crate::rules::positions::PURGE_SLICE;
 use crate::state::machine::StateMachine;
 use crate::state::work::Work;
 use lockstep_record::batch::BatchKind;
@@ -93,6 +94,9 @@ impl StateMachine {
         }
         if self.is_migrating() {
             self.migrate_some();
+        }
+        if self.is_purging_positions() {
+            self.purge_positions(PURGE_SLICE);
         }
         self.expire(&mut out);
         self.end_grace(&mut out);
@@ -204,10 +208,12 @@ impl StateMachine {
     /// When the next batch is needed even if no record arrives. An idle leader then sequences an
     /// empty batch.
     ///
-    /// While a sweep, a migration or a backlog of triggered orders is in progress, the deadline is
+    /// While a sweep, a migration, a purge of positions or a backlog of triggered orders is in progress, the deadline is
     /// the current time, because each batch advances that work by one slice.
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let sweeps = (self.day.open && self.sessions.sweeps.any()) || self.is_migrating();
+        let sweeps = (self.day.open && self.sessions.sweeps.any())
+            || self.is_migrating()
+            || self.is_purging_positions();
         let slice = (sweeps || self.has_backlog()).then_some(self.position.timestamp);
         let due = || [self.next_due(), self.active.next_change()];
         slice.or_else(|| due().into_iter().flatten().min())

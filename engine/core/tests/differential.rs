@@ -175,6 +175,7 @@ fn compare(mix: Mix) {
         "too few triggered stops or allocations"
     );
     assert!(coverage.commands >= operations());
+    assert!(coverage.rolled * 1_000 > commands, "too few day rolls");
     assert!(
         coverage.reloads * 200 > coverage.commands,
         "{}",

@@ -29,6 +29,7 @@ mod rejects;
 mod released;
 mod risk;
 mod robustness;
+mod roll;
 mod scenarios;
 mod staging;
 mod stops;

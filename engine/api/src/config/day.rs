@@ -20,7 +20,7 @@ pub enum DayOpening {
     /// The node opens the trading day that is due, once per date, and closes it when it is over.
     #[default]
     Automatic,
-    /// The node opens no day, and closes one only at `close_at`.
+    /// The node opens no day, and closes one only at `close_at`. If that is `"never"`, it still rolls the open day.
     Operator,
 }
 
@@ -152,7 +152,8 @@ pub struct DayConfig {
     #[schemars(with = "ClockTime")]
     pub open_at: TimeOfDay,
     /// When an open day closes on its date. By default, at midnight. With `"never"` the venue trades around the clock:
-    /// at `open_at` the day rolls to the next trading day, and clients stay connected.
+    /// at `open_at` the day rolls to the next date, and clients stay connected. Such a venue has no closed
+    /// weekdays, holidays or half days.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub close_at: Option<CloseAt>,
@@ -186,6 +187,12 @@ impl DayConfig {
     pub(crate) fn check(&self) -> Result<(), String> {
         check_dates("holidays", self.holidays.iter(), HOLIDAYS_MAX)?;
         check_dates("half_days", self.half_days.keys(), HALF_DAYS_MAX)?;
+        if self.never_closes() && !(self.closed_weekdays.is_empty() && self.holidays.is_empty()) {
+            return Err(
+                "day.close_at = \"never\" excludes day.closed_weekdays and day.holidays: remove them, or set a time of day"
+                    .into(),
+            );
+        }
         let Some(close_at) = self.close_time() else {
             if self.open_at != TimeOfDay::MIDNIGHT && !self.never_closes() {
                 return Err("day.open_at requires day.close_at".into());

@@ -1,4 +1,4 @@
-//! Trading day commands: open, reopen, and close now or after a delay.
+//! Trading day commands: open, roll, reopen, and close now or after a delay.
 
 use super::context::CommandContext;
 use super::records::malformed;
@@ -16,7 +16,8 @@ use lockstep_record::command::{DayClose, Handover};
 const CLOSE_DELAY_MS_MAX: u64 = 3_600_000;
 
 impl CommandContext {
-    /// Opens the day that is due now, or the day of a given date.
+    /// Opens the day that is due now, or the day of a given date. If a day is open in a venue that never closes, it
+    /// rolls to that date.
     pub(super) async fn open_day(
         &mut self,
         date: Option<u32>,
@@ -31,7 +32,51 @@ impl CommandContext {
             None => malformed("the clock is out of range"),
             Some(date) => malformed(format!("{date} is not a valid date (YYYYMMDD)")),
         })?;
+        let last = views::last_day(&self.queries).await?;
+        if last.open && self.schedule.calendar().never_closes() {
+            let next = day::dates_from(last.date).nth(1).unwrap_or_default();
+            // The date makes a repeated command harmless, and a mistyped one would put off all rolls until then.
+            if date != Some(next) {
+                return Err(malformed(format!(
+                    "day {} is open and the venue never closes: to roll to the next day now, which expires all day orders, \
+                     use `open-day --date {next}`",
+                    last.date
+                )));
+            }
+            let roll = self.schedule.roll(&day, &[], identity);
+            let (records, takes_effect) = self.change_day(&[roll], identity).await;
+            if takes_effect {
+                self.schedule.note_opened(day.date);
+            }
+            return Ok(records.into());
+        }
         self.put_opening(&day, false, identity).await
+    }
+
+    /// Applies records of which the last one opens, rolls or closes the day. Also returns whether that one is expected
+    /// to take effect: it was applied, or it was sent and has no result yet. It then takes effect unless the term ends,
+    /// and the next term reads the day from the state.
+    async fn change_day(&mut self, records: &[Vec<u8>], identity: &str) -> (Vec<Applied>, bool) {
+        // If the ring is full, a record is never sent.
+        let all_sent = self.submitter.sent_count() + records.len() as u64;
+        let records = self.apply(records, identity).await;
+        let takes_effect = match records.last().map(|record| record.outcome) {
+            Some(RecordOutcome::Applied) => true,
+            Some(RecordOutcome::Unknown) => self.submitter.sent_count() == all_sent,
+            _ => false,
+        };
+        (records, takes_effect)
+    }
+
+    /// Compares the schedule with the state after a roll. A clock step can put the new day's midnight after the record's
+    /// timestamp. The record is then refused, and must be due again.
+    pub async fn confirm_roll(&mut self) {
+        if self.schedule.has_unconfirmed_roll()
+            && !self.submitter.has_records_in_flight()
+            && let Ok(day) = views::last_day(&self.queries).await
+        {
+            self.schedule.note_state(day.open, day.date);
+        }
     }
 
     /// Reopens the last date under a new session name: the first session's stream has ended, and
@@ -58,6 +103,9 @@ impl CommandContext {
         } else if is_reopening {
             open.session_name = day::next_session_name(last.date, &last.session_name)
                 .ok_or_else(|| malformed("the day has been reopened too many times"))?;
+        } else if day.date == last.date {
+            // After a roll the date's own name is unused, and the state machine would take it for a reopening.
+            open.session_name = last.session_name;
         }
         if !last.open && self.schedule.is_over(day.date, self.venue_now_ns()) {
             return Err(views::not_found(format!(
@@ -72,15 +120,13 @@ impl CommandContext {
         ];
         // The times of a day that is not going to open must not take effect. The log still records the refusal.
         let is_refused = last.open || (!is_reopening && day.date <= last.date);
-        let mut records = self
-            .apply(&records[usize::from(is_refused)..], identity)
-            .await;
-        // The last record is the one that opens the day.
-        let outcome = records.last().map(|record| record.outcome);
-        if outcome == Some(RecordOutcome::Unknown) && !is_refused {
-            // It takes effect unless the term ends, and the next term reads the day from the state.
+        let records = &records[usize::from(is_refused)..];
+        let (mut records, takes_effect) = self.change_day(records, identity).await;
+        if takes_effect && !is_refused {
             self.schedule.note_opened(day.date);
         }
+        // The last record is the one that opens the day.
+        let outcome = records.last().map(|record| record.outcome);
         if outcome != Some(RecordOutcome::Applied) {
             let why = if last.open {
                 format!("a day is open ({}); close it first", last.date)
@@ -98,7 +144,6 @@ impl CommandContext {
             refused.for_each(|record| record.reason = Some(why.clone()));
             return Ok(records.into());
         }
-        self.schedule.note_opened(day.date);
         Ok(CommandResult {
             records,
             closes_at: Some(self.schedule.closes_at_ns().unwrap_or(0)),
@@ -122,7 +167,16 @@ impl CommandContext {
             None => "when an operator closes it".to_owned(),
         };
         let (date, before, ends) = (day.date, self.schedule.end_ns(), after.end_ns());
-        let note = if after.is_left_open() {
+        let note = if let Some(rolls_ns) = after.rolls_at_ns() {
+            let when = if rolls_ns <= self.venue_now_ns() {
+                "at once".to_owned()
+            } else {
+                at(Some(rolls_ns))
+            };
+            format!(
+                "the open day {date} does not close: it rolls {when}, and its day orders expire then"
+            )
+        } else if after.is_left_open() {
             let orders = views::open_order_count(&self.queries).await?;
             format!(
                 "today's close is not applied: according to the file, the open day {date} ended {}, so it would close now, with \
@@ -144,15 +198,11 @@ impl CommandContext {
 
     pub(super) async fn close_day(&mut self, identity: &str) -> Result<CommandResult, Problem> {
         let record = record(&DayClose { _reserved: 0 }, &[], identity);
-        // Behind earlier records, it may find the ring full and never be sent.
-        let is_sent = !self.submitter.has_records_in_flight();
-        let records = self.apply(&[record], identity).await;
-        let outcome = records.last().map(|record| record.outcome);
-        if outcome == Some(RecordOutcome::Unknown) && is_sent {
-            // It takes effect unless the term ends, and the next term reads the day from the state.
+        let (records, takes_effect) = self.change_day(&[record], identity).await;
+        if takes_effect {
             self.schedule.note_closed();
-        } else if outcome == Some(RecordOutcome::Applied) {
-            self.schedule.note_closed();
+        }
+        if records.last().map(|record| record.outcome) == Some(RecordOutcome::Applied) {
             let date = views::last_day(&self.queries)
                 .await
                 .map_or(0, |day| day.date);

@@ -32,6 +32,7 @@ pub struct Submitter {
     steps: Steps,
     status: Arc<Status>,
     last_request: u64,
+    sent_count: u64,
     /// The highest request id whose result has arrived.
     last_result: u64,
     /// The idempotency key and fingerprint of the current command, until its records are submitted.
@@ -55,6 +56,7 @@ impl Submitter {
             steps,
             status,
             last_request: 0,
+            sent_count: 0,
             last_result: 0,
             key: None,
             is_duplicate: false,
@@ -108,6 +110,11 @@ impl Submitter {
         while let Some(result) = self.next_result() {
             report(&result);
         }
+    }
+
+    /// How many records whose results were awaited have entered the ring.
+    pub(super) fn sent_count(&self) -> u64 {
+        self.sent_count
     }
 
     /// Whether a record of this term has timed out and may still take effect.
@@ -198,6 +205,7 @@ impl Submitter {
                     break;
                 }
                 self.status.wakers.wake(AgentName::Sequencer);
+                self.sent_count += 1;
                 sent.push((record, None));
             }
             match self.next_result() {

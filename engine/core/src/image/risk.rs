@@ -49,7 +49,9 @@ impl StateMachine {
         for mut position in positions.sorted() {
             walk_position(writer, &mut position);
         }
+        writer.put(positions.purge_from.unwrap_or(NONE));
         writer.u64(&mut trades.today.clone());
+        writer.u64(&mut trades.first_breakable.clone());
         let known = trades.known();
         writer.put(known.clone().count() as u32);
         for trade in known {
@@ -149,14 +151,16 @@ impl StateMachine {
     }
 
     fn read_positions(&mut self, reader: &mut Reader<'_>) -> Loaded {
-        let mut last = (0, 0);
+        let (mut last, mut needs_purge) = ((0, 0), false);
         for _ in 0..reader.get()? {
             let mut read = FREE_POSITION;
             walk_position(reader, &mut read);
             reader.check()?;
             let pair = (read.firm, read.instrument);
             let (firm, instrument) = (FirmId(read.firm), Locate(read.instrument));
-            let known = self.firms.is_defined(firm) && self.instruments.is_defined(instrument);
+            let known = self.firms.is_defined(firm)
+                && (1..self.instruments.id_end()).contains(&instrument.0);
+            needs_purge |= !self.instruments.is_defined(instrument);
             let sane = (-CARRIED_MAX..=CARRIED_MAX).contains(&read.carried)
                 && read.bought <= TRADED_MAX
                 && read.sold <= TRADED_MAX;
@@ -169,16 +173,28 @@ impl StateMachine {
                 None => return Err(reader.invalid("positions exceed positions_max")),
             }
         }
+        let positions = &mut self.risk.positions;
+        positions.purge_from = Some(reader.get()?).filter(|from| *from != NONE);
+        match positions.purge_from {
+            Some(from) if from as usize >= positions.slots() => {
+                return Err(reader.invalid("the purge of positions is beyond their table"));
+            }
+            None if needs_purge => {
+                return Err(reader.invalid("a position has an undefined instrument"));
+            }
+            _ => {}
+        }
         Ok(())
     }
 
     fn read_trades(&mut self, reader: &mut Reader<'_>) -> Loaded {
         reader.u64(&mut self.risk.trades.today);
-        let yesterday = self.risk.trades.today.saturating_sub(1);
-        if yesterday > self.last_match {
+        reader.u64(&mut self.risk.trades.first_breakable);
+        let (first, today) = (self.risk.trades.first_breakable, self.risk.trades.today);
+        if first > today || today.saturating_sub(1) > self.last_match {
             return Err(reader.invalid("the day's first match number is in the future"));
         }
-        let mut last = yesterday;
+        let mut last = first.saturating_sub(1);
         for _ in 0..reader.get()? {
             let mut trade = NO_TRADE;
             walk_trade(reader, &mut trade);
@@ -345,6 +361,7 @@ fn walk_position(walk: &mut impl Walk, position: &mut Position) {
         sold,
         open_buy: _, // calculated from the live orders
         open_sell: _,
+        day: _, // positions are written as of today
         firm,
         instrument,
     } = position;

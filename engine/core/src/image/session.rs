@@ -31,6 +31,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         open_orders: _,
         user,
         other_user_until,
+        first_readable,
         has_new_user,
         timeline,
         reconnect_by,
@@ -87,6 +88,10 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     walk.u32(&mut firm.0);
     walk.bytes(user);
     walk.u32(other_user_until);
+    walk.u64(first_readable);
+    if !(1..=*next_outbound).contains(first_readable) {
+        walk.refuse("a session's first readable message is not in its stream");
+    }
     walk.u8(permitted_count);
     if usize::from(*permitted_count) > PERMITTED_FIRMS_MAX {
         walk.refuse("a session has too many permitted firms");

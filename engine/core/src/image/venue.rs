@@ -91,6 +91,7 @@ pub(super) fn walk_day(
 ) {
     let Day {
         open,
+        has_rolled,
         date,
         midnight,
         session_name,
@@ -118,6 +119,7 @@ pub(super) fn walk_day(
             has_calendar,
         ],
     );
+    walk.flag(has_rolled);
     walk.u32(date);
     walk.u64(midnight);
     walk.bytes(session_name);

@@ -49,7 +49,10 @@ impl StateMachine {
             session: id,
             epoch: session.epoch,
             session_name: self.day.session_name,
-            first_number: StreamNumber(if number == 0 { next } else { number }),
+            first_number: StreamNumber(match number {
+                0 => next,
+                number => number.max(session.first_readable),
+            }),
             next_number: StreamNumber(next),
         });
     }

@@ -1,4 +1,7 @@
-//! Opens and closes the trading day.
+//! Opens, rolls and closes the trading day.
+//!
+//! A roll takes time in proportion to the numbers of sessions and instruments. It must not visit orders, trades or
+//! positions, because clients keep trading.
 
 use crate::rules::connection::trim;
 use crate::rules::outbox::Outbox;
@@ -36,12 +39,7 @@ impl StateMachine {
         if blank {
             return Err(Refusal::Value);
         }
-        if let Some(part) = record.parts().find(PartTag::RANDOM_SEED) {
-            let Some(seed) = part.u64() else {
-                return Err(Refusal::Value);
-            };
-            self.random_seed = seed;
-        }
+        self.random_seed = self.seed_of(record)?;
         let times = match self.day.times {
             times if times.date == date => times,
             _ => DayTimes::of_midnight(date, midnight),
@@ -55,6 +53,7 @@ impl StateMachine {
         };
         self.day = Day {
             open: true,
+            has_rolled: false,
             date,
             midnight,
             session_name,
@@ -62,30 +61,23 @@ impl StateMachine {
             ..self.day
         };
         self.sessions.begin_day();
-        self.random.0 ^= out.timestamp.0;
-        self.random.next();
-        self.begin_risk_day();
-        out.set_midnight(midnight);
-        out.control(&Control::DayOpened {
+        self.risk.protections.reset_all();
+        let opened = Control::DayOpened {
             date,
             midnight,
             session_name,
-        });
-        self.end_retired_values(out);
-        if is_next {
-            self.change_due_features(true, out);
-        }
-        self.broadcast_system_event(SystemEventCode::StartOfDay, out);
-        self.begin_grace_of_day(out.timestamp);
+        };
+        self.begin_day(&opened, is_next, out);
         self.expire(out);
         self.cancel_killed(out);
         self.withdraw_orders(out);
         // Orders that a sweep is cancelling must not be restated as carried over.
         self.end_sweeps(out);
         self.carry_orders(out);
-        out.after_outage = record.parts().find(PartTag::AFTER_OUTAGE).is_some();
-        self.begin_instruments_day(out);
-        out.after_outage = false;
+        self.for_each_instrument(record, out, |machine, id, out| {
+            machine.begin_statistics(id);
+            machine.begin_instrument_day(id, out);
+        });
         for id in (1..self.instruments.id_end()).map(Locate) {
             self.touch(id);
             if self.is_unsettled(id) {
@@ -97,9 +89,11 @@ impl StateMachine {
         Ok(())
     }
 
+    /// Ends the open day and begins a later one. Connections, streams, UserRefNums, order entry states and tripped
+    /// protections do not change.
     pub(crate) fn roll_day<S: EventSink>(
         &mut self,
-        _: &Record<'_>,
+        record: &Record<'_>,
         body: &ArchivedDayRoll,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
@@ -120,23 +114,52 @@ impl StateMachine {
         if !times.is_legal() {
             return Err(Refusal::Value);
         }
+        self.random_seed = self.seed_of(record)?;
+        self.for_each_instrument(record, out, Self::end_instrument_day_by_roll);
+        self.expire_day_orders_lazily();
         self.day = Day {
+            has_rolled: true,
             date,
             midnight,
             times,
             ..self.day
         };
-        out.set_midnight(midnight);
-        out.control(&Control::DayRolled {
+        let rolled = Control::DayRolled {
             date,
             midnight,
             session_name: self.day.session_name,
+        };
+        self.begin_day(&rolled, true, out);
+        self.withdraw_orders(out);
+        self.for_each_instrument(record, out, |machine, id, out| {
+            machine.begin_statistics(id);
+            machine.begin_instrument_day_by_roll(id, out);
         });
-        self.broadcast_system_event(SystemEventCode::StartOfDay, out);
-        self.expire_day_orders(out);
-        self.expire_waiting(out);
-        self.begin_risk_day();
         Ok(())
+    }
+
+    /// The random seed of the day that `record` begins.
+    fn seed_of(&self, record: &Record<'_>) -> Result<u64, Refusal> {
+        match record.parts().find(PartTag::RANDOM_SEED) {
+            Some(part) => part.u64().ok_or(Refusal::Value),
+            None => Ok(self.random_seed),
+        }
+    }
+
+    /// Begins `self.day`, after an opening or a roll. `is_next` is false if the same date is opened again.
+    fn begin_day<S: EventSink>(&mut self, begun: &Control, is_next: bool, out: &mut Outbox<'_, S>) {
+        self.random.0 ^= out.timestamp.0;
+        self.random.next();
+        self.remove_retired();
+        self.begin_risk_day();
+        out.set_midnight(self.day.midnight);
+        out.control(begun);
+        self.end_retired_values(out);
+        if is_next {
+            self.change_due_features(true, out);
+        }
+        self.broadcast_system_event(SystemEventCode::StartOfDay, out);
+        self.begin_grace_of_day(out.timestamp);
     }
 
     pub(crate) fn close_day<S: EventSink>(
@@ -150,13 +173,7 @@ impl StateMachine {
         }
         // Orders that are being cancelled take no part in the last auction.
         self.end_sweeps(out);
-        out.after_outage = record.parts().find(PartTag::AFTER_OUTAGE).is_some();
-        for id in (1..self.instruments.id_end()).map(Locate) {
-            if self.instruments.get(id).is_defined() {
-                self.end_instrument_day(id, out);
-            }
-        }
-        out.after_outage = false;
+        self.for_each_instrument(record, out, Self::end_instrument_day);
         // No message may follow the end of the day, so tripped protections cancel now.
         self.pull_if_tripped(out);
         self.expire_day_orders(out);
@@ -187,18 +204,29 @@ impl StateMachine {
         }
     }
 
-    /// Begins the day of each instrument, by id.
-    fn begin_instruments_day<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+    /// Visits the defined instruments by locate. If `record` fell due in an outage, no auction trades.
+    fn for_each_instrument<S: EventSink>(
+        &mut self,
+        record: &Record<'_>,
+        out: &mut Outbox<'_, S>,
+        visit: impl Fn(&mut Self, Locate, &mut Outbox<'_, S>),
+    ) {
+        out.after_outage = record.parts().find(PartTag::AFTER_OUTAGE).is_some();
         for id in (1..self.instruments.id_end()).map(Locate) {
             if self.instruments.get(id).is_defined() {
-                let statistics = &mut self.instruments.get_mut(id).statistics;
-                statistics.begin_day();
-                if statistics.previous_close_price != 0 {
-                    let close = statistics.previous_close_price;
-                    self.instruments.phase_mut(id).reference_price = close;
-                }
-                self.begin_instrument_day(id, out);
+                visit(self, id, out);
             }
+        }
+        out.after_outage = false;
+    }
+
+    /// Resets an instrument's daily statistics. The previous close becomes its reference price.
+    fn begin_statistics(&mut self, id: Locate) {
+        let statistics = &mut self.instruments.get_mut(id).statistics;
+        statistics.begin_day();
+        if statistics.previous_close_price != 0 {
+            let close = statistics.previous_close_price;
+            self.instruments.phase_mut(id).reference_price = close;
         }
     }
 

@@ -116,6 +116,9 @@ impl StateMachine {
         if is_other_user {
             session.other_user_until = self.day.date;
             session.has_new_user = true;
+            if self.day.has_rolled {
+                session.first_readable = session.next_outbound;
+            }
         }
         session.cancel_on_disconnect = body.cancel_on_disconnect == 1;
         session.order_entry = body.order_entry == 1;
@@ -199,6 +202,10 @@ impl StateMachine {
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
         let (ticks, allocation, rules) =
             self.check_instrument(record, body, &self.nothing_pending())?;
+        if !self.instruments.is_defined(id) {
+            // The locate may still have positions of the instrument that the last roll freed.
+            self.purge_positions(usize::MAX);
+        }
         self.set_allocation(id, allocation);
         self.instruments
             .define(id, body.symbol, tick_size, lot_size);

@@ -34,13 +34,13 @@ impl StateMachine {
         self.risk.grace.deadline = self.sessions.disconnect_all(deadline, until);
     }
 
-    /// At the day open, starts the grace period of disconnected sessions that have no deadline. If
+    /// When a day opens or rolls, starts the grace period of disconnected sessions that have no deadline. If
     /// no period is set, the deadline is now; otherwise cancel-on-disconnect would never apply to
     /// orders that outlive the day.
     pub(crate) fn begin_grace_of_day(&mut self, now: Timestamp) {
         let Grace { period, deadline } = self.risk.grace;
         let until = Timestamp(now.0.saturating_add(period));
-        self.risk.grace.deadline = self.sessions.disconnect_all(deadline, until);
+        self.risk.grace.deadline = self.sessions.set_missing_deadlines(deadline, until);
     }
 
     /// Marks a session as disconnected by a node shutdown. Its grace period begins with the next

@@ -242,7 +242,7 @@ impl StateMachine {
         let opened = select_unpredictable(buys, position.open_buy, position.open_sell);
         let most = select_unpredictable(buys, limits.long_max, limits.short_max);
         let exceeded = exceeds(most, net + i128::from(opened) + open);
-        if exceeded | exceeds(limits.gross_max, position.gross() + open) {
+        if exceeded | exceeds(limits.gross_max, position.gross(positions.day()) + open) {
             return Err(RejectReason::SharesExceedThreshold);
         }
         Ok(())

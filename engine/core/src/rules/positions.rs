@@ -6,7 +6,10 @@ use crate::state::risk::trade::Trade;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::command::{ArchivedBreakTrade, ArchivedSetPosition};
 use lockstep_record::event::{Broken, Event, EventSink, Refusal};
-use lockstep_record::{FirmId, MatchNumber, Record};
+use lockstep_record::{FirmId, Locate, MatchNumber, Record};
+
+/// Slots of the position table that one batch purges: 128 KiB of memory.
+pub(crate) const PURGE_SLICE: usize = 2_048;
 
 impl StateMachine {
     pub(crate) fn set_position<S: EventSink>(
@@ -20,7 +23,7 @@ impl StateMachine {
         if !self.firms.is_defined(firm) || !self.instruments.is_defined(instrument) {
             return Err(Refusal::Undefined);
         }
-        match self.risk.positions.claim(firm, instrument) {
+        match self.risk.positions.claim_today(firm, instrument) {
             Some(position) => {
                 position.carried = i128::from(body.position.to_native());
                 Ok(())
@@ -45,18 +48,34 @@ impl StateMachine {
             .risk
             .trades
             .find(body.match_number.to_native(), self.last_match)?;
-        self.risk.trades.keep(&Trade {
-            quantity: 0,
-            ..trade
-        });
         let sides = [
             (trade.resting, trade.side.opposite()),
             (trade.aggressor, trade.side),
         ];
+        // A position that was flat at the roll may have been purged.
+        let firms = [trade.resting.firm, trade.aggressor.firm];
+        if trade.counted
+            && !self
+                .risk
+                .positions
+                .has_capacity_for(firms, trade.instrument)
+        {
+            return Err(Refusal::PositionCapacity);
+        }
+        self.risk.trades.keep(&Trade {
+            quantity: 0,
+            ..trade
+        });
+        let is_today = trade.match_number >= self.risk.trades.today;
         for (side, traded) in sides {
-            let position = self.risk.positions.find_mut(side.firm, trade.instrument);
-            if let Some(position) = position.filter(|_| trade.counted) {
-                position.broken(traded, trade.quantity);
+            if trade.counted
+                && let Some(position) = self.risk.positions.claim_today(side.firm, trade.instrument)
+            {
+                if is_today {
+                    position.broken(traded, trade.quantity);
+                } else {
+                    position.broken_earlier(traded, trade.quantity);
+                }
             }
             let broken = Broken {
                 user_ref: owner_ref(side.owner, side.number),
@@ -70,15 +89,27 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Rolls the risk state over to a new day: earlier trades become carried positions and can no
-    /// longer be broken, and protections are reset.
+    /// Begins the day of the risk state, after retired instruments were removed: earlier trades become carried
+    /// positions. After a roll, later batches finish the purge of positions.
     pub(crate) fn begin_risk_day(&mut self) {
-        self.remove_retired();
-        let risk = &mut self.risk;
-        risk.trades.begin_day(self.last_match);
-        risk.protections.reset_all();
-        risk.positions.begin_day(|position| {
-            position.carried != 0 || position.open_buy != 0 || position.open_sell != 0
-        });
+        let (is_roll, instruments) = (self.day.has_rolled, &self.instruments);
+        let locates = (1..instruments.id_end()).map(Locate);
+        let free = locates.filter(|locate| !instruments.is_defined(*locate));
+        self.risk.trades.begin_day(self.last_match, is_roll, free);
+        self.risk.positions.begin_day();
+        self.purge_positions(if is_roll { PURGE_SLICE } else { usize::MAX });
+    }
+
+    /// Returns whether positions that are no longer needed are being removed.
+    #[inline(always)]
+    pub(crate) fn is_purging_positions(&self) -> bool {
+        self.risk.positions.purge_from.is_some()
+    }
+
+    /// Continues the purge, if one is in progress, over this many slots of the table.
+    #[cold]
+    pub(crate) fn purge_positions(&mut self, slots: usize) {
+        let is_defined = |locate| self.instruments.is_defined(locate);
+        self.risk.positions.purge(slots, is_defined);
     }
 }

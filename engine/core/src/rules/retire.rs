@@ -66,7 +66,7 @@ impl StateMachine {
         })
     }
 
-    /// Removes retired instruments when a new day begins, with all positions in them.
+    /// Removes retired instruments when a new day begins. Their positions are purged afterwards.
     pub(crate) fn remove_retired(&mut self) {
         let mut any = false;
         for id in (1..self.instruments.id_end()).map(Locate) {
@@ -80,9 +80,5 @@ impl StateMachine {
             return;
         }
         self.instruments.rebuild_symbols();
-        let instruments = &self.instruments;
-        self.risk
-            .positions
-            .retain(|position| instruments.is_defined(Locate(position.instrument)));
     }
 }

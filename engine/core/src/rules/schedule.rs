@@ -155,6 +155,46 @@ impl StateMachine {
         self.arm(id);
     }
 
+    /// Ends an instrument's day at a roll. A scheduled closing auction is uncrossed. Every other state continues.
+    pub(crate) fn end_instrument_day_by_roll<S: EventSink>(
+        &mut self,
+        id: Locate,
+        out: &mut Outbox<'_, S>,
+    ) {
+        if self.instruments.get(id).state == TradingState::ClosingAuction
+            && !self.instruments.phase(id).schedule.is_none()
+        {
+            self.enter_state(id, TradingState::Closed, out);
+        }
+        self.instruments.get_mut(id).statistics.close_day();
+    }
+
+    /// Begins an instrument's day at a roll. A schedule starts again, and the instrument enters the state that is due,
+    /// unless it is halted. Without a schedule nothing changes, so a running auction keeps its end time.
+    pub(crate) fn begin_instrument_day_by_roll<S: EventSink>(
+        &mut self,
+        id: Locate,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let phase = self.instruments.phase_mut(id);
+        if phase.schedule.is_none() {
+            return;
+        }
+        let passed = phase.skip_to(&self.day.times, out.timestamp);
+        let due = passed.unwrap_or(TradingState::Closed);
+        let state = self.instruments.get(id).state;
+        let is_called = state == TradingState::VolatilityAuction && due == TradingState::Trading;
+        if state != due && state != TradingState::Halted && !is_called {
+            if state.is_auction() {
+                // As at a close, an interrupted auction does not trade.
+                self.enter_state(id, TradingState::PreOpen, out);
+            }
+            self.enter_state(id, TradingState::Closed, out);
+            self.enter_state(id, due, out);
+        }
+        self.arm(id);
+    }
+
     /// Restarts the auction that the previous day's close interrupted. It runs for its full
     /// duration, so that participants can react.
     fn restart_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {

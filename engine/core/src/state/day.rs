@@ -61,6 +61,8 @@ impl DayTimes {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Day {
     pub open: bool,
+    /// True if the day began with a roll, so its streams began on an earlier day.
+    pub has_rolled: bool,
     /// YYYYMMDD of the open day, or of the last one; 0 = none yet.
     pub date: u32,
     /// ns since the Unix epoch.

@@ -132,7 +132,7 @@ pub struct StateMachine {
     pub(crate) extensions: Extensions,
     /// The next timed change of each instrument.
     pub(crate) timers: Timers,
-    /// The same on every node, because it depends only on the log: each `DayOpen` mixes in the
+    /// The same on every node, because it depends only on the log: each new day mixes in the
     /// timestamp of its batch, which a client can neither choose nor predict. Anyone with access to
     /// the log can compute the numbers.
     pub(crate) random: Random,
@@ -177,6 +177,7 @@ impl StateMachine {
             executions: Executions::default(),
             day: Day {
                 open: false,
+                has_rolled: false,
                 date: 0,
                 midnight: 0,
                 session_name: [b' '; 10],

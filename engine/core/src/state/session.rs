@@ -69,6 +69,9 @@ pub(crate) struct Session {
     /// Date of the last day on which another user had this id; 0 = none. This user must not read the streams up to that
     /// day.
     pub other_user_until: u32,
+    /// The first message of the current stream that this user may read. It is above 1 only if the user changed after a
+    /// day roll, when the stream held earlier days of the other user.
+    pub first_readable: u64,
     /// True from a change of its user until the next login. That user's message numbers belong to another session's stream.
     pub has_new_user: bool,
     /// The timeline of its last login. On another one, its client's message numbers may belong to a session that has ended.
@@ -81,7 +84,7 @@ pub(crate) struct Session {
     pub password: PasswordHash,
 }
 
-/// The deadline of a session that has none. The next term start or DayOpen gives it one.
+/// The deadline of a session that has none. The next term or day gives it one.
 pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);
 
 const _: () = assert!(core::mem::offset_of!(Session, permitted) <= 64);
@@ -114,6 +117,7 @@ pub(crate) const UNDEFINED: Session = Session {
     permitted: [FirmId(0); PERMITTED_FIRMS_MAX],
     user: [b' '; 6],
     other_user_until: 0,
+    first_readable: 1,
     has_new_user: false,
     timeline: 0,
     reconnect_by: Timestamp(0),
@@ -308,6 +312,7 @@ impl Sessions {
         self.numbers.fill(0);
         for session in &mut self.table {
             session.next_outbound = 1;
+            session.first_readable = 1;
             session.number = 0;
             session.disabled = 0;
         }
@@ -317,6 +322,7 @@ impl Sessions {
     pub fn begin_streams(&mut self) {
         for session in &mut self.table {
             session.next_outbound = 1;
+            session.first_readable = 1;
         }
     }
 
@@ -324,11 +330,20 @@ impl Sessions {
     /// sessions that await reconnection without a deadline. Takes and returns the earliest
     /// deadline: see [`Self::earliest_deadline`].
     pub fn disconnect_all(&mut self, earliest: Timestamp, until: Timestamp) -> Timestamp {
+        for session in self.table.iter_mut().filter(|session| session.connected) {
+            session.connected = false;
+            session.awaits_reconnect = true;
+            session.reconnect_by = NEVER;
+        }
+        self.set_missing_deadlines(earliest, until)
+    }
+
+    /// Gives the deadline `until` to sessions that await reconnection without one. Takes and returns the earliest
+    /// deadline, like [`Self::disconnect_all`].
+    pub fn set_missing_deadlines(&mut self, earliest: Timestamp, until: Timestamp) -> Timestamp {
         self.expand_deadlines(earliest);
         for session in &mut self.table {
-            if session.connected || (session.awaits_reconnect && session.reconnect_by == NEVER) {
-                session.connected = false;
-                session.awaits_reconnect = true;
+            if session.awaits_reconnect && session.reconnect_by == NEVER {
                 session.reconnect_by = until;
             }
         }

@@ -142,12 +142,14 @@ impl StateMachine {
         let sorted = self.risk.positions.sorted();
         sorted
             .into_iter()
+            .filter(|position| self.instruments.is_defined(Locate(position.instrument)))
             .map(|position| self.position_view(&position))
     }
 
     /// A firm's position in an instrument, if it has one.
     pub fn position(&self, firm: FirmId, instrument: InstrumentId) -> Option<PositionView> {
-        let defined = self.firms.is_defined(firm);
+        let defined =
+            self.firms.is_defined(firm) && self.instruments.is_defined(self.locate(instrument.0));
         let position = defined.then(|| self.risk.positions.find(firm, self.locate(instrument.0)));
         position
             .flatten()
@@ -215,6 +217,7 @@ impl StateMachine {
     }
 
     fn position_view(&self, position: &Position) -> PositionView {
+        let position = self.risk.positions.today(position);
         PositionView {
             firm: FirmId(position.firm),
             instrument: self.instruments.id(Locate(position.instrument)),

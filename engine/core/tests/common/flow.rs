@@ -112,6 +112,7 @@ impl Step {
             LIMIT => self.change_limit(oracle),
             // Few commands are generated between days.
             _ if self.variation % 32 == 20 && !oracle.is_day_open() => open_day(oracle.date() + 1),
+            _ if self.variation == 77 => self.roll(oracle),
             _ if mix == Mix::Auctions && self.kind % 9 == 8 => self.phase(oracle),
             1000..=1032 if matches!(mix, Mix::Stops | Mix::Allocations | Mix::Pegs) => {
                 self.special(self.enter(session, epoch, oracle, mix), mix)
@@ -475,6 +476,18 @@ impl Step {
             }
             6 => only_for(1 + u32::from(self.side % 3), command),
             _ => command,
+        }
+    }
+
+    /// A day roll. Some repeat the date, and some restart the times of day, so that schedules run again.
+    fn roll(&self, oracle: &Oracle) -> Command {
+        let date = oracle.date() + u32::from(self.price != 0);
+        let midnight = oracle.now() * u64::from(self.side % 2);
+        let seed = u64::from(self.variation_value).to_le_bytes();
+        let roll = roll_day_at(date, midnight).option(PartTag::RANDOM_SEED, seed);
+        match self.quantity % 4 {
+            0 => roll.option(PartTag::AFTER_OUTAGE, [1]),
+            _ => roll,
         }
     }
 

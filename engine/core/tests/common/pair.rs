@@ -38,6 +38,8 @@ pub struct Coverage {
     pub before_due: usize,
     /// Number of days that opened in the middle of a batch.
     pub opened_inside: usize,
+    /// Number of day rolls.
+    pub rolled: usize,
     /// Number of records in batches longer than the machine's prefetch distance.
     pub in_long_batches: usize,
     /// Number of value changes of each feature, by registry index.
@@ -65,6 +67,7 @@ impl Coverage {
         self.pegged += one.pegged;
         self.before_due += one.before_due;
         self.opened_inside += one.opened_inside;
+        self.rolled += one.rolled;
         self.in_long_batches += one.in_long_batches;
         self.without_trace += one.without_trace;
         let more = one.changed.iter().chain(&one.changed_while);
@@ -78,6 +81,7 @@ impl Coverage {
         let mut triggered = 0usize;
         for output in output {
             match output {
+                Output::Control(Control::DayRolled { .. }) => self.rolled += 1,
                 Output::Control(Control::Uncrossed { .. }) => self.uncrossed += 1,
                 Output::Event { message, .. } => match message {
                     Message::Canceled(canceled)

@@ -100,8 +100,8 @@ refusals! {
     TradeCapacity = 33: "the trade is no longer stored, or a recovery lost it: the number of stored trades is capacity.trades_max",
     /// The trade is already broken.
     TradeBroken = 34: "this trade is already broken",
-    /// The trade belongs to an earlier trading session.
-    TradeOfEarlierDay = 35: "the trade is from before the last close (also after reopen-day): settle it outside the venue",
+    /// The trade belongs to an earlier trading session, or is from before the previous day.
+    TradeOfEarlierDay = 35: "the trade is from before the last close (also after reopen-day), from before the previous day, or in an instrument that was removed: settle it outside the venue",
     /// A command with the same idempotency key was executed before.
     Duplicate = 36: "a retry of a command that was already executed",
     /// A node has not reported support for the feature.

@@ -142,6 +142,9 @@ fn day(d: &DayView) -> String {
     if let Some(at) = d.closes_at {
         rows.push(("closes at", Utc(at).to_string()));
     }
+    if let Some(at) = d.rolls_at {
+        rows.push(("rolls at", Utc(at).to_string()));
+    }
     if let Some(at) = d.opens_at {
         rows.push(("next opens at", Utc(at).to_string()));
     }

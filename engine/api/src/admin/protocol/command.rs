@@ -12,7 +12,8 @@ use lockstep_runtime::notation::{parse_duration, parse_price};
 commands! {
     /// The subcommands of `lockstep admin`.
     AdminCommand {
-        /// Open the trading day that is due by the calendar, or today's.
+        /// Open the trading day that is due by the calendar, or today's. If the venue never closes and a day is open,
+        /// roll to the next date, which `--date` must name.
         #[command(name = "open-day")]
         OpenDay(OpenDay) -> CommandResult, OPERATE.verify("admin show day");
 

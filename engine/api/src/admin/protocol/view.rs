@@ -85,6 +85,9 @@ pub struct DayView {
     /// When the next day opens by the calendar, in ns since the Unix epoch; absent while a day is open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opens_at: Option<u64>,
+    /// When the open day rolls, in ns since the Unix epoch; absent if the venue has opening hours.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rolls_at: Option<u64>,
 }
 
 /// The capacities recorded in the log.

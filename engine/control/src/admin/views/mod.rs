@@ -225,6 +225,7 @@ pub fn day_view(day: &inspect::DayView, config: &DayConfig, schedule: &Schedule)
         opening: format!("{:?}", config.opening).to_lowercase(),
         closes_at,
         opens_at: schedule.opens_at_ns(),
+        rolls_at: schedule.rolls_at_ns(),
     }
 }
 

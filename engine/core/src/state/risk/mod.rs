@@ -134,7 +134,7 @@ pub struct RiskBounds {
 /// How long sessions have to reconnect after a leader change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Grace {
-    /// In ns; 0 = until the next day opens.
+    /// In ns; 0 = until the next day opens or rolls.
     pub period: u64,
     /// The earliest time at which a session that has not reconnected loses its orders; 0 = no grace
     /// period is running. Later deadlines are in `Session::reconnect_by`.
@@ -319,7 +319,7 @@ impl Risk {
                 (trade.aggressor.firm, trade.side),
             ];
             for (firm, side) in sides {
-                if let Some(position) = self.positions.claim(firm, trade.instrument) {
+                if let Some(position) = self.positions.claim_today(firm, trade.instrument) {
                     position.traded(side, trade.quantity);
                 }
             }

@@ -2,6 +2,9 @@
 //!
 //! A hash table with open addressing, at most half full, stores only pairs of firm and instrument that were used. Each
 //! entry has its own cache line. Nothing here allocates after `grow`.
+//!
+//! A new day visits no entry. An entry's daily quantities are carried over when it is next used, and entries that are
+//! no longer needed are purged in slices.
 
 use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
@@ -24,6 +27,8 @@ pub(crate) struct Position {
     /// 0 = the entry is free.
     pub firm: u32,
     pub instrument: u32,
+    /// `bought` and `sold` are of this value of [`Positions::day`]. They are stale if it is not the current one.
+    pub day: u32,
 }
 
 const _: () = assert!(size_of::<Position>() == 64);
@@ -36,6 +41,7 @@ pub(crate) const FREE_POSITION: Position = Position {
     open_sell: 0,
     firm: 0,
     instrument: 0,
+    day: 0,
 };
 
 impl Position {
@@ -44,12 +50,18 @@ impl Position {
         self.carried + i128::from(self.bought) - i128::from(self.sold)
     }
 
-    /// Quantity traded today plus the open quantity on both sides.
-    pub fn gross(&self) -> i128 {
-        [self.bought, self.sold, self.open_buy, self.open_sell]
-            .map(i128::from)
-            .iter()
-            .sum()
+    /// Quantity traded on `day` plus the open quantity on both sides.
+    pub fn gross(&self, day: u32) -> i128 {
+        let traded = i128::from(self.bought) + i128::from(self.sold);
+        let open = i128::from(self.open_buy) + i128::from(self.open_sell);
+        open + if self.day == day { traded } else { 0 }
+    }
+
+    /// Moves the trades of an earlier day into the carried position.
+    #[cold]
+    fn carry(&mut self, day: u32) {
+        self.carried = self.net();
+        (self.bought, self.sold, self.day) = (0, 0, day);
     }
 
     /// Adds open quantity.
@@ -82,6 +94,12 @@ impl Position {
         self.bought -= buy;
         self.sold -= sell;
     }
+
+    /// Subtracts the quantity of a broken trade of the previous day.
+    pub fn broken_earlier(&mut self, side: Side, quantity: u32) {
+        let [buy, sell] = by_side(side, quantity);
+        self.carried += i128::from(sell) - i128::from(buy);
+    }
 }
 
 /// The quantity as (buy, sell), without an unpredictable branch on the side.
@@ -97,6 +115,10 @@ pub(crate) struct Positions {
     live: u32,
     /// Highest number of positions; 0 = positions are not kept.
     positions_max: u32,
+    /// Counts the days since the state was created or loaded. Only equality with `Position::day` matters.
+    day: u32,
+    /// While a purge is in progress, the first home slot that it has not visited.
+    pub purge_from: Option<u32>,
 }
 
 impl Positions {
@@ -105,6 +127,8 @@ impl Positions {
             table: Vec::new(),
             live: 0,
             positions_max: 0,
+            day: 0,
+            purge_from: None,
         }
     }
 
@@ -117,6 +141,25 @@ impl Positions {
         self.live
     }
 
+    #[inline(always)]
+    pub fn day(&self) -> u32 {
+        self.day
+    }
+
+    /// The position with today's daily quantities.
+    pub fn today(&self, position: &Position) -> Position {
+        let mut position = *position;
+        if position.day != self.day {
+            position.carry(self.day);
+        }
+        position
+    }
+
+    /// The number of slots of the table.
+    pub fn slots(&self) -> usize {
+        self.table.len()
+    }
+
     /// Grows the capacity to `positions_max` pairs. Existing positions stay.
     pub fn grow(&mut self, positions_max: u32, progress: Progress<'_>) {
         if positions_max == self.positions_max {
@@ -126,6 +169,8 @@ impl Positions {
         let before = core::mem::take(&mut self.table);
         grow_in_steps(&mut self.table, slots, FREE_POSITION, progress);
         self.positions_max = positions_max;
+        // The home slots change, so a purge starts again.
+        self.purge_from = self.purge_from.and(Some(0));
         for position in in_steps(before.iter(), progress).filter(|position| position.firm != 0) {
             let at = self.free_from(self.home(position.firm, position.instrument));
             self.table[at] = *position;
@@ -199,6 +244,13 @@ impl Positions {
         self.are_kept() && self.live == self.positions_max && self.find(firm, instrument).is_none()
     }
 
+    /// Returns whether both firms have a position in the instrument, or can get one.
+    pub fn has_capacity_for(&self, [one, other]: [FirmId; 2], instrument: Locate) -> bool {
+        let is_missing = |firm| self.find(firm, instrument).is_none();
+        let missing = u32::from(is_missing(one)) + u32::from(one != other && is_missing(other));
+        self.live + missing <= self.positions_max
+    }
+
     /// The pair's position; a new one if it has none. `None` if positions are not kept or the table is full.
     #[inline(always)]
     pub fn claim(&mut self, firm: FirmId, instrument: Locate) -> Option<&mut Position> {
@@ -212,6 +264,17 @@ impl Positions {
         Some(&mut self.table[at])
     }
 
+    /// Like [`Self::claim`], for a change of the carried or the daily quantities.
+    #[inline(always)]
+    pub fn claim_today(&mut self, firm: FirmId, instrument: Locate) -> Option<&mut Position> {
+        let day = self.day;
+        let position = self.claim(firm, instrument)?;
+        if position.day != day {
+            position.carry(day);
+        }
+        Some(position)
+    }
+
     #[cold]
     fn add(&mut self, firm: u32, instrument: u32) -> Option<usize> {
         if self.live == self.positions_max {
@@ -221,20 +284,17 @@ impl Positions {
         self.table[at] = Position {
             firm,
             instrument,
+            day: self.day,
             ..FREE_POSITION
         };
         self.live += 1;
         Some(at)
     }
 
-    /// Adds today's trades to the carried positions. Removes positions for which `stays` returns false.
-    pub fn begin_day(&mut self, stays: impl Fn(&Position) -> bool) {
-        for position in &mut self.table {
-            position.carried = position.net();
-            position.bought = 0;
-            position.sold = 0;
-        }
-        self.retain(stays);
+    /// Begins a day in constant time: today's trades count as carried, and a purge starts.
+    pub fn begin_day(&mut self) {
+        self.day = self.day.wrapping_add(1);
+        self.purge_from = self.are_kept().then_some(0);
     }
 
     /// Resets the open quantities of all positions, so that they can be recounted.
@@ -245,17 +305,36 @@ impl Positions {
         }
     }
 
-    /// Removes the positions for which `stays` returns false.
-    pub fn retain(&mut self, stays: impl Fn(&Position) -> bool) {
-        let mut at = 0;
-        while at < self.table.len() {
-            if self.table[at].firm == 0 || stays(&self.table[at]) {
-                at += 1;
+    /// Continues a purge over `slots` home slots. It removes the positions of undefined instruments, and those that are
+    /// flat and have no open quantity and no trade today.
+    ///
+    /// A slice selects entries by home slot, because their actual slots depend on the order of insertion, which differs
+    /// on a node that has loaded an image.
+    pub fn purge(&mut self, slots: usize, is_defined: impl Fn(Locate) -> bool) {
+        let Some(from) = self.purge_from else {
+            return;
+        };
+        let length = self.table.len();
+        let homes = from as usize..(from as usize).saturating_add(slots).min(length);
+        let mut at = homes.start;
+        loop {
+            let slot = at & (length - 1);
+            let entry = &self.table[slot];
+            if entry.firm == 0 && at >= homes.end {
+                break;
+            }
+            let is_idle = || entry.net() == 0 && entry.gross(self.day) == 0;
+            if entry.firm != 0
+                && homes.contains(&self.home(entry.firm, entry.instrument))
+                && (is_idle() || !is_defined(Locate(entry.instrument)))
+            {
+                // Another entry may move into this slot, so check the same index again.
+                self.remove_at(slot);
             } else {
-                // Another entry may have moved into this slot, so check the same index again.
-                self.remove_at(at);
+                at += 1;
             }
         }
+        self.purge_from = (homes.end < length).then_some(homes.end as u32);
     }
 
     /// Removes an entry by backward-shift deletion, so that no probe sequence ends early.
@@ -285,9 +364,9 @@ impl Positions {
         self.table.iter().filter(|position| position.firm != 0)
     }
 
-    /// All positions, by firm, then by instrument. Allocates, so it must not run on the hot path.
+    /// All positions as of today, by firm, then by instrument. Allocates, so it must not run on the hot path.
     pub fn sorted(&self) -> Vec<Position> {
-        let mut all: Vec<Position> = self.iter().copied().collect();
+        let mut all: Vec<Position> = self.iter().map(|position| self.today(position)).collect();
         all.sort_unstable_by_key(|position| (position.firm, position.instrument));
         all
     }
@@ -314,8 +393,15 @@ mod tests {
             for (count, (firm, instrument, what)) in (1..).zip(steps) {
                 let (id, other) = (FirmId(firm), Locate(instrument));
                 if what == 0 {
-                    positions.retain(|position| position.firm != firm);
-                    wanted.retain(|pair, _| pair.0 != firm);
+                    // Each slice removes exactly the entries with these home slots, wherever they are stored.
+                    positions.purge_from = Some(0);
+                    while let Some(from) = positions.purge_from {
+                        positions.purge(firm as usize, |locate| locate.0 != instrument);
+                        let end = (from + firm) as usize;
+                        wanted.retain(|pair, _| pair.1 != instrument || positions.home(pair.0, pair.1) >= end);
+                        prop_assert_eq!(positions.live() as usize, wanted.len());
+                    }
+                    prop_assert!(wanted.keys().all(|pair| pair.1 != instrument));
                 } else {
                     let there = wanted.contains_key(&(firm, instrument));
                     let fits = there || wanted.len() < positions_max as usize;

@@ -1,7 +1,7 @@
-//! The latest trades of the day, which the operator can break.
+//! The latest trades, which the operator can break.
 //!
 //! A ring finds a trade by its match number. When it is full, each trade overwrites the oldest. Trades of earlier days
-//! are ignored. No command allocates here after `grow`.
+//! are ignored, except those of the day before a roll. No command allocates here after `grow`.
 
 use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
@@ -54,13 +54,22 @@ pub(crate) struct Trades {
     ring: Vec<Trade>,
     /// Lower match numbers are from earlier days.
     pub today: u64,
+    /// Lower match numbers cannot be broken. After a roll it is the first one of the previous day, otherwise `today`.
+    pub first_breakable: u64,
+    /// Bitmap of the locates that were free when the day began. The instrument of an earlier trade with such a locate no
+    /// longer exists. An image omits those trades, so it does not store the bitmap.
+    freed: [u64; LOCATE_WORDS],
 }
+
+const LOCATE_WORDS: usize = (u16::MAX as usize + 1) / 64;
 
 impl Trades {
     pub fn new() -> Self {
         Self {
             ring: Vec::new(),
             today: 0,
+            first_breakable: 0,
+            freed: [0; LOCATE_WORDS],
         }
     }
 
@@ -109,9 +118,31 @@ impl Trades {
         last.saturating_add((least - last).div_ceil(length).saturating_mul(length))
     }
 
-    /// Begins a day. Trades up to this match number are from earlier days.
-    pub fn begin_day(&mut self, last_match: u64) {
-        self.today = last_match.saturating_add(1);
+    /// Begins a day after the trade `last_match`. After a roll, the trades of the previous day can still be broken,
+    /// unless their locate is `free`.
+    pub fn begin_day(
+        &mut self,
+        last_match: u64,
+        is_roll: bool,
+        free: impl Iterator<Item = Locate>,
+    ) {
+        let previous = core::mem::replace(&mut self.today, last_match.saturating_add(1));
+        self.first_breakable = if is_roll { previous } else { self.today };
+        self.freed.fill(0);
+        for Locate(locate) in free {
+            self.freed[locate as usize / 64] |= 1 << (locate % 64);
+        }
+    }
+
+    fn is_known(&self, trade: &Trade) -> bool {
+        let locate = trade.instrument.0 as usize;
+        let is_freed = self.freed[locate / 64] >> (locate % 64) & 1 != 0;
+        let first = if is_freed {
+            self.today
+        } else {
+            self.first_breakable
+        };
+        trade.match_number >= first.max(1)
     }
 
     /// A trade that can be broken, or why it cannot. `last` is the last match number that was used.
@@ -126,18 +157,18 @@ impl Trades {
         }
     }
 
-    /// A stored trade of today. It may be broken.
+    /// A stored trade that is recent enough to be broken. It may have been broken already.
     pub fn get(&self, match_number: u64) -> Option<&Trade> {
-        if !self.are_kept() || match_number == 0 || match_number < self.today {
+        if !self.are_kept() {
             return None;
         }
         let trade = &self.ring[self.slot_of(match_number)];
-        (trade.match_number == match_number).then_some(trade)
+        (trade.match_number == match_number && self.is_known(trade)).then_some(trade)
     }
 
-    /// The stored trades of today, including broken ones, by match number. Only for images and views: it allocates.
+    /// The trades that [`Self::get`] finds, by match number. Only for images and views: it allocates.
     pub fn known(&self) -> impl Iterator<Item = &Trade> + Clone {
-        let is_known = |trade: &&Trade| trade.match_number >= self.today.max(1);
+        let is_known = |trade: &&Trade| self.is_known(trade);
         let mut known: Vec<_> = self.ring.iter().filter(is_known).collect();
         // The ring is at most a few ascending runs, which the stable sort merges in linear time.
         known.sort_by_key(|trade| trade.match_number);

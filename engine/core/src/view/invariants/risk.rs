@@ -55,6 +55,9 @@ impl StateMachine {
         }
         for position in positions.iter() {
             let pair = (position.firm, position.instrument);
+            if positions.purge_from.is_none() && !self.instruments.is_defined(Locate(pair.1)) {
+                return Err(state("a position has an undefined instrument"));
+            }
             let counted = [position.open_buy, position.open_sell];
             if open.get(&pair).copied().unwrap_or_default() != counted {
                 return Err(state(

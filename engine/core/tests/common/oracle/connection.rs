@@ -52,7 +52,7 @@ impl Oracle {
         let first = if body.requested_number == 0 {
             next
         } else {
-            body.requested_number
+            body.requested_number.max(session.first_readable)
         };
         let control = Control::LoginAccepted {
             gateway,
@@ -79,8 +79,11 @@ impl Oracle {
         }
         let current = trimmed(&self.session_name);
         let date: u32 = wanted[..8].parse().unwrap();
-        let is_before =
-            date < self.date || date == self.date && is_name(&current) && *wanted < *current;
+        let is_before = if is_name(&current) {
+            *wanted < *current
+        } else {
+            date < self.date
+        };
         is_before && session.users_before.iter().all(|before| date > *before)
     }
 

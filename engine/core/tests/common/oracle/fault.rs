@@ -52,6 +52,10 @@ pub enum Fault {
     DisableIgnored,
     /// Outbound numbers continue over days.
     StreamNumbersNotReset,
+    /// A day roll enables order entry that the client has disabled.
+    RollEnablesEntry,
+    /// Trades from before a day roll cannot be broken.
+    RollEndsBreaks,
     /// A kill cancels nothing.
     KillLeavesOrders,
     /// The operator's mass cancel of a firm cancels every firm's orders.
@@ -198,7 +202,7 @@ pub enum Fault {
     SettledWithTheBatch,
 }
 
-pub const FAULTS: [Fault; 86] = [
+pub const FAULTS: [Fault; 88] = [
     Fault::AggressorPrice,
     Fault::PartialFillLosesPriority,
     Fault::ReplaceKeepsPriority,
@@ -223,6 +227,8 @@ pub const FAULTS: [Fault; 86] = [
     Fault::MassCancelNewestFirst,
     Fault::DisableIgnored,
     Fault::StreamNumbersNotReset,
+    Fault::RollEnablesEntry,
+    Fault::RollEndsBreaks,
     Fault::KillLeavesOrders,
     Fault::FirmNotCompared,
     Fault::ReplaceCountsTwice,

@@ -52,6 +52,7 @@ struct Session {
     users_before: Vec<u32>,
     /// Its user has changed since the last login.
     has_new_user: bool,
+    first_readable: u64,
     /// Protocol level.
     level: u8,
 }
@@ -146,6 +147,7 @@ pub struct Oracle {
     bounds: [u32; 5],
     features: features::Features,
     day_open: bool,
+    has_rolled: bool,
     date: u32,
     session_name: [u8; 10],
     midnight: u64,
@@ -206,6 +208,7 @@ impl Oracle {
             bounds: [0; 5],
             features: Default::default(),
             day_open: false,
+            has_rolled: false,
             date: 0,
             session_name: [b' '; 10],
             midnight: 0,

@@ -30,6 +30,7 @@ impl Oracle {
             Request::SetReferencePrice(body) => self.set_reference(body),
             Request::SetDayTimes(body) => self.set_day_times(body),
             Request::DayOpen(body) => self.open_day(body, &command.parts),
+            Request::DayRoll(body) => self.roll_day(body, &command.parts),
             Request::DayClose(_) => self.close_day(&command.parts),
             Request::FinaliseFeature(body) => self.finalise(body.feature),
             Request::SetProtocolLevel(body) => {
@@ -138,6 +139,7 @@ impl Oracle {
             entry: b'E',
             users_before: Vec::new(),
             has_new_user: false,
+            first_readable: 1,
             level: 0,
         };
         let before = self.sessions.get(&body.session);
@@ -150,6 +152,9 @@ impl Oracle {
         if session.user != user {
             session.users_before.push(self.date);
             session.has_new_user = true;
+            if self.has_rolled {
+                session.first_readable = session.next_outbound;
+            }
             session.level = 0;
         }
         session.user = user;
@@ -265,12 +270,10 @@ impl Oracle {
         if self.day_open || !is_new || body.midnight > self.now || blank {
             return;
         }
-        if let Some((_, _, seed)) = parts.iter().find(|part| part.0 == 263) {
-            let Ok(seed) = <[u8; 8]>::try_from(&seed[..]) else {
-                return;
-            };
-            self.seed = u64::from_le_bytes(seed);
+        if !self.take_seed(parts) {
+            return;
         }
+        self.has_rolled = false;
         self.day_open = true;
         self.date = body.date;
         self.midnight = body.midnight;
@@ -284,6 +287,7 @@ impl Oracle {
         self.begin_risk_day();
         for session in self.sessions.values_mut() {
             session.disabled.clear();
+            session.first_readable = 1;
         }
         if self.fault != Fault::StreamNumbersNotReset {
             for session in self.sessions.values_mut() {
@@ -305,6 +309,55 @@ impl Oracle {
         self.cancel_killed();
         self.withdraw();
         self.carry();
+        self.after_outage = self.is_after_outage(parts);
+        self.begin_instruments_day();
+        self.after_outage = false;
+    }
+
+    /// Returns false if the record's seed is malformed.
+    fn take_seed(&mut self, parts: &[(u16, Policy, Vec<u8>)]) -> bool {
+        let Some((_, _, seed)) = parts.iter().find(|part| part.0 == 263) else {
+            return true;
+        };
+        let seed = <[u8; 8]>::try_from(&seed[..]).map(u64::from_le_bytes);
+        seed.map(|seed| self.seed = seed).is_ok()
+    }
+
+    pub(super) fn roll_day(&mut self, body: &DayRoll, parts: &[(u16, Policy, Vec<u8>)]) {
+        let is_legal = body.evening_ms < 86_400_000 || body.evening_ms == u32::MAX;
+        let is_next = self.day_open && body.date > self.date && body.midnight <= self.now;
+        if !is_next || !is_legal || !self.take_seed(parts) {
+            return;
+        }
+        self.after_outage = self.is_after_outage(parts);
+        self.end_instruments_day_by_roll();
+        self.after_outage = false;
+        self.has_rolled = true;
+        self.date = body.date;
+        self.midnight = body.midnight;
+        self.times = SetDayTimes {
+            times_from: body.times_from,
+            evening_times_from: body.evening_times_from,
+            evening_ms: body.evening_ms,
+            ..times_of_midnight(body.date, body.midnight)
+        };
+        self.random ^= self.now;
+        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        self.begin_risk_day();
+        if self.fault == Fault::RollEnablesEntry {
+            let sessions = self.sessions.values_mut();
+            sessions.for_each(|session| session.disabled.clear());
+        }
+        self.output.push(Output::Control(Control::DayRolled {
+            date: body.date,
+            midnight: body.midnight,
+            session_name: self.session_name,
+        }));
+        self.end_retired_values();
+        self.change_due_features(true);
+        self.broadcast(SystemEventCode::StartOfDay);
+        self.begin_grace_of_day();
+        self.withdraw();
         self.after_outage = self.is_after_outage(parts);
         self.begin_instruments_day();
         self.after_outage = false;

@@ -340,7 +340,16 @@ impl Oracle {
             let passed = instrument.plan(&self.times, self.now);
             let interrupted = instrument.interrupted;
             let state = instrument.state;
-            if !instrument.schedule.is_empty() && state != b'H' {
+            if self.has_rolled {
+                let continues = [(passed, passed), (b'H', passed), (b'V', b'T')];
+                if !instrument.schedule.is_empty() && !continues.contains(&(state, passed)) {
+                    if b"OVL".contains(&state) {
+                        self.enter_state(id, b'P');
+                    }
+                    self.enter_state(id, b'C');
+                    self.enter_state(id, passed);
+                }
+            } else if !instrument.schedule.is_empty() && state != b'H' {
                 self.enter_state(id, b'C');
                 self.enter_state(id, passed);
             } else if let Some((call, length, next)) = interrupted {
@@ -377,11 +386,25 @@ impl Oracle {
                 }
                 _ => {}
             }
-            let prices = &mut self.instruments.get_mut(&id).unwrap().prices;
-            let close = [prices.closing_price, prices.last_price];
-            if let Some(close) = close.into_iter().find(|price| *price != 0) {
-                prices.previous_close_price = close;
+            self.close_prices(id);
+        }
+    }
+
+    pub(super) fn end_instruments_day_by_roll(&mut self) {
+        for id in self.instruments.keys().copied().collect::<Vec<_>>() {
+            let instrument = &self.instruments[&id];
+            if instrument.state == b'L' && !instrument.schedule.is_empty() {
+                self.enter_state(id, b'C');
             }
+            self.close_prices(id);
+        }
+    }
+
+    fn close_prices(&mut self, id: u32) {
+        let prices = &mut self.instruments.get_mut(&id).unwrap().prices;
+        let close = [prices.closing_price, prices.last_price];
+        if let Some(close) = close.into_iter().find(|price| *price != 0) {
+            prices.previous_close_price = close;
         }
     }
 

@@ -59,6 +59,7 @@ pub(in super::super) struct Risk {
     pub(super) firms: BTreeMap<u32, SetLimits>,
     positions: BTreeMap<(u32, u32), Position>,
     trades: Vec<Trade>,
+    last_of_previous_day: u64,
     /// By session and then 0 for all orders, or group + 1.
     guards: BTreeMap<(u32, u32), Guard>,
     throttles: BTreeMap<u32, Throttle>,
@@ -453,7 +454,7 @@ impl Oracle {
         }
     }
 
-    /// Only the latest trades of the current day can be broken, each once.
+    /// Only the latest trades of the current day, and of the day before a roll, can be broken, each once.
     fn break_trade(&mut self, body: &BreakTrade) {
         let newest = self.matches;
         let fault = self.fault;
@@ -467,12 +468,29 @@ impl Oracle {
         if !self.day_open || !b"ECSX".contains(&body.reason) {
             return;
         }
+        let Trade {
+            sides,
+            instrument,
+            counted,
+            ..
+        } = &risk.trades[at];
+        let mut pairs: BTreeSet<_> = risk.positions.keys().copied().collect();
+        pairs.extend(sides.iter().map(|side| (side.firm, *instrument)));
+        if *counted && pairs.len() > risk.positions_max as usize {
+            return;
+        }
         let trade = risk.trades.remove(at);
+        let is_earlier = trade.number <= risk.last_of_previous_day;
         let counted = trade.counted && fault != Fault::BustKeepsPosition;
         for side in trade.sides {
-            let position = risk.positions.get_mut(&(side.firm, trade.instrument));
-            if let Some(position) = position.filter(|_| counted) {
-                if side.buy {
+            if counted {
+                let position = risk
+                    .positions
+                    .entry((side.firm, trade.instrument))
+                    .or_default();
+                if is_earlier {
+                    position.carried -= i128::from(trade.quantity) * if side.buy { 1 } else { -1 };
+                } else if side.buy {
                     position.bought -= i128::from(trade.quantity);
                 } else {
                     position.sold -= i128::from(trade.quantity);
@@ -539,14 +557,18 @@ impl Oracle {
             .map(|order| (order.firm, order.terms.instrument))
             .collect();
         let risk = &mut self.protection.risk;
-        risk.trades.clear();
+        let previous = std::mem::replace(&mut risk.last_of_previous_day, self.matches);
+        let keeps = self.has_rolled && self.fault != Fault::RollEndsBreaks;
+        risk.trades.retain(|trade| {
+            keeps && trade.number > previous && there.contains_key(&trade.instrument)
+        });
         for position in risk.positions.values_mut() {
             position.carried += position.bought - position.sold;
             (position.bought, position.sold) = (0, 0);
         }
         risk.positions
             .retain(|pair, position| position.carried != 0 || with_orders.contains(pair));
-        for guard in risk.guards.values_mut() {
+        for guard in risk.guards.values_mut().filter(|_| !self.has_rolled) {
             (guard.start, guard.executions, guard.quantity) = (0, 0, 0);
             guard.tripped = false;
         }

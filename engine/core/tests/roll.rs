@@ -120,7 +120,7 @@ fn a_new_instrument_inherits_no_position_and_no_trade() {
     trade(&mut driver, 1, true);
     let retire = operator(RetireInstrument {
         instrument: 1,
-        _reserved: 0,
+        _reserved: [0; 4],
     });
     driver.send(&[retire, roll_day(SECOND)]);
     assert!(driver.machine.next_deadline().is_some());

@@ -5,10 +5,10 @@
 //! failure shrinks to a short stream. `detects_each_injected_fault` shows that the comparison can
 //! fail: it injects one fault at a time into the oracle and expects a difference.
 
-use crate::common::activate;
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault};
 use crate::common::pair::{BOUNDS, Coverage, Pair};
+use crate::common::{activate, continuous_calendar};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
@@ -49,7 +49,11 @@ fn pair_for(steps: &[Step], mix: Mix, fault: Fault) -> Pair {
         Mix::Allocations => steps[1].pick % 5,
         Mix::Stops | Mix::Auctions | Mix::Pegs => 7,
     };
-    Pair::new(fault, bounds, allocation)
+    let mut pair = Pair::new(fault, bounds, allocation);
+    if steps[3].pick.is_multiple_of(2) {
+        pair.send(&continuous_calendar()).unwrap();
+    }
+    pair
 }
 
 fn play(mut pair: Pair, steps: &[Step], sizes: &[usize], mix: Mix) -> Result<Coverage, String> {
@@ -200,6 +204,10 @@ fn compare(mix: Mix) {
                 .chain(&coverage.changed_while)
                 .all(enough),
         "too few feature changes, or none in a busy venue"
+    );
+    assert!(
+        coverage.in_use > commands / 10_000 && coverage.restated > commands / 1_000,
+        "too few wrapped numbers of live orders, or too few restated orders"
     );
     assert!(coverage.without_trace * 400 > commands);
     assert!(

@@ -138,6 +138,8 @@ impl PartTag {
     /// A letter: `Y` discloses the order's firm to its counterparties. Requires the feature
     /// `attribution`.
     pub const ATTRIBUTED: Self = Self(205);
+    /// In Account Query only: `Y` requests a restatement of the session's open orders.
+    pub const OPEN_ORDERS: Self = Self(208);
     // Internal tags
     /// UTF-8 text that identifies the operator who gave the command.
     pub const OPERATOR: Self = Self(256);

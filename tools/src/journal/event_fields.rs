@@ -24,6 +24,7 @@ pub fn event_name(event: &Event<'_>) -> &'static str {
         Event::DisableResponse(_) => "disable_response",
         Event::EnableResponse(_) => "enable_response",
         Event::AccountQueryResponse(_) => "account_query_response",
+        Event::OpenOrder(_) => "open_order",
     }
 }
 
@@ -46,6 +47,7 @@ pub fn event_user_ref(event: &Event<'_>) -> Option<UserRef> {
         Event::MassCancelResponse(e) => e.user_ref,
         Event::DisableResponse(e) | Event::EnableResponse(e) => e.user_ref,
         Event::AccountQueryResponse(e) => e.next,
+        Event::OpenOrder(e) => e.terms.user_ref,
     })
 }
 
@@ -128,7 +130,17 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             ("reason_name", format!("{:?}", e.reason).into()),
             ("client_order_id", trimmed(&e.client_order_id).into()),
         ]),
-        Event::CancelPending(_) | Event::CancelReject(_) | Event::AccountQueryResponse(_) => {}
+        Event::CancelPending(_) | Event::CancelReject(_) => {}
+        Event::AccountQueryResponse(e) => {
+            fields.extend(
+                e.restatement
+                    .map(|mark| ("open_orders", letter(mark as u8))),
+            );
+        }
+        Event::OpenOrder(e) => {
+            terms(&mut fields, &e.terms);
+            fields.push(("executed", e.executed.into()));
+        }
         Event::PriorityUpdate(e) => fields.extend([
             ("price", e.price.0.into()),
             ("display", letter(e.display)),

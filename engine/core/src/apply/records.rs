@@ -85,7 +85,11 @@ impl StateMachine {
             return self.apply_staged(record, out);
         }
         match kind {
-            Kind::ACCOUNT_QUERY => self.client::<AccountQuery, S>(record, out, Self::account_query),
+            Kind::ACCOUNT_QUERY => {
+                self.client::<AccountQuery, S>(record, out, |machine, session, _, options, out| {
+                    machine.account_query(session, record.parts(), options, out);
+                })
+            }
             Kind::MASS_CANCEL => self.client::<MassCancel, S>(record, out, Self::mass_cancel),
             Kind::DISABLE_ENTRY => self.client::<DisableEntry, S>(record, out, Self::disable_entry),
             Kind::ENABLE_ENTRY => self.client::<EnableEntry, S>(record, out, Self::enable_entry),

@@ -6,7 +6,7 @@
 use super::access::walk_calendar;
 use super::instrument::{walk_instrument, walk_phase, walk_ticks};
 use super::order::{walk_extension, walk_order, walk_peg, walk_waiting};
-use super::session::{walk_session, walk_sweep};
+use super::session::{walk_channel, walk_restatement, walk_session, walk_sweep};
 use super::venue::{
     OptionalParts, walk_bounds, walk_counters, walk_day, walk_features, walk_last_numbers,
     walk_position,
@@ -19,6 +19,7 @@ use crate::book::pool::{FREE_ORDER, NewOrder, side_of};
 use crate::state::book_kind::BookKind;
 use crate::state::bounds::Bounds;
 use crate::state::bounds::Capacity;
+use crate::state::channel::Channel;
 use crate::state::extension::Extension;
 use crate::state::features::{PRICE_CEILING, QUANTITY_CEILING};
 use crate::state::firm::BLANK_FIRM;
@@ -28,7 +29,7 @@ use crate::state::order::FREE_DETAIL;
 use crate::state::peg::{Peg, PegKind};
 use crate::state::session::{UNDEFINED, owner, owner_session};
 use crate::state::stop::{Trigger, Waiting};
-use crate::state::sweep::{OrderFilter, Sweep};
+use crate::state::sweep::{OrderFilter, RESTATEMENTS_MAX, Restatement, Sweep};
 use crate::table::NONE;
 use crate::view::invariants::{Counted, Part};
 use alloc::vec::Vec;
@@ -195,15 +196,14 @@ impl StateMachine {
     fn read_numbers(&mut self, id: SessionId, reader: &mut Reader<'_>) -> Loaded {
         let mut above = 0;
         for _ in 0..reader.get()? {
-            let (mut channel, mut last) = (0, 0);
-            reader.u8(&mut channel);
-            reader.u32(&mut last);
+            let (mut index, mut channel) = (0, Channel::default());
+            walk_channel(reader, &mut index, &mut channel);
             reader.check()?;
-            if u32::from(channel) < above || last == 0 {
+            if u32::from(index) < above || channel.last == 0 {
                 return Err(reader.invalid("a channel is out of order or its last number is 0"));
             }
-            above = u32::from(channel) + 1;
-            self.sessions.consume(owner(id, channel), last);
+            above = u32::from(index) + 1;
+            self.sessions.set_channel(owner(id, index), channel);
         }
         Ok(())
     }
@@ -513,6 +513,30 @@ impl StateMachine {
                 return Err(reader.invalid("too many sweeps are in progress"));
             }
             self.sessions.sweeps.add(sweep);
+        }
+        self.read_restatements(reader)
+    }
+
+    fn read_restatements(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        for _ in 0..reader.get()? {
+            let mut restatement = Restatement {
+                owner: 0,
+                slot: NONE,
+            };
+            let mut next = (0, 0);
+            walk_restatement(reader, &mut restatement, &mut next);
+            reader.check()?;
+            let session = owner_session(restatement.owner);
+            restatement.slot = self.pool.find(next.0, next.1);
+            let is_own = restatement.slot != NONE && owner_session(next.0) == session;
+            if self.sessions.find(session).is_none() || !(next == (0, 0) || is_own) {
+                return Err(reader.invalid("a restatement refers to an unknown session or order"));
+            }
+            let restatements = &mut self.sessions.sweeps.restatements;
+            if restatements.len() == RESTATEMENTS_MAX {
+                return Err(reader.invalid("too many restatements are in progress"));
+            }
+            restatements.push_back(restatement);
         }
         Ok(())
     }

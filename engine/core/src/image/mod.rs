@@ -31,13 +31,14 @@ use crate::error::{InvariantError, ShortText};
 use crate::state::book_kind::BookKind;
 use crate::state::confirmation::Confirmation;
 use crate::state::machine::StateMachine;
+use crate::state::session::owner;
 use crate::table::NONE;
 use access::walk_calendar;
 use instrument::{walk_instrument, walk_phase, walk_ticks};
 use lockstep_record::{Locate, Sequence, SessionId};
 use order::{walk_extension, walk_order, walk_peg, walk_waiting};
 pub use page::{PageCursor, StatePage};
-use session::{walk_session, walk_sweep};
+use session::{walk_channel, walk_restatement, walk_session, walk_sweep};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 use venue::{
@@ -265,11 +266,11 @@ impl StateMachine {
 
     /// Writes the last number of each channel that was used today, by channel.
     fn write_numbers(&self, id: SessionId, writer: &mut Writer<'_>) {
-        let used = self.sessions.numbers(id).filter(|(_, last)| *last != 0);
+        let channels = (0..=u8::MAX).map(|index| (index, self.sessions.channel(owner(id, index))));
+        let used = channels.filter(|(_, channel)| channel.last != 0);
         writer.put(used.clone().count() as u32);
-        for (mut channel, mut last) in used {
-            writer.u8(&mut channel);
-            writer.u32(&mut last);
+        for (mut index, mut channel) in used {
+            walk_channel(writer, &mut index, &mut channel);
         }
     }
 
@@ -361,13 +362,19 @@ impl StateMachine {
         }
         writer.put(self.sessions.sweeps.iter().len() as u32);
         for sweep in self.sessions.sweeps.iter() {
-            let mut next = (0, 0);
-            if sweep.slot != NONE {
-                let order = self.pool.order(sweep.slot);
-                next = (order.owner, order.number);
-            }
-            walk_sweep(writer, &mut sweep.clone(), &mut next);
+            walk_sweep(writer, &mut sweep.clone(), &mut self.key_of(sweep.slot));
         }
+        writer.put(self.sessions.sweeps.restatements.len() as u32);
+        for &(mut restatement) in &self.sessions.sweeps.restatements {
+            let mut next = self.key_of(restatement.slot);
+            walk_restatement(writer, &mut restatement, &mut next);
+        }
+    }
+
+    /// The owner and number of the order in a slot; (0, 0) for `NONE`.
+    fn key_of(&self, slot: u32) -> (u32, u32) {
+        let order = (slot != NONE).then(|| self.pool.order(slot));
+        order.map_or((0, 0), |order| (order.owner, order.number))
     }
 }
 

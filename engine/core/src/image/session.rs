@@ -4,8 +4,9 @@ use super::Walk;
 use super::access::walk_credential;
 use super::venue::walk_timeline;
 use super::walk::walk_flags;
+use crate::state::channel::Channel;
 use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session};
-use crate::state::sweep::{OrderFilter, Sweep};
+use crate::state::sweep::{OrderFilter, Restatement, Sweep};
 use crate::table::NONE;
 use lockstep_record::event::CancelReason;
 use lockstep_record::{FirmId, Locate, Sequence, Timestamp};
@@ -23,6 +24,8 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         gateway,
         epoch,
         number: _, // written with the other channels
+        wrapped: _,
+        restate_from,
         connection,
         next_outbound,
         firm,
@@ -103,6 +106,29 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     walk.u32(disabled);
     walk.u32(self_trade_group);
     walk.u8(self_trade_mode);
+    walk.u64(&mut restate_from.0);
+}
+
+pub(super) fn walk_channel(walk: &mut impl Walk, index: &mut u8, channel: &mut Channel) {
+    let Channel { last, wrapped } = channel;
+    walk.u8(index);
+    walk.u32(last);
+    walk.flag(wrapped);
+}
+
+/// Walks a restatement. `next` is as in [`walk_sweep`].
+pub(super) fn walk_restatement(
+    walk: &mut impl Walk,
+    restatement: &mut Restatement,
+    next: &mut (u32, u32),
+) {
+    let Restatement {
+        owner,
+        slot: _, // found by its key
+    } = restatement;
+    walk.u32(owner);
+    walk.u32(&mut next.0);
+    walk.u32(&mut next.1);
 }
 
 /// Walks a sweep. `next` is the key of the order that it visits next, or (0, 0) if there is none.

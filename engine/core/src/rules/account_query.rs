@@ -1,34 +1,120 @@
-//! Account Query: returns the next user reference number that a client may use.
+//! Account Query: returns the next user reference number that a client may use, and on request
+//! restates the session's open orders (`docs/matching.md`, "Restating open orders").
+//!
+//! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
+//! the list, not at the newest order that existed when it began: an order that gets a new reference
+//! moves there, and would otherwise be missed.
 
-use crate::rules::options::Options;
+use crate::rules::entry::echo_of;
+use crate::rules::options::{ECHO_LENGTH_MAX, Options};
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
-use crate::state::session::owner;
-use lockstep_record::SessionId;
-use lockstep_record::command::ArchivedAccountQuery;
-use lockstep_record::event::{AccountQueryResponse, Event, EventSink, UserRef};
+use crate::state::session::{owner, owner_ref, owner_session};
+use crate::state::sweep::{RESTATEMENTS_MAX, Restatement};
+use crate::table::NONE;
+use lockstep_record::event::{AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark};
+use lockstep_record::{PartTag, Parts, SessionId, Timestamp};
+
+/// How long a session waits for its next restatement, for each order that it had at the last one.
+/// So queries make it receive at most 10,000 orders a second on average.
+const WAIT_PER_ORDER_NS: u64 = 100_000;
 
 impl StateMachine {
+    /// `parts` are those of the record. OpenOrders is not among `options`, because it is invalid in
+    /// every other request.
     pub(crate) fn account_query<S: EventSink>(
         &mut self,
         session: SessionId,
-        _: &ArchivedAccountQuery,
+        parts: Parts<'_>,
         options: &Options,
         out: &mut Outbox<'_, S>,
     ) {
-        let index = options.user_ref_idx;
-        // 0 when the channel has used the highest number.
-        let number = self
-            .sessions
-            .last_number(owner(session, index))
-            .wrapping_add(1);
-        let response = AccountQueryResponse {
-            next: UserRef { number, index },
-        };
-        out.deliver(
-            &mut self.sessions,
-            session,
-            Event::AccountQueryResponse(&response),
+        let owner = owner(session, options.user_ref_idx);
+        if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(b'Y') {
+            return self.respond_to_query(owner, None, out);
+        }
+        if !self.may_restate(session, out.timestamp) {
+            return self.respond_to_query(owner, Some(RestatementMark::Limited), out);
+        }
+        let session = self.sessions.get_mut(session);
+        let wait = u64::from(session.open_orders) * WAIT_PER_ORDER_NS;
+        session.restate_from = Timestamp(out.timestamp.0.saturating_add(wait));
+        let slot = session.first_order;
+        self.respond_to_query(owner, Some(RestatementMark::Begin), out);
+        self.restate_some(Restatement { owner, slot }, self.features.sweep_first, out);
+    }
+
+    fn may_restate(&self, id: SessionId, now: Timestamp) -> bool {
+        let (session, running) = (self.sessions.get(id), &self.sessions.sweeps.restatements);
+        let needs_slices = session.open_orders > self.features.sweep_first;
+        now >= session.restate_from
+            && running.iter().all(|other| owner_session(other.owner) != id)
+            && !(needs_slices && running.len() == RESTATEMENTS_MAX)
+    }
+
+    /// Runs one slice of the restatement that has waited longest.
+    pub(crate) fn restatement_slice<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+        if let Some(restatement) = self.sessions.sweeps.restatements.pop_front() {
+            let slice = self.features.sweep_slice / self.features.sweep_cancel_cost.max(1);
+            self.restate_some(restatement, slice.max(1), out);
+        }
+    }
+
+    /// Restates up to `slice` orders. Then ends the restatement, or queues it behind the others.
+    fn restate_some<S: EventSink>(
+        &mut self,
+        Restatement { owner, mut slot }: Restatement,
+        slice: u32,
+        out: &mut Outbox<'_, S>,
+    ) {
+        for _ in 0..slice {
+            if slot == NONE {
+                break;
+            }
+            self.restate_order(slot, out);
+            slot = self.details[slot as usize].next;
+        }
+        if slot == NONE {
+            self.respond_to_query(owner, Some(RestatementMark::End), out);
+        } else {
+            let restatements = &mut self.sessions.sweeps.restatements;
+            restatements.push_back(Restatement { owner, slot });
+        }
+    }
+
+    fn restate_order<S: EventSink>(&mut self, slot: u32, out: &mut Outbox<'_, S>) {
+        let (order, detail) = (*self.pool.order(slot), self.details[slot as usize]);
+        let mut options = Options::NONE;
+        self.inherit_options(&mut options, slot, detail.time_in_force, detail.display);
+        let mut echo = [0; ECHO_LENGTH_MAX];
+        let terms = detail.terms(
+            order.owner,
+            order.number,
+            self.open_of(slot),
+            self.limit_of(slot),
+            self.instruments.get(order.instrument()).symbol,
+            echo_of(&options, &mut echo),
         );
+        let open = OpenOrder {
+            instrument: self.instruments.id(order.instrument()),
+            terms,
+            executed: order.executed,
+        };
+        let session = owner_session(order.owner);
+        out.deliver(&mut self.sessions, session, Event::OpenOrder(&open));
+    }
+
+    fn respond_to_query<S: EventSink>(
+        &mut self,
+        owner: u32,
+        restatement: Option<RestatementMark>,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let response = AccountQueryResponse {
+            next: owner_ref(owner, self.next_number(owner)),
+            restatement,
+        };
+        let event = Event::AccountQueryResponse(&response);
+        out.deliver(&mut self.sessions, owner_session(owner), event);
     }
 }

@@ -237,7 +237,7 @@ impl StateMachine {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
                 let order = *self.pool.order(slot);
-                if self.sessions.is_new(order.owner, order.number) {
+                if self.sessions.is_unused(order.owner, order.number) {
                     self.sessions.consume(order.owner, order.number);
                 }
                 let price = self.price_of(slot);

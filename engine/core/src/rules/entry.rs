@@ -28,11 +28,11 @@ impl StateMachine {
     ) {
         let owner = owner(session, options.user_ref_idx);
         let number = body.user_ref_num.to_native();
-        if !self.sessions.is_new(owner, number) {
-            self.counters.silent += 1;
+        if self.sessions.is_unused(owner, number) {
+            self.sessions.consume(owner, number);
+        } else if !self.reuse_number(owner, number, &body.client_order_id, out) {
             return;
         }
-        self.sessions.consume(owner, number);
         #[cfg(feature = "future")]
         if self.is_beyond_orders_max() {
             return self.reject(

@@ -41,7 +41,7 @@ impl StateMachine {
         options: &Options,
     ) -> bool {
         let owner = owner(session, options.user_ref_idx);
-        let new = self.sessions.is_new(owner, number);
+        let new = self.is_new_number(owner, number);
         if new {
             self.sessions.consume(owner, number);
         } else {

@@ -2,8 +2,8 @@
 //!
 //! The first case that applies decides (`docs/matching.md`, "Replace"):
 //! - The original is not live, or the new number is already used: no response.
-//! - The original cannot be cancelled now: Rejected; the new number is consumed and the original
-//!   stays.
+//! - A live order has the new number, or the original cannot be cancelled now: Rejected; the new
+//!   number is consumed and the original stays.
 //! - The new values are invalid: the original is cancelled and the new number stays free.
 //! - Otherwise: Replaced.
 
@@ -22,7 +22,7 @@ use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::command::ArchivedReplaceOrder;
 use lockstep_record::event::{CancelReason, Event, EventSink, RejectReason, Replaced};
-use lockstep_record::{Locate, PartTag, Parts, SessionId};
+use lockstep_record::{Locate, PartTag, Parts, SessionId, Timestamp};
 
 impl StateMachine {
     pub(crate) fn replace_order<S: EventSink>(
@@ -38,8 +38,13 @@ impl StateMachine {
             .pool
             .find(owner, body.original_user_ref_num.to_native());
         let swept = slot != NONE && self.sessions.sweeps.any() && self.is_swept(slot, out);
-        if slot == NONE || swept || !self.sessions.is_new(owner, number) {
+        if slot == NONE || swept {
             self.counters.silent += 1;
+            return;
+        }
+        if !self.sessions.is_unused(owner, number)
+            && !self.may_reuse_number(owner, number, &body.client_order_id, out)
+        {
             return;
         }
         let order = *self.pool.order(slot);
@@ -51,7 +56,7 @@ impl StateMachine {
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
         }
-        let (options, request) = self.replacement(&original, listing.tick_size, body, options);
+        let (options, request) = self.replacement(&original, slot, body, options);
         let Some(admitted) = self.check_replacement(&order, &request, &options) else {
             self.cancel_live(slot, CancelReason::User, out);
             return;
@@ -84,20 +89,13 @@ impl StateMachine {
     fn replacement(
         &self,
         original: &Detail,
-        tick_size: u32,
+        slot: u32,
         body: &ArchivedReplaceOrder,
         options: &Options,
     ) -> (Options, OrderRequest) {
         let mut options = *options;
-        let firm = self.firms.code(original.firm());
-        options.inherit(original, firm, &self.features);
-        let extension = self.extensions.of(original.extension);
-        let displayed = body.display != b'N';
         let inherited_deadline =
-            options.inherit_extension(&extension, body.time_in_force, displayed);
-        self.inherit_stop(&mut options, original, body.time_in_force);
-        let plain = displayed || body.time_in_force == b'3';
-        self.inherit_peg(&mut options, original, tick_size, plain);
+            self.inherit_options(&mut options, slot, body.time_in_force, body.display);
         let request = OrderRequest {
             price: body.price.to_native().cast_unsigned(),
             quantity: body.quantity.to_native(),
@@ -115,6 +113,32 @@ impl StateMachine {
             inherited_deadline,
         };
         (options, request)
+    }
+
+    /// Adds the options that a replacement with this time in force and display inherits from the
+    /// order in `slot`. Returns the inherited deadline.
+    #[inline(always)]
+    pub(crate) fn inherit_options(
+        &self,
+        options: &mut Options,
+        slot: u32,
+        time_in_force: u8,
+        display: u8,
+    ) -> Option<Timestamp> {
+        let original = &self.details[slot as usize];
+        let tick_size = self
+            .instruments
+            .get(self.pool.order(slot).instrument())
+            .tick_size;
+        let firm = self.firms.code(original.firm());
+        options.inherit(original, firm, &self.features);
+        let extension = self.extensions.of(original.extension);
+        let displayed = display != b'N';
+        let inherited_deadline = options.inherit_extension(&extension, time_in_force, displayed);
+        self.inherit_stop(options, original, time_in_force);
+        let plain = displayed || time_in_force == b'3';
+        self.inherit_peg(options, original, tick_size, plain);
+        inherited_deadline
     }
 
     /// Checks whether the original may be replaced now.

@@ -118,7 +118,7 @@ impl StateMachine {
         core::iter::successors(at(last), move |&slot| at(self.details[slot as usize].prev))
     }
 
-    /// Runs one slice of the oldest sweep.
+    /// Runs one slice of the oldest sweep, or else of a restatement.
     #[cold]
     pub(crate) fn sweep_slice<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         if let Some(mut sweep) = self.sessions.sweeps.queue.first().copied() {
@@ -132,6 +132,8 @@ impl StateMachine {
             } else {
                 self.sessions.sweeps.queue[0] = sweep;
             }
+        } else {
+            self.restatement_slice(out);
         }
     }
 

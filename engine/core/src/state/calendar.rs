@@ -95,6 +95,11 @@ impl Calendar {
         self.body.after_outage == b'H'
     }
 
+    /// Whether days roll instead of closing.
+    pub(crate) fn never_closes(&self) -> bool {
+        self.body.close_at_ms == SetCalendar::NEVER_CLOSES
+    }
+
     pub(crate) fn is_legal(&self) -> bool {
         let body = &self.body;
         let half_dates = self.half_days().map(|(date, _)| date);

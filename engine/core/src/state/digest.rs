@@ -343,7 +343,14 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
             16,
             fold([user_ref(e.user_ref), u64::from(u32::from_le_bytes(e.firm))]),
         ),
-        Event::AccountQueryResponse(a) => (17, fold([user_ref(a.next), 0])),
+        Event::AccountQueryResponse(a) => {
+            let mark = a.restatement.map_or(0, |mark| mark as u64);
+            (17, fold([user_ref(a.next), mark]))
+        }
+        Event::OpenOrder(o) => (
+            19,
+            terms(u64::from(o.instrument.0), u64::from(o.executed), &o.terms),
+        ),
         Event::ExecutedWith(e) => {
             let (e, other) = (&e.executed, u32::from_le_bytes(e.counterparty));
             let who = user_ref(e.user_ref) << 8 | u64::from(e.liquidity);

@@ -6,6 +6,7 @@ pub(crate) mod active;
 pub(crate) mod book_kind;
 pub(crate) mod bounds;
 pub(crate) mod calendar;
+pub(crate) mod channel;
 pub(crate) mod confirmation;
 pub(crate) mod credential;
 pub(crate) mod day;

@@ -2,6 +2,7 @@
 //!
 //! They are in tables by session id, so that the hot path needs no hash lookup.
 
+use crate::state::channel::Channel;
 use crate::state::credential::PasswordHash;
 use crate::state::order::Detail;
 use crate::state::order_counts::OrderCounts;
@@ -32,7 +33,8 @@ pub(crate) struct Session {
     pub connection: u64,
     /// Number of logins so far.
     pub epoch: ConnectionEpoch,
-    /// Last user reference number on channel 0; 0 = none yet today.
+    /// Last user reference number on channel 0; 0 = none yet. Once that channel has wrapped, it is
+    /// `u32::MAX`, so that every request leaves the hot path; see [`Sessions::channel`].
     pub number: u32,
     pub firm: FirmId,
     /// First of its live orders, oldest order reference first.
@@ -82,6 +84,10 @@ pub(crate) struct Session {
     /// See [`Credential::sequence`](crate::Credential::sequence).
     pub credential_sequence: Sequence,
     pub password: PasswordHash,
+    /// One bit for each channel: [`Channel::wrapped`].
+    pub wrapped: [u64; CHANNELS / 64],
+    /// The earliest time at which its open orders may be restated again.
+    pub restate_from: Timestamp,
 }
 
 /// The deadline of a session that has none. The next term or day gives it one.
@@ -123,6 +129,8 @@ pub(crate) const UNDEFINED: Session = Session {
     reconnect_by: Timestamp(0),
     credential_sequence: Sequence(0),
     password: PasswordHash::NONE,
+    wrapped: [0; CHANNELS / 64],
+    restate_from: Timestamp(0),
 };
 
 impl Session {
@@ -149,7 +157,8 @@ impl Session {
 pub(crate) struct Sessions {
     /// By session id; entry 0 is never used.
     table: Vec<Session>,
-    /// Last user reference number of each owner (session and channel) except for channel 0; 0 = none yet today.
+    /// Last user reference number of each owner (session and channel); 0 = none yet. Channel 0
+    /// is here only once it has wrapped.
     numbers: Vec<u32>,
     /// Incremental mass cancels in progress.
     pub sweeps: Sweeps,
@@ -272,39 +281,55 @@ impl Sessions {
         self.table.len() as u32
     }
 
-    /// The last number of each used channel of a session.
-    pub fn numbers(&self, id: SessionId) -> impl Iterator<Item = (u8, u32)> + Clone + '_ {
-        (0..=u8::MAX).map(move |channel| (channel, self.last_number(owner(id, channel))))
-    }
-
-    #[inline(always)]
-    fn number(&mut self, owner: u32) -> &mut u32 {
-        if owner as u8 == 0 {
-            &mut self.table[(owner >> 8) as usize].number
-        } else {
-            &mut self.numbers[owner as usize]
-        }
-    }
-
-    /// The last number on an owner's channel.
-    #[inline(always)]
-    pub fn last_number(&self, owner: u32) -> u32 {
-        if owner as u8 == 0 {
-            self.table[(owner >> 8) as usize].number
+    /// The state of an owner's channel.
+    pub fn channel(&self, owner: u32) -> Channel {
+        let (session, index) = (self.get(owner_session(owner)), usize::from(owner as u8));
+        let wrapped = session.wrapped[index / 64] >> (index % 64) & 1 != 0;
+        let last = if index == 0 && !wrapped {
+            session.number
         } else {
             self.numbers[owner as usize]
+        };
+        Channel { last, wrapped }
+    }
+
+    /// Sets the state of an owner's channel. Only [`Self::begin_day`] undoes a wrap.
+    pub fn set_channel(&mut self, owner: u32, Channel { last, wrapped }: Channel) {
+        let (session, index) = (self.get_mut(owner_session(owner)), usize::from(owner as u8));
+        session.wrapped[index / 64] |= u64::from(wrapped) << (index % 64);
+        if index == 0 {
+            session.number = if wrapped { u32::MAX } else { last };
+        }
+        self.numbers[owner as usize] = last;
+    }
+
+    /// Returns whether a number is above the last one of a channel that has not wrapped. Such a
+    /// number is new, and no live order has it.
+    #[inline(always)]
+    pub fn is_unused(&self, owner: u32, number: u32) -> bool {
+        if owner as u8 == 0 {
+            number > self.get(owner_session(owner)).number
+        } else {
+            let channel = self.channel(owner);
+            !channel.wrapped && number > channel.last
         }
     }
 
-    /// Returns whether a number may be used next on its channel.
-    #[inline(always)]
-    pub fn is_new(&self, owner: u32, number: u32) -> bool {
-        number > self.last_number(owner)
-    }
-
+    /// Marks a new number as used.
     #[inline(always)]
     pub fn consume(&mut self, owner: u32, number: u32) {
-        *self.number(owner) = number;
+        let wrapped = !self.is_unused(owner, number);
+        if owner as u8 == 0 && !wrapped {
+            self.get_mut(owner_session(owner)).number = number;
+        } else {
+            self.set_channel(
+                owner,
+                Channel {
+                    last: number,
+                    wrapped,
+                },
+            );
+        }
     }
 
     /// Begins a day: message numbers start again in both directions, and order entry is enabled for every firm.
@@ -314,12 +339,14 @@ impl Sessions {
             session.next_outbound = 1;
             session.first_readable = 1;
             session.number = 0;
+            session.wrapped = [0; CHANNELS / 64];
             session.disabled = 0;
         }
     }
 
     /// Begins new outbound streams within a day.
     pub fn begin_streams(&mut self) {
+        self.sweeps.restatements.clear();
         for session in &mut self.table {
             session.next_outbound = 1;
             session.first_readable = 1;

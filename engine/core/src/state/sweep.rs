@@ -1,6 +1,7 @@
 //! Sweeps (incremental mass cancels) in progress, oldest first. `rules/sweep.rs` advances them.
 
 use crate::state::features::Features;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use lockstep_record::event::CancelReason;
 use lockstep_record::{FirmId, Locate, SessionId};
@@ -45,10 +46,24 @@ impl Sweep {
     }
 }
 
+/// Maximum number of restatements in progress. Each removal of an order visits all of them.
+pub(crate) const RESTATEMENTS_MAX: usize = 16;
+
+/// A restatement of a session's open orders that is in progress (`rules/account_query.rs`).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Restatement {
+    /// The session and channel of the query.
+    pub owner: u32,
+    /// The next order to restate, or `NONE`.
+    pub slot: u32,
+}
+
 /// All sweeps in progress, oldest first. At most one is a withdrawal.
 #[derive(Debug)]
 pub(crate) struct Sweeps {
     pub queue: Vec<Sweep>,
+    /// At most one per session. They take turns, and advance only while no cancel is waiting.
+    pub restatements: VecDeque<Restatement>,
     /// Scratch space for `cancel_few`: order references and slots of the selected orders.
     pub few: Vec<(u64, u32)>,
 }
@@ -57,6 +72,7 @@ impl Sweeps {
     pub fn new() -> Self {
         Self {
             queue: Vec::new(),
+            restatements: VecDeque::new(),
             few: Vec::new(),
         }
     }
@@ -65,12 +81,14 @@ impl Sweeps {
         // One extra slot is reserved for a withdrawal.
         let additional = features.sweeps_max as usize + 1 - self.queue.len();
         self.queue.reserve_exact(additional);
+        self.restatements
+            .reserve_exact(RESTATEMENTS_MAX - self.restatements.len());
         self.few.reserve_exact(features.sweep_first as usize);
     }
 
     #[inline(always)]
     pub fn any(&self) -> bool {
-        !self.queue.is_empty()
+        self.queue.len() | self.restatements.len() != 0
     }
 
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Sweep> {
@@ -99,6 +117,9 @@ impl Sweeps {
     pub fn skip(&mut self, slot: u32, next: u32) {
         for sweep in self.queue.iter_mut().filter(|sweep| sweep.slot == slot) {
             sweep.slot = next;
+        }
+        for restatement in self.restatements.iter_mut().filter(|it| it.slot == slot) {
+            restatement.slot = next;
         }
     }
 }

@@ -240,7 +240,8 @@ impl StateMachine {
         let defined = self.sessions.find(id).is_some();
         if defined {
             self.sessions
-                .last_number(crate::state::session::owner(id, channel))
+                .channel(crate::state::session::owner(id, channel))
+                .last
         } else {
             0
         }

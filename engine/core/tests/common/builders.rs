@@ -176,6 +176,20 @@ pub fn set_calendar(after_outage: u8) -> Command {
     calendar.option(PartTag::TIME_ZONE, "UTC")
 }
 
+/// A calendar whose days roll instead of closing.
+pub fn continuous_calendar() -> Command {
+    let mut calendar = set_calendar(b'H');
+    if let Request::SetCalendar(body) = &mut calendar.request {
+        body.close_at_ms = SetCalendar::NEVER_CLOSES;
+    }
+    calendar
+}
+
+/// An Account Query that asks for the open orders.
+pub fn query_open_orders(session: u32, epoch: u32) -> Command {
+    command(session, epoch, AccountQuery { _reserved: 0 }).option(PartTag::OPEN_ORDERS, "Y")
+}
+
 pub fn open_day(date: u32) -> Command {
     operator(DayOpen {
         midnight: 0,

@@ -53,6 +53,8 @@ pub enum Message {
     DisableResponse(EntryResponse),
     EnableResponse(EntryResponse),
     AccountQueryResponse(AccountQueryResponse),
+    /// With the executed quantity.
+    OpenOrder(u32, Terms),
 }
 
 fn terms(instrument: InstrumentId, terms: &OrderTerms<'_>) -> Terms {
@@ -103,6 +105,7 @@ impl EventSink for Recorder {
             Event::DisableResponse(e) => Message::DisableResponse(*e),
             Event::EnableResponse(e) => Message::EnableResponse(*e),
             Event::AccountQueryResponse(e) => Message::AccountQueryResponse(*e),
+            Event::OpenOrder(e) => Message::OpenOrder(e.executed, terms(e.instrument, &e.terms)),
         };
         let (session, number, time_ns) = (to.session.0, to.number.0, to.time_ns);
         self.0.push(Output::Event {

@@ -137,7 +137,10 @@ impl Step {
                 with_channel(command(session, epoch, body), target.index)
             }
             920..=934 => {
-                let query = command(session, epoch, AccountQuery { _reserved: 0 });
+                let query = match self.side {
+                    0..=2 => command(session, epoch, AccountQuery { _reserved: 0 }),
+                    _ => query_open_orders(session, epoch),
+                };
                 with_channel(query, self.channel())
             }
             935..=950 => self.numbered(session, epoch, oracle),
@@ -166,14 +169,24 @@ impl Step {
         [0, 0, 0, 0, 1, 7, 255, 0][usize::from(self.pick) % 8]
     }
 
-    /// Usually the next number, sometimes one after a gap, sometimes an old one.
+    /// Usually the next number, sometimes one after a gap, sometimes an old one. In a venue that
+    /// never closes, long jumps make the numbers wrap around and reach those of live orders.
     fn number(&self, oracle: &Oracle, session: u32, channel: u8) -> u32 {
         let last = oracle.last_number(session, channel);
+        let is_ahead =
+            |live: &UserRef| live.index == channel && oracle.is_new(session, channel, live.number);
+        let next = last.wrapping_add(1);
         match self.variation % 40 {
             0 => last,
             1 => last.saturating_sub(2),
-            2 => last.saturating_add(1_000),
-            _ => last.saturating_add(1),
+            2 => last.wrapping_add(1_000),
+            23 | 30 if oracle.never_closes() => last.wrapping_add((1 << 31) - u32::from(self.side)),
+            37 => oracle
+                .live_numbers(session)
+                .into_iter()
+                .find(is_ahead)
+                .map_or(next, |live| live.number),
+            _ => next,
         }
     }
 

@@ -178,7 +178,11 @@ impl fmt::Display for Message {
                 let (who, reason) = (user_ref(b.user_ref), b.reason as char);
                 write!(f, "broken {who} match {} {reason}", b.match_number)
             }
-            Message::AccountQueryResponse(r) => write!(f, "next {}", user_ref(r.next)),
+            Message::AccountQueryResponse(r) => {
+                write!(f, "next {}", user_ref(r.next))?;
+                r.restatement.map_or(Ok(()), |mark| write!(f, " {mark:?}"))
+            }
+            Message::OpenOrder(executed, terms) => write!(f, "open {terms} executed {executed}"),
             Message::SelfMatchCanceled(c) => write!(
                 f,
                 "self-match {} loses {} of {} @{} {} {}",

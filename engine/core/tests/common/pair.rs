@@ -49,6 +49,9 @@ pub struct Coverage {
     pub changed_while: [usize; 3],
     /// Number of times that an activation and revert on a copy left the state unchanged.
     pub without_trace: usize,
+    /// Orders rejected because a live order has their number, and orders restated on request.
+    pub in_use: usize,
+    pub restated: usize,
 }
 
 impl Coverage {
@@ -70,6 +73,8 @@ impl Coverage {
         self.rolled += one.rolled;
         self.in_long_batches += one.in_long_batches;
         self.without_trace += one.without_trace;
+        self.in_use += one.in_use;
+        self.restated += one.restated;
         let more = one.changed.iter().chain(&one.changed_while);
         let all = self.changed.iter_mut().chain(&mut self.changed_while);
         all.zip(more).for_each(|(all, more)| *all += more);
@@ -93,6 +98,10 @@ impl Coverage {
                         self.limited += 1;
                     }
                     Message::PriorityUpdate(_) => triggered += 1,
+                    Message::Rejected(it) if it.reason == RejectReason::UserRefInUse => {
+                        self.in_use += 1
+                    }
+                    Message::OpenOrder(..) => self.restated += 1,
                     _ => {}
                 },
                 Output::Control(_) => {}

@@ -35,6 +35,12 @@ pub struct UserRef {
     pub index: u8,
 }
 
+/// Returns whether one UserRefNum comes after another in a sequence that wraps around: it is less
+/// than 2^31 ahead, modulo 2^32 (serial number arithmetic, RFC 1982).
+pub const fn is_after(number: u32, other: u32) -> bool {
+    number.wrapping_sub(other).cast_signed() > 0
+}
+
 /// The Order State field of Accepted and Replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
@@ -97,6 +103,17 @@ pub struct Replaced<'a> {
     pub original: u32,
     /// The replacement; `quantity` is its open quantity.
     pub terms: OrderTerms<'a>,
+}
+
+/// A live order, restated at the client's request.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenOrder<'a> {
+    /// The order's instrument; not sent to the client.
+    pub instrument: InstrumentId,
+    /// `quantity` is the open quantity. The options are those that a replacement would inherit.
+    pub terms: OrderTerms<'a>,
+    /// The executed quantity, cumulative over the replace chain.
+    pub executed: u32,
 }
 
 /// Reasons of a Canceled message (OUCH 5.0). The value is the letter on the wire.
@@ -284,6 +301,8 @@ pub enum RejectReason {
     RiskSingleOrderNotional = 0x30,
     /// The order exceeds the order quantity limit.
     RiskMaxQuantity = 0x31,
+    /// Venue extension: the UserRefNums have wrapped around, and a live order still has this one.
+    UserRefInUse = 0x100,
 }
 
 impl RejectReason {
@@ -326,6 +345,7 @@ impl RejectReason {
         Self::RiskMarketOrderNotAllowed,
         Self::RiskSingleOrderNotional,
         Self::RiskMaxQuantity,
+        Self::UserRefInUse,
     ];
 }
 
@@ -407,6 +427,20 @@ pub struct EntryResponse {
 pub struct AccountQueryResponse {
     /// `number` is the next one that the client may use on channel `index`.
     pub next: UserRef,
+    /// Set if the query asked for the open orders.
+    pub restatement: Option<RestatementMark>,
+}
+
+/// The option OpenOrders of an Account Query Response. The value is the letter on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum RestatementMark {
+    /// One [`OpenOrder`] for each live order follows, possibly mixed with other messages.
+    Begin = b'B',
+    /// Every order that is live now was restated, accepted or replaced since `Begin`.
+    End = b'E',
+    /// Nothing is restated, because of a limit. The client may ask again later.
+    Limited = b'L',
 }
 
 /// The event code of a System Event message.
@@ -458,6 +492,8 @@ pub enum Event<'a> {
     EnableResponse(&'a EntryResponse),
     /// `Q` Account Query Response.
     AccountQueryResponse(&'a AccountQueryResponse),
+    /// `O` Open Order, a venue extension.
+    OpenOrder(&'a OpenOrder<'a>),
 }
 
 impl<'a> Event<'a> {

@@ -269,19 +269,43 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 next_user_ref_num,
             };
             let length = message.write_fields(out);
-            finish(
-                length,
-                outbound::AccountQueryResponse::BLOCK,
-                response.next,
-                out,
-            )
+            let Some(mark) = response.restatement else {
+                let block = outbound::AccountQueryResponse::BLOCK;
+                return finish(length, block, response.next, out);
+            };
+            let mut options = Options::after(length, out);
+            options.push(OptionTag::OPEN_ORDERS, mark as u8);
+            options.push_user_ref_idx(response.next);
+            options.finish()
         }
+        Event::OpenOrder(open) => encode_open_order(timestamp, open, out),
         Event::Accepted(_)
         | Event::Executed(_)
         | Event::Canceled(_)
         | Event::Replaced(_)
         | Event::Rejected(_) => unreachable!("written by encode_event"),
     }
+}
+
+fn encode_open_order(timestamp: u64, open: &event::OpenOrder<'_>, out: &mut [u8]) -> usize {
+    let terms = &open.terms;
+    let length = outbound::OpenOrder {
+        timestamp,
+        user_ref_num: terms.user_ref.number,
+        side: terms.side,
+        quantity: terms.quantity,
+        symbol: terms.symbol,
+        price: terms.price,
+        time_in_force: terms.time_in_force,
+        display: terms.display,
+        order_reference: terms.order_reference,
+        capacity: terms.capacity,
+        cross_type: terms.cross_type,
+        executed: open.executed,
+        client_order_id: terms.client_order_id,
+    }
+    .write_fields(out);
+    finish_terms(length, outbound::OpenOrder::BLOCK, terms, out)
 }
 
 fn encode_self_match(timestamp: u64, canceled: &event::SelfMatchCanceled, out: &mut [u8]) -> usize {

@@ -26,7 +26,8 @@ pub struct OptionSpec {
     pub width: u8,
     /// Determines whether the bytes are swapped between wire and record.
     pub encoding: Encoding,
-    /// Whether only the venue may send it. If a client does, it is not echoed.
+    /// Whether it is invalid in an order, and never echoed. Of these, a client may send only
+    /// OpenOrders, in Account Query.
     pub venue_only: bool,
 }
 
@@ -90,6 +91,7 @@ options! {
     205 ATTRIBUTED "Attributed" 1 Text Client;
     206 COUNTERPARTY "Counterparty" 4 Text Venue;
     207 OPEN_QUANTITY "OpenQty" 4 Integer Venue;
+    208 OPEN_ORDERS "OpenOrders" 1 Text Venue;
 }
 
 /// From this tag on, a reader must not ignore unknown tags.

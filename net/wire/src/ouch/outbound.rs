@@ -176,6 +176,25 @@ messages! {
         1 timestamp: u64,
         9 next_user_ref_num: u32,
     }
+
+    /// `O`: a live order. A venue extension, sent only after an Account Query with OpenOrders.
+    OpenOrder / OpenOrderView = b'O', 66 bytes, Always appendage {
+        1 timestamp: u64,
+        9 user_ref_num: u32,
+        13 side: u8,
+        /// The open quantity.
+        14 quantity: u32,
+        18 symbol: [u8; 8],
+        26 price: Price,
+        34 time_in_force: u8,
+        35 display: u8,
+        36 order_reference: OrderReference,
+        44 capacity: u8,
+        45 cross_type: u8,
+        /// Cumulative over the replace chain.
+        46 executed: u32,
+        50 client_order_id: [u8; 14],
+    }
 }
 
 direction! {
@@ -198,4 +217,5 @@ direction! {
     DisableResponse / DisableResponseView
     EnableResponse / EnableResponseView
     AccountQueryResponse / AccountQueryResponseView
+    OpenOrder / OpenOrderView
 }

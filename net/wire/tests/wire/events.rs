@@ -335,8 +335,57 @@ fn mass_cancel_entry_and_query_responses() {
         encoded(&Event::EnableResponse(&response(user_ref)))
     });
     check(&[b"Q", &TIME, &NUMBER], true, |next| {
-        encoded(&Event::AccountQueryResponse(&AccountQueryResponse { next }))
+        encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
+            next,
+            restatement: None,
+        }))
     });
+}
+
+#[test]
+fn open_orders_and_their_marks() {
+    let next = UserRef {
+        number: 7,
+        index: 0,
+    };
+    let restatement = Some(RestatementMark::End);
+    let response = encoded(&Event::AccountQueryResponse(&AccountQueryResponse {
+        next,
+        restatement,
+    }));
+    assert_eq!(response[9..], *b"\0\0\0\x07\0\x03\x02\xD0E");
+    let terms = OrderTerms {
+        user_ref: next,
+        side: b'T',
+        quantity: 5,
+        symbol: *b"POWER   ",
+        price: Price(-2),
+        time_in_force: b'1',
+        display: b'N',
+        order_reference: OrderReference(9),
+        capacity: b'P',
+        intermarket_sweep: b'N',
+        cross_type: b'C',
+        state: OrderState::Live,
+        client_order_id: *b"client-order-1",
+        options: Parts::NONE,
+    };
+    let (instrument, executed) = (InstrumentId(1), 3);
+    let expected: [&[u8]; 7] = [
+        b"O",
+        &TIME,
+        b"\0\0\0\x07T\0\0\0\x05POWER   ",
+        &(-2i64).to_be_bytes(),
+        b"1N\0\0\0\0\0\0\0\x09PC",
+        b"\0\0\0\x03client-order-1",
+        b"\0\0",
+    ];
+    let open = OpenOrder {
+        instrument,
+        terms,
+        executed,
+    };
+    assert_eq!(encoded(&Event::OpenOrder(&open)), expected.concat());
 }
 
 /// Accepted, with these parts in the record.

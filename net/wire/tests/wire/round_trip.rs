@@ -43,6 +43,8 @@ const OUTBOUND_SIZES: &[(u8, usize)] = &[
     (b'G', 19),
     (b'K', 19),
     (b'Q', 13),
+    // A venue extension (docs/wire-protocol.md).
+    (b'O', 66),
 ];
 
 /// Elements with any tag and value that fit into an appendage.

@@ -160,6 +160,8 @@ fn every_field_changes_the_hash() {
         |m| session(m).self_trade_group += 1,
         |m| session(m).self_trade_mode += 1,
         |m| m.sessions.consume(1 << 8, 5),
+        |m| session(m).wrapped[0] = 1,
+        |m| session(m).restate_from.0 += 1,
         |m| m.sessions.consume(1 << 8 | 9, 5),
         |m| m.sessions.consume(1 << 8 | 255, 5),
         |m| instrument(m).symbol[0] += 1,

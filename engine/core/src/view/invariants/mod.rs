@@ -100,6 +100,9 @@ impl StateMachine {
                 "the sessions and the books disagree on the number of live orders",
             ));
         }
+        if !self.day.open && !self.sessions.sweeps.restatements.is_empty() {
+            return Err(state("a restatement outlived the day"));
+        }
         self.check_risk()?;
         if orders > self.bounds.open_orders_max || levels > self.bounds.price_levels_max {
             return Err(state("a capacity limit is exceeded"));
@@ -234,7 +237,7 @@ impl StateMachine {
                 if total > u64::from(QUANTITY_CEILING) {
                     return Err("a replace chain exceeds the maximum quantity");
                 }
-                if order.number > self.sessions.last_number(order.owner) {
+                if self.sessions.is_unused(order.owner, order.number) {
                     return Err("a live order's number was never used");
                 }
             }

@@ -12,6 +12,14 @@ impl Oracle {
         if !self.consume_number(session, user_ref.index, user_ref.number) {
             return;
         }
+        if self.is_in_use(session, user_ref) {
+            return self.reject(
+                session,
+                user_ref,
+                RejectReason::UserRefInUse,
+                body.client_order_id,
+            );
+        }
         let terms = Terms {
             instrument: self.instrument_of(&body.symbol).unwrap_or(0),
             user_ref,
@@ -281,6 +289,72 @@ impl Oracle {
         fail(beyond && plain, RejectReason::InvalidPrice)
     }
 
+    /// The options of a replacement, and its inherited deadline. Absent options keep the original's
+    /// value; firm and group are always the original's.
+    pub(super) fn inherit(
+        &self,
+        original: &Order,
+        given: &BTreeMap<u16, Vec<u8>>,
+        time_in_force: u8,
+        display: u8,
+    ) -> (BTreeMap<u16, Vec<u8>>, Option<u64>) {
+        let mut merged = given.clone();
+        for tag in [2, 4, 12, 16, 24, 203] {
+            let kept = original.terms.options.iter().find(|(kept, _)| *kept == tag);
+            if tag == 2 || tag == 24 {
+                merged.remove(&tag);
+            }
+            if let Some((_, value)) = kept {
+                // The firm is that of the original order, with its current code.
+                let value = if tag == 2 {
+                    self.firms[&original.firm].to_vec()
+                } else {
+                    value.clone()
+                };
+                merged.entry(tag).or_insert(value);
+            }
+        }
+        let shows = original.terms.options.contains(&(205, b"Y".to_vec()));
+        if shows && self.feature("attribution") == 1 && self.fault != Fault::ReplaceDropsAttribution
+        {
+            merged.entry(205).or_insert(b"Y".to_vec());
+        }
+        let displayed = time_in_force != b'3' && display != b'N';
+        if original.floor != 0 && displayed && !merged.contains_key(&5) {
+            merged.insert(5, original.floor.to_le_bytes().to_vec());
+            if original.random != 0 {
+                let random = original.random.to_le_bytes().to_vec();
+                merged.entry(13).or_insert(random);
+            }
+        }
+        let mut inherited = None;
+        let given = merged.contains_key(&15) || merged.contains_key(&204);
+        if time_in_force == b'6' && original.deadline != 0 && !given {
+            inherited = Some(original.deadline);
+            if self.fault == Fault::ReplaceDropsDeadline {
+                inherited = Some(self.now + 1_000_000_000);
+            }
+            let output = original
+                .terms
+                .options
+                .iter()
+                .find(|(tag, value)| [15, 204].contains(tag) && value.iter().any(|b| *b != 0));
+            let (tag, value) = output.unwrap().clone();
+            merged.insert(tag, value);
+        }
+        let silent = !(200..=202).any(|tag| merged.contains_key(&tag));
+        let silent = silent && self.fault != Fault::ReplaceDropsStop;
+        if let Some(stop) = original.stop.filter(|_| silent && time_in_force != b'3') {
+            stop.replacement_options(&mut merged);
+        }
+        let silent = !(6..=7).any(|tag| merged.contains_key(&tag));
+        let plain = time_in_force == b'3' || display != b'N';
+        if let Some(peg) = original.peg.filter(|_| silent && !plain) {
+            peg.replacement_options(&mut merged);
+        }
+        (merged, inherited)
+    }
+
     pub(super) fn replace(&mut self, session: u32, body: &ReplaceOrder, options: &Read) {
         let user_ref = UserRef {
             number: body.user_ref_num,
@@ -289,8 +363,17 @@ impl Oracle {
         let Some(at) = self.find(session, user_ref.index, body.original_user_ref_num) else {
             return;
         };
-        if user_ref.number <= self.last(session, user_ref.index) {
+        if !self.is_new(session, user_ref.index, user_ref.number) {
             return;
+        }
+        if self.is_in_use(session, user_ref) {
+            self.consume_number(session, user_ref.index, user_ref.number);
+            return self.reject(
+                session,
+                user_ref,
+                RejectReason::UserRefInUse,
+                body.client_order_id,
+            );
         }
         let original = self.orders[at].clone();
         let state = self.instruments[&original.terms.instrument].state;
@@ -315,67 +398,11 @@ impl Oracle {
             self.reject(session, user_ref, reason, body.client_order_id);
             return;
         }
-        // Absent options keep the original's value; firm and group are always the original's.
-        let mut merged = options.values.clone();
-        for tag in [2, 4, 12, 16, 24, 203] {
-            let kept = original.terms.options.iter().find(|(kept, _)| *kept == tag);
-            if tag == 2 || tag == 24 {
-                merged.remove(&tag);
-            }
-            if let Some((_, value)) = kept {
-                // The firm is that of the original order, with its current code.
-                let value = if tag == 2 {
-                    self.firms[&original.firm].to_vec()
-                } else {
-                    value.clone()
-                };
-                merged.entry(tag).or_insert(value);
-            }
-        }
-        let shows = original.terms.options.contains(&(205, b"Y".to_vec()));
-        if shows && self.feature("attribution") == 1 && self.fault != Fault::ReplaceDropsAttribution
-        {
-            merged.entry(205).or_insert(b"Y".to_vec());
-        }
-        let displayed = body.time_in_force != b'3' && body.display != b'N';
-        if original.floor != 0 && displayed && !merged.contains_key(&5) {
-            merged.insert(5, original.floor.to_le_bytes().to_vec());
-            if original.random != 0 {
-                let random = original.random.to_le_bytes().to_vec();
-                merged.entry(13).or_insert(random);
-            }
-        }
-        let mut inherited = None;
-        let given = merged.contains_key(&15) || merged.contains_key(&204);
-        if body.time_in_force == b'6' && original.deadline != 0 && !given {
-            inherited = Some(original.deadline);
-            if self.fault == Fault::ReplaceDropsDeadline {
-                inherited = Some(self.now + 1_000_000_000);
-            }
-            let output = original
-                .terms
-                .options
-                .iter()
-                .find(|(tag, value)| [15, 204].contains(tag) && value.iter().any(|b| *b != 0));
-            let (tag, value) = output.unwrap().clone();
-            merged.insert(tag, value);
-        }
-        let silent = !(200..=202).any(|tag| merged.contains_key(&tag));
-        let silent = silent && self.fault != Fault::ReplaceDropsStop;
-        if let Some(stop) = original
-            .stop
-            .filter(|_| silent && body.time_in_force != b'3')
-        {
-            stop.replacement_options(&mut merged);
-        }
-        let silent = !(6..=7).any(|tag| merged.contains_key(&tag));
-        let plain = body.time_in_force == b'3' || body.display != b'N';
-        if let Some(peg) = original.peg.filter(|_| silent && !plain) {
-            peg.replacement_options(&mut merged);
-        }
+        let (merged, inherited) =
+            self.inherit(&original, &options.values, body.time_in_force, body.display);
         let merged = Read {
             values: merged,
-            faulty: options.faulty,
+            ..*options
         };
         let mut terms = original.terms.clone();
         terms.user_ref = user_ref;

@@ -21,6 +21,7 @@ mod protection;
 mod request;
 mod risk;
 mod stops;
+mod user_ref;
 
 use super::*;
 use auction::{Only, accumulates};
@@ -159,7 +160,10 @@ pub struct Oracle {
     instruments: BTreeMap<u32, Instrument>,
     /// Live orders, oldest first.
     orders: Vec<Order>,
-    numbers: BTreeMap<(u32, u8), u32>,
+    numbers: BTreeMap<(u32, u8), u64>,
+    never_closes: bool,
+    /// When each session may have its orders restated again.
+    restate_from: BTreeMap<u32, u64>,
     references: u64,
     seed: u64,
     matches: u64,
@@ -220,6 +224,8 @@ impl Oracle {
             instruments: BTreeMap::new(),
             orders: Vec::new(),
             numbers: BTreeMap::new(),
+            never_closes: false,
+            restate_from: BTreeMap::new(),
             references: 0,
             seed: 0,
             matches: 0,
@@ -514,7 +520,7 @@ impl Oracle {
     }
 
     pub fn last_number(&self, session: u32, channel: u8) -> u32 {
-        self.last(session, channel)
+        self.last(session, channel) as u32
     }
 }
 

@@ -10,6 +10,7 @@ impl Oracle {
     pub(super) fn operate(&mut self, command: &Command) {
         let known = |tag: u16| {
             (256..=264).contains(&tag)
+                || tag == PartTag::TIME_ZONE.0
                 || (270..=275).contains(&tag)
                 || [280, 290, 291, 292, 293, 294, 300, 310].contains(&tag)
         };
@@ -29,6 +30,9 @@ impl Oracle {
             Request::SetSchedule(body) => self.set_schedule(body),
             Request::SetReferencePrice(body) => self.set_reference(body),
             Request::SetDayTimes(body) => self.set_day_times(body),
+            Request::SetCalendar(body) => {
+                self.never_closes = body.close_at_ms == SetCalendar::NEVER_CLOSES;
+            }
             Request::DayOpen(body) => self.open_day(body, &command.parts),
             Request::DayRoll(body) => self.roll_day(body, &command.parts),
             Request::DayClose(_) => self.close_day(&command.parts),
@@ -369,7 +373,11 @@ impl Oracle {
         carried.sort_by_key(|order| (order.session, order.terms.order_reference));
         for order in carried {
             let UserRef { number, index } = order.terms.user_ref;
-            self.consume_number(order.session, index, number);
+            let last = self
+                .numbers
+                .entry(self.key(order.session, index))
+                .or_default();
+            *last = u64::from(number).max(*last);
             let called = accumulates(self.instruments[&order.terms.instrument].state);
             let restated = Restated {
                 user_ref: order.terms.user_ref,

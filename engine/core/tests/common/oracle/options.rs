@@ -6,6 +6,7 @@ use super::*;
 pub struct Read {
     pub values: BTreeMap<u16, Vec<u8>>,
     pub faulty: bool,
+    pub asks_for_open_orders: bool,
 }
 
 fn width(tag: u16, attribution: bool) -> Option<usize> {
@@ -24,6 +25,7 @@ pub fn read(parts: &[(u16, Policy, Vec<u8>)], attribution: bool) -> Read {
     let mut options = Read {
         values: BTreeMap::new(),
         faulty: false,
+        asks_for_open_orders: parts.iter().any(|part| part.0 == 208 && part.2 == b"Y"),
     };
     for (tag, policy, value) in parts {
         match width(*tag, attribution) {

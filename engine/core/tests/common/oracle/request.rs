@@ -23,15 +23,7 @@ impl Oracle {
             Request::ReplaceOrder(body) => self.replace(session, body, options),
             Request::CancelOrder(body) => self.cancel(session, body, options),
             Request::ModifyOrder(body) => self.modify(session, body, options),
-            Request::AccountQuery(_) => {
-                let index = options.channel();
-                let next = u32::from(self.fault != Fault::QueryReturnsLastNumber);
-                let number = self.last(session, index).wrapping_add(next);
-                let response = AccountQueryResponse {
-                    next: UserRef { number, index },
-                };
-                self.emit(session, Message::AccountQueryResponse(response));
-            }
+            Request::AccountQuery(_) => self.query(session, options),
             Request::MassCancel(body) => self.mass_cancel(session, body, options),
             Request::DisableEntry(body) => {
                 self.switch_entry(session, body.user_ref_num, body.firm, true, options);
@@ -159,32 +151,6 @@ impl Oracle {
         }
         let firms = std::iter::once(&who.firm).chain(&who.permitted);
         firms.copied().find(|firm| self.firms[firm][..] == *code)
-    }
-
-    pub(super) fn key(&self, session: u32, channel: u8) -> (u32, u8) {
-        (
-            session,
-            if self.fault == Fault::ChannelsShareNumbers {
-                0
-            } else {
-                channel
-            },
-        )
-    }
-
-    pub(super) fn last(&self, session: u32, channel: u8) -> u32 {
-        self.numbers
-            .get(&self.key(session, channel))
-            .copied()
-            .unwrap_or(0)
-    }
-
-    pub(super) fn consume_number(&mut self, session: u32, channel: u8, number: u32) -> bool {
-        let new = number > self.last(session, channel);
-        if new {
-            self.numbers.insert(self.key(session, channel), number);
-        }
-        new
     }
 
     pub(super) fn reject(

@@ -373,6 +373,7 @@ fn is_order_event(event: &Event<'_>) -> bool {
             | Event::DisableResponse(_)
             | Event::EnableResponse(_)
             | Event::AccountQueryResponse(_)
+            | Event::OpenOrder(_)
     )
 }
 

@@ -98,7 +98,7 @@ impl StateMachine {
         if self.is_purging_positions() {
             self.purge_positions(PURGE_SLICE);
         }
-        self.expire(&mut out);
+        self.expire_slice(&mut out);
         self.end_grace(&mut out);
         self.finish(&mut out);
         self.advance_sweep(&mut out);
@@ -208,7 +208,7 @@ impl StateMachine {
     /// When the next batch is needed even if no record arrives. An idle leader then sequences an
     /// empty batch.
     ///
-    /// While a sweep, a migration, a purge of positions or a backlog of triggered orders is in progress, the deadline is
+    /// While a sweep, an expiry, a migration, a purge of positions or a backlog of triggered orders is in progress, the deadline is
     /// the current time, because each batch advances that work by one slice.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let sweeps = (self.day.open && self.sessions.sweeps.any())

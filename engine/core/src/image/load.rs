@@ -35,7 +35,7 @@ use crate::view::invariants::{Counted, Part};
 use alloc::vec::Vec;
 use core::hint::black_box;
 use lockstep_record::event::CancelReason;
-use lockstep_record::{FirmId, Locate, SessionId};
+use lockstep_record::{FirmId, Locate, SessionId, Timestamp};
 
 pub(super) type Loaded = Result<(), LoadError>;
 
@@ -132,6 +132,7 @@ impl StateMachine {
         self.link_sessions(&references);
         self.count_loaded(reader)?;
         self.restore_backlog();
+        self.restore_expiry();
         Ok(references)
     }
 
@@ -337,7 +338,8 @@ impl StateMachine {
         reader: &mut Reader<'_>,
     ) -> Result<u32, LoadError> {
         let (mut order, mut detail) = (FREE_ORDER, FREE_DETAIL);
-        walk_order(reader, &mut order, &mut detail);
+        let mut deadline = Timestamp(0);
+        walk_order(reader, &mut order, &mut detail, &mut deadline);
         let mut extended = false;
         reader.flag(&mut extended);
         let mut initial_quantity = 0;
@@ -395,7 +397,7 @@ impl StateMachine {
             None => self.pool.hold(book, side_of(lane), &new),
         };
         if extended {
-            detail.extension = self.extensions.add(extension, detail.reference, slot);
+            detail.extension = self.extensions.add(extension, slot);
         }
         if let Some(peg) = peg {
             // `link_sessions` puts it into its session's list later.
@@ -404,6 +406,7 @@ impl StateMachine {
                 .hold(detail.extension, (id.0, side_of(lane)), peg, order);
         }
         self.details[slot as usize] = detail;
+        self.extensions.deadlines.add(slot, deadline, &self.details);
         if self.extensions.first.is_kept {
             let legal = self.total_of(slot)..=QUANTITY_CEILING;
             if !legal.contains(&initial_quantity) {
@@ -493,11 +496,15 @@ impl StateMachine {
             }
             let known =
                 next == (0, 0) || (sweep.slot != NONE && owner_session(next.0) == sweep.session);
-            let (has_session, has_capacity) = if sweep.is_withdrawal() {
+            let (has_session, has_capacity) = if sweep.is_venue_wide() {
                 let in_bounds = (1..self.sessions.id_end()).contains(&sweep.session.0);
                 (
                     in_bounds,
-                    !self.sessions.sweeps.iter().any(Sweep::is_withdrawal),
+                    !self
+                        .sessions
+                        .sweeps
+                        .iter()
+                        .any(|other| other.reason == sweep.reason),
                 )
             } else {
                 let has_capacity = self

@@ -194,6 +194,7 @@ impl StateMachine {
             pool: _,        // written book by book
             details: _,     // written order by order
             extensions: _,  // written order by order
+            expiry: _,      // calculated from the time, the sweeps and the instruments
             timers: _,      // calculated from the times of each instrument
             random,
             stops: _,   // written by write_waiting
@@ -311,7 +312,7 @@ impl StateMachine {
     #[inline(always)]
     fn write_order(&self, slot: u32, writer: &mut Writer<'_>) {
         let (mut order, mut detail) = (*self.pool.order(slot), self.details[slot as usize]);
-        walk_order(writer, &mut order, &mut detail);
+        walk_order(writer, &mut order, &mut detail, &mut self.deadline_at(slot));
         let mut extended = detail.extension != NONE;
         writer.flag(&mut extended);
         if self.extensions.first.is_kept {

@@ -3,13 +3,20 @@
 use super::Walk;
 use crate::book::pool::Order;
 use crate::state::extension::Extension;
-use crate::state::order::Detail;
+use crate::state::order::{Detail, PackedOptions};
 use crate::state::peg::{Peg, PegKind};
 use crate::state::stop::{Trigger, Waiting};
+use lockstep_record::Timestamp;
 
-/// Walks a resting order. Price, side and display are those of the level under which it is written.
+/// Walks a resting order. Price, side and display are those of the level under which it is written. Only
+/// GTT and GTD orders have a `deadline`.
 #[inline(always)]
-pub(super) fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut Detail) {
+pub(super) fn walk_order(
+    walk: &mut impl Walk,
+    order: &mut Order,
+    detail: &mut Detail,
+    deadline: &mut Timestamp,
+) {
     let Order {
         next: _, // orders are written in order of priority
         prev: _,
@@ -33,10 +40,7 @@ pub(super) fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut D
         display,
         capacity,
         cross_type,
-        customer_type,
-        trade_now,
-        post_only,
-        self_trade,
+        options,
         extension: _, // written after the order
     } = detail;
     walk.u32(owner);
@@ -53,30 +57,30 @@ pub(super) fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut D
     walk.u8(display);
     walk.u8(capacity);
     walk.u8(cross_type);
-    walk.u8(customer_type);
-    walk.u8(trade_now);
-    walk.u8(post_only);
-    walk.u8(self_trade);
+    let (mut codes, mut expire_time) = (options.codes(), options.expire_time());
+    walk.bytes(&mut codes);
+    if *time_in_force == b'6' {
+        walk.u64(&mut deadline.0);
+        walk.u32(&mut expire_time);
+    }
+    match PackedOptions::new(codes, expire_time) {
+        Some(packed) => *options = packed,
+        None => walk.refuse("an order has an invalid option"),
+    }
 }
 
 /// Walks an order's extension, whose presence a flag of the order indicates.
 pub(super) fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
     let Extension {
-        deadline,
-        expire_time,
         max_floor,
         random,
         refreshed,
         reserve,
         valuation,
-        at: _, // the heap is rebuilt by (deadline, reference)
         slot: _,
-        instrument: _, // the list is rebuilt by instrument and reference
-        next: _,
+        next: _, // the list is rebuilt by instrument and reference
         prev: _,
     } = extension;
-    walk.u64(&mut deadline.0);
-    walk.u32(expire_time);
     walk.u32(max_floor);
     walk.u32(random);
     walk.u32(refreshed);

@@ -162,6 +162,7 @@ pub(super) fn walk_sweep(walk: &mut impl Walk, sweep: &mut Sweep, next: &mut (u3
     match why {
         b'U' => *reason = CancelReason::User,
         b'Z' => *reason = CancelReason::System,
+        b'E' => *reason = CancelReason::Closed,
         b'W' => *reason = CancelReason::Withdrawn,
         _ => walk.refuse("a sweep has an unknown cancel reason"),
     }

@@ -67,7 +67,7 @@ pub(crate) struct Admitted {
 }
 
 impl Admitted {
-    /// Returns whether the order needs an extension when it rests.
+    /// Returns whether the order needs an extension or a deadline when it rests.
     #[inline(always)]
     pub fn is_extended(&self) -> bool {
         self.deadline != Timestamp(0) || self.max_floor != 0
@@ -158,8 +158,8 @@ impl StateMachine {
     #[inline(always)]
     fn deadline_of(&self, request: &OrderRequest, options: &Options) -> Option<Timestamp> {
         match request.time_in_force {
-            b'0' | b'3' if !options.any() => Some(Timestamp(0)),
-            b'0' | b'3' => {
+            b'0' | b'1' | b'3' if !options.any() => Some(Timestamp(0)),
+            b'0' | b'1' | b'3' => {
                 let none = options.expire_time == 0 && options.expire_date_time == 0;
                 none.then_some(Timestamp(0))
             }

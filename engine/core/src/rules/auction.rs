@@ -48,7 +48,12 @@ impl StateMachine {
             .equilibrium(self.auction_books(id, state), reference)
     }
 
-    pub(crate) fn indicate<S: EventSink>(&self, id: Locate, out: &mut Outbox<'_, S>) {
+    pub(crate) fn indicate<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
+        let (state, budget) = (self.instruments.get(id).state, self.features.work_max);
+        if self.expiry.is_pending && !self.clear_auction(id, state, budget, out) {
+            // It would count expired orders.
+            return;
+        }
         let instrument = self.instruments.get(id);
         let equilibrium = self.equilibrium(id, instrument.state);
         let (price, quantity, imbalance, side) = match equilibrium {
@@ -232,7 +237,7 @@ impl StateMachine {
                 self.pool.reduce(extension.slot, shown);
                 self.extensions.hold_back(index, order.open - shown);
             }
-            if self.day.open {
+            if self.day.open && !self.is_expired(extension.slot) {
                 let restated = Restated {
                     user_ref: owner_ref(order.owner, order.number),
                     reason: b'R',

@@ -74,11 +74,11 @@ impl StateMachine {
     }
 
     /// The open quantity if the total of the replace chain becomes `total`. `None` if that is not a
-    /// reduction or not a multiple of the lot size.
+    /// reduction or not a multiple of the lot size. An expired order has none left.
     #[inline(always)]
     pub(crate) fn new_open(&self, slot: u32, total: u32) -> Option<u32> {
         let order = self.pool.order(slot);
-        if total <= order.executed {
+        if total <= order.executed || self.is_expired(slot) {
             return Some(0);
         }
         let open = total - order.executed;
@@ -108,9 +108,13 @@ impl StateMachine {
         &mut self,
         slot: u32,
         bucket: Option<Bucket>,
-        reason: CancelReason,
+        mut reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) {
+        if self.expiry.is_pending {
+            // The expiry came first.
+            reason = self.expiry_reason(slot).unwrap_or(reason);
+        }
         let quantity = self.open_of(slot);
         let counted = self.count_out(slot);
         let order = self.take_out(slot, bucket);
@@ -177,9 +181,10 @@ impl StateMachine {
             if self.pegs.holds(detail.extension) {
                 self.pegs.remove(detail.extension);
             }
-            self.extensions.remove(detail.extension);
+            self.extensions.remove(detail.extension, instrument);
             detail.extension = NONE;
         }
+        self.extensions.deadlines.leave(slot, &self.details);
         self.touch(instrument);
         order
     }

@@ -132,7 +132,7 @@ impl StateMachine {
         } else {
             admitted.rests_at.is_some_and(|tick| {
                 self.pool.is_full()
-                    || (admitted.is_extended() && self.extensions.is_full())
+                    || (admitted.max_floor != 0 && self.extensions.is_full())
                     || self.pool.lacks_level(book, admitted.lane(), tick)
             })
         };
@@ -211,7 +211,6 @@ impl StateMachine {
             executed: 0,
             min_quantity: options.min_quantity,
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
-            expire_time: options.expire_time,
         };
         self.execute_or_hold(&aggressor, request.price, &detail, options, out);
     }

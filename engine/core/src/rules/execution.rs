@@ -69,8 +69,6 @@ pub(crate) struct Aggressor {
     /// `N` cancels the newest order (this one), `O` the oldest (the resting one), `B` both, `D` reduces both. 0: the
     /// order may trade with its own party.
     pub self_trade: u8,
-    /// OUCH ExpireTime of its deadline. 0 if the deadline is a date and time, or if there is none.
-    pub expire_time: u32,
 }
 
 /// The result of matching an aggressor.
@@ -180,6 +178,7 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
         if let Some(order) = &counted {
             self.risk.closed(order, reserve);
         }
+        self.extensions.deadlines.leave(fill.slot, self.details);
         let session = owner_session(fill.owner);
         self.sessions
             .unlink(self.details, session, self.instrument, fill.slot);
@@ -233,7 +232,8 @@ impl<S: EventSink> Executions<'_, '_, S> {
         self.sessions
             .unlink(self.details, counted.session, self.instrument, priced.slot);
         self.pegs.remove(detail.extension);
-        self.extensions.remove(detail.extension);
+        self.extensions.remove(detail.extension, self.instrument);
+        self.extensions.deadlines.leave(priced.slot, self.details);
         self.details[priced.slot as usize].extension = NONE;
         self.risk.closed(&counted, order.open);
         let canceled = Canceled {
@@ -342,7 +342,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             if self.pegs.holds(extension) {
                 self.pegs.remove(extension);
             }
-            self.extensions.remove(extension);
+            self.extensions.remove(extension, self.instrument);
             self.details[fill.slot as usize].extension = NONE;
             return 0;
         }

@@ -11,7 +11,7 @@
 use crate::book::Limit;
 use crate::book::allocation::Allocation;
 use crate::book::ladder::Key;
-use crate::book::pool::{Book, lane};
+use crate::book::pool::lane;
 use crate::book::take::MatchAction;
 use crate::rules::admission::Admitted;
 use crate::rules::execution::{Aggressor, Outcome, self_trade_action};
@@ -20,20 +20,19 @@ use crate::state::machine::StateMachine;
 use crate::state::peg::{PegWalk, PricedPeg};
 use crate::state::registry::LOOKS_MAX;
 use crate::table::NONE;
-use lockstep_record::Side;
+use lockstep_record::{Locate, Side};
 
 /// What an aggressor would match next.
-enum Next {
+pub(crate) enum Next {
     /// All orders at one price level of the book, and whether they are displayed.
     Level(u32, bool),
     Pegged(PricedPeg),
 }
 
 /// Iterates over the liquidity within an aggressor's limit, best price first. At each price:
-/// displayed orders, then hidden ones, then pegged ones.
-struct Liquidity<'a> {
-    machine: &'a StateMachine,
-    book: &'a Book,
+/// displayed orders, then hidden ones, then pegged ones. The orders that it has returned may be removed meanwhile.
+pub(crate) struct Liquidity {
+    id: Locate,
     against: Side,
     limit: Limit,
     /// The next displayed level and the next hidden level.
@@ -42,8 +41,8 @@ struct Liquidity<'a> {
     peg: Option<PricedPeg>,
 }
 
-impl<'a> Liquidity<'a> {
-    fn new(machine: &'a StateMachine, order: &Aggressor) -> Self {
+impl Liquidity {
+    pub fn new(machine: &StateMachine, order: &Aggressor) -> Self {
         let Admitted { side, limit, .. } = order.admitted;
         let (id, against) = (order.instrument, side.opposite());
         let book = &machine.instruments.get(id).book;
@@ -51,8 +50,7 @@ impl<'a> Liquidity<'a> {
         let mut pegs = pegged.then(|| machine.pegs.walk(id.0, machine.peg_inputs(id, against)));
         let peg = pegs.as_mut().and_then(|walk| machine.pegs.next(walk));
         Self {
-            machine,
-            book,
+            id,
             against,
             limit,
             levels: [false, true].map(|hidden| book.best[lane(against, hidden)].level),
@@ -60,13 +58,13 @@ impl<'a> Liquidity<'a> {
             peg,
         }
     }
-}
 
-impl Iterator for Liquidity<'_> {
-    type Item = Next;
+    fn iter(mut self, machine: &StateMachine) -> impl Iterator<Item = Next> {
+        core::iter::from_fn(move || self.next(machine))
+    }
 
-    fn next(&mut self) -> Option<Next> {
-        let pool = &self.machine.pool;
+    pub fn next(&mut self, machine: &StateMachine) -> Option<Next> {
+        let pool = &machine.pool;
         let [displayed, hidden] = self.levels.map(|level| match level {
             NONE => Key(NONE),
             level => pool.levels.key(level),
@@ -84,16 +82,13 @@ impl Iterator for Liquidity<'_> {
         }
         if pegged < displayed.min(hidden) {
             let priced = self.peg.take();
-            self.peg = self
-                .pegs
-                .as_mut()
-                .and_then(|walk| self.machine.pegs.next(walk));
+            self.peg = self.pegs.as_mut().and_then(|walk| machine.pegs.next(walk));
             return priced.map(Next::Pegged);
         }
         let is_hidden = hidden < displayed;
         let level = &mut self.levels[usize::from(is_hidden)];
         let this = *level;
-        let ladder = &self.book.ladders[lane(self.against, is_hidden)];
+        let ladder = &machine.instruments.get(self.id).book.ladders[lane(self.against, is_hidden)];
         *level = pool.levels.behind(ladder, this);
         Some(Next::Level(this, !is_hidden))
     }
@@ -148,7 +143,7 @@ impl StateMachine {
     fn levels_reach_minimum(&self, order: &Aggressor) -> bool {
         let mut found = 0;
         let scan_limit = self.value_at(LOOKS_MAX, order.instrument) as usize;
-        for next in Liquidity::new(self, order).take(scan_limit) {
+        for next in Liquidity::new(self, order).iter(self).take(scan_limit) {
             found += match next {
                 Next::Level(level, _) => self.pool.level(level).quantity,
                 Next::Pegged(priced) if self.exceeds_notional(&priced) => 0,
@@ -178,7 +173,7 @@ impl StateMachine {
             found: 0,
             left: scan_limit,
         };
-        for next in Liquidity::new(self, order) {
+        for next in Liquidity::new(self, order).iter(self) {
             match next {
                 Next::Level(level, true) if shared => scan_allocated(&mut scan, level),
                 Next::Level(level, _) => scan.scan_level(level),

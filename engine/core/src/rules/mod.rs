@@ -17,6 +17,7 @@ pub(crate) mod definition;
 pub(crate) mod entry;
 pub(crate) mod entry_state;
 pub(crate) mod execution;
+pub(crate) mod expired;
 pub(crate) mod expiry;
 pub(crate) mod feature;
 #[cfg(feature = "future")]

@@ -8,7 +8,7 @@ use crate::state::extension::Extension;
 use crate::state::features::Features;
 use crate::state::order::{
     Detail, KEPT_ATTRIBUTED, KEPT_CUSTOMER_TYPE, KEPT_FIRM, KEPT_GROUP_ID, KEPT_POST_ONLY,
-    KEPT_SELF_TRADE, KEPT_TRADE_NOW,
+    KEPT_SELF_TRADE, KEPT_TRADE_NOW, PackedOptions,
 };
 use lockstep_record::{Part, PartTag, Parts, Policy, Timestamp, write_part};
 
@@ -184,10 +184,14 @@ impl Options {
             detail.kept |= KEPT_ATTRIBUTED;
         }
         detail.group_id = self.group_id;
-        detail.customer_type = self.customer_type;
-        detail.trade_now = self.trade_now;
-        detail.post_only = self.post_only;
-        detail.self_trade = self.self_trade_prevention;
+        let codes = [
+            self.customer_type,
+            self.trade_now,
+            self.post_only,
+            self.self_trade_prevention,
+        ];
+        let packed = PackedOptions::new(codes, self.expire_time);
+        detail.options = packed.expect("admission rejects all other values");
     }
 
     /// Inherits the original order's options that this replacement omits. Firm and group are always
@@ -209,24 +213,18 @@ impl Options {
             match tag {
                 PartTag::FIRM => self.firm = firm,
                 PartTag::GROUP_ID => self.group_id = original.group_id,
-                PartTag::CUSTOMER_TYPE => self.customer_type = original.customer_type,
-                PartTag::TRADE_NOW => self.trade_now = original.trade_now,
-                PartTag::POST_ONLY => self.post_only = original.post_only,
-                _ => self.self_trade_prevention = original.self_trade,
+                PartTag::CUSTOMER_TYPE => self.customer_type = original.options.customer_type(),
+                PartTag::TRADE_NOW => self.trade_now = original.options.trade_now(),
+                PartTag::POST_ONLY => self.post_only = original.options.post_only(),
+                _ => self.self_trade_prevention = original.options.self_trade(),
             }
         }
     }
 }
 
 impl Options {
-    /// Inherits the values of the original's extension that this replacement omits. Returns the
-    /// inherited deadline.
-    pub fn inherit_extension(
-        &mut self,
-        original: &Extension,
-        time_in_force: u8,
-        displayed: bool,
-    ) -> Option<Timestamp> {
+    /// Inherits the original's display quantity if this replacement omits it.
+    pub fn inherit_extension(&mut self, original: &Extension, time_in_force: u8, displayed: bool) {
         if original.max_floor != 0
             && !self.has(PartTag::MAX_FLOOR)
             && displayed
@@ -239,18 +237,27 @@ impl Options {
                 self.random_reserves = original.random;
             }
         }
+    }
+
+    /// Inherits the original's `deadline` (0 = none) if this replacement needs one and omits it. Returns it if so.
+    pub fn inherit_deadline(
+        &mut self,
+        original: &Detail,
+        deadline: Timestamp,
+        time_in_force: u8,
+    ) -> Option<Timestamp> {
         let given = self.has(PartTag::EXPIRE_TIME) || self.has(PartTag::EXPIRE_DATE_TIME);
-        if time_in_force != b'6' || given || original.deadline == Timestamp(0) {
+        if time_in_force != b'6' || given || deadline == Timestamp(0) {
             return None;
         }
-        if original.is_good_till_date() {
+        if original.outlives_day() {
             self.put(PartTag::EXPIRE_DATE_TIME);
-            self.expire_date_time = original.deadline.0;
+            self.expire_date_time = deadline.0;
         } else {
             self.put(PartTag::EXPIRE_TIME);
-            self.expire_time = original.expire_time;
+            self.expire_time = original.options.expire_time();
         }
-        Some(original.deadline)
+        Some(deadline)
     }
 }
 

@@ -108,6 +108,9 @@ impl StateMachine {
         let side = order.admitted.side;
         // Valued before it trades, so that it counts at the price at which it was checked.
         let valuation = self.valuation(id, &order.admitted, price, 0);
+        if self.expiry.is_pending && !self.clear_for_new_peg(*order, &peg, out) {
+            return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
+        }
         let (mut left, mut executed) = (order.open, order.executed);
         if let Some(tick) = self.peg_tick(id, side, &peg) {
             let mut order = *order;
@@ -135,12 +138,13 @@ impl StateMachine {
         let session = owner_session(order.owner);
         self.sessions.link(&mut self.details, session, id, slot);
         let extension = Extension {
-            deadline: order.admitted.deadline,
-            expire_time: order.expire_time,
             valuation,
             ..Extension::NONE
         };
-        let index = self.extensions.add(extension, detail.reference, slot);
+        let index = self.extensions.add(extension, slot);
+        self.extensions
+            .deadlines
+            .add(slot, order.admitted.deadline, &self.details);
         self.details[slot as usize].extension = index;
         self.pegs
             .hold(index, (id.0, side), peg, (slot, detail.reference));

@@ -37,7 +37,7 @@ impl StateMachine {
         let slot = self
             .pool
             .find(owner, body.original_user_ref_num.to_native());
-        let swept = slot != NONE && self.sessions.sweeps.any() && self.is_swept(slot, out);
+        let swept = slot != NONE && self.cancel_if_pending(slot, out);
         if slot == NONE || swept {
             self.counters.silent += 1;
             return;
@@ -134,7 +134,9 @@ impl StateMachine {
         options.inherit(original, firm, &self.features);
         let extension = self.extensions.of(original.extension);
         let displayed = display != b'N';
-        let inherited_deadline = options.inherit_extension(&extension, time_in_force, displayed);
+        options.inherit_extension(&extension, time_in_force, displayed);
+        let inherited_deadline =
+            options.inherit_deadline(original, self.deadline_at(slot), time_in_force);
         self.inherit_stop(options, original, time_in_force);
         let plain = displayed || time_in_force == b'3';
         self.inherit_peg(options, original, tick_size, plain);
@@ -205,7 +207,7 @@ impl StateMachine {
         let is_only_order = order.prev == NONE && order.next == NONE && !order.is_held();
         let book = self.instruments.book(order.instrument(), admitted.book);
         (!is_only_order && self.pool.lacks_level(book, admitted.lane(), tick))
-            || (admitted.is_extended() && !extended && self.extensions.is_full())
+            || (admitted.max_floor != 0 && !extended && self.extensions.is_full())
     }
 
     #[allow(clippy::too_many_arguments)]
@@ -259,7 +261,6 @@ impl StateMachine {
             executed,
             min_quantity: options.min_quantity,
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
-            expire_time: options.expire_time,
         };
         self.execute_or_hold(&aggressor, request.price, &detail, options, out);
     }

@@ -9,7 +9,7 @@
 //! of `work_max` executions, so one participant's work never cuts another's order short.
 
 use crate::book::take::Limit;
-use crate::rules::execution::Outcome;
+use crate::rules::execution::{Aggressor, Outcome};
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::peg::PricedPeg;
@@ -107,19 +107,20 @@ impl StateMachine {
     /// Matches pegged orders with each other or with hidden orders, if a quote change made their
     /// prices cross. Returns false if the work limit was reached first.
     fn match_pegs<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) -> bool {
-        // Only orders that are not displayed trade here, so the quote stays the same.
-        let quote = self.instruments.get(id).quote();
-        if self.pegs.is_settled(id.0, quote) {
+        if self.pegs.is_settled(id.0, self.instruments.get(id).quote()) {
             return true;
         }
         while let Some(priced) = self.crossing_peg(id) {
             if !self.has_work_left() {
                 return false;
             }
+            if self.expiry.is_pending && self.clear_for_crossing_peg(&priced, id, out) {
+                continue;
+            }
             self.work.done += 1;
             self.trade_peg(&priced, id, out);
         }
-        self.pegs.settle(id.0, quote);
+        self.pegs.settle(id.0, self.instruments.get(id).quote());
         true
     }
 
@@ -136,6 +137,19 @@ impl StateMachine {
             .max_by_key(|priced| priced.reference)
     }
 
+    /// A resting pegged order as an aggressor at its current price.
+    pub(crate) fn aggressor_from_peg(&self, priced: &PricedPeg, id: Locate) -> Aggressor {
+        let (order, detail) = (
+            self.pool.order(priced.slot),
+            &self.details[priced.slot as usize],
+        );
+        let extension = self.extensions.get(detail.extension);
+        let price = self.pegs.get(detail.extension).price;
+        let mut aggressor = self.aggressor_from_held(id, order, detail, extension, price);
+        aggressor.admitted.limit = Limit::Tick(priced.tick);
+        aggressor
+    }
+
     /// Matches a pegged order against the opposite side at its price. It keeps its reference and
     /// its priority.
     pub(crate) fn trade_peg<S: EventSink>(
@@ -146,10 +160,7 @@ impl StateMachine {
     ) {
         let order = *self.pool.order(priced.slot);
         let detail = self.details[priced.slot as usize];
-        let extension = *self.extensions.get(detail.extension);
-        let price = self.pegs.get(detail.extension).price;
-        let mut aggressor = self.aggressor_from_held(id, &order, &detail, &extension, price);
-        aggressor.admitted.limit = Limit::Tick(priced.tick);
+        let aggressor = self.aggressor_from_peg(priced, id);
         // An order that reaches the work limit here stays: it was resting, and continues with the backlog.
         let Outcome { left, traded, .. } = self.execute(&aggressor, &detail, out);
         if left == 0 {

@@ -20,7 +20,7 @@ use crate::state::session::{owner_ref, owner_session};
 use crate::state::stop::{Trigger, Waiting};
 use crate::table::NONE;
 use lockstep_record::event::{Event, EventSink, PriorityUpdate, RejectReason};
-use lockstep_record::{Locate, OrderReference, PartTag, Price};
+use lockstep_record::{Locate, OrderReference, PartTag, Price, Timestamp};
 
 impl StateMachine {
     /// Returns whether an order has to wait for a trigger, or why it is rejected.
@@ -103,15 +103,14 @@ impl StateMachine {
         self.sessions
             .link(&mut self.details, session, order.instrument, slot);
         let extension = Extension {
-            deadline,
-            expire_time: order.expire_time,
             max_floor,
             random: random_reserves,
             valuation: self.valuation(order.instrument, &order.admitted, price, options.stop_price),
             ..Extension::NONE
         };
         let reference = detail.reference;
-        let index = self.extensions.add(extension, reference, slot);
+        let index = self.extensions.add(extension, slot);
+        self.extensions.deadlines.add(slot, deadline, &self.details);
         self.details[slot as usize].extension = index;
         let waiting = Waiting {
             slot,
@@ -145,11 +144,12 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let Waiting { slot, price, .. } = *self.stops.get(index);
-        if self.sessions.sweeps.any() && self.is_swept(slot, out) {
+        if self.cancel_if_pending(slot, out) {
             return;
         }
         let mut detail = self.details[slot as usize];
         let extension = *self.extensions.get(detail.extension);
+        let deadline = self.deadline_at(slot);
         let order = self.remove_live(slot);
         self.last_reference += 1;
         detail.reference = self.last_reference;
@@ -162,7 +162,9 @@ impl StateMachine {
         };
         let session = owner_session(order.owner);
         out.deliver(&mut self.sessions, session, Event::PriorityUpdate(&update));
-        let aggressor = self.aggressor_from_held(instrument, &order, &detail, &extension, price);
+        let mut aggressor =
+            self.aggressor_from_held(instrument, &order, &detail, &extension, price);
+        aggressor.admitted.deadline = deadline;
         self.trade_and_rest(&aggressor, &detail, out);
     }
 
@@ -183,12 +185,11 @@ impl StateMachine {
             open: order.open,
             executed: order.executed,
             min_quantity: 0,
-            self_trade: self.self_trade_of(order.owner, detail.self_trade),
-            expire_time: extension.expire_time,
+            self_trade: self.self_trade_of(order.owner, detail.options.self_trade()),
         }
     }
 
-    /// Rebuilds the admission result of a held order, without the trigger. A stop is never IOC and
+    /// Rebuilds the admission result of a held order, without its trigger and deadline. A stop is never IOC and
     /// has no minimum quantity.
     fn readmitted(
         &self,
@@ -214,8 +215,8 @@ impl StateMachine {
             // Stops activate only in continuous trading.
             book: BookKind::Continuous,
             takes: true,
-            post_only: detail.post_only == b'P',
-            deadline: extension.deadline,
+            post_only: detail.options.post_only() == b'P',
+            deadline: Timestamp(0),
             max_floor: extension.max_floor,
             random_reserves: extension.random,
             stop: false,

@@ -8,7 +8,7 @@
 //! likely candidates are scanned first: the instrument's orders, or the session's newest orders. If
 //! that finds them all, they are cancelled immediately.
 //!
-//! A *withdrawal* (`withdrawal.rs`) is a sweep that visits all sessions, one after another.
+//! A *withdrawal* (`withdrawal.rs`) and an *expiry* (`expiry.rs`) are sweeps that visit all sessions, one after another.
 
 use crate::book::pool::{LANES, side_of};
 use crate::rules::outbox::Outbox;
@@ -118,28 +118,35 @@ impl StateMachine {
         core::iter::successors(at(last), move |&slot| at(self.details[slot as usize].prev))
     }
 
-    /// Runs one slice of the oldest sweep, or else of a restatement.
+    /// Runs one slice of the oldest sweep, or else of a restatement. An expiry has its own slices, so it delays neither.
     #[cold]
     pub(crate) fn sweep_slice<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
-        if let Some(mut sweep) = self.sessions.sweeps.queue.first().copied() {
+        let oldest = self
+            .sessions
+            .sweeps
+            .iter()
+            .position(|sweep| !sweep.is_expiry());
+        if let Some(at) = oldest {
+            let mut sweep = self.sessions.sweeps.queue[at];
             let Features {
                 sweep_slice,
                 sweep_cancel_cost,
                 ..
             } = self.features;
             if self.run_sweep(&mut sweep, sweep_slice, sweep_cancel_cost, out) {
-                self.sessions.sweeps.queue.remove(0);
+                self.sessions.sweeps.queue.remove(at);
             } else {
-                self.sessions.sweeps.queue[0] = sweep;
+                self.sessions.sweeps.queue[at] = sweep;
             }
         } else {
             self.restatement_slice(out);
         }
     }
 
-    /// Completes all sweeps at once, because their orders must be gone before what follows.
+    /// Removes all expired orders and completes all sweeps at once, because these orders must be gone before what follows.
     #[cold]
     pub(crate) fn end_sweeps<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+        self.remove_all_expired(out);
         while self.sessions.sweeps.any() {
             self.sweep_slice(out);
         }
@@ -197,23 +204,38 @@ impl StateMachine {
         }
     }
 
-    /// Returns whether the sweep is a withdrawal that has not visited the last session yet.
+    /// Returns whether the sweep is a venue-wide one that has not visited the last session yet.
     fn has_next_session(&self, sweep: &Sweep) -> bool {
-        sweep.is_withdrawal() && sweep.session.0 + 1 < self.sessions.id_end()
+        sweep.is_venue_wide() && sweep.session.0 + 1 < self.sessions.id_end()
     }
 
     fn is_swept_by(&self, slot: u32, sweep: &Sweep) -> bool {
         if sweep.is_withdrawal() {
             self.is_feature_only(slot)
+        } else if sweep.is_expiry() {
+            !self.details[slot as usize].outlives_day()
         } else {
             self.matches_filter(slot, &sweep.filter)
         }
     }
 
-    /// Cancels an order that is about to get a new order reference, if a sweep has yet to reach it.
-    /// With the new reference it would escape the sweep. Returns whether it was cancelled.
+    /// Cancels an order that is about to get a new order reference, if it has expired or a sweep has yet to reach it.
+    /// With the new reference it would escape. Returns whether it was cancelled.
+    #[inline(always)]
+    pub(crate) fn cancel_if_pending<S: EventSink>(
+        &mut self,
+        slot: u32,
+        out: &mut Outbox<'_, S>,
+    ) -> bool {
+        if self.is_expired(slot) {
+            self.remove_expired(slot, out);
+            return true;
+        }
+        self.sessions.sweeps.any() && self.is_swept(slot, out)
+    }
+
     #[cold]
-    pub(crate) fn is_swept<S: EventSink>(&mut self, slot: u32, out: &mut Outbox<'_, S>) -> bool {
+    fn is_swept<S: EventSink>(&mut self, slot: u32, out: &mut Outbox<'_, S>) -> bool {
         let session = owner_session(self.pool.order(slot).owner);
         let reference = self.details[slot as usize].reference;
         let reaches = |sweep: &&Sweep| {

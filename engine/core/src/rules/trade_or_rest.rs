@@ -28,6 +28,9 @@ impl StateMachine {
             let whole = Outcome::untraded(order);
             return self.rest_remainder(order, whole, CancelReason::ImmediateOrCancel, detail, out);
         }
+        if self.expiry.is_pending && !self.clear_for_order(order, out) {
+            return self.cancel_remainder(order, order.open, CancelReason::WorkLimit, out);
+        }
         if order.admitted.post_only && self.would_take(order) {
             return self.handle_post_only(order, detail, out);
         }
@@ -157,17 +160,18 @@ impl StateMachine {
             random_reserves,
             ..
         } = order.admitted;
-        let expire_time = order.expire_time;
+        self.extensions.deadlines.add(slot, deadline, &self.details);
+        if max_floor == 0 {
+            return;
+        }
         let extension = Extension {
-            deadline,
-            expire_time,
             max_floor,
             random: random_reserves,
             reserve,
             ..Extension::NONE
         };
         let detail = &mut self.details[slot as usize];
-        detail.extension = self.extensions.add(extension, detail.reference, slot);
+        detail.extension = self.extensions.add(extension, slot);
         self.extensions.link(detail.extension, order.instrument);
     }
 

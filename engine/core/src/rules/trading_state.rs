@@ -8,7 +8,6 @@ use crate::state::day::DAY_MS;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::RANDOM_END_MS_MAX;
 use crate::state::trading_state::TradingState;
-use crate::table::NONE;
 use TradingState::{Closed, ClosingAuction, Halted, Trading};
 use lockstep_record::command::{ArchivedSetInstrumentState, ArchivedStartAuction};
 use lockstep_record::event::{CancelReason, Control, EventSink, Refusal};
@@ -79,7 +78,12 @@ impl StateMachine {
         if from == to {
             return;
         }
-        let ends_call = to == Trading || (to == Closed && from.is_auction());
+        // All orders of a retired instrument have expired.
+        let ends_call = !self.instruments.get(id).retired
+            && (to == Trading || (to == Closed && from.is_auction()));
+        if ends_call && self.expiry.is_pending {
+            self.clear_auction(id, from, u32::MAX, out);
+        }
         let mut uncrosses = ends_call && self.day.open && self.is_crossed(id, from);
         if uncrosses && out.after_outage {
             // Participants could not cancel or enter orders during the outage, so halt and let the
@@ -149,12 +153,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         for lane in 0..crate::book::pool::LANES {
-            while let Some((level, _)) =
-                self.pool
-                    .next_level(self.instruments.book(id, book_kind), lane, None)
-            {
-                let first = self.pool.level(level).head;
-                debug_assert!(first != NONE);
+            while let Some(first) = self.first_in_lane(id, book_kind, lane) {
                 self.cancel_live(first, reason, out);
             }
         }

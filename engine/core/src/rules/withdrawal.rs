@@ -26,7 +26,7 @@ impl Feature {
 
 impl StateMachine {
     pub(crate) fn is_feature_only(&self, slot: u32) -> bool {
-        self.details[slot as usize].customer_type == PROFESSIONAL
+        self.details[slot as usize].options.customer_type() == PROFESSIONAL
     }
 
     /// Starts cancelling the feature-only orders if their feature is inactive, by session, oldest

@@ -1,21 +1,18 @@
-//! Extra data of live orders that have a hidden reserve or an expiry time, and their expiry heap.
+//! Extra data of live orders that have a hidden reserve, a trigger or a peg.
 //!
 //! It is stored apart from the orders, so that plain orders need no memory for it. The capacity is
 //! a quarter of `open_orders_max`. This module does not allocate after `grow`.
 
+use crate::state::deadlines::Deadlines;
 use crate::state::initial_quantity::InitialQuantities;
 use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_random::{mix, scale};
-use lockstep_record::{Locate, Timestamp};
+use lockstep_record::Locate;
 
-/// Additional data of an order with a reserve or a deadline.
+/// Additional data of an order with a reserve, a trigger or a peg.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Extension {
-    /// When the order expires; 0 = no expiry time.
-    pub deadline: Timestamp,
-    /// OUCH ExpireTime in seconds; 0 = the deadline was given as a date and time.
-    pub expire_time: u32,
     /// OUCH MaxFloor: the maximum displayed quantity; 0 = fully displayed.
     pub max_floor: u32,
     /// OUCH RandomReserves: the maximum deviation of a refresh from `max_floor`; 0 = none.
@@ -26,31 +23,24 @@ pub(crate) struct Extension {
     pub reserve: u32,
     /// The price at which a waiting stop or a pegged order counts against limits, in 1/10,000; 0 for other orders.
     pub valuation: u32,
-    /// Position in the heap. In a free extension, the next free one. Private to this module.
-    pub at: u32,
     /// Slot of its order.
     pub slot: u32,
-    /// The instrument whose list of reserve orders contains it; 0 = none.
-    pub instrument: u32,
-    /// Its neighbours in that list, which is ordered by order reference, oldest first.
+    /// Its neighbours among the instrument's reserve orders, oldest order reference first. In a free extension, `next`
+    /// is the next free one.
     pub next: u32,
     pub prev: u32,
 }
 
-const _: () = assert!(size_of::<Extension>() == 56);
+const _: () = assert!(size_of::<Extension>() == 32);
 
 impl Extension {
     pub const NONE: Self = Self {
-        deadline: Timestamp(0),
-        expire_time: 0,
         max_floor: 0,
         random: 0,
         refreshed: 0,
         reserve: 0,
         valuation: 0,
-        at: NONE,
         slot: NONE,
-        instrument: 0,
         next: NONE,
         prev: NONE,
     };
@@ -74,11 +64,6 @@ impl Extension {
     pub fn has_valid_display(&self) -> bool {
         self.random == 0 || self.random < self.max_floor
     }
-
-    /// Returns whether the order is good till a date and time, so that it outlives the day.
-    pub fn is_good_till_date(&self) -> bool {
-        self.deadline != Timestamp(0) && self.expire_time == 0
-    }
 }
 
 /// The inputs of a reserve order's random refresh size: the day's seed and the order, combined with
@@ -100,21 +85,12 @@ impl Draw {
     }
 }
 
-/// The expiry time of one order. Ordered by (deadline, order reference).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Deadline {
-    deadline: Timestamp,
-    reference: u64,
-    slot: u32,
-    extension: u32,
-}
-
 #[derive(Debug)]
 pub(crate) struct Extensions {
     table: Vec<Extension>,
     free: u32,
-    /// A binary heap with the earliest deadline first.
-    deadlines: Vec<Deadline>,
+    /// Expiry times, which need no extension.
+    pub deadlines: Deadlines,
     live: u32,
     /// First and last reserve order of each instrument, by instrument id.
     reserves: Vec<(u32, u32)>,
@@ -131,7 +107,7 @@ impl Extensions {
         Self {
             table: Vec::new(),
             free: NONE,
-            deadlines: Vec::new(),
+            deadlines: Deadlines::new(),
             live: 0,
             reserves: Vec::new(),
             first: InitialQuantities::new(),
@@ -161,19 +137,10 @@ impl Extensions {
             progress,
         );
         for index in in_steps((from..slots_max).rev(), progress) {
-            self.table[index as usize].at = self.free;
+            self.table[index as usize].next = self.free;
             self.free = index;
         }
-        // Pre-fault the memory, so that no later push takes a page fault.
-        let length = self.deadlines.len();
-        let unused = Deadline {
-            deadline: Timestamp(0),
-            reference: 0,
-            slot: NONE,
-            extension: NONE,
-        };
-        grow_in_steps(&mut self.deadlines, slots_max as usize, unused, progress);
-        self.deadlines.truncate(length);
+        self.deadlines.grow(open_orders_max, progress);
     }
 
     pub fn is_full(&self) -> bool {
@@ -204,49 +171,25 @@ impl Extensions {
     }
 
     /// Gives an order an extension. The caller has checked that one is free.
-    pub fn add(&mut self, extension: Extension, reference: u64, slot: u32) -> u32 {
+    pub fn add(&mut self, extension: Extension, slot: u32) -> u32 {
         let index = self.free;
-        self.free = self.table[index as usize].at;
-        self.table[index as usize] = Extension {
-            at: NONE,
-            slot,
-            ..extension
-        };
+        self.free = self.table[index as usize].next;
+        self.table[index as usize] = Extension { slot, ..extension };
         self.live += 1;
-        if extension.deadline != Timestamp(0) {
-            let deadline = extension.deadline;
-            self.deadlines.push(Deadline {
-                deadline,
-                reference,
-                slot,
-                extension: index,
-            });
-            self.sift_up(self.deadlines.len() - 1);
-        }
         index
     }
 
     /// Removes the extension of an order that is no longer live.
-    pub fn remove(&mut self, index: u32) -> Extension {
-        let extension = self.table[index as usize];
-        if extension.instrument != 0 {
-            self.unlink(index);
+    pub fn remove(&mut self, index: u32, instrument: Locate) {
+        if self.table[index as usize].prev != NONE || self.first_reserve(instrument) == index {
+            self.unlink(index, instrument);
         }
         self.live -= 1;
-        if extension.deadline != Timestamp(0) {
-            let at = extension.at as usize;
-            self.deadlines.swap_remove(at);
-            if at < self.deadlines.len() {
-                self.sift_down(at);
-                self.sift_up(at);
-            }
-        }
         self.table[index as usize] = Extension {
-            at: self.free,
+            next: self.free,
             ..Extension::NONE
         };
         self.free = index;
-        extension
     }
 
     /// The instrument's reserve order with the lowest order reference, or `NONE`.
@@ -260,7 +203,6 @@ impl Extensions {
         if self.table[index as usize].max_floor == 0 {
             return;
         }
-        self.table[index as usize].instrument = instrument.0;
         let ends = &mut self.reserves[instrument.0 as usize];
         let last = ends.1;
         ends.1 = index;
@@ -273,14 +215,9 @@ impl Extensions {
         self.table[index as usize].next = NONE;
     }
 
-    fn unlink(&mut self, index: u32) {
-        let Extension {
-            instrument,
-            next,
-            prev,
-            ..
-        } = self.table[index as usize];
-        let ends = &mut self.reserves[instrument as usize];
+    fn unlink(&mut self, index: u32, instrument: Locate) {
+        let Extension { next, prev, .. } = self.table[index as usize];
+        let ends = &mut self.reserves[instrument.0 as usize];
         if prev == NONE {
             ends.0 = next;
         }
@@ -318,98 +255,5 @@ impl Extensions {
         let extension = &self.table[index as usize];
         self.set_reserve(index, extension.reserve - shown);
         shown
-    }
-
-    /// The earliest deadline, and the slot of its order.
-    pub fn first(&self) -> Option<(Timestamp, u32)> {
-        self.deadlines
-            .first()
-            .map(|first| (first.deadline, first.slot))
-    }
-
-    fn set_entry(&mut self, at: usize, entry: Deadline) {
-        self.deadlines[at] = entry;
-        self.table[entry.extension as usize].at = at as u32;
-    }
-
-    fn sift_up(&mut self, mut at: usize) {
-        let entry = self.deadlines[at];
-        while at != 0 {
-            let parent = (at - 1) / 2;
-            if self.deadlines[parent] < entry {
-                break;
-            }
-            self.set_entry(at, self.deadlines[parent]);
-            at = parent;
-        }
-        self.set_entry(at, entry);
-    }
-
-    fn sift_down(&mut self, mut at: usize) {
-        let entry = self.deadlines[at];
-        loop {
-            let left = at * 2 + 1;
-            let Some(&first) = self.deadlines.get(left) else {
-                break;
-            };
-            let (child, below) = match self.deadlines.get(left + 1) {
-                Some(&right) if right < first => (left + 1, right),
-                _ => (left, first),
-            };
-            if entry < below {
-                break;
-            }
-            self.set_entry(at, below);
-            at = child;
-        }
-        self.set_entry(at, entry);
-    }
-
-    /// Checks the heap, the positions in it and the totals.
-    pub fn check(&self) -> Result<(), &'static str> {
-        for (at, entry) in self.deadlines.iter().enumerate() {
-            if at != 0 && self.deadlines[(at - 1) / 2] > *entry {
-                return Err("the expiry heap is out of order");
-            }
-            let extension = self.get(entry.extension);
-            if extension.at as usize != at || extension.deadline != entry.deadline {
-                return Err("a deadline and its order disagree");
-            }
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-
-        /// Compares the heap with a sorted list: the earliest deadline is always first, whichever orders leave.
-        #[test]
-        fn the_earliest_deadline_is_first(steps in proptest::collection::vec((0..40u64, any::<u16>()), 1..200)) {
-            let mut extensions = Extensions::new();
-            extensions.grow(1_000, 1, &mut || ());
-            let mut sorted: Vec<(u64, u64, u32)> = Vec::new();
-            for (reference, (deadline, pick)) in (1..).zip(steps) {
-                if pick % 3 == 0 && !sorted.is_empty() {
-                    let (_, _, index) = sorted.remove(usize::from(pick) % sorted.len());
-                    extensions.remove(index);
-                } else {
-                    let extension = Extension { deadline: Timestamp(deadline), ..Extension::NONE };
-                    let index = extensions.add(extension, reference, reference as u32);
-                    if deadline != 0 {
-                        sorted.push((deadline, reference, index));
-                        sorted.sort_unstable();
-                    }
-                }
-                prop_assert_eq!(extensions.check(), Ok(()));
-                let wanted = sorted.first().map(|first| (Timestamp(first.0), first.1 as u32));
-                prop_assert_eq!(extensions.first(), wanted);
-            }
-        }
     }
 }

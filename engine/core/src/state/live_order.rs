@@ -13,6 +13,7 @@ use crate::table::NONE;
 use lockstep_record::Locate;
 use lockstep_record::Price;
 use lockstep_record::Side;
+use lockstep_record::Timestamp;
 
 impl StateMachine {
     /// Open quantity of a live order, including its reserve.
@@ -20,6 +21,16 @@ impl StateMachine {
     pub(crate) fn open_of(&self, slot: u32) -> u32 {
         let extension = self.details[slot as usize].extension;
         self.pool.order(slot).open + self.extensions.of(extension).reserve
+    }
+
+    /// When a live order expires; 0 = it has no expiry time.
+    #[inline(always)]
+    pub(crate) fn deadline_at(&self, slot: u32) -> Timestamp {
+        if self.details[slot as usize].has_deadline() {
+            self.extensions.deadlines.of(slot)
+        } else {
+            Timestamp(0)
+        }
     }
 
     /// Price of a live order, in 1/10,000: the price at which it rests, or else the price with which it was entered.
@@ -90,6 +101,14 @@ impl StateMachine {
             && filter
                 .group_id
                 .is_none_or(|wanted| wanted == detail.group_id)
+    }
+
+    /// The order with the highest priority on one ladder of a book.
+    pub(crate) fn first_in_lane(&self, id: Locate, kind: BookKind, lane: usize) -> Option<u32> {
+        let (level, _) = self
+            .pool
+            .next_level(self.instruments.book(id, kind), lane, None)?;
+        Some(self.pool.level(level).head)
     }
 
     /// The current inputs for pricing one side's pegged orders.

@@ -8,6 +8,7 @@ use crate::state::confirmation::Confirmation;
 use crate::state::day::{Day, DayTimes};
 use crate::state::digest::Digest;
 use crate::state::executions::Executions;
+use crate::state::expiry::Expiry;
 use crate::state::extension::Extensions;
 use crate::state::features::Features;
 use crate::state::firm::Firms;
@@ -52,6 +53,7 @@ impl StateMachine {
         let seed = self.position.timestamp.0;
         self.pool.grow(orders_max, price_levels_max, seed, progress);
         self.extensions.grow(orders_max, instruments_max, progress);
+        self.expiry.grow(instruments_max);
         self.timers.grow(instruments_max);
         let slots_max = Extensions::slots_max(orders_max);
         self.stops.grow(slots_max, instruments_max, seed, progress);
@@ -130,6 +132,7 @@ pub struct StateMachine {
     /// branch.
     pub(crate) details: Vec<Detail>,
     pub(crate) extensions: Extensions,
+    pub(crate) expiry: Expiry,
     /// The next timed change of each instrument.
     pub(crate) timers: Timers,
     /// The same on every node, because it depends only on the log: each new day mixes in the
@@ -193,6 +196,7 @@ impl StateMachine {
             pool: OrderPool::new(),
             details: Vec::new(),
             extensions: Extensions::new(),
+            expiry: Expiry::new(),
             timers: Timers::new(),
             random: Random(0),
             stops: Stops::new(),

@@ -26,17 +26,12 @@ pub(crate) struct Detail {
     pub capacity: u8,
     /// OUCH cross type: `N`, or the code of the order's auction.
     pub cross_type: u8,
-    pub customer_type: u8,
-    pub trade_now: u8,
-    /// `P` if the order may only add liquidity.
-    pub post_only: u8,
-    /// Self-trade prevention mode of the order: `N`, `O`, `B`, `D`; 0 = the session's mode.
-    pub self_trade: u8,
+    pub options: PackedOptions,
     /// Index of its extension, or `NONE`.
     pub extension: u32,
 }
 
-const _: () = assert!(size_of::<Detail>() == 56 - 8);
+const _: () = assert!(size_of::<Detail>() == 48);
 
 pub(crate) const FREE_DETAIL: Detail = Detail {
     reference: 0,
@@ -51,10 +46,7 @@ pub(crate) const FREE_DETAIL: Detail = Detail {
     display: 0,
     capacity: 0,
     cross_type: 0,
-    customer_type: 0,
-    trade_now: 0,
-    post_only: 0,
-    self_trade: 0,
+    options: PackedOptions(0),
     extension: NONE,
 };
 
@@ -77,5 +69,68 @@ pub(crate) const KEPT_ATTRIBUTED: u8 = 64;
 impl Detail {
     pub fn firm(&self) -> FirmId {
         FirmId(u32::from(self.firm))
+    }
+
+    /// Returns whether the order is GTT or GTD. Then it has an entry in `Deadlines`.
+    #[inline(always)]
+    pub fn has_deadline(&self) -> bool {
+        self.time_in_force == b'6'
+    }
+
+    /// Returns whether the order is GTC or GTD, so that neither the close nor the roll of a day ends it.
+    pub fn outlives_day(&self) -> bool {
+        self.time_in_force == b'1' || (self.has_deadline() && self.options.expire_time() == 0)
+    }
+}
+
+/// The codes that CustomerType, TradeNow, PostOnly and the self-trade prevention mode can have in a live order. 0: the
+/// order has no options, or it uses the session's mode.
+const CODES: [&[u8]; 4] = [b"\0 RNP", b"\0 YN", b"\0NP", b"\0NOBD"];
+const CODE_BITS: usize = 3;
+const EXPIRE_TIME_SHIFT: usize = CODES.len() * CODE_BITS;
+
+/// Rarely used options in 32 bits: four indices into [`CODES`], then ExpireTime.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PackedOptions(u32);
+
+impl PackedOptions {
+    /// `None` if a code is not in [`CODES`], or if `expire_time` has more than 20 bits.
+    pub fn new(codes: [u8; 4], expire_time: u32) -> Option<Self> {
+        let mut bits = expire_time.checked_mul(1 << EXPIRE_TIME_SHIFT)?;
+        for (at, (code, known)) in codes.into_iter().zip(CODES).enumerate() {
+            let index = known.iter().position(|&known| known == code)?;
+            bits |= (index as u32) << (at * CODE_BITS);
+        }
+        Some(Self(bits))
+    }
+
+    /// CustomerType, TradeNow, PostOnly and the self-trade prevention mode.
+    pub fn codes(self) -> [u8; 4] {
+        core::array::from_fn(|at| {
+            CODES[at][(self.0 >> (at * CODE_BITS)) as usize % (1 << CODE_BITS)]
+        })
+    }
+
+    pub fn customer_type(self) -> u8 {
+        self.codes()[0]
+    }
+
+    pub fn trade_now(self) -> u8 {
+        self.codes()[1]
+    }
+
+    /// `P` if the order may only add liquidity.
+    pub fn post_only(self) -> u8 {
+        self.codes()[2]
+    }
+
+    /// `N`, `O`, `B`, `D`; 0 = the session's mode.
+    pub fn self_trade(self) -> u8 {
+        self.codes()[3]
+    }
+
+    /// OUCH ExpireTime in seconds; 0 unless the order is GTT.
+    pub fn expire_time(self) -> u32 {
+        self.0 >> EXPIRE_TIME_SHIFT
     }
 }

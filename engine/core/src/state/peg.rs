@@ -157,10 +157,12 @@ struct Node {
     peg: Peg,
     slot: u32,
     reference: u64,
-    /// Its instrument; `NONE` = the node is not in use.
-    instrument: u32,
+    /// The locate of its instrument; 0 = the node is not in use.
+    instrument: u16,
     side: Side,
 }
+
+const _: () = assert!(size_of::<Node>() <= 32);
 
 const FREE: Node = Node {
     peg: Peg {
@@ -170,7 +172,7 @@ const FREE: Node = Node {
     },
     slot: NONE,
     reference: 0,
-    instrument: NONE,
+    instrument: 0,
     side: Side::Buy,
 };
 
@@ -268,7 +270,7 @@ impl Pegs {
     /// Returns whether the order with this extension is pegged.
     #[inline(always)]
     pub fn holds(&self, index: u32) -> bool {
-        self.live != 0 && self.nodes[index as usize].instrument != NONE
+        self.live != 0 && self.nodes[index as usize].instrument != 0
     }
 
     pub fn get(&self, index: u32) -> &Peg {
@@ -292,7 +294,8 @@ impl Pegs {
             peg,
             slot,
             reference,
-            instrument,
+            // Locates fit in 16 bits (`INSTRUMENTS_MAX`).
+            instrument: instrument as u16,
             side,
         };
         self.live += 1;
@@ -412,6 +415,13 @@ impl Pegs {
             reference,
             tick: peg_inputs.tick(wanted)?,
         })
+    }
+
+    /// One pegged order of an instrument, with or without a price: bids first, by kind, most aggressive offset first.
+    pub fn first_of(&self, instrument: u32) -> Option<u32> {
+        let roots = self.trees[instrument as usize].by_offset;
+        let root = roots.into_iter().flatten().find(|&root| root != NONE)?;
+        Some(self.by_offset.first(root, i32::MIN))
     }
 
     /// Returns whether at this quote no pegged order of the instrument could trade with another order.

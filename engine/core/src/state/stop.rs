@@ -118,26 +118,31 @@ struct Node {
     left: u32,
     right: u32,
     parent: u32,
-    priority: u32,
     trigger: Trigger,
     /// Lazy update: an extreme that applies to all descendants but is not yet written to them; 0 =
     /// none.
     lazy_extreme: u32,
-    /// In this subtree: the node that triggers next, and the reach at which it does.
+    /// In this subtree: the node that triggers next, and the reach at which it does. `NONE` once the stop is
+    /// triggered: it is then in the activation queue and not in the tree.
     next: u32,
     next_level: u32,
     /// In this subtree: the trailing node that would be next if all had the same extreme.
     closest: u32,
-    /// True if it was triggered. It is then in the activation queue and not in the tree.
-    triggered: bool,
     waiting: Waiting,
+}
+
+const _: () = assert!(size_of::<Node>() <= 64);
+
+impl Node {
+    fn is_triggered(&self) -> bool {
+        self.next == NONE
+    }
 }
 
 const FREE: Node = Node {
     left: NONE,
     right: NONE,
     parent: NONE,
-    priority: 0,
     trigger: Trigger {
         extreme: NOT_TRAILING,
         offset: NOT_TRAILING,
@@ -147,7 +152,6 @@ const FREE: Node = Node {
     next: NONE,
     next_level: 0,
     closest: NONE,
-    triggered: false,
     waiting: Waiting {
         slot: NONE,
         reference: 0,
@@ -189,7 +193,7 @@ impl Stops {
         }
     }
 
-    /// Grows the capacity to one stop per extension. `seed` influences only the shape of the trees.
+    /// Grows the capacity to one stop per extension. The first `seed` stays; it influences only the shape of the trees.
     pub fn grow(
         &mut self,
         extensions: u32,
@@ -197,6 +201,9 @@ impl Stops {
         seed: u64,
         progress: Progress<'_>,
     ) {
+        if self.nodes.is_empty() {
+            self.seed = seed;
+        }
         grow_in_steps(&mut self.nodes, extensions as usize, FREE, progress);
         let none = Trees {
             roots: [NONE; 2],
@@ -209,7 +216,6 @@ impl Stops {
             none,
             progress,
         );
-        self.seed = seed;
     }
 
     /// Returns whether any stop is waiting, or triggered and not yet activated.
@@ -253,7 +259,7 @@ impl Stops {
     pub fn trigger(&self, index: u32) -> Trigger {
         let node = &self.nodes[index as usize];
         let mut trigger = node.trigger;
-        let mut above = if node.triggered { NONE } else { node.parent };
+        let mut above = node.parent;
         while above != NONE {
             // Extremes only rise, so the highest one is the last.
             trigger.extreme = trigger.extreme.max(self.nodes[above as usize].lazy_extreme);
@@ -264,9 +270,7 @@ impl Stops {
 
     /// Adds a stop that waits.
     pub fn add(&mut self, index: u32, instrument: u32, trigger: Trigger, waiting: Waiting) {
-        let mixed = (waiting.reference ^ self.seed).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         self.nodes[index as usize] = Node {
-            priority: ((mixed ^ (mixed >> 29)).wrapping_mul(0xA076_1D64_78BD_642F) >> 32) as u32,
             trigger,
             waiting,
             ..FREE
@@ -283,7 +287,7 @@ impl Stops {
     /// Removes a stop, whether it waits or was triggered.
     pub fn remove(&mut self, index: u32, instrument: u32) -> Waiting {
         let node = self.nodes[index as usize];
-        if node.triggered {
+        if node.is_triggered() {
             self.unlink(index, instrument);
         } else {
             self.take_out(index, instrument);
@@ -378,9 +382,17 @@ impl Stops {
         (first != NONE).then_some(first)
     }
 
+    /// The instrument's first triggered stop, else the buy stop that would trigger next, else the sell stop.
+    pub fn first_of(&self, instrument: u32) -> Option<u32> {
+        let roots = self.trees[instrument as usize].roots;
+        let root = roots.into_iter().find(|&root| root != NONE);
+        let waiting = root.map(|root| self.nodes[root as usize].next);
+        self.first_triggered(instrument).or(waiting)
+    }
+
     /// Returns whether a stop is triggered and not yet activated.
     pub fn is_triggered(&self, index: u32) -> bool {
-        self.nodes[index as usize].triggered
+        self.nodes[index as usize].is_triggered()
     }
 
     /// Triggered stops of an instrument, in the order in which they were triggered.
@@ -409,7 +421,7 @@ impl Stops {
         }
         let node = &mut self.nodes[index as usize];
         (node.left, node.right, node.parent) = (last, NONE, NONE);
-        node.triggered = true;
+        node.next = NONE;
         self.triggered += 1;
     }
 
@@ -534,13 +546,17 @@ impl Stops {
         cut
     }
 
+    /// The treap priority of a node. It is pseudo-random, so that trees stay balanced for any insertion order.
+    fn priority(&self, index: u32) -> u64 {
+        lockstep_random::mix(self.nodes[index as usize].waiting.reference ^ self.seed)
+    }
+
     /// Joins two trees. No extreme in the first may be above one in the second.
     fn merge(&mut self, one: u32, other: u32) -> u32 {
         if one == NONE || other == NONE {
             return if one == NONE { other } else { one };
         }
-        let priority = |index: u32| self.nodes[index as usize].priority;
-        let top = if priority(one) >= priority(other) {
+        let top = if self.priority(one) >= self.priority(other) {
             self.push_down(one);
             let right = self.merge(self.nodes[one as usize].right, other);
             self.nodes[one as usize].right = right;
@@ -593,7 +609,7 @@ impl Stops {
             return Ok(0);
         }
         let node = &self.nodes[index as usize];
-        if node.parent != parent || node.triggered || node.waiting.side != side {
+        if node.parent != parent || node.is_triggered() || node.waiting.side != side {
             return Err("a waiting stop has the wrong parent, state or side");
         }
         let pending = lazy_extreme.max(node.lazy_extreme);
@@ -607,7 +623,7 @@ impl Stops {
                 return Err("waiting stops are not sorted by extreme");
             }
             let below = &self.nodes[child as usize];
-            if below.priority > node.priority {
+            if self.priority(child) > self.priority(index) {
                 return Err("the stop treap violates the heap order");
             }
             let level = match pending {

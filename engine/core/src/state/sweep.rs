@@ -28,10 +28,11 @@ impl OrderFilter {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sweep {
-    /// Its session. For a withdrawal, which visits all sessions in turn, the current one.
+    /// Its session. For a withdrawal or an expiry, which visit all sessions in turn, the current one.
     pub session: SessionId,
     pub filter: OrderFilter,
-    /// `Withdrawn`: the sweep is a withdrawal (`rules/withdrawal.rs`).
+    /// `Withdrawn`: the sweep is a withdrawal (`rules/withdrawal.rs`). `Closed`: it removes the day orders that a
+    /// roll has expired (`rules/expiry.rs`).
     pub reason: CancelReason,
     /// Orders with a higher reference came later and are not selected.
     pub last_reference: u64,
@@ -43,6 +44,16 @@ impl Sweep {
     /// Returns whether the sweep cancels the feature-only orders of all sessions.
     pub fn is_withdrawal(&self) -> bool {
         self.reason == CancelReason::Withdrawn
+    }
+
+    /// Returns whether the sweep removes the expired day orders of all sessions.
+    pub fn is_expiry(&self) -> bool {
+        self.reason == CancelReason::Closed
+    }
+
+    /// Returns whether the sweep visits all sessions in turn.
+    pub fn is_venue_wide(&self) -> bool {
+        self.is_withdrawal() || self.is_expiry()
     }
 }
 
@@ -58,7 +69,7 @@ pub(crate) struct Restatement {
     pub slot: u32,
 }
 
-/// All sweeps in progress, oldest first. At most one is a withdrawal.
+/// All sweeps in progress, oldest first. At most one is a withdrawal, and at most one an expiry.
 #[derive(Debug)]
 pub(crate) struct Sweeps {
     pub queue: Vec<Sweep>,
@@ -78,8 +89,8 @@ impl Sweeps {
     }
 
     pub fn grow(&mut self, features: &Features) {
-        // One extra slot is reserved for a withdrawal.
-        let additional = features.sweeps_max as usize + 1 - self.queue.len();
+        // Two extra slots are reserved for a withdrawal and an expiry.
+        let additional = features.sweeps_max as usize + 2 - self.queue.len();
         self.queue.reserve_exact(additional);
         self.restatements
             .reserve_exact(RESTATEMENTS_MAX - self.restatements.len());
@@ -97,7 +108,7 @@ impl Sweeps {
 
     /// Returns whether a session may begin another sweep.
     pub fn has_capacity(&self, session: SessionId, features: &Features) -> bool {
-        let of_sessions = self.queue.iter().filter(|sweep| !sweep.is_withdrawal());
+        let of_sessions = self.queue.iter().filter(|sweep| !sweep.is_venue_wide());
         let own = of_sessions.clone().filter(|sweep| sweep.session == session);
         of_sessions.count() < features.sweeps_max as usize
             && own.count() < features.sweeps_of_session_max as usize

@@ -253,7 +253,7 @@ impl StateMachine {
             cross_type: detail.cross_type,
             firm: detail.firm(),
             client_order_id: detail.client_order_id,
-            deadline: self.extensions.of(detail.extension).deadline,
+            deadline: self.deadline_at(slot),
             trigger: self.trigger_price(slot),
         }
     }

@@ -1,6 +1,7 @@
 //! Each field of the image changes the state hash, and nothing else does.
 
 use super::*;
+use crate::state::order::PackedOptions;
 
 fn peg(machine: &mut StateMachine) -> &mut Peg {
     let slot = machine.pool.find(1 << 8, 7);
@@ -19,6 +20,14 @@ type Mutation = fn(&mut StateMachine);
 fn extension(machine: &mut StateMachine) -> &mut Extension {
     let index = detail(machine).extension;
     machine.extensions.get_mut(index)
+}
+
+fn with_deadline(machine: &mut StateMachine, deadline: u64, expire_time: u32) {
+    let (slot, order) = (first(machine), detail(machine));
+    order.time_in_force = b'6';
+    order.options = PackedOptions::new(order.options.codes(), expire_time).unwrap();
+    let deadlines = &mut machine.extensions.deadlines;
+    deadlines.add(slot, Timestamp(deadline), &machine.details);
 }
 
 fn protection(machine: &mut StateMachine) -> &mut Protection {
@@ -227,12 +236,14 @@ fn every_field_changes_the_hash() {
         |m| detail(m).display += 1,
         |m| detail(m).capacity += 1,
         |m| detail(m).cross_type += 1,
-        |m| detail(m).customer_type += 1,
-        |m| detail(m).trade_now += 1,
-        |m| detail(m).post_only += 1,
-        |m| detail(m).self_trade += 1,
-        |m| extension(m).deadline.0 += 1,
-        |m| extension(m).expire_time += 1,
+        |m| detail(m).options = PackedOptions::new(*b"N N\0", 0).unwrap(),
+        |m| detail(m).options = PackedOptions::new(*b"RYN\0", 0).unwrap(),
+        |m| detail(m).options = PackedOptions::new(*b"R P\0", 0).unwrap(),
+        |m| detail(m).options = PackedOptions::new(*b"R ND", 0).unwrap(),
+        |m| with_deadline(m, 1, 0),
+        |m| with_deadline(m, 2, 0),
+        |m| with_deadline(m, 1, 1),
+        |m| m.expire_day_orders_lazily(),
         |m| extension(m).max_floor += 1,
         |m| extension(m).random += 1,
         |m| extension(m).refreshed += 1,

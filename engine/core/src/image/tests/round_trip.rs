@@ -28,7 +28,7 @@ fn varied() -> StateMachine {
         (PartTag::USER_REF_IDX, &[4]),
     ];
     apply(&mut machine, 1, &market, follows);
-    assert_eq!(machine.extensions.live(), 6);
+    assert_eq!(machine.extensions.live(), 5);
     machine
 }
 

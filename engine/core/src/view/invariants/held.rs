@@ -4,7 +4,7 @@ use crate::error::InvariantError;
 use crate::state::features::PRICE_CEILING;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;
-use lockstep_record::{Locate, Price, Side, Timestamp};
+use lockstep_record::{Locate, Price, Side};
 
 impl StateMachine {
     /// Checks a pegged order.
@@ -21,10 +21,8 @@ impl StateMachine {
             return Err("a pegged order has an invalid limit");
         }
         let extension = self.extensions.get(index);
-        let timed = extension.deadline != Timestamp(0);
-        let fits = matches!((detail.time_in_force, timed), (b'0', false) | (b'6', true));
-        if !fits || extension.max_floor != 0 || extension.reserve != 0 || detail.display != b'N' {
-            return Err("a pegged order is displayed, has a reserve, or has a wrong expiry");
+        if extension.max_floor != 0 || extension.reserve != 0 || detail.display != b'N' {
+            return Err("a pegged order is displayed or has a reserve");
         }
         Ok(())
     }
@@ -72,14 +70,12 @@ impl StateMachine {
             return Err(wrong("a waiting order has an invalid price"));
         }
         let extension = self.extensions.get(index);
-        let timed = extension.deadline != Timestamp(0);
         if (detail.display == b'N') != order.is_hidden() {
             return Err(wrong("a waiting order's display flags disagree"));
         }
-        let fits = matches!((detail.time_in_force, timed), (b'0', false) | (b'6', true));
-        if extension.reserve != 0 || !fits || !extension.has_valid_display() {
+        if extension.reserve != 0 || !extension.has_valid_display() {
             return Err(wrong(
-                "a waiting order has a reserve, a wrong expiry or an invalid display size",
+                "a waiting order has a reserve or an invalid display size",
             ));
         }
         Ok(())

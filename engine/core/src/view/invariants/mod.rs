@@ -1,5 +1,6 @@
 //! The invariant check of the whole state, which tests and the simulator run after every step.
 
+mod expiry;
 pub(crate) mod held;
 pub(crate) mod risk;
 
@@ -90,7 +91,7 @@ impl StateMachine {
                 "the books and the pool disagree on the number of price levels",
             ));
         }
-        self.extensions.check().map_err(state)?;
+        self.check_expiry().map_err(state)?;
         self.timers.check().map_err(state)?;
         if extended != self.extensions.live() {
             return Err(state("orders and extensions disagree on their number"));
@@ -127,9 +128,6 @@ impl StateMachine {
             for lane in 0..LANES {
                 self.check_orders(instrument, book, lane).map_err(wrong)?;
             }
-        }
-        if instrument.retired && (counts.0 != 0 || self.stops.any_of(id.0)) {
-            return Err(wrong("a retired instrument has live orders"));
         }
         self.check_phase(id).map_err(wrong)?;
         self.check_settled(id).map_err(wrong)?;
@@ -211,10 +209,6 @@ impl StateMachine {
                 if (detail.display == b'N') != order.is_hidden() {
                     return Err("an order's display is not its ladder's");
                 }
-                let timed = extension.deadline != Timestamp(0);
-                if !matches!((detail.time_in_force, timed), (b'0', false) | (b'6', true)) {
-                    return Err("a resting order's time in force and expiry disagree");
-                }
                 if extension.max_floor == 0 && extension.reserve != 0 {
                     return Err("an order without a display size has a reserve");
                 }
@@ -277,6 +271,7 @@ impl StateMachine {
                 return Err(state("a session's list is not sorted by order reference"));
             }
             self.check_waiting(slot)?;
+            self.check_time_in_force(slot).map_err(state)?;
             extended += u32::from(detail.extension != NONE);
             *end = (slot, detail.reference, end.2 + 1);
         }
@@ -310,6 +305,7 @@ impl StateMachine {
                 return Err(state("a session's list is not sorted by order reference"));
             }
             self.check_waiting(slot)?;
+            self.check_time_in_force(slot).map_err(state)?;
             count += 1;
             extended += u32::from(detail.extension != NONE);
             if count > session.open_orders {

@@ -1,0 +1,123 @@
+//! Which orders have expired but are not removed yet. `rules/expiry.rs` removes them in slices.
+//!
+//! Nothing here is in the image: it follows from the batch's time, the sweeps and the instruments.
+
+use crate::state::machine::StateMachine;
+use crate::table::grow_table;
+use alloc::vec::Vec;
+use lockstep_record::event::CancelReason;
+use lockstep_record::{Locate, Timestamp};
+
+#[derive(Debug)]
+pub(crate) struct Expiry {
+    /// False if no order has expired. It may stay true after the last one is gone, so it may only guard code that has
+    /// no effect without expired orders.
+    pub is_pending: bool,
+    /// Orders with a deadline up to this time have expired. It is the batch's time, or that of the timer that is firing.
+    pub horizon: Timestamp,
+    /// Day orders up to this order reference have expired: the `last_reference` of the expiry sweep, or 0.
+    pub day_reference: u64,
+    /// A bit for each retired instrument that may still have orders, by locate.
+    retired: Vec<u64>,
+    retired_count: u32,
+}
+
+impl Expiry {
+    pub fn new() -> Self {
+        Self {
+            is_pending: false,
+            horizon: Timestamp(0),
+            day_reference: 0,
+            retired: Vec::new(),
+            retired_count: 0,
+        }
+    }
+
+    pub fn grow(&mut self, instruments_max: u32) {
+        grow_table(&mut self.retired, instruments_max as usize / 64 + 1, 0);
+    }
+
+    /// Adds an instrument to those whose orders are being removed, or drops it.
+    pub fn set_retired(&mut self, id: Locate, is_retired: bool) {
+        let (word, bit) = (&mut self.retired[id.0 as usize / 64], id.0 % 64);
+        self.retired_count -= word.count_ones();
+        *word = *word & !(1 << bit) | u64::from(is_retired) << bit;
+        self.retired_count += word.count_ones();
+    }
+
+    /// The retired instruments that may still have orders, lowest locate first.
+    pub fn retired(&self) -> impl Iterator<Item = Locate> + '_ {
+        let words = (0..).zip(&self.retired).filter(|(_, word)| **word != 0);
+        let ids = words.flat_map(|(at, word)| {
+            let bits = (0..64).filter(move |bit| word >> bit & 1 != 0);
+            bits.map(move |bit: u32| Locate(at * 64 + bit))
+        });
+        ids.take(self.retired_count as usize)
+    }
+}
+
+impl StateMachine {
+    /// The reason for the Canceled of an order that has expired. `None` if it has not.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn expiry_reason(&self, slot: u32) -> Option<CancelReason> {
+        let detail = &self.details[slot as usize];
+        let id = self.pool.order(slot).instrument();
+        if detail.has_deadline() && self.extensions.deadlines.of(slot) <= self.expiry.horizon {
+            Some(CancelReason::Timeout)
+        } else if detail.reference <= self.expiry.day_reference && !detail.outlives_day() {
+            Some(CancelReason::Closed)
+        } else if self.instruments.get(id).retired {
+            Some(self.retirement_reason(id))
+        } else {
+            None
+        }
+    }
+
+    /// The reason for the Canceled of a retired instrument's orders.
+    fn retirement_reason(&self, _id: Locate) -> CancelReason {
+        CancelReason::Supervisory
+    }
+
+    /// Returns whether an order has expired and only waits for its removal.
+    #[inline(always)]
+    pub(crate) fn is_expired(&self, slot: u32) -> bool {
+        self.expiry.is_pending && self.expiry_reason(slot).is_some()
+    }
+
+    /// The order with the earliest deadline, if that has come.
+    pub(crate) fn first_timed_out(&self) -> Option<u32> {
+        let (deadline, slot) = self.extensions.deadlines.first()?;
+        (deadline <= self.expiry.horizon).then_some(slot)
+    }
+
+    /// Returns whether an instrument has orders, including expired ones that are not removed yet.
+    pub(crate) fn has_orders(&self, id: Locate) -> bool {
+        !self.instruments.is_empty(id) || self.stops.any_of(id.0) || self.pegs.any_of(id.0)
+    }
+
+    /// Returns whether a retired instrument still has orders to remove.
+    pub(crate) fn is_draining(&self, id: Locate) -> bool {
+        self.instruments.get(id).retired && self.has_orders(id)
+    }
+
+    /// Must be called whenever orders may have expired.
+    pub(crate) fn update_pending_expiry(&mut self) {
+        let any = self.expiry.day_reference != 0
+            || self.expiry.retired_count != 0
+            || self.first_timed_out().is_some();
+        // Between days nothing can be reported, so nothing expires.
+        self.expiry.is_pending = self.day.open && any;
+    }
+
+    /// Finds the expired orders of a state that was loaded from an image.
+    pub(crate) fn restore_expiry(&mut self) {
+        self.expiry.horizon = self.position.timestamp;
+        let sweep = self.sessions.sweeps.iter().find(|sweep| sweep.is_expiry());
+        self.expiry.day_reference = sweep.map_or(0, |sweep| sweep.last_reference);
+        for id in (1..self.instruments.id_end()).map(Locate) {
+            self.expiry.set_retired(id, self.is_draining(id));
+        }
+        self.update_pending_expiry();
+    }
+}

@@ -48,7 +48,7 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
     }
     let units = value.as_number()?.as_i128()?;
     Some(match name {
-        "price" if units == Price::NONE.0.into() => "none".to_owned(),
+        "price" if units == i128::from(Price::NONE.0) => "none".to_owned(),
         "price" | "display_price" if i64::try_from(units).is_ok_and(|p| Price(p).is_market()) => {
             "market".to_owned()
         }

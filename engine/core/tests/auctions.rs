@@ -18,12 +18,19 @@ fn for_auction(mut order: Command, cross_type: u8) -> Command {
     order
 }
 
-/// Bids of session 1, asks of session 2, in pre-open.
+/// Bids of session 1, asks of session 2, in pre-open. A `reference` of 0 means none.
 fn called(reference: i64, bids: &[(u32, i64)], asks: &[(u32, i64)]) -> Driver {
     let mut driver = venue();
     let closed = [set_state(1, b'C'), set_state(1, b'P')];
     driver.send(&closed);
-    driver.send(&[set_reference(1, reference)]);
+    driver.send(&[set_reference(
+        1,
+        if reference == 0 {
+            Price::NONE.0
+        } else {
+            reference
+        },
+    )]);
     for (session, side, orders) in [(1, b'B', bids), (2, b'S', asks)] {
         for (number, (quantity, price)) in (1..).zip(orders) {
             let output = driver.send(&[limit(session, number, side, *quantity, *price)]);
@@ -131,7 +138,11 @@ fn an_opening_auction_fills_the_market_first() {
     ];
     assert_eq!(lines(&output), wanted);
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
-    let all = (prices.open_price, prices.high_price, prices.low_price);
+    let all = (
+        prices.open_price.get().unwrap(),
+        prices.high_price.get().unwrap(),
+        prices.low_price.get().unwrap(),
+    );
     assert_eq!(all, (10_100, 10_100, 10_100));
     assert_eq!((prices.volume, prices.trade_count), (30, 2));
 }
@@ -300,13 +311,28 @@ fn the_close_is_the_next_days_reference() {
     let output = driver.send(&[close_day()]);
     assert_eq!(lines(&output)[0], "2: executed #2 7 @10000 C match 2");
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
-    assert_eq!((prices.last_price, prices.closing_price), (10_000, 10_000));
-    assert_eq!((prices.open_price, prices.high_price), (10_300, 10_300));
+    assert_eq!(
+        (
+            prices.last_price.get().unwrap(),
+            prices.closing_price.get().unwrap()
+        ),
+        (10_000, 10_000)
+    );
+    assert_eq!(
+        (
+            prices.open_price.get().unwrap(),
+            prices.high_price.get().unwrap()
+        ),
+        (10_300, 10_300)
+    );
     driver.send(&[open_day(20_250_102)]);
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
-    assert_eq!((prices.volume, prices.previous_close_price), (0, 10_000));
+    assert_eq!(
+        (prices.volume, prices.previous_close_price.get().unwrap()),
+        (0, 10_000)
+    );
     let view = driver.machine.auction(InstrumentId(1)).unwrap();
-    assert_eq!(view.reference_price, Price(10_000));
+    assert_eq!(view.reference_price, Some(Price(10_000)));
     assert_eq!(view.state, TradingState::Closed);
 }
 
@@ -325,6 +351,7 @@ fn illegal_changes_are_refused_and_counted() {
         set_schedule(1, [20, 10, 5, 0, 0], 0),
         set_schedule(1, [1, 2, 3, 4, 5], 3_600_001),
         set_reference(1, 10_050),
+        set_reference(1, 0),
     ];
     let count = cases.len() as u64;
     for case in cases {

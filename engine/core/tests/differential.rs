@@ -8,8 +8,10 @@
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault};
 use crate::common::pair::{BOUNDS, Coverage, Pair};
+use crate::common::signed::FLOORS;
 use crate::common::{activate, continuous_calendar};
 use proptest::prelude::*;
+use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
 const STREAM_LENGTH: usize = 400;
@@ -42,14 +44,27 @@ fn run_limited(
     play(pair, steps, sizes, mix)
 }
 
+/// Applies the steps at prices around zero.
+fn run_signed(steps: &[Step], mix: Mix, fault: Fault) -> Result<Coverage, String> {
+    let floor = FLOORS[usize::from(steps[2].pick % 4)];
+    let new = |bounds, allocation| Pair::signed(fault, bounds, allocation, floor);
+    play(venue_for(steps, mix, new), steps, &[1], mix)
+}
+
 fn pair_for(steps: &[Step], mix: Mix, fault: Fault) -> Pair {
+    venue_for(steps, mix, |bounds, allocation| {
+        Pair::new(fault, bounds, allocation)
+    })
+}
+
+fn venue_for(steps: &[Step], mix: Mix, new: impl Fn((u32, u32), u16) -> Pair) -> Pair {
     let bounds = BOUNDS[usize::from(steps[0].pick % 2)];
     let allocation = match mix {
         Mix::All => steps[1].pick % 14,
         Mix::Allocations => steps[1].pick % 5,
         Mix::Stops | Mix::Auctions | Mix::Pegs => 7,
     };
-    let mut pair = Pair::new(fault, bounds, allocation);
+    let mut pair = new(bounds, allocation);
     if steps[3].pick.is_multiple_of(2) {
         pair.send(&continuous_calendar()).unwrap();
     }
@@ -125,6 +140,58 @@ fn matches_oracle_with_allocations() {
 #[test]
 fn matches_oracle_with_pegs() {
     compare(Mix::Pegs);
+}
+
+#[test]
+fn matches_oracle_around_zero() {
+    let mut total = Coverage::default();
+    for mix in [
+        Mix::All,
+        Mix::Stops,
+        Mix::Auctions,
+        Mix::Allocations,
+        Mix::Pegs,
+    ] {
+        let cases = operations().div_ceil(STREAM_LENGTH * 3) as u32;
+        let steps = proptest::collection::vec(step(), STREAM_LENGTH);
+        let coverage = std::cell::RefCell::new(Coverage::default());
+        let outcome = runner(cases, b"lockstep differential stream 078").run(&steps, |steps| {
+            let one = run_signed(&steps, mix, Fault::None).map_err(TestCaseError::fail)?;
+            coverage.borrow_mut().add(&one);
+            Ok(())
+        });
+        if let Err(error) = outcome {
+            panic!("{mix:?}: {error}");
+        }
+        total.add(&coverage.into_inner());
+    }
+    println!("around zero: {total:?}");
+    let reached = [
+        total.uncrossed,
+        total.stopped,
+        total.triggered,
+        total.pegged,
+    ];
+    let mut counts = total.by_sign.iter().chain(&reached);
+    assert!(
+        counts.all(|count| count * 5_000 > total.commands),
+        "{total:?}"
+    );
+}
+
+#[test]
+fn detects_each_injected_fault_around_zero() {
+    for (fault, mix) in [
+        (Fault::ZeroIsNoPrice, Mix::Stops),
+        (Fault::MidpointTowardsZero, Mix::Pegs),
+        (Fault::CollarTicksOffByOne, Mix::Auctions),
+    ] {
+        let mut runner = runner(1, b"lockstep differential stream 079");
+        let streams = proptest::collection::vec(step(), STREAM_LENGTH);
+        let mut streams = (0..100).map(|_| streams.new_tree(&mut runner).unwrap().current());
+        let is_detected = streams.any(|steps| run_signed(&steps, mix, fault).is_err());
+        assert!(is_detected, "{fault:?} was not detected");
+    }
 }
 
 /// `detects_each_injected_fault` shows that guards trip in these streams.

@@ -32,6 +32,7 @@ mod risk;
 mod robustness;
 mod roll;
 mod scenarios;
+mod signed;
 mod staging;
 mod stops;
 mod supervision;

@@ -67,6 +67,27 @@ fn outcome(driver: &mut Driver, commands: &[Command]) -> Vec<String> {
 }
 
 #[test]
+fn a_buy_at_zero_is_limited_at_the_negative_price_of_its_trade() {
+    under_each_limit(|driver, reason| {
+        let power = define_instrument(1, b"AAAA    ", 100, 1);
+        driver.send(&[power.option(PartTag::PRICE_MIN, (-5_000_000i32).to_le_bytes())]);
+        driver.send(&[hidden(2, 1, b'S', 50, -10_000)]);
+        let output = outcome(driver, &[order(1, 1, b'B', 11, 0)]);
+        let canceled = CancelReason::NotionalLimit as u8 as char;
+        assert_eq!(output, [format!("canceled #1 11 {canceled}")]);
+        driver.send(&[order(2, 2, b'S', 50, -10_000)]);
+        let output = outcome(
+            driver,
+            &[order(1, 2, b'B', 11, 0), order(1, 3, b'B', 10, 0)],
+        );
+        assert_eq!(
+            output,
+            [&format!("rejected #2 {reason}"), "executed #3 10 @-10000 R"]
+        );
+    });
+}
+
+#[test]
 fn o25_a_sell_is_valued_at_the_bid() {
     under_each_limit(|driver, reason| {
         driver.send(&[order(2, 1, b'B', 100, 10_000)]);
@@ -229,12 +250,27 @@ fn auction_cancel_chain_takes_few_rounds() {
 /// The limits for the random streams: quantities of about 30 and 90 at their usual prices.
 const ORDER_MAX: u64 = 3_050_000;
 const OPEN_MAX: u64 = 9_000_000;
+/// Both limits for prices around zero.
+const SIGNED_MAX: (u64, u64) = (15_000, 45_000);
 
 /// Applies random steps, with many market orders and sells far below the bids, under per-session
 /// (`S`) or per-firm (`F`) limits. Compares with the oracle and sums the executions. Returns the
-/// number of cancels for a notional limit.
-fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usize, String> {
-    let mut pair = Pair::new(Fault::None, (BOUNDS[1].0, 60), steps[0].pick % 14);
+/// number of cancels for a notional limit. The venue enforces `factor` times the limits that are checked.
+fn play(
+    steps: &[Step],
+    mix: Mix,
+    scope: u8,
+    factor: u64,
+    fault: Fault,
+    signed: bool,
+) -> Result<usize, String> {
+    let (bounds, allocation) = ((BOUNDS[1].0, 60), steps[0].pick % 14);
+    let (mut pair, (order_max, open_max)) = if signed {
+        (Pair::signed(fault, bounds, allocation, -2_000), SIGNED_MAX)
+    } else {
+        (Pair::new(fault, bounds, allocation), (ORDER_MAX, OPEN_MAX))
+    };
+    let enforced = (factor * order_max, factor * open_max);
     for id in 1..=3 {
         pair.send(&limits(scope, id, enforced))?;
     }
@@ -247,7 +283,9 @@ fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usi
             // The property requires constant limits that cover every firm.
             Request::SetLimits(_) | Request::DefineFirm(_) => {}
             request => {
-                let price = if step.side >= 4 && step.price % 2 == 0 {
+                let price = if signed && step.price % 2 == 0 {
+                    0
+                } else if step.side >= 4 && step.price % 2 == 0 {
                     100
                 } else {
                     MARKET
@@ -290,13 +328,13 @@ fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usi
             let key = (session, executed.user_ref.index, executed.user_ref.number);
             let sum = by_order.entry(key).or_insert(0);
             *sum += notional;
-            if *sum > ORDER_MAX {
+            if *sum > order_max {
                 return Err(format!("over the limit: order {key:?} executed {sum}"));
             }
             if scope == b'S' && b"OCH".contains(&executed.liquidity) {
                 let sum = in_auction.entry(session).or_insert(0);
                 *sum += notional;
-                if *sum > OPEN_MAX {
+                if *sum > open_max {
                     return Err(format!(
                         "over the limit: session {session} executed {sum} in an auction"
                     ));
@@ -319,6 +357,20 @@ fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usi
 
 #[test]
 fn executed_notional_never_exceeds_the_limit() {
+    check_executed_notional(false);
+}
+
+#[test]
+fn executed_notional_never_exceeds_the_limit_around_zero() {
+    check_executed_notional(true);
+    let mut runner = TestRunner::deterministic();
+    let streams = proptest::collection::vec(step(), 400);
+    let mut streams = (0..40).map(|_| streams.new_tree(&mut runner).unwrap().current());
+    let fault = Fault::NegativeNotionalIgnored;
+    assert!(streams.any(|steps| play(&steps, Mix::All, b'S', 1, fault, true).is_err()));
+}
+
+fn check_executed_notional(signed: bool) {
     let mut runner = TestRunner::deterministic();
     let streams = proptest::collection::vec(step(), 400);
     for mix in [
@@ -332,11 +384,11 @@ fn executed_notional_never_exceeds_the_limit() {
         for stream in 0..40 {
             let steps = streams.new_tree(&mut runner).unwrap().current();
             let scope = b"SF"[stream % 2];
-            let played = play(&steps, mix, scope, (ORDER_MAX, OPEN_MAX));
+            let played = play(&steps, mix, scope, 1, Fault::None, signed);
             cancels += played.unwrap_or_else(|error| panic!("{mix:?} {stream}: {error}"));
             if violations == 0 {
                 // Negative control: the check fails if the venue enforces higher limits.
-                let played = play(&steps, mix, scope, (2 * ORDER_MAX, 2 * OPEN_MAX));
+                let played = play(&steps, mix, scope, 2, Fault::None, signed);
                 violations +=
                     usize::from(played.is_err_and(|error| error.starts_with("over the limit")));
             }

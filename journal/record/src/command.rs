@@ -398,7 +398,7 @@ bodies! {
     /// Sets the reference price, which centres the static collar and breaks ties between auction
     /// prices.
     SetReferencePrice / ArchivedSetReferencePrice = SET_REFERENCE_PRICE(73, "set_reference_price") v 1 Halt, 16 bytes {
-        /// In 1/10,000, a multiple of the tick size; 0 = none.
+        /// A valid limit price of the instrument, or [`Price::NONE`](crate::Price::NONE) to remove the reference price.
         0 price: i64,
         8 instrument: u32,
         12 _reserved: u32,

@@ -225,6 +225,14 @@ impl PartTag {
     /// Identifies the admin command to which an operator's record belongs: see [`crate::Idempotency`].
     pub const IDEMPOTENCY_KEY: Self = Self(321);
 
+    /// i32 in an instrument's definition: its lowest price, zero or a negative multiple of the tick size. Absent: only
+    /// positive prices are valid.
+    pub const PRICE_MIN: Self = Self(330);
+    /// u32: maximum distance between a trade and the reference price, in ticks; 0 or absent = no limit.
+    pub const STATIC_COLLAR_TICKS: Self = Self(331);
+    /// u32: maximum distance between a trade and the last trade price, in ticks; 0 or absent = no limit.
+    pub const DYNAMIC_COLLAR_TICKS: Self = Self(332);
+
     /// Allocation in an instrument's definition: `F` price-time, `P` pro-rata, `T` price-time with a share for the
     /// first order.
     pub const ALLOCATION: Self = Self(260);

@@ -38,7 +38,10 @@ pub async fn records(
         Command::StartAuction(start) => start_auction(start, known).await?,
         Command::SetSchedule(set) => set_schedule(set, known).await?,
         Command::SetReferencePrice(set) => unsigned(&body::SetReferencePrice {
-            price: set.price.cast_signed(),
+            price: match set.price {
+                0 => lockstep_record::Price::NONE.0,
+                price => i64::try_from(price).unwrap_or(i64::MAX),
+            },
             instrument: instrument_id(&set.symbol, known).await?,
             _reserved: 0,
         }),

@@ -280,7 +280,8 @@ impl StateMachine {
             .instruments
             .get_clamped(resolved.instrument)
             .map_or(NONE, |listing| {
-                let tick = resolved.price / listing.tick_size.max(1);
+                let height = resolved.price.wrapping_sub(listing.origin.cast_unsigned());
+                let tick = height / listing.tick_size.max(1);
                 self.pool.level_at(&listing.book, resolved.side, tick)
             });
         resolved.level = select_unpredictable(enters, rests, order.level);

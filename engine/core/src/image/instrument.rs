@@ -12,6 +12,7 @@ pub(super) fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument)
     let Instrument {
         symbol,
         tick_size,
+        origin,
         lot_size,
         banded: _, // follows from its tick table
         retired,
@@ -24,9 +25,10 @@ pub(super) fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument)
     } = instrument;
     walk.bytes(symbol);
     walk.u32(tick_size);
+    walk.i32(origin);
     walk.u32(lot_size);
     walk.flag(retired);
-    walk.u32(last_price);
+    walk.i32(&mut last_price.0);
     let (mut kind, mut minimum, mut percent) = allocation.parts();
     walk.u8(&mut kind);
     walk.u32(&mut minimum);
@@ -72,12 +74,12 @@ pub(super) fn walk_statistics(walk: &mut impl Walk, statistics: &mut Statistics)
         trade_count,
         volume,
     } = statistics;
-    walk.u32(open_price);
-    walk.u32(high_price);
-    walk.u32(low_price);
-    walk.u32(last_price);
-    walk.u32(closing_price);
-    walk.u32(previous_close_price);
+    walk.i32(&mut open_price.0);
+    walk.i32(&mut high_price.0);
+    walk.i32(&mut low_price.0);
+    walk.i32(&mut last_price.0);
+    walk.i32(&mut closing_price.0);
+    walk.i32(&mut previous_close_price.0);
     walk.u32(trade_count);
     walk.u64(volume);
 }
@@ -121,7 +123,7 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
     }
     walk.u64(&mut indicates.0);
     walk_rules(walk, rules);
-    walk.u32(reference_price);
+    walk.i32(&mut reference_price.0);
     if !phase.is_legal() {
         walk.refuse("a schedule or an auction rule is invalid");
     }
@@ -131,6 +133,8 @@ pub(super) fn walk_rules(walk: &mut impl Walk, rules: &mut AuctionRules) {
     let AuctionRules {
         static_collar,
         dynamic_collar,
+        static_collar_ticks,
+        dynamic_collar_ticks,
         collar_action,
         duration_ms,
         random_end_ms,
@@ -138,6 +142,8 @@ pub(super) fn walk_rules(walk: &mut impl Walk, rules: &mut AuctionRules) {
     } = rules;
     walk.u32(static_collar);
     walk.u32(dynamic_collar);
+    walk.u32(static_collar_ticks);
+    walk.u32(dynamic_collar_ticks);
     walk.u8(collar_action);
     walk.u32(duration_ms);
     walk.u32(random_end_ms);

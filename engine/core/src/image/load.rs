@@ -236,14 +236,20 @@ impl StateMachine {
         walk_ticks(reader, self.ticks.get_mut(id));
         reader.check()?;
         let (tick_size, lot_size) = (instrument.tick_size, instrument.lot_size);
-        let legal = (1..=TICK_MAX).contains(&tick_size) && lot_size != 0;
+        let legal =
+            (1..=TICK_MAX).contains(&tick_size) && instrument.grid().is_legal() && lot_size != 0;
         if !legal || self.instruments.find(instrument.symbol).is_some() {
-            return Err(reader
-                .invalid("an instrument has an invalid tick or lot size, or a duplicate symbol"));
+            return Err(reader.invalid(
+                "an instrument has an invalid tick size, origin or lot size, or a duplicate symbol",
+            ));
         }
         self.instruments
-            .define(id, instrument.symbol, tick_size, lot_size);
-        if instrument.last_price > TICK_MAX {
+            .define(id, instrument.symbol, instrument.grid(), lot_size);
+        let last = instrument
+            .last_price
+            .get()
+            .map(|price| instrument.grid().height(price));
+        if last.is_some_and(|height| !(1..=u64::from(TICK_MAX)).contains(&height)) {
             return Err(reader.invalid("a last price is out of range"));
         }
         let ticks = self.ticks.get(id);

@@ -100,7 +100,7 @@ pub(super) fn walk_waiting(walk: &mut impl Walk, waiting: &mut Waiting, trigger:
         offset,
         fixed,
     } = trigger;
-    walk.u64(price);
+    walk.i64(price);
     walk.u32(extreme);
     walk.u32(offset);
     walk.u32(fixed);
@@ -118,8 +118,6 @@ pub(super) fn walk_peg(walk: &mut impl Walk, peg: &mut Peg) {
         Some(known) if known as u8 == letter => *kind = known,
         _ => walk.refuse("a peg is unknown"),
     }
-    let mut bits = offset.cast_unsigned();
-    walk.u32(&mut bits);
-    *offset = bits.cast_signed();
-    walk.u64(price);
+    walk.i32(offset);
+    walk.i64(price);
 }

@@ -34,6 +34,18 @@ pub(crate) trait Walk {
         self.bytes(&mut bytes);
         *value = u64::from_le_bytes(bytes);
     }
+    #[inline(always)]
+    fn i32(&mut self, value: &mut i32) {
+        let mut bytes = value.to_le_bytes();
+        self.bytes(&mut bytes);
+        *value = i32::from_le_bytes(bytes);
+    }
+    #[inline(always)]
+    fn i64(&mut self, value: &mut i64) {
+        let mut bytes = value.to_le_bytes();
+        self.bytes(&mut bytes);
+        *value = i64::from_le_bytes(bytes);
+    }
     /// Signed 128 bits, for notional sums.
     #[inline(always)]
     fn i128(&mut self, value: &mut i128) {

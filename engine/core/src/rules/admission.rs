@@ -24,7 +24,7 @@ const SECONDS_PER_DAY: u32 = 86_400;
 /// The values that a new order and a replacement have in common.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OrderRequest {
-    pub price: u64,
+    pub price: i64,
     /// Total quantity of the replace chain.
     pub quantity: u32,
     pub side: u8,
@@ -194,7 +194,7 @@ impl StateMachine {
         let lot = instrument.lot_size;
         let id = Locate(instrument.book.id);
         let floor = options.max_floor;
-        let market = Price(request.price as i64).is_market();
+        let market = Price(request.price).is_market();
         let auction = request.cross_type != b'N';
         let plain = request.time_in_force == b'3' || request.display == b'N' || market || auction;
         let random = options.random_reserves;
@@ -224,23 +224,17 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Returns whether the instrument's tick sizes allow a price.
-    #[inline(always)]
-    pub(crate) fn on_tick(&self, instrument: &Instrument, price: u64) -> bool {
-        price.is_multiple_of(u64::from(instrument.tick_size))
-            && (!instrument.banded || self.ticks.get(Locate(instrument.book.id)).allows(price))
-    }
-
     /// Returns whether an instrument's own limit allows a quantity that failed the fast-path check.
     #[cold]
     fn takes_quantity(&self, id: Locate, quantity: u32) -> bool {
         quantity != 0 && u64::from(quantity) <= self.value_at(QUANTITY_MAX, id)
     }
 
-    /// Returns whether a limit or stop price exceeds the instrument's `price_max`.
+    /// Returns whether a price is on the instrument's grid and at most its `price_max`. Ignores tick bands.
     #[cold]
-    pub(crate) fn is_too_high(&self, instrument: &Instrument, price: u64) -> bool {
-        price > self.value_at(PRICE_MAX, Locate(instrument.book.id))
+    pub(crate) fn is_valid_price(&self, instrument: &Instrument, price: i64) -> bool {
+        let price_max = self.value_at(PRICE_MAX, Locate(instrument.book.id));
+        instrument.grid().contains(price) && price <= price_max.cast_signed()
     }
 
     /// Returns the limit, and its tick unless it is a market order.
@@ -251,19 +245,26 @@ impl StateMachine {
         request: &OrderRequest,
         options: &Options,
     ) -> Result<(Limit, Option<u32>), RejectReason> {
-        if request.price > self.features.fast_price_max {
-            if Price(request.price as i64).is_market() && options.post_only != b'P' {
+        // The origin is not positive, so a price is never above its height.
+        let height = instrument.grid().height(request.price);
+        if height > self.features.fast_price_max {
+            if Price(request.price).is_market() && options.post_only != b'P' {
                 return Ok((Limit::Market, None));
             }
-            if self.is_too_high(instrument, request.price) {
+            if !self.is_valid_price(instrument, request.price) {
                 return Err(RejectReason::InvalidPrice);
             }
         }
-        if request.price == 0 || !self.on_tick(instrument, request.price) {
+        let tick_size = u64::from(instrument.tick_size);
+        let bands = || self.ticks.get(Locate(instrument.book.id));
+        if height == 0
+            || !height.is_multiple_of(tick_size)
+            || (instrument.banded && !bands().allows(request.price))
+        {
             return Err(RejectReason::InvalidPrice);
         }
         // PRICE_CEILING is within a tick's range.
-        let tick = (request.price / u64::from(instrument.tick_size)) as u32;
+        let tick = (height / tick_size) as u32;
         Ok((Limit::Tick(tick), Some(tick)))
     }
 }

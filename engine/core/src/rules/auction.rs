@@ -9,6 +9,7 @@ use crate::rules::attribution::deliver_execution;
 use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
+use crate::state::price::OptionalPrice;
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::session::{owner_ref, owner_session};
 use crate::state::trading_state::TradingState;
@@ -40,10 +41,10 @@ impl StateMachine {
 
     /// Calculates what an uncrossing at the end of a state would do, without doing it.
     pub(crate) fn equilibrium(&self, id: Locate, state: TradingState) -> Option<Equilibrium> {
-        let reference = match self.instruments.phase(id).reference_price {
-            0 => None,
-            price => Some(price / self.instruments.get(id).tick_size),
-        };
+        let grid = self.instruments.get(id).grid();
+        // The grid may have changed since the reference price was set.
+        let valid = |price| grid.tick(price).min(grid.tick_max()).max(1);
+        let reference = self.instruments.phase(id).reference_price.get().map(valid);
         self.pool
             .equilibrium(self.auction_books(id, state), reference)
     }
@@ -64,13 +65,13 @@ impl StateMachine {
                     Some(Side::Buy) => b'B',
                     Some(Side::Sell) => b'S',
                 };
-                let price = u64::from(e.tick) * u64::from(instrument.tick_size);
+                let price = instrument.grid().price(e.tick);
                 (price, e.quantity, e.imbalance, side)
             }
         };
         out.control(&Control::Indication {
             instrument: self.instruments.id(id),
-            price: Price(price as i64),
+            price: Price(price),
             quantity,
             imbalance,
             imbalance_side: side,
@@ -90,9 +91,7 @@ impl StateMachine {
         let Some(equilibrium) = self.equilibrium(id, state) else {
             return;
         };
-        let price = Price(
-            (u64::from(equilibrium.tick) * u64::from(self.instruments.get(id).tick_size)) as i64,
-        );
+        let price = Price(self.instruments.get(id).grid().price(equilibrium.tick));
         let first_match = self.last_match;
         let mut left = equilibrium.quantity;
         while left != 0 {
@@ -100,7 +99,7 @@ impl StateMachine {
         }
         let trades = (self.last_match - first_match) as u32;
         self.auction_traded(id, state, price, equilibrium.quantity, trades);
-        self.traded_at(id, equilibrium.tick, equilibrium.tick);
+        self.traded_at(id, price.0, price.0);
         out.control(&Control::Uncrossed {
             instrument: self.instruments.id(id),
             price,
@@ -203,9 +202,9 @@ impl StateMachine {
         quantity: u64,
         trades: u32,
     ) {
-        let price = price.0 as u32;
         let statistics = &mut self.instruments.get_mut(id).statistics;
-        statistics.traded(price, price, quantity, trades);
+        statistics.traded(price.0, price.0, quantity, trades);
+        let price = OptionalPrice::some(price.0);
         if state == TradingState::ClosingAuction {
             statistics.closing_price = price;
         }

@@ -2,7 +2,7 @@
 //!
 //! Collars limit only trades; a resting order may have any price. Both collars are calculated before the order trades.
 
-use crate::book::{Limit, TICK_MAX};
+use crate::book::Limit;
 use crate::rules::execution::{Aggressor, Outcome};
 use crate::rules::outbox::Outbox;
 use crate::state::instrument::Instrument;
@@ -13,32 +13,28 @@ use crate::state::trading_state::TradingState;
 use lockstep_record::event::{CancelReason, EventSink};
 use lockstep_record::{Locate, Side};
 
-/// A collar's width is in units of 1/10,000.
-const WHOLE: u64 = 10_000;
+/// A percentage collar's width is in units of 1/10,000.
+const WHOLE: i64 = 10_000;
 
 /// The worst tick at which an order of a side may trade; `None` = any.
 pub(crate) fn collar_tick(instrument: &Instrument, phase: &Phase, side: Side) -> Option<u32> {
-    let reference = phase.reference_price;
-    let last = match instrument.statistics.last_price {
-        0 => reference,
-        last => last,
-    };
+    let (grid, rules, reference) = (instrument.grid(), &phase.rules, phase.reference_price);
+    let last = instrument.statistics.last_price.or(reference);
     let collars = [
-        (reference, phase.rules.static_collar),
-        (last, phase.rules.dynamic_collar),
+        (reference, rules.static_collar, rules.static_collar_ticks),
+        (last, rules.dynamic_collar, rules.dynamic_collar_ticks),
     ];
-    let ticks = collars
-        .into_iter()
-        .filter(|&(around, width)| around != 0 && width != 0)
-        .map(|(around, width)| {
-            let (around, tick_size) = (u64::from(around), u64::from(instrument.tick_size));
-            let distance = around * u64::from(width) / WHOLE;
-            let tick = match side {
-                Side::Buy => (around + distance) / tick_size,
-                Side::Sell => around.saturating_sub(distance).div_ceil(tick_size),
-            };
-            tick.min(u64::from(TICK_MAX)) as u32
-        });
+    let ticks = collars.into_iter().filter_map(|(around, fraction, ticks)| {
+        // A price from before `price_min` was raised centres no collar.
+        let around = around.get().filter(|&price| price > grid.price(0))?;
+        let relative = (fraction != 0).then(|| around * i64::from(fraction) / WHOLE);
+        let absolute = (ticks != 0).then(|| i64::from(ticks) * i64::from(grid.tick_size));
+        let distance = relative.into_iter().chain(absolute).min()?;
+        Some(match side {
+            Side::Buy => grid.tick(around + distance),
+            Side::Sell => grid.tick_up(around - distance),
+        })
+    });
     match side {
         Side::Buy => ticks.min(),
         Side::Sell => ticks.max(),

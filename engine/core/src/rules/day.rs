@@ -224,7 +224,7 @@ impl StateMachine {
     fn begin_statistics(&mut self, id: Locate) {
         let statistics = &mut self.instruments.get_mut(id).statistics;
         statistics.begin_day();
-        if statistics.previous_close_price != 0 {
+        if statistics.previous_close_price.get().is_some() {
             let close = statistics.previous_close_price;
             self.instruments.phase_mut(id).reference_price = close;
         }
@@ -255,7 +255,7 @@ impl StateMachine {
                     user_ref: owner_ref(order.owner, order.number),
                     reason: b'R',
                     display_quantity: Some(shown),
-                    display_price: Some(Price(price as i64)),
+                    display_price: Some(Price(price)),
                     secondary_reference: Some(OrderReference(detail.reference)),
                     open_quantity: (self.day.timeline != 0 && open != shown).then_some(open),
                 };

@@ -12,6 +12,7 @@ use crate::state::credential::PasswordHash;
 use crate::state::features::PRICE_CEILING;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
+use crate::state::price::Grid;
 use crate::state::registry::{PRICE_MAX, QUANTITY_MAX};
 use crate::state::schedule::AuctionRules;
 use crate::state::session::PERMITTED_FIRMS_MAX;
@@ -199,8 +200,7 @@ impl StateMachine {
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let id = self.locate(body.instrument.to_native());
-        let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
-        let (ticks, allocation, rules) =
+        let (grid, ticks, allocation, rules) =
             self.check_instrument(record, body, &self.nothing_pending())?;
         if !self.instruments.is_defined(id) {
             // The locate may still have positions of the instrument that the last roll freed.
@@ -208,7 +208,7 @@ impl StateMachine {
         }
         self.set_allocation(id, allocation);
         self.instruments
-            .define(id, body.symbol, tick_size, lot_size);
+            .define(id, body.symbol, grid, body.lot_size.to_native());
         self.instruments.get_mut(id).banded = ticks.count != 0;
         *self.ticks.get_mut(id) = ticks;
         self.instruments.phase_mut(id).rules = rules;
@@ -222,7 +222,7 @@ impl StateMachine {
         record: &Record<'_>,
         body: &ArchivedDefineInstrument,
         pending: &Pending,
-    ) -> Result<(TickTable, Allocation, AuctionRules), Refusal> {
+    ) -> Result<(Grid, TickTable, Allocation, AuctionRules), Refusal> {
         let id = self.locate(body.instrument.to_native());
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
         let id_max = pending.bounds.instruments_max;
@@ -250,6 +250,12 @@ impl StateMachine {
         let ticks = TickTable::read(record, tick_size, PRICE_CEILING).ok_or(Refusal::Value)?;
         let allocation = allocation_of(record).ok_or(Refusal::Value)?;
         let rules = AuctionRules::of(record).ok_or(Refusal::Value)?;
+        let price_min = record.parts().find(PartTag::PRICE_MIN);
+        let price_min = price_min.map(|part| part.i32().ok_or(Refusal::Value));
+        let grid = Grid::new(tick_size, price_min.transpose()?).ok_or(Refusal::PriceMin)?;
+        if grid.is_signed() && rules.has_percent_collar() {
+            return Err(Refusal::PercentCollar);
+        }
         let has_orders = self.instruments.is_defined(id)
             && (!self.instruments.is_empty(id)
                 || self.stops.any_of(id.0)
@@ -257,14 +263,14 @@ impl StateMachine {
         if has_orders {
             let now = self.instruments.get(id);
             let is_fixed = self.day.open && !self.features.live_allocation;
-            if now.tick_size != tick_size
+            if now.grid() != grid
                 || now.symbol != body.symbol
                 || is_fixed && now.allocation != allocation
             {
                 return Err(Refusal::LiveOrders);
             }
         }
-        Ok((ticks, allocation, rules))
+        Ok((grid, ticks, allocation, rules))
     }
 
     /// The largest tick size (in 1/10,000) and lot size with which an instrument could trade. The features `price_max`

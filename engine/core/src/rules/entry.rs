@@ -220,7 +220,7 @@ impl StateMachine {
     pub(crate) fn execute_or_hold<S: EventSink>(
         &mut self,
         order: &Aggressor,
-        price: u64,
+        price: i64,
         detail: &Detail,
         options: &Options,
         out: &mut Outbox<'_, S>,
@@ -238,7 +238,7 @@ impl StateMachine {
 #[inline(always)]
 fn request_of(body: &ArchivedEnterOrder) -> OrderRequest {
     OrderRequest {
-        price: body.price.to_native().cast_unsigned(),
+        price: body.price.to_native(),
         quantity: body.quantity.to_native(),
         side: body.side,
         time_in_force: body.time_in_force,
@@ -282,7 +282,7 @@ impl Detail {
         owner: u32,
         number: u32,
         quantity: u32,
-        price: u64,
+        price: i64,
         symbol: [u8; 8],
         options: Parts<'a>,
     ) -> OrderTerms<'a> {
@@ -291,7 +291,7 @@ impl Detail {
             side: self.side,
             quantity,
             symbol,
-            price: Price(price as i64),
+            price: Price(price),
             time_in_force: self.time_in_force,
             display: self.display,
             order_reference: OrderReference(self.reference),

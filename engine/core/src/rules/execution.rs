@@ -17,6 +17,7 @@ use crate::state::guard::Guarded;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::state::peg::{Pegs, PricedPeg};
+use crate::state::price::{Grid, OptionalPrice};
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::risk::{Counted, Risk};
 use crate::state::session::{Sessions, owner_ref, owner_session};
@@ -115,7 +116,7 @@ struct Executions<'a, 'b, S> {
     risk: &'a mut Risk,
     out: &'a mut Outbox<'b, S>,
     instrument: Locate,
-    tick_size: u32,
+    grid: Grid,
     lot_size: u32,
     random_seed: u64,
     /// The aggressor's side.
@@ -189,7 +190,7 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
 impl<S: EventSink> Executions<'_, '_, S> {
     #[inline(always)]
     fn price(&self, fill: &Fill) -> Price {
-        Price((u64::from(fill.tick) * u64::from(self.tick_size)) as i64)
+        Price(self.grid.price(fill.tick))
     }
 
     /// The resting order's contribution to the risk totals.
@@ -223,7 +224,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             price: u64::from(self.extensions.get(detail.extension).valuation),
         };
         let limit = self.pegs.get(detail.extension).price;
-        let price = u64::from(priced.tick) * u64::from(self.tick_size);
+        let price = self.grid.magnitude(priced.tick);
         if price <= live_cap(self.risk, &counted, &order, limit) {
             return false;
         }
@@ -433,7 +434,7 @@ impl StateMachine {
             risk: &mut self.risk,
             out,
             instrument: order.instrument,
-            tick_size: instrument.tick_size,
+            grid: instrument.grid(),
             lot_size: instrument.lot_size,
             random_seed: self.random_seed,
             side,
@@ -484,12 +485,11 @@ impl StateMachine {
         self.work.done += self.features.work_max - executions_left;
         if traded != 0 {
             let trades = (self.last_match - first_match) as u32;
-            let tick_size = instrument.tick_size;
-            let [low, high] = [first, last].map(|tick| tick * tick_size);
+            let prices = [first, last].map(|tick| instrument.grid().price(tick));
             instrument
                 .statistics
-                .traded(low, high, u64::from(traded), trades);
-            self.traded_at(order.instrument, first, last);
+                .traded(prices[0], prices[1], u64::from(traded), trades);
+            self.traded_at(order.instrument, prices[0], prices[1]);
             if first != last && self.active.is_guarded {
                 self.count_order_event(Guarded::TradesThrough, order, Limit::Tick(first.max(last)));
             }
@@ -502,15 +502,11 @@ impl StateMachine {
         }
     }
 
-    /// Records that an order traded from tick `first` to tick `last`: sets the last trade price and
+    /// Records that an order traded from price `first` to price `last`: sets the last trade price and
     /// triggers stops.
     #[inline(always)]
-    pub(crate) fn traded_at(&mut self, instrument: Locate, first: u32, last: u32) {
-        let listing = self.instruments.get_mut(instrument);
-        // No trade is above PRICE_CEILING.
-        let price = |tick: u32| (u64::from(tick) * u64::from(listing.tick_size)) as u32;
-        let (first, last) = (price(first), price(last));
-        listing.last_price = last;
+    pub(crate) fn traded_at(&mut self, instrument: Locate, first: i64, last: i64) {
+        self.instruments.get_mut(instrument).last_price = OptionalPrice::some(last);
         if self.stops.any() {
             // The prices of one order's trades are monotonic, so the trades in between trigger no
             // additional stops.
@@ -526,12 +522,12 @@ impl StateMachine {
 }
 
 /// The cap of a live order without a hidden reserve that was entered at the price `limit`. It is
-/// never below that price, because lowering a risk limit does not affect accepted orders.
-pub(crate) fn live_cap(risk: &Risk, counted: &Counted, order: &Order, limit: u64) -> u64 {
-    let floor = if Price(limit as i64).is_market() {
+/// never below its absolute value, because lowering a risk limit does not affect accepted orders.
+pub(crate) fn live_cap(risk: &Risk, counted: &Counted, order: &Order, limit: i64) -> u64 {
+    let floor = if Price(limit).is_market() {
         0
     } else {
-        limit
+        limit.unsigned_abs()
     };
     risk.price_cap(counted, order.open, order.executed)
         .max(floor)

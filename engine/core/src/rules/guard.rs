@@ -52,9 +52,9 @@ impl StateMachine {
     /// Counts an event of an order whose quantity or `price` is above the previous limit.
     #[cold]
     pub(super) fn count_order_event(&mut self, what: Guarded, order: &Aggressor, price: Limit) {
-        let tick_size = self.instruments.get(order.instrument).tick_size;
+        let grid = self.instruments.get(order.instrument).grid();
         let price = match price {
-            Limit::Tick(tick) => u64::from(tick) * u64::from(tick_size),
+            Limit::Tick(tick) => grid.price(tick).max(0).cast_unsigned(),
             Limit::Market => 0,
         };
         let quantity = u64::from(order.open) + u64::from(order.executed);

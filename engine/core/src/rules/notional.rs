@@ -1,13 +1,14 @@
 //! Enforces notional limits at actual execution prices (`docs/matching.md`, "Notional limits").
 //!
-//! A limit price bounds a buy's notional, but not a sell's, and a market order has no price. So an order is checked at
-//! entry at its *valuation*, and again whenever it is about to execute above its own limit price. It never executes
-//! above its *cap*: the highest price at which its quantity fits the limits. Callers of the second check test
+//! Notional is quantity times the *absolute* price. A limit price does not bound it: a sell may trade far above its
+//! limit, a buy at 0 may trade at -500, and a market order has no price. So an order is checked at entry at its
+//! *valuation*, and again whenever it is about to execute further from zero than its own limit price. It never executes
+//! beyond its *cap*: the highest absolute price at which its quantity fits the limits. Callers of the second check test
 //! `risk.tracking` first, so a venue without limits and positions pays one branch.
 
+use crate::book::Limit;
 use crate::book::pool::{LANES, side_of};
 use crate::book::uncross::market_tick;
-use crate::book::{Limit, TICK_MAX};
 use crate::rules::admission::Admitted;
 use crate::rules::execution::{Aggressor, Outcome, live_cap};
 use crate::rules::outbox::Outbox;
@@ -22,45 +23,56 @@ use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink};
 use lockstep_record::{Locate, Side};
 
-/// Rounds in which an auction is checked at its exact price. Each cancel can raise the price and
+/// Rounds in which an auction is checked at its exact price. Each cancel can move the price and
 /// require another round, so later rounds use twice the price, which limits their number to the
 /// bits of a price.
 const EXACT_ROUNDS: u32 = 8;
 
 impl StateMachine {
-    /// The price at which a new order with a valid `price` is checked against notional limits, in 1/10,000. It must not
+    /// The absolute price at which a new order with a valid `price` is checked against notional limits. It must not
     /// depend on hidden orders, because a reject would reveal them.
     #[inline(always)]
     pub(crate) fn valuation(
         &self,
         id: Locate,
         admitted: &Admitted,
-        price: u64,
-        stop_price: u64,
+        price: i64,
+        stop_price: i64,
     ) -> u32 {
-        // Valid prices are at most PRICE_CEILING, which has 31 bits.
-        let mut valuation = match (admitted.side, admitted.limit) {
-            (Side::Buy, Limit::Tick(_)) => return price as u32,
-            (Side::Sell, Limit::Tick(_)) => price as u32,
-            (_, Limit::Market) => 0,
+        let (instrument, side) = (self.instruments.get(id), admitted.side);
+        let grid = instrument.grid();
+        let is_market = admitted.limit == Limit::Market;
+        // Valid prices have at most 31 bits and a sign.
+        let mut valuation = if is_market { 0 } else { price.abs() };
+        if side == Side::Buy && !is_market && !grid.is_signed() {
+            return valuation as u32;
+        }
+        // A limit order trades only at prices that are better than its limit.
+        let mut consider = |price: Option<i64>| {
+            valuation = valuation.max(price.map_or(0, |price| match side {
+                _ if is_market => price.abs(),
+                Side::Buy => -price,
+                Side::Sell => price,
+            }));
         };
-        let instrument = self.instruments.get(id);
         if admitted.takes {
-            let best = instrument.book.best(admitted.side.opposite());
-            valuation = valuation.max(best.unwrap_or(0) * instrument.tick_size);
+            consider(
+                instrument
+                    .book
+                    .best(side.opposite())
+                    .map(|tick| grid.price(tick)),
+            );
         }
         if admitted.stop || admitted.peg || !admitted.takes {
-            let last = match instrument.last_price {
-                0 => self.instruments.phase(id).reference_price,
-                last => last,
-            };
-            valuation = valuation.max(last).max(stop_price as u32);
+            let reference = self.instruments.phase(id).reference_price;
+            consider(instrument.last_price.or(reference).get());
+            consider(Some(stop_price));
         }
-        valuation
+        valuation as u32
     }
 
-    /// The cap of an order that is about to trade or rest, in ticks; `TICK_MAX` if it has none.
-    pub(crate) fn cap_tick(&self, order: &Aggressor, detail: &Detail) -> u32 {
+    /// The cap of an order that is about to trade or rest.
+    pub(crate) fn cap(&self, order: &Aggressor, detail: &Detail) -> u64 {
         let counted = Counted {
             session: owner_session(order.owner),
             firm: detail.firm(),
@@ -70,22 +82,32 @@ impl StateMachine {
             price: u64::from(self.extensions.of(detail.extension).valuation),
         };
         let cap = self.risk.price_cap(&counted, order.open, order.executed);
-        let tick = cap / u64::from(self.instruments.get(order.instrument).tick_size);
-        (tick.min(u64::from(TICK_MAX)) as u32).max(order.admitted.rests_at.unwrap_or(0))
+        let grid = self.instruments.get(order.instrument).grid();
+        cap.max(order.admitted.rests_at.map_or(0, |own| grid.magnitude(own)))
     }
 
-    /// The cap of an aggressor in ticks, if it could otherwise trade above it.
+    /// The cap of an aggressor, if it could otherwise trade beyond it.
     #[inline(never)]
-    pub(crate) fn binding_cap(&self, order: &Aggressor, detail: &Detail) -> Option<u32> {
-        let highest = match (order.admitted.side, order.admitted.limit) {
-            (Side::Buy, Limit::Tick(tick)) => tick,
-            (Side::Buy, Limit::Market) => TICK_MAX,
-            (Side::Sell, _) => self.next_tick(order)?,
-        };
-        if order.admitted.rests_at.is_some_and(|own| highest <= own) {
+    pub(crate) fn binding_cap(&self, order: &Aggressor, detail: &Detail) -> Option<u64> {
+        let Admitted {
+            side,
+            limit,
+            rests_at,
+            ..
+        } = order.admitted;
+        let grid = self.instruments.get(order.instrument).grid();
+        // Its trades lie between its next one and its limit, so one of these is furthest from zero.
+        let mut highest = grid.magnitude(match limit {
+            Limit::Tick(tick) => tick,
+            Limit::Market => market_tick(side),
+        });
+        if side == Side::Sell || grid.is_signed() {
+            highest = highest.max(grid.magnitude(self.next_tick(order)?));
+        }
+        if rests_at.is_some_and(|own| highest <= grid.magnitude(own)) {
             return None;
         }
-        let cap = self.cap_tick(order, detail);
+        let cap = self.cap(order, detail);
         (highest > cap).then_some(cap)
     }
 
@@ -106,24 +128,36 @@ impl StateMachine {
     }
 
     /// Executes an aggressor up to its cap, and cancels the remainder if its next trade would be
-    /// above it. A sell's first trade is its highest, so a capped sell does not trade at all.
+    /// beyond it. An order cannot skip its best price, so a sell above its cap or a buy below the negated cap does not
+    /// trade at all.
     #[cold]
     #[inline(never)]
     pub(crate) fn execute_capped<S: EventSink>(
         &mut self,
         order: &Aggressor,
-        cap: u32,
+        cap: u64,
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) -> Outcome {
         let mut outcome = Outcome::untraded(order);
-        if order.admitted.side == Side::Buy {
+        let grid = self.instruments.get(order.instrument).grid();
+        // A binding cap is below the magnitude of a tick, so it fits.
+        let cap = cap.cast_signed();
+        let next = |machine: &Self| machine.next_tick(order).map(|tick| grid.price(tick));
+        let (starts_beyond, limit) = match order.admitted.side {
+            Side::Buy => (next(self).is_some_and(|price| price < -cap), grid.tick(cap)),
+            Side::Sell => (
+                next(self).is_some_and(|price| price > cap),
+                grid.tick_up(-cap),
+            ),
+        };
+        if !starts_beyond {
             let mut capped = *order;
-            capped.admitted.limit = Limit::Tick(cap);
+            capped.admitted.limit = Limit::Tick(limit);
             // The cap does not bind this copy, so `execute` does not recurse further.
             outcome = self.execute(&capped, detail, out);
             let minimum_missed = order.min_quantity != 0 && outcome.traded == 0;
-            let is_stopped = self.next_tick(order).is_some_and(|tick| tick > cap);
+            let is_stopped = next(self).is_some_and(|price| price.abs() > cap);
             if outcome.left == 0 || minimum_missed || !is_stopped {
                 return outcome;
             }
@@ -135,7 +169,7 @@ impl StateMachine {
     /// Returns whether a resting pegged order would exceed a notional limit at its current price.
     pub(crate) fn exceeds_notional(&self, priced: &PricedPeg) -> bool {
         let id = self.pool.order(priced.slot).instrument();
-        let price = u64::from(priced.tick) * u64::from(self.instruments.get(id).tick_size);
+        let price = self.instruments.get(id).grid().magnitude(priced.tick);
         self.risk.tracking && price > self.cap_of(priced.slot)
     }
 
@@ -153,13 +187,20 @@ impl StateMachine {
         state: TradingState,
         out: &mut Outbox<'_, S>,
     ) {
-        let (mut checked, mut round) = (0, 0);
-        while let Some(next) = self.equilibrium(id, state).filter(|e| e.tick > checked) {
-            checked = next
-                .tick
-                .saturating_mul(if round < EXACT_ROUNDS { 1 } else { 2 });
+        let grid = self.instruments.get(id).grid();
+        // The orders that are left fit at every price in `lowest..=highest`.
+        let (mut lowest, mut highest, mut round) = (0, 0, 0);
+        while let Some(next) = self.equilibrium(id, state).map(|e| grid.price(e.tick))
+            && !(lowest..=highest).contains(&next)
+        {
+            let checked = next * if round < EXACT_ROUNDS { 1 } else { 2 };
+            (lowest, highest) = (lowest.min(checked), highest.max(checked));
             round += 1;
-            let price = u64::from(checked) * u64::from(self.instruments.get(id).tick_size);
+            let price = checked.unsigned_abs();
+            let revalued = |counted: Counted| Counted {
+                price: price.max(counted.price),
+                ..counted
+            };
             // An order that fits counts at this price while the following ones are checked, because they execute
             // together.
             self.for_each_undervalued(id, state, checked, |machine, slot| {
@@ -169,34 +210,36 @@ impl StateMachine {
                 }
                 let (counted, open) = (machine.counted(slot), machine.open_of(slot));
                 machine.risk.closed(&counted, open);
-                machine.risk.opened(&Counted { price, ..counted }, open);
+                machine.risk.opened(&revalued(counted), open);
             });
             self.for_each_undervalued(id, state, checked, |machine, slot| {
                 out.sink.progress();
                 let (counted, open) = (machine.counted(slot), machine.open_of(slot));
-                machine.risk.closed(&Counted { price, ..counted }, open);
+                machine.risk.closed(&revalued(counted), open);
                 machine.risk.opened(&counted, open);
             });
         }
     }
 
-    /// Visits the orders of an auction that count at less than `tick` but may execute at it: market orders, and sells
-    /// with a lower limit. `visit` may cancel the order.
+    /// Visits the orders of an auction whose limit does not bound their notional at `price`: market orders, and sells
+    /// below a positive price or buys above a negative one. `visit` may cancel the order.
     fn for_each_undervalued(
         &mut self,
         id: Locate,
         state: TradingState,
-        tick: u32,
+        price: i64,
         mut visit: impl FnMut(&mut Self, u32),
     ) {
+        let grid = self.instruments.get(id).grid();
         let takes_part = |book_kind: &BookKind| {
             *book_kind != BookKind::Close || state == TradingState::ClosingAuction
         };
         for book_kind in BookKind::ALL.into_iter().filter(takes_part) {
             for lane in 0..LANES {
                 let is_undervalued = |&(_, limit): &(u32, u32)| match side_of(lane) {
-                    Side::Buy => limit == market_tick(Side::Buy),
-                    Side::Sell => limit < tick,
+                    Side::Buy if price < 0 => grid.price(limit) > price,
+                    Side::Sell if price > 0 => grid.price(limit) < price,
+                    side => limit == market_tick(side),
                 };
                 let mut next =
                     self.pool

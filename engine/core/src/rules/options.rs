@@ -10,6 +10,7 @@ use crate::state::order::{
     Detail, KEPT_ATTRIBUTED, KEPT_CUSTOMER_TYPE, KEPT_FIRM, KEPT_GROUP_ID, KEPT_POST_ONLY,
     KEPT_SELF_TRADE, KEPT_TRADE_NOW, PackedOptions,
 };
+use crate::state::price::Grid;
 use lockstep_record::{Part, PartTag, Parts, Policy, Timestamp, write_part};
 
 /// Maximum length of echoed options: every known option once, with part header and padding.
@@ -65,7 +66,7 @@ options! {
     max_floor: u32 = 0, MAX_FLOOR, u32;
     price_type: u8 = b'L', PRICE_TYPE, u8;
     peg_offset: i32 = 0, PEG_OFFSET, i32;
-    discretion_price: u64 = 0, DISCRETION_PRICE, u64;
+    discretion_price: i64 = 0, DISCRETION_PRICE, i64;
     discretion_price_type: u8 = b'L', DISCRETION_PRICE_TYPE, u8;
     discretion_peg_offset: i32 = 0, DISCRETION_PEG_OFFSET, i32;
     post_only: u8 = b'N', POST_ONLY, u8;
@@ -79,7 +80,7 @@ options! {
     locate_broker: [u8; 4] = [b' '; 4], LOCATE_BROKER, alpha;
     side: u8 = 0, SIDE, u8;
     user_ref_idx: u8 = 0, USER_REF_IDX, u8;
-    stop_price: u64 = 0, STOP_PRICE, u64;
+    stop_price: i64 = 0, STOP_PRICE, i64;
     stop_kind: u8 = 0, STOP_KIND, u8;
     trail_offset: i32 = 0, TRAIL_OFFSET, i32;
     self_trade_prevention: u8 = 0, SELF_TRADE_PREVENTION, u8;
@@ -103,7 +104,7 @@ macro_rules! to_part {
     )*};
 }
 
-to_part! { u8 => 1; u16 => 2; u32 => 4; i32 => 4; u64 => 8; }
+to_part! { u8 => 1; u16 => 2; u32 => 4; i32 => 4; u64 => 8; i64 => 8; }
 
 impl ToPart for [u8; 4] {
     type Bytes = [u8; 4];
@@ -291,6 +292,12 @@ impl Options {
             b'T' => Some(StopKind::Trailing),
             _ => None,
         }
+    }
+
+    /// The trigger price. Where zero is no valid price, StopPrice 0 is the option's default and means none.
+    pub(crate) fn trigger_price(&self, grid: Grid) -> Option<i64> {
+        let is_given = self.stop_price != 0 || (grid.is_signed() && self.has(PartTag::STOP_PRICE));
+        is_given.then_some(self.stop_price)
     }
 
     pub(crate) fn has_stop_option(&self) -> bool {

@@ -91,7 +91,7 @@ impl StateMachine {
     pub(crate) fn enter_peg<S: EventSink>(
         &mut self,
         order: &Aggressor,
-        price: u64,
+        price: i64,
         detail: &Detail,
         options: &Options,
         out: &mut Outbox<'_, S>,

@@ -4,7 +4,6 @@
 use crate::book::take::Limit;
 use crate::rules::execution::{Aggressor, Outcome};
 use crate::rules::outbox::Outbox;
-use crate::state::features::PRICE_CEILING;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::state::registry::{POST_ONLY_REPRICE, REPRICE_TICKS_MAX};
@@ -24,15 +23,16 @@ impl StateMachine {
         let reason = CancelReason::PostOnlyContra;
         let reprices = self.value_at(POST_ONLY_REPRICE, order.instrument) == 1;
         let tick = reprices.then(|| self.nearest_passive_tick(order)).flatten();
-        // Repricing raises the notional of a sell.
-        let fits = |tick: &u32| !self.risk.tracking || *tick <= self.cap_tick(order, detail);
+        let grid = self.instruments.get(order.instrument).grid();
+        // Repricing can raise the absolute price, and so the notional.
+        let fits =
+            |tick: &u32| !self.risk.tracking || grid.magnitude(*tick) <= self.cap(order, detail);
         let Some(tick) = tick.filter(fits) else {
             return self.cancel_remainder(order, order.open, reason, out);
         };
-        let tick_size = self.instruments.get(order.instrument).tick_size;
         let update = PriorityUpdate {
             user_ref: owner_ref(order.owner, order.number),
-            price: Price((u64::from(tick) * u64::from(tick_size)) as i64),
+            price: Price(grid.price(tick)),
             display: detail.display,
             order_reference: OrderReference(detail.reference),
         };
@@ -60,14 +60,15 @@ impl StateMachine {
             Side::Buy => (contra.min()?.checked_sub(1)?, true),
             Side::Sell => (contra.max()? + 1, false),
         };
-        let tick_size = u64::from(instrument.tick_size);
-        let price = u64::from(first) * tick_size;
-        let price = self.ticks.get(id).nearest(price, tick_size, down);
-        if price == 0 || price > PRICE_CEILING {
+        let grid = instrument.grid();
+        let price = self
+            .ticks
+            .get(id)
+            .nearest(grid.price(first), grid.tick_size, down);
+        if !grid.contains(price) {
             return None;
         }
-        // A price up to PRICE_CEILING is within a tick's range.
-        let tick = (price / tick_size) as u32;
+        let tick = grid.tick(price);
         let Limit::Tick(wanted) = limit else {
             return None;
         };

@@ -97,7 +97,7 @@ impl StateMachine {
         let inherited_deadline =
             self.inherit_options(&mut options, slot, body.time_in_force, body.display);
         let request = OrderRequest {
-            price: body.price.to_native().cast_unsigned(),
+            price: body.price.to_native(),
             quantity: body.quantity.to_native(),
             side: if options.has(PartTag::SIDE) {
                 options.side

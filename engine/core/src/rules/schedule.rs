@@ -6,12 +6,12 @@
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
-use crate::state::registry::PRICE_MAX;
+use crate::state::price::OptionalPrice;
 use crate::state::schedule::{NEVER, Phase, SCHEDULED, Schedule};
 use crate::state::trading_state::TradingState;
 use lockstep_record::command::{ArchivedSetReferencePrice, ArchivedSetSchedule};
 use lockstep_record::event::{EventSink, Refusal};
-use lockstep_record::{InstrumentId, Locate, Record, Timestamp};
+use lockstep_record::{InstrumentId, Locate, Price, Record, Timestamp};
 
 impl StateMachine {
     pub(crate) fn set_schedule<S: EventSink>(
@@ -48,16 +48,17 @@ impl StateMachine {
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let id = self.locate(body.instrument.to_native());
-        let price = body.price.to_native().cast_unsigned();
+        let price = body.price.to_native();
         if !self.instruments.is_live(id) {
             return Err(Refusal::Undefined);
         }
-        let tick_size = u64::from(self.instruments.get(id).tick_size);
-        if price > self.value_at(PRICE_MAX, id) || !price.is_multiple_of(tick_size) {
+        self.instruments.phase_mut(id).reference_price = if price == Price::NONE.0 {
+            OptionalPrice::NONE
+        } else if self.is_valid_price(self.instruments.get(id), price) {
+            OptionalPrice::some(price)
+        } else {
             return Err(Refusal::Value);
-        }
-        // A price is below 2^32 (PRICE_CEILING).
-        self.instruments.phase_mut(id).reference_price = price as u32;
+        };
         Ok(())
     }
 

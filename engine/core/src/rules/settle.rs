@@ -60,7 +60,7 @@ impl StateMachine {
             && (self.stops.first_triggered(id.0).is_some()
                 || self
                     .stops
-                    .any_reached(id.0, self.instruments.get(id).last_price)
+                    .any_reached(id.0, self.instruments.get(id).last_height())
                 || (self.pegs.any_of(id.0) && self.crossing_peg(id).is_some()))
     }
 
@@ -87,8 +87,10 @@ impl StateMachine {
             if !self.has_work_left() {
                 return self.touched.add(id.0);
             }
-            let last_price = self.instruments.get(id).last_price;
-            if self.stops.any_reached(id.0, last_price) {
+            let instrument = self.instruments.get(id);
+            if self.stops.any_reached(id.0, instrument.last_height())
+                && let Some(last_price) = instrument.last_price.get()
+            {
                 self.trigger_stops(id, last_price);
                 continue;
             }

@@ -12,7 +12,6 @@ use crate::rules::options::{Options, StopKind};
 use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;
 use crate::state::extension::Extension;
-use crate::state::features::PRICE_CEILING;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
@@ -22,6 +21,19 @@ use crate::table::NONE;
 use lockstep_record::event::{Event, EventSink, PriorityUpdate, RejectReason};
 use lockstep_record::{Locate, OrderReference, PartTag, Price, Timestamp};
 
+impl Instrument {
+    /// A trigger or trade price as the stop trees store it; 0 = none.
+    fn stop_height(&self, price: Option<i64>) -> u32 {
+        // The height of a valid price has at most 31 bits.
+        price.map_or(0, |price| self.grid().height(price) as u32)
+    }
+
+    /// The last trade price as the stop trees store it.
+    pub(crate) fn last_height(&self) -> u32 {
+        self.stop_height(self.last_price.get())
+    }
+}
+
 impl StateMachine {
     /// Returns whether an order has to wait for a trigger, or why it is rejected.
     pub(crate) fn check_stop(
@@ -30,18 +42,20 @@ impl StateMachine {
         request: &OrderRequest,
         options: &Options,
     ) -> Result<bool, RejectReason> {
-        let tick = instrument.tick_size;
-        let (price, offset) = (options.stop_price, options.trail_offset);
-        let legal = price != 0
-            && !self.is_too_high(instrument, price)
-            && price.is_multiple_of(u64::from(tick));
+        let (price, offset) = (
+            options.trigger_price(instrument.grid()),
+            options.trail_offset,
+        );
+        let legal = price.is_some_and(|price| self.is_valid_price(instrument, price));
         let kind = options.stop_kind().unwrap_or(StopKind::None);
         let right = match kind {
-            StopKind::None => price == 0 && offset == 0,
+            // Without StopKind, a StopPrice of zero could mean a stop at that price or no stop.
+            StopKind::None if price.is_some() && !options.has(PartTag::STOP_KIND) => false,
+            StopKind::None => options.stop_price == 0 && offset == 0,
             StopKind::Fixed => legal && offset == 0,
             StopKind::Trailing => {
-                let starts = legal || (price == 0 && instrument.last_price != 0);
-                starts && offset > 0 && offset.unsigned_abs().is_multiple_of(tick)
+                let starts = legal || (price.is_none() && instrument.last_price.get().is_some());
+                starts && offset > 0 && offset.unsigned_abs().is_multiple_of(instrument.tick_size)
             }
         };
         let stop = kind != StopKind::None;
@@ -54,9 +68,9 @@ impl StateMachine {
 
     /// The trigger of a stop order. Its options must have been checked.
     fn trigger_of(&self, order: &Aggressor, options: &Options) -> Trigger {
-        let last = self.instruments.get(order.instrument).last_price;
-        // A price has at most 31 bits (PRICE_CEILING), and the checks ensure a positive offset.
-        let price = options.stop_price as u32;
+        let instrument = self.instruments.get(order.instrument);
+        let last = instrument.last_height();
+        let price = instrument.stop_height(options.trigger_price(instrument.grid()));
         let side = order.admitted.side;
         match options.stop_kind() {
             Some(StopKind::Trailing) => {
@@ -67,7 +81,7 @@ impl StateMachine {
     }
 
     pub(crate) fn is_reached(&self, order: &Aggressor, options: &Options) -> bool {
-        let last = self.instruments.get(order.instrument).last_price;
+        let last = self.instruments.get(order.instrument).last_height();
         self.trigger_of(order, options)
             .is_reached(order.admitted.side, last)
     }
@@ -76,7 +90,7 @@ impl StateMachine {
     pub(crate) fn hold_stop(
         &mut self,
         order: &Aggressor,
-        price: u64,
+        price: i64,
         detail: &Detail,
         options: &Options,
     ) {
@@ -129,7 +143,8 @@ impl StateMachine {
 
     /// Triggers the stops that a trade at this price reaches, but at most `work_max` in one record. The others keep
     /// waiting, and `settle` triggers them later if the last trade price still reaches them.
-    pub(crate) fn trigger_stops(&mut self, instrument: Locate, price: u32) {
+    pub(crate) fn trigger_stops(&mut self, instrument: Locate, price: i64) {
+        let price = self.instruments.get(instrument).stop_height(Some(price));
         let count_max = self.features.work_max.saturating_sub(self.work.triggered);
         let count = self.stops.traded(instrument.0, price, count_max);
         self.work.triggered += count;
@@ -156,7 +171,7 @@ impl StateMachine {
         detail.extension = NONE;
         let update = PriorityUpdate {
             user_ref: owner_ref(order.owner, order.number),
-            price: Price(price as i64),
+            price: Price(price),
             display: detail.display,
             order_reference: OrderReference(detail.reference),
         };
@@ -175,7 +190,7 @@ impl StateMachine {
         order: &Order,
         detail: &Detail,
         extension: &Extension,
-        price: u64,
+        price: i64,
     ) -> Aggressor {
         Aggressor {
             instrument,
@@ -197,12 +212,10 @@ impl StateMachine {
         order: &Order,
         detail: &Detail,
         extension: &Extension,
-        price: u64,
+        price: i64,
     ) -> Admitted {
-        let market = Price(price as i64).is_market();
-        let tick_size = self.instruments.get(instrument).tick_size;
-        // The checks ensure that a limit price is on a tick and at most PRICE_CEILING.
-        let tick = (price / u64::from(tick_size)) as u32;
+        let market = Price(price).is_market();
+        let tick = self.instruments.get(instrument).grid().tick(price);
         Admitted {
             side: order.side(),
             limit: if market {
@@ -236,10 +249,15 @@ impl StateMachine {
             return;
         }
         let trigger = self.stops.trigger(index);
-        let price = trigger.price(self.stops.get(index).side);
-        if price != 0 && u64::from(price) <= PRICE_CEILING {
+        let waiting = self.stops.get(index);
+        let grid = self
+            .instruments
+            .get(self.pool.order(waiting.slot).instrument())
+            .grid();
+        let price = grid.price(0) + i64::from(trigger.price(waiting.side));
+        if grid.contains(price) {
             options.put(PartTag::STOP_PRICE);
-            options.stop_price = u64::from(price);
+            options.stop_price = price;
         }
         options.put(PartTag::STOP_KIND);
         options.stop_kind = b'S';

@@ -141,8 +141,11 @@ impl StateMachine {
         if !order.admitted.takes || order.admitted.peg {
             return self.counted(slot);
         }
-        let tick_size = self.instruments.get(order.instrument).tick_size;
-        let price = u64::from(tick) * u64::from(tick_size);
+        let price = self
+            .instruments
+            .get(order.instrument)
+            .grid()
+            .magnitude(tick);
         Counted {
             session: owner_session(order.owner),
             firm,

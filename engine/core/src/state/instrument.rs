@@ -3,6 +3,7 @@
 use crate::book::allocation::Allocation;
 use crate::book::pool::Book;
 use crate::state::book_kind::BookKind;
+use crate::state::price::{Grid, OptionalPrice};
 use crate::state::schedule::Phase;
 use crate::state::statistics::Statistics;
 use crate::state::trading_state::TradingState;
@@ -19,9 +20,11 @@ pub(crate) struct Instrument {
     pub book: Book,
     /// In 1/10,000; 0 = the instrument is not defined.
     pub tick_size: u32,
+    /// The price of tick 0; see [`Grid`].
+    pub origin: i32,
     pub lot_size: u32,
-    /// Price of the last trade, in 1/10,000; 0 = none yet. Triggers stop orders.
-    pub last_price: u32,
+    /// Price of the last trade. Triggers stop orders.
+    pub last_price: OptionalPrice,
     pub symbol: [u8; 8],
     pub state: TradingState,
     /// True if a collar limits the prices at which orders trade.
@@ -45,10 +48,11 @@ const _: () = {
 const UNDEFINED: Instrument = Instrument {
     symbol: [b' '; 8],
     tick_size: 0,
+    origin: 0,
     lot_size: 0,
     state: TradingState::Trading,
     collared: false,
-    last_price: 0,
+    last_price: OptionalPrice::NONE,
     banded: false,
     retired: false,
     allocation: Allocation::PriceTime,
@@ -57,6 +61,14 @@ const UNDEFINED: Instrument = Instrument {
 };
 
 impl Instrument {
+    #[inline(always)]
+    pub fn grid(&self) -> Grid {
+        Grid {
+            tick_size: self.tick_size,
+            origin: self.origin,
+        }
+    }
+
     pub fn is_defined(&self) -> bool {
         self.tick_size != 0
     }
@@ -259,15 +271,15 @@ impl Instruments {
     }
 
     /// Defines an instrument or changes it in place. No other instrument may have the symbol.
-    pub fn define(&mut self, id: Locate, symbol: [u8; 8], tick_size: u32, lot_size: u32) {
+    pub fn define(&mut self, id: Locate, symbol: [u8; 8], grid: Grid, lot_size: u32) {
         let instrument = &mut self.table[id.0 as usize];
         let before = instrument.is_defined().then_some(instrument.symbol);
         instrument.symbol = symbol;
-        if instrument.tick_size != tick_size {
-            // The last price might not be a multiple of the new tick size.
-            instrument.last_price = 0;
+        if instrument.grid() != grid {
+            // The last price might not be on the new grid.
+            instrument.last_price = OptionalPrice::NONE;
         }
-        instrument.tick_size = tick_size;
+        (instrument.tick_size, instrument.origin) = (grid.tick_size, grid.origin);
         instrument.lot_size = lot_size;
         match before {
             Some(before) if before == symbol => {}

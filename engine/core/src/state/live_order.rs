@@ -3,7 +3,6 @@
 
 use crate::book::take::Limit;
 use crate::state::book_kind::BookKind;
-use crate::state::features::PRICE_CEILING;
 use crate::state::machine::StateMachine;
 use crate::state::peg::{Peg, PegInputs, PricedPeg};
 use crate::state::risk::Counted;
@@ -33,21 +32,23 @@ impl StateMachine {
         }
     }
 
-    /// Price of a live order, in 1/10,000: the price at which it rests, or else the price with which it was entered.
-    pub(crate) fn price_of(&self, slot: u32) -> u64 {
+    /// Price of a live order: the price at which it rests, or else the price with which it was entered.
+    pub(crate) fn price_of(&self, slot: u32) -> i64 {
         let order = self.pool.order(slot);
         if order.is_held() {
             return self.limit_of(slot);
         }
         if order.book_kind() != BookKind::Continuous && self.pool.is_at_market(order) {
-            return Price::MARKET.0.cast_unsigned();
+            return Price::MARKET.0;
         }
-        let tick_size = self.instruments.get(order.instrument()).tick_size;
-        u64::from(self.pool.tick(order)) * u64::from(tick_size)
+        self.instruments
+            .get(order.instrument())
+            .grid()
+            .price(self.pool.tick(order))
     }
 
-    /// The price with which a live order was entered, in 1/10,000.
-    pub(crate) fn limit_of(&self, slot: u32) -> u64 {
+    /// The price with which a live order was entered.
+    pub(crate) fn limit_of(&self, slot: u32) -> i64 {
         let index = self.details[slot as usize].extension;
         if index != NONE && self.pegs.holds(index) {
             self.pegs.get(index).price
@@ -63,8 +64,8 @@ impl StateMachine {
         let order = self.pool.order(slot);
         let index = self.details[slot as usize].extension;
         (order.is_held() && self.stops.holds(index)).then(|| {
-            let price = self.stops.trigger(index).price(order.side());
-            Price((u64::from(price)) as i64)
+            let height = self.stops.trigger(index).price(order.side());
+            Price(i64::from(self.instruments.get(order.instrument()).origin) + i64::from(height))
         })
     }
 
@@ -74,14 +75,16 @@ impl StateMachine {
         let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
         let instrument = order.instrument();
         let price = if detail.extension == NONE && order.book_kind() == BookKind::Continuous {
-            let tick_size = self.instruments.get(instrument).tick_size;
-            u64::from(self.pool.tick(order)) * u64::from(tick_size)
+            self.instruments
+                .get(instrument)
+                .grid()
+                .magnitude(self.pool.tick(order))
         } else if order.is_held() {
             u64::from(self.extensions.get(detail.extension).valuation)
         } else if order.book_kind() != BookKind::Continuous && self.pool.is_at_market(order) {
             0
         } else {
-            self.price_of(slot)
+            self.price_of(slot).unsigned_abs()
         };
         Counted {
             session: owner_session(order.owner),
@@ -114,8 +117,7 @@ impl StateMachine {
     /// The current inputs for pricing one side's pegged orders.
     pub(crate) fn peg_inputs(&self, id: Locate, side: Side) -> PegInputs {
         let instrument = self.instruments.get(id);
-        let tick_max = (PRICE_CEILING / u64::from(instrument.tick_size)) as u32;
-        PegInputs::new(side, instrument.quote(), tick_max)
+        PegInputs::new(side, instrument.quote(), instrument.grid().tick_max())
     }
 
     /// The current price of a pegged order, in ticks.
@@ -139,8 +141,7 @@ impl StateMachine {
 
     /// The limit of a pegged order in ticks. `None` if it has no limit.
     pub(crate) fn peg_limit(&self, id: Locate, peg: &Peg) -> Option<u32> {
-        let tick_size = u64::from(self.instruments.get(id).tick_size);
-        // The checks at entry ensure that a limit is at most PRICE_CEILING, which is within a tick's range.
-        (!Price(peg.price as i64).is_market()).then(|| (peg.price / tick_size) as u32)
+        let grid = self.instruments.get(id).grid();
+        (!Price(peg.price).is_market()).then(|| grid.tick(peg.price))
     }
 }

@@ -27,6 +27,7 @@ pub(crate) mod member;
 pub(crate) mod order;
 pub(crate) mod order_counts;
 pub(crate) mod peg;
+pub(crate) mod price;
 pub(crate) mod registry;
 pub(crate) mod risk;
 pub(crate) mod schedule;

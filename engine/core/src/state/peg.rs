@@ -58,8 +58,8 @@ pub(crate) struct Peg {
     pub kind: PegKind,
     /// Added to the price that it follows, in ticks.
     pub offset: i32,
-    /// The price with which it was entered, in 1/10,000: its limit. A market price means no limit.
-    pub price: u64,
+    /// The price with which it was entered: its limit. A market price means no limit.
+    pub price: i64,
 }
 
 /// A bid's tick, or the negated tick of an offer. On either side a higher value is a better price,

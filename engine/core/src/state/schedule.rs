@@ -1,9 +1,9 @@
 //! The planned trading states of an instrument: its daily schedule, its auction rules and the current call phase.
 
-use crate::book::TICK_MAX;
 use crate::book::pool::Book;
 use crate::state::book_kind::BookKind;
 use crate::state::day::{DAY_MS, DayTimes};
+use crate::state::price::OptionalPrice;
 use crate::state::trading_state::TradingState;
 use alloc::vec::Vec;
 use lockstep_record::command::ArchivedSetSchedule;
@@ -97,6 +97,9 @@ pub struct AuctionRules {
     /// Width of the collar in 1/10,000 of its price; 0 = none.
     pub static_collar: u32,
     pub dynamic_collar: u32,
+    /// Width of the collar in ticks; 0 = none.
+    pub static_collar_ticks: u32,
+    pub dynamic_collar_ticks: u32,
     /// `R` rejects the order, `V` starts a volatility auction.
     pub collar_action: u8,
     /// Duration of the volatility auction that a collar causes.
@@ -122,6 +125,8 @@ const FIELDS: &[(PartTag, Field)] = &[
     (PartTag::AUCTION_RANDOM_END, Field::U32(|rules| &mut rules.random_end_ms)),
     (PartTag::INDICATION_INTERVAL, Field::U32(|rules| &mut rules.indication_interval_ms)),
     (PartTag::COLLAR_ACTION, Field::U8(|rules| &mut rules.collar_action)),
+    (PartTag::STATIC_COLLAR_TICKS, Field::U32(|rules| &mut rules.static_collar_ticks)),
+    (PartTag::DYNAMIC_COLLAR_TICKS, Field::U32(|rules| &mut rules.dynamic_collar_ticks)),
 ];
 
 impl Field {
@@ -149,6 +154,8 @@ impl AuctionRules {
     pub const NONE: Self = Self {
         static_collar: 0,
         dynamic_collar: 0,
+        static_collar_ticks: 0,
+        dynamic_collar_ticks: 0,
         collar_action: b'R',
         duration_ms: 0,
         random_end_ms: 0,
@@ -209,6 +216,11 @@ impl AuctionRules {
     }
 
     pub(crate) fn collars(&self) -> bool {
+        self.has_percent_collar() || self.static_collar_ticks != 0 || self.dynamic_collar_ticks != 0
+    }
+
+    /// Returns whether a collar is a fraction of its price. Such a collar needs positive prices.
+    pub fn has_percent_collar(&self) -> bool {
         self.static_collar != 0 || self.dynamic_collar != 0
     }
 }
@@ -230,8 +242,7 @@ pub(crate) struct Phase {
     /// When the next indication is due; 0 = none.
     pub indicates: Timestamp,
     pub rules: AuctionRules,
-    /// Reference price in 1/10,000; 0 = none.
-    pub reference_price: u32,
+    pub reference_price: OptionalPrice,
     /// Auction-only orders for the current or the next auction.
     pub call: Book,
     /// On-close orders.
@@ -249,7 +260,7 @@ impl Phase {
             interrupted: TradingState::PreOpen,
             indicates: Timestamp(0),
             rules: AuctionRules::NONE,
-            reference_price: 0,
+            reference_price: OptionalPrice::NONE,
             call: Book::new(BookKind::Call.book_id(id)),
             close: Book::new(BookKind::Close.book_id(id)),
         }
@@ -265,7 +276,6 @@ impl Phase {
             && (self.call_ms <= DAY_MS || self.call_ms == NEVER)
             && (self.interrupted == TradingState::PreOpen || self.interrupted.is_auction())
             && self.rules.is_legal()
-            && self.reference_price <= TICK_MAX
     }
 
     /// The next scheduled state of the day, and its time.

@@ -1,17 +1,19 @@
 //! The results of an instrument on one trading day: official prices, volume and number of trades.
 
-/// Prices in 1/10,000; 0 = none. A price is below 2^32 (PRICE_CEILING).
+use crate::state::price::OptionalPrice;
+
+/// Prices and quantities are in the units of the instrument's scale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Statistics {
     /// Price of the day's first trade. The opening auction comes before all other trades.
-    pub open_price: u32,
-    pub high_price: u32,
-    pub low_price: u32,
-    pub last_price: u32,
+    pub open_price: OptionalPrice,
+    pub high_price: OptionalPrice,
+    pub low_price: OptionalPrice,
+    pub last_price: OptionalPrice,
     /// Price of the closing auction, if it traded.
-    pub closing_price: u32,
+    pub closing_price: OptionalPrice,
     /// Official close of the last day that had one.
-    pub previous_close_price: u32,
+    pub previous_close_price: OptionalPrice,
     /// Number of trades on this day.
     pub trade_count: u32,
     /// Quantity traded on this day.
@@ -20,36 +22,33 @@ pub struct Statistics {
 
 impl Statistics {
     pub(crate) const NONE: Self = Self {
-        open_price: 0,
-        high_price: 0,
-        low_price: 0,
-        last_price: 0,
-        closing_price: 0,
-        previous_close_price: 0,
+        open_price: OptionalPrice::NONE,
+        high_price: OptionalPrice::NONE,
+        low_price: OptionalPrice::NONE,
+        last_price: OptionalPrice::NONE,
+        closing_price: OptionalPrice::NONE,
+        previous_close_price: OptionalPrice::NONE,
         trade_count: 0,
         volume: 0,
     };
 
     /// The official close so far: the price of the closing auction, else of the last trade, else the close of the day
     /// before.
-    pub fn close_price(&self) -> u32 {
-        match (self.closing_price, self.last_price) {
-            (0, 0) => self.previous_close_price,
-            (0, last) => last,
-            (closing, _) => closing,
-        }
+    pub fn close_price(&self) -> OptionalPrice {
+        self.closing_price
+            .or(self.last_price)
+            .or(self.previous_close_price)
     }
 
     /// Records the trades of one order or one uncrossing, between its first and its last price.
     #[inline(always)]
-    pub(crate) fn traded(&mut self, first: u32, last: u32, quantity: u64, trades: u32) {
+    pub(crate) fn traded(&mut self, first: i64, last: i64, quantity: u64, trades: u32) {
+        let [first, last] = [first, last].map(OptionalPrice::some);
         if self.trade_count == 0 {
-            self.open_price = first;
-            self.low_price = first;
+            (self.open_price, self.low_price, self.high_price) = (first, first, first);
         }
-        let (low, high) = (first.min(last), first.max(last));
-        self.low_price = self.low_price.min(low);
-        self.high_price = self.high_price.max(high);
+        self.low_price.0 = self.low_price.0.min(first.0).min(last.0);
+        self.high_price.0 = self.high_price.0.max(first.0).max(last.0);
         self.last_price = last;
         self.volume = self.volume.saturating_add(quantity);
         self.trade_count = self.trade_count.saturating_add(trades);

@@ -3,6 +3,8 @@
 //! Every operation takes one descent of a tree, however many stops are held. This module does not
 //! allocate after `grow`, and the shape of the tree cannot influence an outcome.
 //!
+//! Trigger and trade prices are *heights* here (`Grid::height`): they are positive on every instrument, so 0 means none.
+//!
 //! # How it works
 //! Each side of an instrument has one tree, ordered by *reach*. For sell stops the reach of a price is the price
 //! itself; for buy stops it is the distance from `TICK_MAX`. So on both sides a stop triggers when the reach of a trade
@@ -74,7 +76,7 @@ impl Trigger {
         }
     }
 
-    /// The trigger price in 1/10,000; 0 if no legal price is so far away.
+    /// The height of the trigger price; 0 if no legal price is so far away.
     pub fn price(&self, side: Side) -> u32 {
         let level = self.level();
         if level == 0 { 0 } else { reach(side, level) }
@@ -108,8 +110,8 @@ pub(crate) struct Waiting {
     pub slot: u32,
     /// Order reference. Of two stops with the same trigger, the lower reference triggers first.
     pub reference: u64,
-    /// The price with which the order was entered, in 1/10,000.
-    pub price: u64,
+    /// The price with which the order was entered.
+    pub price: i64,
     pub side: Side,
 }
 

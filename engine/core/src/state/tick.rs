@@ -2,7 +2,8 @@
 //!
 //! The instrument's own tick size applies below the first band. It is the smallest one, divides the tick size of every
 //! band, and is the unit of the order book. A price that does not fit its band is rejected at entry, so the book needs
-//! no bands. A new table does not affect resting orders.
+//! no bands. A new table does not affect resting orders. Bands apply to the absolute price, so the table is symmetric
+//! around zero.
 
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
@@ -57,7 +58,11 @@ impl TickTable {
     }
 
     /// Returns whether the tick size of its band allows a price. The price must be a multiple of the smallest tick.
-    pub fn allows(&self, price: u64) -> bool {
+    pub fn allows(&self, price: i64) -> bool {
+        self.allows_absolute(price.unsigned_abs())
+    }
+
+    fn allows_absolute(&self, price: u64) -> bool {
         let band = self
             .bands()
             .iter()
@@ -65,12 +70,17 @@ impl TickTable {
         band.is_none_or(|band| price.is_multiple_of(u64::from(band.tick_size)))
     }
 
-    /// The nearest allowed price that is not above (`down`) or not below `price`, a multiple of the smallest tick; 0 if
-    /// there is none.
-    pub fn nearest(&self, mut price: u64, smallest: u64, down: bool) -> u64 {
+    /// The nearest allowed price that is not above (`down`) or not below `price`, a multiple of the smallest tick.
+    pub fn nearest(&self, price: i64, smallest: u32, down: bool) -> i64 {
+        let towards_zero = down != (price < 0);
+        let nearest = self.nearest_absolute(price.unsigned_abs(), smallest.into(), towards_zero);
+        nearest.cast_signed() * price.signum()
+    }
+
+    fn nearest_absolute(&self, mut price: u64, smallest: u64, down: bool) -> u64 {
         // Each iteration rounds the price within its band or leaves the band, so there are at most
         // two per band.
-        while !self.allows(price) {
+        while !self.allows_absolute(price) {
             let is_here = |band: &&TickBand| price >= u64::from(band.from_price);
             let Some(band) = self.bands().iter().rfind(is_here) else {
                 break;
@@ -127,7 +137,7 @@ mod tests {
             (table.bands[at].from_price, table.bands[at].tick_size) = (*from_price, *tick_size);
         }
         table.count = 3;
-        for start in (0..2_500).step_by(5) {
+        for start in (-2_500..2_500).step_by(5) {
             let mut up = start;
             while !table.allows(up) {
                 up += 5;

@@ -15,6 +15,10 @@ pub struct InstrumentView {
     pub symbol: [u8; 8],
     /// In 1/10,000.
     pub tick_size: u32,
+    /// The lowest valid price, if it is zero or negative. `None`: only positive prices are valid.
+    pub price_min: Option<i32>,
+    /// The highest price that the instrument can carry. The feature `price_max` may set a lower limit.
+    pub price_ceiling: Price,
     pub lot_size: u32,
     /// True if it was removed from trading. It is deleted when the next day opens.
     pub retired: bool,
@@ -28,8 +32,7 @@ pub struct AuctionView {
     pub state: TradingState,
     /// When the call phase ends, including its random part; 0 = no end time.
     pub call_ends: Timestamp,
-    /// 0 = none.
-    pub reference_price: Price,
+    pub reference_price: Option<Price>,
     /// What would trade now. `None` if nothing would, or if the instrument is in no call phase.
     pub outcome: Option<OutcomeView>,
 }
@@ -61,6 +64,8 @@ impl StateMachine {
             locate: id,
             symbol: instrument.symbol,
             tick_size: instrument.tick_size,
+            price_min: instrument.grid().price_min(),
+            price_ceiling: Price(instrument.grid().price(instrument.grid().tick_max())),
             lot_size: instrument.lot_size,
             retired: instrument.retired,
             state: instrument.state,
@@ -90,13 +95,14 @@ impl StateMachine {
         Some(self.instruments.id(self.instruments.find(symbol)?))
     }
 
-    /// The highest of a defined instrument's last trade price, reference price and best bid; 0 if it has none of them.
-    pub fn market_price(&self, id: InstrumentId) -> Price {
+    /// The highest of a defined instrument's last trade price, reference price and best bid, if it has any of them.
+    pub fn market_price(&self, id: InstrumentId) -> Option<Price> {
         let id = self.instruments.locate(id);
         let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
-        let bid = instrument.book.best_of_all(Side::Buy).unwrap_or(0);
-        let bid = u64::from(bid) * u64::from(instrument.tick_size);
-        Price((bid.max(instrument.last_price.max(phase.reference_price).into())) as i64)
+        let bid = instrument.book.best_of_all(Side::Buy);
+        let bid = bid.map(|tick| instrument.grid().price(tick));
+        let known = instrument.last_price.get().max(phase.reference_price.get());
+        bid.max(known).map(Price)
     }
 
     /// Prices and volume of an instrument on this day.
@@ -129,7 +135,7 @@ impl StateMachine {
         let accumulates = instrument.state.accumulates();
         let outcome = accumulates.then(|| self.equilibrium(id, instrument.state));
         let outcome = outcome.flatten().map(|e| OutcomeView {
-            price: Price((u64::from(e.tick) * u64::from(instrument.tick_size)) as i64),
+            price: Price(instrument.grid().price(e.tick)),
             quantity: e.quantity,
             imbalance: e.imbalance,
             imbalance_side: match e.surplus {
@@ -141,7 +147,7 @@ impl StateMachine {
         Some(AuctionView {
             state: instrument.state,
             call_ends: phase.call_ends,
-            reference_price: Price((u64::from(phase.reference_price)) as i64),
+            reference_price: phase.reference_price.get().map(Price),
             outcome,
         })
     }

@@ -10,6 +10,7 @@ mod risk;
 mod venue;
 
 pub use crate::book::allocation::Allocation;
+pub use crate::state::price::OptionalPrice;
 pub use crate::state::risk::EntryState;
 pub use crate::state::schedule::{AuctionRules, Schedule};
 pub use crate::state::statistics::Statistics;

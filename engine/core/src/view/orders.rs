@@ -74,7 +74,7 @@ impl StateMachine {
         defined.into_iter().flat_map(move |instrument| {
             let levels = crate::book::depth(&self.pool, &instrument.book, lane(side, false));
             levels.map(|(tick, quantity, order_count)| LevelView {
-                price: Price((u64::from(tick) * u64::from(instrument.tick_size)) as i64),
+                price: Price(instrument.grid().price(tick)),
                 quantity,
                 order_count,
             })
@@ -97,20 +97,19 @@ impl StateMachine {
             .is_defined(id)
             .then(|| self.instruments.get(id));
         let lane = lane(side, false);
-        let tick_size = instrument.map_or(1, |instrument| u64::from(instrument.tick_size));
         let (mut left, mut at) = (orders_max, None);
-        let mut behind = behind.map(|price| match side {
-            Side::Buy => price.0.max(0).cast_unsigned().div_ceil(tick_size),
-            Side::Sell => price.0.max(0).cast_unsigned() / tick_size,
-        });
+        let mut behind = behind
+            .zip(instrument)
+            .map(|(price, instrument)| match side {
+                Side::Buy => instrument.grid().tick_up(price.0),
+                Side::Sell => instrument.grid().tick(price.0),
+            });
         core::iter::from_fn(move || {
             let book = &instrument?.book;
             let (level, tick) = match behind.take() {
-                // No bid is below 0, and no ask is above the highest price.
+                // No bid is below tick 0, and no ask is above the highest price.
                 Some(0) if side == Side::Buy => return None,
-                Some(tick) if tick < u64::from(TICK_MAX) => {
-                    self.pool.level_behind(book, lane, tick as u32)?
-                }
+                Some(tick) if tick < TICK_MAX => self.pool.level_behind(book, lane, tick)?,
                 Some(_) if side == Side::Sell => return None,
                 _ => self.pool.next_level(book, lane, at)?,
             };
@@ -124,7 +123,7 @@ impl StateMachine {
             left -= walked.min(left);
             at = Some(level);
             Some(DepthView {
-                price: Price((u64::from(tick) * tick_size) as i64),
+                price: Price(instrument?.grid().price(tick)),
                 quantity: self.pool.level(level).quantity,
                 order_count,
             })
@@ -171,9 +170,8 @@ impl StateMachine {
         let mut walk = pegged.then(|| self.pegs.walk(id.0, self.peg_inputs(id, side)));
         core::iter::from_fn(move || {
             let priced = self.pegs.next(walk.as_mut()?)?;
-            let tick_size = u64::from(self.instruments.get(id).tick_size);
             Some(OrderView {
-                price: Price((u64::from(priced.tick) * tick_size) as i64),
+                price: Price(self.instruments.get(id).grid().price(priced.tick)),
                 ..self.order_view(priced.slot)
             })
         })
@@ -242,7 +240,7 @@ impl StateMachine {
             instrument,
             reference: OrderReference(detail.reference),
             side: detail.side,
-            price: Price((self.price_of(slot)) as i64),
+            price: Price(self.price_of(slot)),
             open: self.open_of(slot),
             shown: order.open,
             displayed: self.displayed_of(slot, max_floor),

@@ -591,7 +591,7 @@ impl Step {
                 let price = if instrument == 2 { price / 20 } else { price };
                 set_reference(
                     instrument,
-                    price * i64::from(!(self.pick / 16).is_multiple_of(4)),
+                    [Price::NONE.0, price, price, price][usize::from(self.pick / 16 % 4)],
                 )
             }
             13 if self.variation.is_multiple_of(8) && oracle.is_in_auction() => close_day(),

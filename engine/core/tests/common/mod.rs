@@ -15,6 +15,7 @@ mod records;
 pub mod released;
 pub mod scenario;
 pub mod script;
+pub mod signed;
 
 pub use builders::*;
 pub use driver::*;

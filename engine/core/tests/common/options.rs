@@ -46,7 +46,7 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("locate-broker", PartTag::LOCATE_BROKER, Letters(4)),
     ("side", PartTag::SIDE, Letters(1)),
     ("channel", PartTag::USER_REF_IDX, Unsigned(1)),
-    ("stop", PartTag::STOP_PRICE, Unsigned(8)),
+    ("stop", PartTag::STOP_PRICE, Signed(8)),
     ("stop-kind", PartTag::STOP_KIND, Letters(1)),
     ("trail", PartTag::TRAIL_OFFSET, Signed(4)),
     ("stp", PartTag::SELF_TRADE_PREVENTION, Letters(1)),
@@ -59,6 +59,9 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("allocation", PartTag::ALLOCATION, Letters(1)),
     ("minimum", PartTag::ALLOCATION_MINIMUM, Unsigned(4)),
     ("top-share", PartTag::TOP_SHARE, Unsigned(4)),
+    ("price-min", PartTag::PRICE_MIN, Signed(4)),
+    ("static-ticks", PartTag::STATIC_COLLAR_TICKS, Unsigned(4)),
+    ("dynamic-ticks", PartTag::DYNAMIC_COLLAR_TICKS, Unsigned(4)),
     ("seed", PartTag::RANDOM_SEED, Unsigned(8)),
 ];
 
@@ -91,7 +94,10 @@ pub fn read(name: &str, value: &str) -> Result<(PartTag, Vec<u8>), String> {
             number.to_le_bytes()[..count].to_vec()
         }
         Signed(count) => {
-            let number: i32 = value.parse().map_err(|_| wrong())?;
+            let number: i64 = value.parse().map_err(|_| wrong())?;
+            if count < 8 && i32::try_from(number).is_err() {
+                return Err(wrong());
+            }
             number.to_le_bytes()[..count].to_vec()
         }
     };
@@ -113,6 +119,9 @@ pub fn write(tag: u16, value: &[u8]) -> String {
             }
             Signed(4) if value.len() == 4 => {
                 i32::from_le_bytes(value.try_into().unwrap()).to_string()
+            }
+            Signed(8) if value.len() == 8 => {
+                i64::from_le_bytes(value.try_into().unwrap()).to_string()
             }
             _ => return None,
         };

@@ -52,6 +52,8 @@ pub struct Coverage {
     /// Orders rejected because a live order has their number, and orders restated on request.
     pub in_use: usize,
     pub restated: usize,
+    /// Executions at negative, zero and positive prices.
+    pub by_sign: [usize; 3],
 }
 
 impl Coverage {
@@ -75,8 +77,16 @@ impl Coverage {
         self.without_trace += one.without_trace;
         self.in_use += one.in_use;
         self.restated += one.restated;
-        let more = one.changed.iter().chain(&one.changed_while);
-        let all = self.changed.iter_mut().chain(&mut self.changed_while);
+        let more = one
+            .changed
+            .iter()
+            .chain(&one.changed_while)
+            .chain(&one.by_sign);
+        let all = self
+            .changed
+            .iter_mut()
+            .chain(&mut self.changed_while)
+            .chain(&mut self.by_sign);
         all.zip(more).for_each(|(all, more)| *all += more);
     }
 
@@ -102,6 +112,9 @@ impl Coverage {
                         self.in_use += 1
                     }
                     Message::OpenOrder(..) => self.restated += 1,
+                    Message::Executed(executed) => {
+                        self.by_sign[(executed.price.0.signum() + 1) as usize] += 1
+                    }
                     _ => {}
                 },
                 Output::Control(_) => {}
@@ -118,6 +131,8 @@ pub struct Pair {
     pub coverage: Coverage,
     /// The machine's events that the test has not consumed yet, if it collects them.
     pub events: Option<Vec<Output>>,
+    /// `price_min` in ticks, if all commands are moved to prices around zero.
+    floor: Option<i32>,
     /// The open batch, and the oracle's events at its start and for each of its records.
     batch: Vec<Command>,
     wanted: Vec<Vec<Output>>,
@@ -129,6 +144,13 @@ impl Pair {
         Self::with(Driver::default(), fault, bounds, allocation)
     }
 
+    /// Like `new`, but every command is moved to prices around zero (`signed.rs`).
+    pub fn signed(fault: Fault, bounds: (u32, u32), allocation: u16, floor: i32) -> Self {
+        let mut pair = Self::before_all(Driver::default(), fault);
+        pair.floor = Some(floor);
+        Self::set_up(pair, bounds, allocation)
+    }
+
     /// Creates both in their initial state.
     pub fn before_all(driver: Driver, fault: Fault) -> Self {
         Self {
@@ -136,19 +158,18 @@ impl Pair {
             oracle: Oracle::new(fault),
             coverage: Coverage::default(),
             events: None,
+            floor: None,
             batch: Vec::new(),
             wanted: Vec::new(),
         }
     }
 
     /// Sets up the pair on the given new driver.
-    pub fn with(
-        driver: Driver,
-        fault: Fault,
-        (orders_max, levels_max): (u32, u32),
-        allocation: u16,
-    ) -> Self {
-        let mut pair = Self::before_all(driver, fault);
+    pub fn with(driver: Driver, fault: Fault, bounds: (u32, u32), allocation: u16) -> Self {
+        Self::set_up(Self::before_all(driver, fault), bounds, allocation)
+    }
+
+    fn set_up(mut pair: Self, (orders_max, levels_max): (u32, u32), allocation: u16) -> Self {
         for mut command in small_venue() {
             if let Request::SetBounds(bounds) = &mut command.request {
                 (bounds.open_orders_max, bounds.price_levels_max) = (orders_max, levels_max);
@@ -188,6 +209,8 @@ impl Pair {
     }
 
     pub fn add(&mut self, command: &Command) {
+        let moved = self.floor.map(|floor| signed::around_zero(command, floor));
+        let command = moved.as_ref().unwrap_or(command);
         let now = self.oracle.now();
         let is_due = self.oracle.next_deadline().is_some_and(|at| at <= now);
         self.coverage.before_due += usize::from(is_due && !self.oracle.has_backlog());
@@ -347,7 +370,7 @@ impl Pair {
                         o.session.0,
                         number,
                         channel,
-                        o.price.0.cast_unsigned(),
+                        o.price.0,
                         (o.open, o.shown),
                         o.executed,
                         o.reference.0,
@@ -391,14 +414,7 @@ impl Pair {
             return Err(format!("{id}\nmachine: {prices:?}\noracle: {wanted:?}"));
         }
         let outcome = machine.auction(id).and_then(|auction| auction.outcome);
-        let outcome = outcome.map(|o| {
-            (
-                o.price.0.cast_unsigned(),
-                o.quantity,
-                o.imbalance,
-                o.imbalance_side,
-            )
-        });
+        let outcome = outcome.map(|o| (o.price.0, o.quantity, o.imbalance, o.imbalance_side));
         let accumulates = b"POVL".contains(&state);
         let wanted = self.oracle.outcome(id.0, state).filter(|_| accumulates);
         if outcome != wanted {

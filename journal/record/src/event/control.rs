@@ -170,7 +170,7 @@ pub enum Control {
     Indication {
         /// The instrument in auction.
         instrument: InstrumentId,
-        /// 0 = nothing would trade.
+        /// Has no meaning if `quantity` is 0, which means that nothing would trade.
         price: Price,
         /// The paired quantity.
         quantity: u64,

@@ -275,7 +275,7 @@ pub enum RejectReason {
     RetailNotAllowed = 0x1A,
     /// Not sent by this venue.
     InvalidMidpointPostOnlyPrice = 0x1B,
-    /// The price is 0, off tick, too high or beyond a collar, or the stop options are inconsistent.
+    /// The price is off tick, out of range or beyond a collar, or the stop options are inconsistent.
     InvalidPrice = 0x1D,
     /// The order would exceed a position limit of the firm.
     SharesExceedThreshold = 0x1E,

@@ -126,4 +126,8 @@ refusals! {
     DefinitionTooLarge = 52: "the changes exceed the limit of 64 MiB of records: apply them in several files",
     /// The id or the symbol belongs to a retired instrument.
     Retired = 53: "the id or the symbol belongs to a retired instrument; both are free when the next day opens",
+    /// An instrument's lowest price is not valid.
+    PriceMin = 54: "price_min must be zero or a negative multiple of tick_size, less than 1,999,999,900 price units below zero",
+    /// An instrument with zero or negative prices has a collar in percent.
+    PercentCollar = 55: "a percentage of a zero or negative price is no collar: with price_min, use static_collar_ticks and dynamic_collar_ticks",
 }

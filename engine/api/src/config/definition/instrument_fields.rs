@@ -51,6 +51,14 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub dynamic_collar: Option<Value<Percent>>,
+    /// Maximum distance of a trade from the reference price, in ticks. 0 disables the collar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "N")]
+    pub static_collar_ticks: Option<u32>,
+    /// Maximum distance of a trade from the last trade price, in ticks. 0 disables the collar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "N")]
+    pub dynamic_collar_ticks: Option<u32>,
     /// What happens to an order that would trade outside a collar.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
@@ -75,6 +83,11 @@ impl InstrumentFields {
         vec![
             (PartTag::STATIC_COLLAR, &mut self.static_collar),
             (PartTag::DYNAMIC_COLLAR, &mut self.dynamic_collar),
+            (PartTag::STATIC_COLLAR_TICKS, &mut self.static_collar_ticks),
+            (
+                PartTag::DYNAMIC_COLLAR_TICKS,
+                &mut self.dynamic_collar_ticks,
+            ),
             (PartTag::COLLAR_ACTION, &mut self.collar_action),
             (PartTag::AUCTION_DURATION, &mut self.auction_duration),
             (PartTag::AUCTION_RANDOM_END, &mut self.auction_random_end),

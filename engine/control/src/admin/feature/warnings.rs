@@ -37,7 +37,9 @@ pub(super) fn of_value(
     let effect = match (feature.name, value) {
         ("price_max", _) => first(&|it| {
             let (market, tick) = (
-                machine.market_price(it.instrument).0.cast_unsigned(),
+                machine
+                    .market_price(it.instrument)
+                    .map_or(0, |price| price.0.max(0).cast_unsigned()),
                 u64::from(it.tick_size),
             );
             if market > value {

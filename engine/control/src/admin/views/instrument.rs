@@ -66,11 +66,11 @@ pub async fn collar_warning(queries: &EngineQueries, ids: Vec<u32>) -> Option<St
         let id = InstrumentId(id);
         let has_collar = machine
             .auction_rules(id)
-            .is_some_and(|it| it.static_collar != 0);
+            .is_some_and(|it| it.static_collar != 0 || it.static_collar_ticks != 0);
         if has_collar
             && machine
                 .auction(id)
-                .is_some_and(|it| it.reference_price.0 == 0)
+                .is_some_and(|it| it.reference_price.is_none())
         {
             *count += 1;
             *first = first.or(machine.instrument(id).map(|it| it.symbol));
@@ -110,7 +110,10 @@ pub async fn instrument(
         schedule: details.schedule.into(),
         retired: details.retired,
         state: lower(details.auction.state),
-        reference_price: details.auction.reference_price.0.cast_unsigned(),
+        reference_price: details
+            .auction
+            .reference_price
+            .map_or(0, |price| price.0.cast_unsigned()),
         call_ends: details.auction.call_ends.0,
         outcome: details.auction.outcome.map(|outcome| OutcomeView {
             price: outcome.price.0.cast_unsigned(),
@@ -147,12 +150,12 @@ pub async fn statistics(
 fn statistics_view((symbol, day): &Day) -> StatisticsView {
     StatisticsView {
         symbol: text(symbol),
-        open_price: day.open_price,
-        high_price: day.high_price,
-        low_price: day.low_price,
-        last_price: day.last_price,
-        closing_price: day.closing_price,
-        previous_close_price: day.previous_close_price,
+        open_price: day.open_price.get().unwrap_or(0) as u32,
+        high_price: day.high_price.get().unwrap_or(0) as u32,
+        low_price: day.low_price.get().unwrap_or(0) as u32,
+        last_price: day.last_price.get().unwrap_or(0) as u32,
+        closing_price: day.closing_price.get().unwrap_or(0) as u32,
+        previous_close_price: day.previous_close_price.get().unwrap_or(0) as u32,
         trade_count: day.trade_count,
         volume: day.volume,
     }

@@ -29,8 +29,8 @@ fn page_checksums_detect_bit_flips_and_ignore_layout() {
         |m| resting(m).prev ^= 1,
         |m| detail(m).client_order_id[3] ^= 1,
         |m| session(m).next_outbound ^= 1 << 40,
-        |m| instrument(m).last_price ^= 1,
-        |m| phase(m).reference_price ^= 1,
+        |m| instrument(m).last_price.0 ^= 1,
+        |m| phase(m).reference_price.0 ^= 1,
     ];
     for (at, flip) in flips.iter().enumerate() {
         flip(&mut loaded);

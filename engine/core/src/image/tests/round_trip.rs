@@ -36,7 +36,7 @@ fn varied() -> StateMachine {
 fn triggered() -> StateMachine {
     let mut machine = varied();
     set_state(&mut machine, b'H');
-    instrument(&mut machine).last_price = 11_000;
+    instrument(&mut machine).last_price.0 = 11_000;
     machine.stops.traded(1, 11_000, u32::MAX);
     machine.check_invariants().unwrap();
     assert!(machine.stops.any_triggered());

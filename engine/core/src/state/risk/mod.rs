@@ -115,7 +115,7 @@ pub(crate) struct Counted {
     pub firm: FirmId,
     pub instrument: Locate,
     pub side: Side,
-    /// In 1/10,000: its limit, or the valuation of a waiting stop or a pegged order. A market order that waits for an
+    /// An absolute price: its limit, or the valuation of a waiting stop or a pegged order. A market order that waits for an
     /// auction counts at 0 until the uncrossing.
     pub price: u64,
 }

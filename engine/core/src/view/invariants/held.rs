@@ -1,7 +1,6 @@
 //! Checks of held orders: stop orders and pegged orders.
 
 use crate::error::InvariantError;
-use crate::state::features::PRICE_CEILING;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;
 use lockstep_record::{Locate, Price, Side};
@@ -16,8 +15,14 @@ impl StateMachine {
             return Err("a pegged order is not live, or displayed, or in the book");
         }
         let peg = self.pegs.get(index);
-        let limit = !Price(peg.price as i64).is_market();
-        if peg.price == 0 || (limit && peg.price > PRICE_CEILING) {
+        let limit = !Price(peg.price).is_market();
+        if limit
+            && !self
+                .instruments
+                .get(order.instrument())
+                .grid()
+                .contains(peg.price)
+        {
             return Err("a pegged order has an invalid limit");
         }
         let extension = self.extensions.get(index);
@@ -63,10 +68,8 @@ impl StateMachine {
             return Err(wrong("a waiting order and its trigger disagree"));
         }
         let listing = self.instruments.get(Locate(order.book()));
-        let limit = !Price(waiting.price as i64).is_market();
-        let on_tick = waiting.price.is_multiple_of(u64::from(listing.tick_size));
-        let legal = on_tick && (1..=PRICE_CEILING).contains(&waiting.price);
-        if limit && !legal {
+        let limit = !Price(waiting.price).is_market();
+        if limit && !listing.grid().contains(waiting.price) {
             return Err(wrong("a waiting order has an invalid price"));
         }
         let extension = self.extensions.get(index);

@@ -8,7 +8,7 @@ use crate::book::pool::{Book, LANES, side_of};
 use crate::book::uncross::market_tick;
 use crate::error::InvariantError;
 use crate::state::book_kind::BookKind;
-use crate::state::features::{PRICE_CEILING, QUANTITY_CEILING};
+use crate::state::features::QUANTITY_CEILING;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
 use crate::state::session::owner_session;
@@ -171,6 +171,9 @@ impl StateMachine {
         if self.instruments.get(id).collared != phase.rules.collars() {
             return Err("an instrument and its rules disagree on collars");
         }
+        if self.instruments.get(id).grid().is_signed() && phase.rules.has_percent_collar() {
+            return Err("an instrument with zero or negative prices has a percentage collar");
+        }
         Ok(())
     }
 
@@ -184,10 +187,9 @@ impl StateMachine {
         let folded = !instrument.state.accumulates();
         while let Some((level, tick)) = self.pool.next_level(book, lane, at) {
             at = Some(level);
-            let price = u64::from(tick) * u64::from(instrument.tick_size);
             let own = book.id == instrument.book.id;
             let at_market = !own && tick == market_tick(side_of(lane));
-            if !at_market && (price == 0 || price > PRICE_CEILING) {
+            if !at_market && !(1..=instrument.grid().tick_max()).contains(&tick) {
                 return Err("an order rests at an invalid price");
             }
             let mut last_reference = 0;

@@ -4,7 +4,7 @@
 use super::*;
 
 /// The result of an auction: price, matched quantity, imbalance at that price, and imbalance side.
-pub type Outcome = (u64, u64, u64, u8);
+pub type Outcome = (i64, u64, u64, u8);
 
 /// The auctions for which an auction-only order is eligible.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -38,7 +38,7 @@ impl Oracle {
     }
 
     /// The quantity on one side that is executable at a price.
-    fn executable_at(&self, id: u32, state: u8, buy: bool, price: u64) -> u64 {
+    fn executable_at(&self, id: u32, state: u8, buy: bool, price: i64) -> u64 {
         let would = |order: &&Order| {
             let limit = order.price();
             self.participates(id, state, order)
@@ -54,9 +54,9 @@ impl Oracle {
 
     /// Returns every price between the lowest and the highest limit. If there are too many, it returns only the limits
     /// and the prices next to them, because the result cannot change in between.
-    fn prices_to_try(&self, id: u32, state: u8) -> Vec<u64> {
+    fn prices_to_try(&self, id: u32, state: u8) -> Vec<i64> {
         let tick = self.instruments[&id].tick_size;
-        let limits: Vec<u64> = self
+        let limits: Vec<i64> = self
             .orders
             .iter()
             .filter(|order| self.participates(id, state, order) && order.price() < MARKET)
@@ -71,7 +71,7 @@ impl Oracle {
         let around = limits
             .iter()
             .flat_map(|price| [price - tick, *price, price + tick]);
-        let mut prices: Vec<u64> = around
+        let mut prices: Vec<i64> = around
             .filter(|price| (low..=high).contains(price))
             .collect();
         prices.sort_unstable();
@@ -81,15 +81,15 @@ impl Oracle {
 
     pub fn outcome(&self, id: u32, state: u8) -> Option<Outcome> {
         let instrument = &self.instruments[&id];
-        let at = |price: u64| {
+        let at = |price: i64| {
             let bids = self.executable_at(id, state, true, price);
             let asks = self.executable_at(id, state, false, price);
             (price, bids, asks)
         };
         let mut tried: Vec<_> = self.prices_to_try(id, state).into_iter().map(at).collect();
-        if tried.is_empty() && instrument.reference != 0 {
+        if tried.is_empty() {
             // There are only market orders.
-            tried.push(at(instrument.reference));
+            tried.extend(instrument.auction_reference().map(at));
         }
         let most = tried.iter().map(|(_, b, a)| *b.min(a)).max()?;
         if most == 0 {
@@ -109,10 +109,7 @@ impl Oracle {
         } else {
             let tick = instrument.tick_size;
             let middle = (low.0 / tick + (high.0 / tick - low.0 / tick) / 2) * tick;
-            let wanted = match instrument.reference {
-                0 => middle,
-                reference => reference / tick * tick,
-            };
+            let wanted = instrument.auction_reference().unwrap_or(middle);
             at(if self.fault == Fault::AuctionIgnoresReference {
                 middle
             } else {
@@ -136,9 +133,9 @@ impl Oracle {
         let first = own.min_by_key(|at| {
             let order = &self.orders[*at];
             let price = match order.price() {
-                MARKET.. if self.fault == Fault::AuctionMarketLast => u64::MAX,
-                MARKET.. => 0,
-                price if buy => u64::MAX - price,
+                MARKET.. if self.fault == Fault::AuctionMarketLast => i64::MAX,
+                MARKET.. => i64::MIN,
+                price if buy => -price,
                 price => price,
             };
             (price, hidden(&order.terms), order.only, *at)
@@ -174,7 +171,7 @@ impl Oracle {
                 let executed = Executed {
                     user_ref: order.terms.user_ref,
                     quantity: shares as u32,
-                    price: Price(price.cast_signed()),
+                    price: Price(price),
                     liquidity: cross_type(state),
                     match_number: MatchNumber(self.matches),
                 };
@@ -191,31 +188,28 @@ impl Oracle {
         }
         self.printed(id, price);
         let instrument = self.instruments.get_mut(&id).unwrap();
-        instrument.reference = price;
+        instrument.reference = Some(price);
         if state == b'L' {
-            instrument.prices.closing_price = price as u32;
+            instrument.prices.closing_price = OptionalPrice::some(price);
         }
         self.output.push(Output::Control(Control::Uncrossed {
             instrument: InstrumentId(id),
-            price: Price(price.cast_signed()),
+            price: Price(price),
             quantity,
             cross_type: cross_type(state),
         }));
     }
 
     /// Adds a trade to the day's prices.
-    pub(super) fn traded(&mut self, id: u32, price: u64, shares: u64) {
+    pub(super) fn traded(&mut self, id: u32, price: i64, shares: u64) {
         let prices = &mut self.instruments.get_mut(&id).unwrap().prices;
-        let price = price as u32;
-        if prices.trade_count == 0 {
-            prices.open_price = price;
-            prices.low_price = price;
-        }
+        prices.open_price = prices.open_price.or(OptionalPrice::some(price));
         prices.trade_count += 1;
         prices.volume += shares;
-        prices.last_price = price;
-        prices.high_price = prices.high_price.max(price);
-        prices.low_price = prices.low_price.min(price);
+        prices.last_price = OptionalPrice::some(price);
+        let (high, low) = (prices.high_price.get(), prices.low_price.get());
+        prices.high_price = OptionalPrice::some(high.map_or(price, |high| high.max(price)));
+        prices.low_price = OptionalPrice::some(low.map_or(price, |low| low.min(price)));
     }
 
     /// Displays reserve orders in full, because they participate in the auction with their whole
@@ -264,8 +258,8 @@ impl Oracle {
                         && is_buy(order.terms.side) == buy
                 });
                 let first = own.min_by_key(|at| match self.orders[*at].terms.price {
-                    MARKET.. => 0,
-                    price if buy => u64::MAX - price,
+                    MARKET.. => i64::MIN,
+                    price if buy => -price,
                     price => price,
                 });
                 let Some(at) = first else { break };
@@ -275,33 +269,34 @@ impl Oracle {
     }
 
     /// Returns the worst price at which an order of a side may trade; `None`: any.
-    pub(super) fn collar(&self, id: u32, buy: bool) -> Option<u64> {
+    pub(super) fn collar(&self, id: u32, buy: bool) -> Option<i64> {
         let instrument = &self.instruments[&id];
-        let last = u64::from(instrument.prices.last_price);
-        let last = if last == 0 {
-            instrument.reference
-        } else {
-            last
-        };
-        let around = [
-            (instrument.reference, instrument.rules.static_collar),
-            (last, instrument.rules.dynamic_collar),
-        ];
-        let bounds = around
-            .into_iter()
-            .filter(|(price, width)| *price != 0 && *width != 0)
-            .map(|(price, width)| {
-                let distance = price * u64::from(width) / 10_000;
-                if buy {
-                    price + distance
-                } else {
-                    price - distance
-                }
-            });
+        let (rules, reference) = (instrument.rules, instrument.reference);
+        let last = instrument.prices.last_price.get().or(reference);
+        let mut bounds = Vec::new();
+        for (around, width, ticks) in [
+            (reference, rules.static_collar, rules.static_ticks),
+            (last, rules.dynamic_collar, rules.dynamic_ticks),
+        ] {
+            let Some(price) =
+                around.filter(|price| *price > instrument.lowest() - instrument.tick_size)
+            else {
+                continue;
+            };
+            let sign = if buy { 1 } else { -1 };
+            if width != 0 {
+                bounds.push(price + sign * (price * i64::from(width) / 10_000));
+            }
+            if ticks != 0 {
+                let ticks = i64::from(ticks) + i64::from(self.fault == Fault::CollarTicksOffByOne);
+                bounds.push(price + sign * ticks * instrument.tick_size);
+            }
+        }
+        let bounds = bounds.into_iter();
         if buy { bounds.min() } else { bounds.max() }
     }
 
-    pub(super) fn beyond_collar(&self, id: u32, buy: bool, price: u64) -> bool {
+    pub(super) fn beyond_collar(&self, id: u32, buy: bool, price: i64) -> bool {
         let collar = self.collar(id, buy);
         self.fault != Fault::CollarIgnored
             && collar.is_some_and(|collar| if buy { price > collar } else { price < collar })

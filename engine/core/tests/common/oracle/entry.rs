@@ -26,7 +26,7 @@ impl Oracle {
             side: body.side,
             quantity: body.quantity,
             symbol: body.symbol,
-            price: body.price.cast_unsigned(),
+            price: body.price,
             time_in_force: body.time_in_force,
             display: body.display,
             order_reference: 0,
@@ -273,9 +273,11 @@ impl Oracle {
         let bad = terms.time_in_force != b'3' || min > quantity || odd;
         fail(min != 0 && bad, RejectReason::InvalidMinQuantity)?;
         let price = terms.price;
-        let bad = price == 0
-            || price + slack(Fault::PriceMaxOffByOne)
-                > self.feature_for("price_max", terms.instrument)
+        let bad = !instrument.has_price(price)
+            || price + slack(Fault::PriceMaxOffByOne).cast_signed()
+                > self
+                    .feature_for("price_max", terms.instrument)
+                    .cast_signed()
             || !self.on_tick(instrument, price);
         fail((!is_market || post_only) && bad, RejectReason::InvalidPrice)?;
         fail(
@@ -345,7 +347,7 @@ impl Oracle {
         let silent = !(200..=202).any(|tag| merged.contains_key(&tag));
         let silent = silent && self.fault != Fault::ReplaceDropsStop;
         if let Some(stop) = original.stop.filter(|_| silent && time_in_force != b'3') {
-            stop.replacement_options(&mut merged);
+            stop.replacement_options(&self.instruments[&original.terms.instrument], &mut merged);
         }
         let silent = !(6..=7).any(|tag| merged.contains_key(&tag));
         let plain = time_in_force == b'3' || display != b'N';
@@ -408,7 +410,7 @@ impl Oracle {
         terms.user_ref = user_ref;
         terms.side = merged.letter(27, original.terms.side);
         terms.quantity = body.quantity;
-        terms.price = body.price.cast_unsigned();
+        terms.price = body.price;
         terms.time_in_force = body.time_in_force;
         terms.display = body.display;
         terms.intermarket_sweep = body.intermarket_sweep;

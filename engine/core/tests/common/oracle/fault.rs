@@ -164,6 +164,14 @@ pub enum Fault {
     ReducedTooFarByOne,
     /// The highest permitted price is rejected.
     PriceMaxOffByOne,
+    /// A trade at zero sets no last price.
+    ZeroIsNoPrice,
+    /// A negative midpoint is rounded towards zero.
+    MidpointTowardsZero,
+    /// No notional limit stops a trade at a negative price.
+    NegativeNotionalIgnored,
+    /// A collar in ticks is one tick wider.
+    CollarTicksOffByOne,
     /// The highest permitted quantity is rejected.
     QuantityMaxOffByOne,
     /// A reserve order may refresh once more than permitted.

@@ -60,10 +60,10 @@ fn is_no_later(planned: u64, at: Option<u64>) -> bool {
 }
 
 /// Whether an order of one lot at one tick is within a limit.
-fn can_trade(feature: &Feature, value: u64, lot_size: u32, tick_size: u64) -> bool {
+fn can_trade(feature: &Feature, value: u64, lot_size: u32, tick_size: i64) -> bool {
     match feature.name {
         "quantity_max" => u64::from(lot_size) <= value,
-        "price_max" => tick_size.min(1_999_999_900) <= value,
+        "price_max" => tick_size.min(1_999_999_900).cast_unsigned() <= value,
         _ => true,
     }
 }
@@ -538,7 +538,7 @@ impl Oracle {
             let name = named(number).name;
             let amount = match name {
                 "quantity_max" => u64::from(quantity),
-                "price_max" => *self.prices.iter().max().unwrap(),
+                "price_max" => u64::try_from(*self.prices.iter().max().unwrap()).unwrap_or(0),
                 _ => continue,
             };
             let has_override = self

@@ -16,7 +16,7 @@ impl Oracle {
         });
         own.min_by_key(|at| {
             let price = self.orders[*at].price();
-            if buy { u64::MAX - price } else { price }
+            if buy { -price } else { price }
         })
     }
 
@@ -57,7 +57,7 @@ impl Oracle {
         best
     }
 
-    pub(super) fn crosses(&self, order: &Order, price: u64) -> bool {
+    pub(super) fn crosses(&self, order: &Order, price: i64) -> bool {
         let limit = order.price();
         let slack = match self.fault {
             Fault::ThroughOwnLimit => self.instruments[&order.terms.instrument].tick_size,
@@ -72,7 +72,7 @@ impl Oracle {
     }
 
     /// Returns the quantity that `order` would trade now, by executing it on a copy.
-    pub(super) fn available(&self, order: &Order, collar: Option<u64>) -> u32 {
+    pub(super) fn available(&self, order: &Order, collar: Option<i64>) -> u32 {
         let mut copy = Self {
             orders: self.orders.clone(),
             sessions: self.sessions.clone(),
@@ -95,7 +95,7 @@ impl Oracle {
 
     /// If the instrument has an allocation rule, the scan ends before the first price at which the
     /// order's own party displays an order.
-    fn before_own_party(&self, order: &Order) -> Option<u64> {
+    fn before_own_party(&self, order: &Order) -> Option<i64> {
         if !self.is_shared(order) || self.self_trade_mode(order) == 0 {
             return None;
         }
@@ -127,14 +127,14 @@ impl Oracle {
         self.would_take_within(order, None)
     }
 
-    fn would_take_within(&mut self, order: &Order, collar: Option<u64>) -> bool {
+    fn would_take_within(&mut self, order: &Order, collar: Option<i64>) -> bool {
         self.price_pegs(order.terms.instrument);
         let any = self.best_within(order, collar).is_some();
         self.unprice_pegs(order.terms.instrument);
         any
     }
 
-    fn best_within(&self, order: &Order, collar: Option<u64>) -> Option<usize> {
+    fn best_within(&self, order: &Order, collar: Option<i64>) -> Option<usize> {
         let buy = is_buy(order.terms.side);
         self.best_against(order).filter(|at| {
             let price = self.orders[*at].price();
@@ -149,7 +149,7 @@ impl Oracle {
     }
 
     /// Returns whether the order that has just traded was stopped by the work limit.
-    pub(super) fn is_limited(&mut self, order: &Order, collar: Option<u64>) -> bool {
+    pub(super) fn is_limited(&mut self, order: &Order, collar: Option<i64>) -> bool {
         self.executions_left == 0 && order.open != 0 && self.would_take_within(order, collar)
     }
 
@@ -161,7 +161,7 @@ impl Oracle {
 
     /// Matches an order against the opposite side as far as possible. Pegged orders are priced from
     /// the quote before this order.
-    pub(super) fn take(&mut self, order: &mut Order, collar: Option<u64>) {
+    pub(super) fn take(&mut self, order: &mut Order, collar: Option<i64>) {
         self.price_pegs(order.terms.instrument);
         self.prices.clear();
         self.executions_left =
@@ -174,13 +174,15 @@ impl Oracle {
         self.unprice_pegs(order.terms.instrument);
     }
 
-    fn take_at(&mut self, order: &mut Order, collar: Option<u64>) {
+    fn take_at(&mut self, order: &mut Order, collar: Option<i64>) {
         while order.open > 0
             && self.executions_left > 0
             && let Some(at) = self.best_within(order, collar)
         {
             let price = self.orders[at].price();
-            if self.orders[at].peg.is_some() && price > self.cap(&self.orders[at], &[]) {
+            if self.orders[at].peg.is_some()
+                && price.unsigned_abs() > self.cap(&self.orders[at], &[])
+            {
                 self.count_execution();
                 self.cancel_at(at, CancelReason::NotionalLimit);
                 continue;
@@ -215,7 +217,7 @@ impl Oracle {
         if post_only && self.would_take(&order) && self.fault != Fault::PostOnlyTakes {
             return match self
                 .quiet_price(&order)
-                .filter(|price| *price <= self.cap(&order, &[]))
+                .filter(|price| price.unsigned_abs() <= self.cap(&order, &[]))
             {
                 Some(price) => self.reprice(order, price),
                 None => self.cancel_entering(&order, CancelReason::PostOnlyContra),
@@ -254,7 +256,7 @@ impl Oracle {
     }
 
     /// The best price at which a post-only order would not trade, if the venue reprices such orders.
-    fn quiet_price(&mut self, order: &Order) -> Option<u64> {
+    fn quiet_price(&mut self, order: &Order) -> Option<i64> {
         let id = order.terms.instrument;
         if self.feature_for("post_only_reprice", id) == 0 {
             return None;
@@ -265,13 +267,16 @@ impl Oracle {
         let tick = self.instruments[&id].tick_size;
         let (mut other, mut price) = (order.terms.clone(), contra?);
         loop {
-            price = if is_buy(order.terms.side) {
-                price.checked_sub(tick).filter(|price| *price != 0)?
+            price += if is_buy(order.terms.side) {
+                -tick
             } else {
-                Some(price + tick).filter(|price| *price <= 1_999_999_900)?
+                tick
             };
+            if !self.instruments[&id].has_price(price) {
+                return None;
+            }
             if self.on_tick(&self.instruments[&id], price) {
-                let ticks = price.abs_diff(order.terms.price) / tick;
+                let ticks = price.abs_diff(order.terms.price) / tick.unsigned_abs();
                 if ticks > self.feature_for("reprice_ticks_max", id) {
                     return None;
                 }
@@ -281,11 +286,11 @@ impl Oracle {
         }
     }
 
-    fn reprice(&mut self, mut order: Order, price: u64) {
+    fn reprice(&mut self, mut order: Order, price: i64) {
         order.terms.price = price;
         let update = PriorityUpdate {
             user_ref: order.terms.user_ref,
-            price: Price(price.cast_signed()),
+            price: Price(price),
             display: order.terms.display,
             order_reference: OrderReference(order.terms.order_reference),
         };
@@ -359,7 +364,7 @@ impl Oracle {
         resting.shown = resting.shown.saturating_sub(resting_loss);
         order.open -= own_loss;
         order.first = order.first.saturating_sub(own_loss);
-        let price = Price(resting.price().cast_signed());
+        let price = Price(resting.price());
         let (session, resting_ref, left) = (resting.session, resting.terms.user_ref, resting.open);
         let sides = [
             (session, resting_ref, resting_loss, b'A'),
@@ -448,7 +453,7 @@ impl Oracle {
         let mut executed = Executed {
             user_ref: resting.terms.user_ref,
             quantity,
-            price: Price(printed.cast_signed()),
+            price: Price(printed),
             liquidity: if hidden(&resting.terms) { b'J' } else { b'A' },
             match_number: MatchNumber(self.matches),
         };

@@ -12,7 +12,7 @@ struct Bucket {
 impl Oracle {
     /// Returns whether the scan finds the minimum within `looks_max` buckets or, if individual
     /// orders matter, orders.
-    pub(super) fn finds(&self, order: &Order, collar: Option<u64>, minimum: u32) -> bool {
+    pub(super) fn finds(&self, order: &Order, collar: Option<i64>, minimum: u32) -> bool {
         if self.fault == Fault::ScanUnlimited {
             return true;
         }
@@ -33,7 +33,7 @@ impl Oracle {
     }
 
     /// Returns whether an order is certain to reach its minimum within the work limit.
-    pub(super) fn fits_work_limit(&self, order: &Order, collar: Option<u64>, minimum: u32) -> bool {
+    pub(super) fn fits_work_limit(&self, order: &Order, collar: Option<i64>, minimum: u32) -> bool {
         let work_max = self.feature("work_max") as usize;
         let is_peg = |o: &Order| o.terms.instrument == order.terms.instrument && o.peg.is_some();
         let always_trades = self.self_trade_mode(order) == 0 && !self.orders.iter().any(is_peg);
@@ -44,7 +44,7 @@ impl Oracle {
     }
 
     /// The buckets that the order would match, in priority order.
-    fn buckets(&self, order: &Order, collar: Option<u64>) -> Vec<Bucket> {
+    fn buckets(&self, order: &Order, collar: Option<i64>) -> Vec<Bucket> {
         let id = order.terms.instrument;
         let mut copy = Self {
             orders: self.orders.clone(),
@@ -63,7 +63,7 @@ impl Oracle {
             }
             let is_own =
                 self.self_trade_mode(order) != 0 && self.same_party(order.session, contra.session);
-            if contra.peg.is_some() && !is_own && price > self.cap(&contra, &[]) {
+            if contra.peg.is_some() && !is_own && price.unsigned_abs() > self.cap(&contra, &[]) {
                 contra.open = 0;
             }
             let pegged = contra.peg.map(|_| contra.terms.order_reference);

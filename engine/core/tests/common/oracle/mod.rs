@@ -26,7 +26,7 @@ mod user_ref;
 use super::*;
 use auction::{Only, accumulates};
 use fault::Fault;
-use lockstep_core::inspect::Statistics as Prices;
+use lockstep_core::inspect::{OptionalPrice, Statistics as Prices};
 use options::{Read, read};
 use phase::Rules;
 use protection::Protection;
@@ -61,7 +61,9 @@ struct Session {
 #[derive(Clone, Debug)]
 struct Instrument {
     symbol: [u8; 8],
-    tick_size: u64,
+    tick_size: i64,
+    /// The lowest price, if it is not positive.
+    price_min: Option<i64>,
     lot_size: u32,
     state: u8,
     /// (time of day in ms, state)
@@ -78,14 +80,14 @@ struct Instrument {
     indicates: Option<u64>,
     rules: Rules,
     /// 0 = none.
-    reference: u64,
+    reference: Option<i64>,
     prices: Prices,
     /// (lowest price, tick size from this price up), by price.
     bands: Vec<(u32, u32)>,
     /// It is removed when the next day opens.
     retired: bool,
     /// Price of the last trade; 0 = none.
-    last: u64,
+    last: Option<i64>,
     /// Allocation rule letter, minimum allocation, top order's percentage.
     allocation: (u8, u32, u32),
 }
@@ -121,7 +123,7 @@ struct Order {
 
 impl Order {
     /// The price at which the order rests, or its limit.
-    fn price(&self) -> u64 {
+    fn price(&self) -> i64 {
         let pegged = self.peg.and_then(|peg| peg.at);
         pegged.unwrap_or(self.terms.price)
     }
@@ -141,7 +143,7 @@ impl Order {
 }
 
 /// A live order, for comparison: session, number, channel, price, (open, displayed), executed, reference.
-pub type Resting = (u32, u32, u8, u64, (u32, u32), u32, u64);
+pub type Resting = (u32, u32, u8, i64, (u32, u32), u32, u64);
 
 pub struct Oracle {
     pub fault: Fault,
@@ -184,11 +186,32 @@ pub struct Oracle {
     pub pegged: usize,
     protection: Protection,
     /// Prices at which the current order has traded.
-    prices: Vec<u64>,
+    prices: Vec<i64>,
     output: Vec<Output>,
 }
 
-const MARKET: u64 = 2_000_000_000;
+const MARKET: i64 = 2_000_000_000;
+
+impl Instrument {
+    fn lowest(&self) -> i64 {
+        self.price_min.unwrap_or(self.tick_size)
+    }
+
+    /// The range has the same number of prices wherever it begins.
+    fn highest(&self) -> i64 {
+        self.lowest() + (1_999_999_900 / self.tick_size - 1) * self.tick_size
+    }
+
+    fn has_price(&self, price: i64) -> bool {
+        (self.lowest()..=self.highest()).contains(&price) && price % self.tick_size == 0
+    }
+
+    /// The valid price that replaces the reference price in an auction.
+    fn auction_reference(&self) -> Option<i64> {
+        let price = self.reference? - self.reference?.rem_euclid(self.tick_size);
+        Some(price.min(self.highest()).max(self.lowest()))
+    }
+}
 
 fn is_buy(side: u8) -> bool {
     side == b'B'
@@ -434,8 +457,8 @@ impl Oracle {
         // The sort is stable, so orders at one price stay in time order.
         orders.sort_by_key(|o| {
             let price = match o.price() {
-                MARKET.. => 0,
-                price if buy => u64::MAX - price,
+                MARKET.. => i64::MIN,
+                price if buy => -price,
                 price => price,
             };
             let wants = o.peg.map(|peg| -peg.wants);

@@ -3,9 +3,10 @@
 use super::*;
 
 impl Order {
+    /// The absolute value of the limit.
     fn limit_price(&self) -> u64 {
         if self.terms.price < MARKET {
-            self.terms.price
+            self.terms.price.unsigned_abs()
         } else {
             0
         }
@@ -24,27 +25,30 @@ impl Order {
 impl Oracle {
     pub(super) fn valuation(&self, terms: &Terms, options: &Read) -> u64 {
         let (buy, instrument) = (is_buy(terms.side), &self.instruments[&terms.instrument]);
-        if buy && terms.price < MARKET {
-            return terms.price;
-        }
-        let mut prices = vec![options.integer(200)];
-        prices.extend((terms.price < MARKET).then_some(terms.price));
+        let mut prices = vec![options.integer(200).cast_signed()];
         let continuous = instrument.state == b'T' && terms.cross_type == b'N';
         if continuous {
-            prices.extend(self.quote(terms.instrument, !buy).map(|price| price as u64));
+            prices.extend(self.quote(terms.instrument, !buy));
         }
         if !continuous || self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some()
         {
-            prices.push(if instrument.last == 0 {
-                instrument.reference
-            } else {
-                instrument.last
-            });
+            prices.extend(instrument.last.or(instrument.reference));
         }
-        prices.into_iter().max().unwrap()
+        if terms.price < MARKET {
+            // A limit order cannot trade at a price that is worse than its limit.
+            prices.retain(|price| {
+                if buy {
+                    *price < terms.price
+                } else {
+                    *price > terms.price
+                }
+            });
+            prices.push(terms.price);
+        }
+        prices.into_iter().map(i64::unsigned_abs).max().unwrap()
     }
 
-    /// The highest price at which an order may execute. `revalued`: order references that count at another price.
+    /// The highest absolute price at which an order may execute. `revalued`: order references that count at another price.
     pub(super) fn cap(&self, order: &Order, revalued: &[(u64, u64)]) -> u64 {
         let risk = &self.protection.risk;
         let mut cap = u64::MAX;
@@ -86,17 +90,25 @@ impl Oracle {
     pub(super) fn take_within_cap(
         &mut self,
         order: &mut Order,
-        collar: Option<u64>,
+        collar: Option<i64>,
         minimum: u32,
     ) -> bool {
         self.limited = false;
         let (cap, buy) = (self.cap(order, &[]), is_buy(order.terms.side));
-        if buy || self.next_price(order, collar) <= Some(cap) {
-            let bound = if buy {
-                Some(collar.map_or(cap, |collar| collar.min(cap)))
+        let highest = cap.min(1 << 40).cast_signed();
+        let lowest = if self.fault == Fault::NegativeNotionalIgnored {
+            -(1 << 40)
+        } else {
+            -highest
+        };
+        let is_too_good = |price| if buy { price < lowest } else { price > highest };
+        let fits = |price| (lowest..=highest).contains(&price);
+        if !self.next_price(order, collar).is_some_and(is_too_good) {
+            let bound = Some(if buy {
+                collar.map_or(highest, |collar| collar.min(highest))
             } else {
-                collar
-            };
+                collar.map_or(lowest, |collar| collar.max(lowest))
+            });
             let enough = minimum == 0
                 || (self.available(order, bound) >= minimum && self.finds(order, bound, minimum));
             if enough && !self.fits_work_limit(order, bound, minimum) {
@@ -112,7 +124,7 @@ impl Oracle {
                 );
                 self.limited = self.is_limited(order, bound);
             }
-            if !buy || !enough || order.open == 0 || self.next_price(order, collar) <= Some(cap) {
+            if !enough || order.open == 0 || self.next_price(order, collar).is_none_or(fits) {
                 return enough;
             }
         }
@@ -122,7 +134,7 @@ impl Oracle {
     }
 
     /// The price at which an order would trade next within its limit and the collar.
-    fn next_price(&mut self, order: &Order, collar: Option<u64>) -> Option<u64> {
+    fn next_price(&mut self, order: &Order, collar: Option<i64>) -> Option<i64> {
         self.price_pegs(order.terms.instrument);
         let price = self.best_against(order).map(|at| self.orders[at].price());
         self.unprice_pegs(order.terms.instrument);
@@ -138,35 +150,46 @@ impl Oracle {
         })
     }
 
-    /// Cancels the orders whose cap is below the auction's price, until the price no longer rises.
+    /// Cancels the orders whose cap is below the auction's price, until the price stays within those checked.
     pub(super) fn cancel_above_cap(&mut self, id: u32, state: u8) {
-        let mut checked = 0;
+        let mut checked = vec![0];
         for round in 0.. {
-            match self.outcome(id, state) {
-                Some((price, ..)) if price > checked => {
-                    checked = if round < 8 { price } else { 2 * price }
-                }
-                _ => return,
+            let Some((price, ..)) = self.outcome(id, state) else {
+                return;
+            };
+            if checked.iter().any(|low| *low <= price) && checked.iter().any(|high| *high >= price)
+            {
+                return;
             }
+            let price = if round < 8 { price } else { 2 * price };
+            checked.push(price);
+            // A lower rank is a higher priority on the order's side.
+            let rank = |order: &Order, price: i64| match price {
+                MARKET.. => i64::MIN,
+                _ if is_buy(order.terms.side) => -price,
+                _ => price,
+            };
             let mut undervalued = self.orders.clone();
             undervalued.retain(|order| {
-                let is_limit_buy = is_buy(order.terms.side) && order.terms.price < MARKET;
+                let is_bounded =
+                    order.terms.price < MARKET && is_buy(order.terms.side) == (price > 0);
                 self.participates(id, state, order)
-                    && !is_limit_buy
-                    && order.limit_price() < checked
+                    && !is_bounded
+                    && rank(order, order.terms.price) < rank(order, price)
             });
             undervalued.sort_by_key(|o| {
                 (
                     o.only,
                     hidden(&o.terms),
                     !is_buy(o.terms.side),
-                    o.limit_price(),
+                    rank(o, o.terms.price),
                 )
             });
             let mut revalued = Vec::new();
             for order in undervalued {
-                if checked <= self.cap(&order, &revalued) {
-                    revalued.push((order.terms.order_reference, checked));
+                if price.unsigned_abs() <= self.cap(&order, &revalued) {
+                    let counted = price.unsigned_abs().max(order.limit_price());
+                    revalued.push((order.terms.order_reference, counted));
                 } else {
                     let UserRef { number, index } = order.terms.user_ref;
                     let at = self.find(order.session, index, number).unwrap();

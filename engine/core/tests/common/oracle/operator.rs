@@ -214,10 +214,32 @@ impl Oracle {
         if self.instruments.get(&id).is_some_and(|now| now.retired) {
             return;
         }
-        let tick_size = u64::from(body.tick_size);
+        let tick_size = i64::from(body.tick_size);
+        let mut price_min = None;
+        if let Some((_, _, value)) = parts.iter().find(|part| part.0 == 330) {
+            let Ok(price) = value
+                .as_slice()
+                .try_into()
+                .map(i32::from_le_bytes)
+                .map(i64::from)
+            else {
+                return;
+            };
+            let has_percent = rules.static_collar != 0 || rules.dynamic_collar != 0;
+            if price > 0
+                || price % tick_size != 0
+                || tick_size - price > 1_999_999_900
+                || has_percent
+            {
+                return;
+            }
+            price_min = Some(price);
+        }
+        let is_same_grid =
+            |now: &Instrument| (now.tick_size, now.price_min) == (tick_size, price_min);
         if let Some(now) = self.instruments.get(&id) {
             let live = self.orders.iter().any(|order| order.terms.instrument == id);
-            if live && (now.tick_size != tick_size || now.symbol != body.symbol) {
+            if live && (!is_same_grid(now) || now.symbol != body.symbol) {
                 return;
             }
         }
@@ -232,14 +254,15 @@ impl Oracle {
                 return;
             }
         }
-        // A change of the tick size clears the last trade price.
+        // A change of the tick size or the lowest price clears the last trade price.
         let last = match self.instruments.get(&id) {
-            Some(now) if now.tick_size == tick_size => now.last,
-            _ => 0,
+            Some(now) if is_same_grid(now) => now.last,
+            _ => None,
         };
         let fresh = Instrument {
             symbol: body.symbol,
             tick_size,
+            price_min,
             lot_size: 0,
             state: b'T',
             schedule: Vec::new(),
@@ -250,7 +273,7 @@ impl Oracle {
             interrupted: None,
             indicates: None,
             rules,
-            reference: 0,
+            reference: None,
             prices: Prices::default(),
             last,
             allocation,
@@ -260,6 +283,7 @@ impl Oracle {
         let instrument = self.instruments.entry(id).or_insert(fresh);
         instrument.symbol = body.symbol;
         instrument.tick_size = tick_size;
+        instrument.price_min = price_min;
         instrument.lot_size = body.lot_size;
         instrument.rules = rules;
         instrument.last = last;
@@ -388,7 +412,7 @@ impl Oracle {
                     floor if called => order.open.min(floor),
                     _ => order.shown(),
                 }),
-                display_price: Some(Price(order.price().cast_signed())),
+                display_price: Some(Price(order.price())),
                 secondary_reference: Some(OrderReference(order.terms.order_reference)),
                 open_quantity: None,
             };

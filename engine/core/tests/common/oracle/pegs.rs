@@ -8,7 +8,7 @@ pub(super) struct Peg {
     /// Added to the price that the order follows, in 1/10,000.
     offset: i64,
     /// The order's price while another order trades. `None`: it has no price, or no order is trading.
-    pub at: Option<u64>,
+    pub at: Option<i64>,
     /// The order's price before it is capped by the opposite quote; negated for a sell order.
     pub wants: i64,
 }
@@ -52,7 +52,7 @@ impl Oracle {
         if ![b'R', b'P', b'M'].contains(&peg.kind) {
             return Err(RejectReason::InvalidPegType);
         }
-        let tick = self.instruments[&terms.instrument].tick_size as i64;
+        let tick = self.instruments[&terms.instrument].tick_size;
         let stop = stops::kind(options) != b'N';
         let post_only = options.letter(12, b'N') == b'P';
         let immediate = terms.time_in_force == b'3';
@@ -65,7 +65,7 @@ impl Oracle {
     /// Returns the best displayed price of a side.
     pub(super) fn quote(&self, instrument: u32, buy: bool) -> Option<i64> {
         let at = self.first_displayed(instrument, buy)?;
-        Some(self.orders[at].terms.price as i64)
+        Some(self.orders[at].terms.price)
     }
 
     fn first_displayed(&self, instrument: u32, buy: bool) -> Option<usize> {
@@ -78,17 +78,17 @@ impl Oracle {
                 && order.only == Only::Any
         });
         own.min_by_key(|at| {
-            let price = self.orders[*at].terms.price as i64;
+            let price = self.orders[*at].terms.price;
             if buy { -price } else { price }
         })
     }
 
     /// Returns a pegged order's uncapped price and its effective price.
-    pub(super) fn peg_price(&self, order: &Order) -> Option<(i64, u64)> {
+    pub(super) fn peg_price(&self, order: &Order) -> Option<(i64, i64)> {
         let peg = order.peg.unwrap();
         let instrument = order.terms.instrument;
         let buy = is_buy(order.terms.side);
-        let tick = self.instruments[&instrument].tick_size as i64;
+        let tick = self.instruments[&instrument].tick_size;
         let (own, other) = (self.quote(instrument, buy), self.quote(instrument, !buy));
         let follows = match peg.kind {
             b'R' => own?,
@@ -96,7 +96,10 @@ impl Oracle {
             _ => {
                 let twice = own? + other?;
                 // If the midpoint is not a valid price, it is rounded away from the other side.
-                let down = twice / (2 * tick) * tick;
+                let down = match self.fault {
+                    Fault::MidpointTowardsZero => twice / (2 * tick) * tick,
+                    _ => twice.div_euclid(2 * tick) * tick,
+                };
                 if !buy && twice % (2 * tick) != 0 && self.fault != Fault::MidpointRoundsDown {
                     down + tick
                 } else {
@@ -106,18 +109,19 @@ impl Oracle {
         };
         let mut wanted = follows + peg.offset;
         if order.terms.price < MARKET && self.fault != Fault::PegThroughItsLimit {
-            let limit = order.terms.price as i64;
+            let limit = order.terms.price;
             wanted = if buy {
                 wanted.min(limit)
             } else {
                 wanted.max(limit)
             };
         }
-        let highest = 1_999_999_900 / tick * tick;
+        let listing = &self.instruments[&instrument];
+        let (lowest, highest) = (listing.lowest(), listing.highest());
         let mut price = if buy {
             wanted.min(highest)
         } else {
-            wanted.max(tick)
+            wanted.max(lowest)
         };
         if let Some(other) = other.filter(|_| self.fault != Fault::PegLocksQuote) {
             price = if buy {
@@ -127,9 +131,9 @@ impl Oracle {
             };
         }
         let wants = if buy { wanted } else { -wanted };
-        (tick..=highest)
+        (lowest..=highest)
             .contains(&price)
-            .then_some((wants, price as u64))
+            .then_some((wants, price))
     }
 
     /// Prices all pegged orders of an instrument from the current quote.

@@ -10,6 +10,8 @@ const MS: u64 = 1_000_000;
 pub(super) struct Rules {
     pub static_collar: u32,
     pub dynamic_collar: u32,
+    pub static_ticks: u32,
+    pub dynamic_ticks: u32,
     pub calls: bool,
     pub duration_ms: u32,
     pub random_end_ms: u32,
@@ -31,6 +33,8 @@ impl Rules {
         let rules = Self {
             static_collar: number(270, 10_000)?,
             dynamic_collar: number(271, 10_000)?,
+            static_ticks: number(331, u32::MAX)?,
+            dynamic_ticks: number(332, u32::MAX)?,
             calls: action == b"V",
             duration_ms: number(273, 86_400_000)?,
             random_end_ms: number(274, 3_600_000)?,
@@ -155,13 +159,10 @@ impl Oracle {
         let price_max = self.feature_for("price_max", body.instrument);
         if let Some(instrument) = self.instruments.get_mut(&body.instrument)
             && !instrument.retired
-            && body.price.cast_unsigned() <= price_max
-            && body
-                .price
-                .cast_unsigned()
-                .is_multiple_of(instrument.tick_size)
+            && (body.price == i64::MIN
+                || instrument.has_price(body.price) && body.price <= price_max.cast_signed())
         {
-            instrument.reference = body.price.cast_unsigned();
+            instrument.reference = (body.price != i64::MIN).then_some(body.price);
         }
     }
 
@@ -222,7 +223,7 @@ impl Oracle {
         let own = |order: &&Order| self.participates(id, state, order);
         let bid = |order: &Order| order.price();
         let ask = |order: &Order| match order.price() {
-            MARKET.. => 0,
+            MARKET.. => i64::MIN,
             price => price,
         };
         let side = |buy: bool| {
@@ -252,7 +253,7 @@ impl Oracle {
         let (price, quantity, imbalance, imbalance_side) = outcome;
         self.output.push(Output::Control(Control::Indication {
             instrument: InstrumentId(id),
-            price: Price(price.cast_signed()),
+            price: Price(price),
             quantity,
             imbalance,
             imbalance_side,
@@ -334,9 +335,7 @@ impl Oracle {
                     ..Prices::default()
                 };
             }
-            if close != 0 {
-                instrument.reference = u64::from(close);
-            }
+            instrument.reference = close.get().or(instrument.reference);
             let passed = instrument.plan(&self.times, self.now);
             let interrupted = instrument.interrupted;
             let state = instrument.state;
@@ -403,7 +402,7 @@ impl Oracle {
     fn close_prices(&mut self, id: u32) {
         let prices = &mut self.instruments.get_mut(&id).unwrap().prices;
         let close = [prices.closing_price, prices.last_price];
-        if let Some(close) = close.into_iter().find(|price| *price != 0) {
+        if let Some(close) = close.into_iter().find(|price| price.get().is_some()) {
             prices.previous_close_price = close;
         }
     }

@@ -535,14 +535,14 @@ impl Oracle {
     }
 
     /// Returns whether a price is valid for an instrument. The last band that begins at or below
-    /// the price applies.
-    pub(super) fn on_tick(&self, instrument: &Instrument, price: u64) -> bool {
+    /// the absolute price applies.
+    pub(super) fn on_tick(&self, instrument: &Instrument, price: i64) -> bool {
         let mut bands = instrument.bands.iter();
-        let here = bands.rfind(|band| u64::from(band.0) <= price);
-        let tick = here.map_or(instrument.tick_size, |band| u64::from(band.1));
+        let here = bands.rfind(|band| u64::from(band.0) <= price.unsigned_abs());
+        let tick = here.map_or(instrument.tick_size, |band| i64::from(band.1));
         match self.fault {
-            Fault::BandsIgnored => price.is_multiple_of(instrument.tick_size),
-            _ => price.is_multiple_of(tick) && price.is_multiple_of(instrument.tick_size),
+            Fault::BandsIgnored => price % instrument.tick_size == 0,
+            _ => price % tick == 0 && price % instrument.tick_size == 0,
         }
     }
 

@@ -32,8 +32,12 @@ impl Stop {
     }
 
     /// A replacement without stop options inherits the original's current trigger.
-    pub(super) fn replacement_options(&self, values: &mut BTreeMap<u16, Vec<u8>>) {
-        if (1..=1_999_999_900).contains(&self.price) {
+    pub(super) fn replacement_options(
+        &self,
+        instrument: &Instrument,
+        values: &mut BTreeMap<u16, Vec<u8>>,
+    ) {
+        if instrument.has_price(self.price) {
             values.insert(200, self.price.to_le_bytes().to_vec());
         }
         values.insert(201, vec![if self.offset == 0 { b'S' } else { b'T' }]);
@@ -45,6 +49,15 @@ impl Stop {
 
 fn offset(options: &Read) -> i64 {
     i64::from(options.integer(202) as u32 as i32)
+}
+
+/// The trigger price. Zero is one only if the instrument can trade at zero.
+fn trigger(instrument: &Instrument, options: &Read) -> Option<i64> {
+    let price = options
+        .values
+        .contains_key(&200)
+        .then(|| options.integer(200).cast_signed());
+    price.filter(|price| *price != 0 || instrument.price_min.is_some())
 }
 
 /// Returns the kind of stop. A trigger price without a kind means `S`.
@@ -60,18 +73,22 @@ pub(super) fn kind(options: &Read) -> u8 {
 impl Oracle {
     pub(super) fn stop_is_right(&self, terms: &Terms, options: &Read) -> bool {
         let instrument = &self.instruments[&terms.instrument];
-        let (price, offset) = (options.integer(200), offset(options));
+        let (price, offset) = (trigger(instrument, options), offset(options));
         let tick = instrument.tick_size;
-        let legal = price != 0
-            && price <= self.feature_for("price_max", terms.instrument)
-            && price.is_multiple_of(tick);
+        let price_max = self
+            .feature_for("price_max", terms.instrument)
+            .cast_signed();
+        let legal = price.is_some_and(|price| instrument.has_price(price) && price <= price_max);
         match kind(options) {
-            b'N' => price == 0 && offset == 0,
+            b'N' => {
+                offset == 0
+                    && price.is_none_or(|price| price == 0 && options.values.contains_key(&201))
+            }
             _ if terms.time_in_force == b'3' => false,
             b'S' => legal && offset == 0,
             _ => {
-                let begins = legal || (price == 0 && instrument.last != 0);
-                begins && offset > 0 && offset % tick as i64 == 0
+                let begins = legal || (price.is_none() && instrument.last.is_some());
+                begins && offset > 0 && offset % tick == 0
             }
         }
     }
@@ -79,11 +96,11 @@ impl Oracle {
     /// Returns the stop of an order with valid options.
     pub(super) fn stop_of(&self, terms: &Terms, options: &Read) -> Option<Stop> {
         let buy = is_buy(terms.side);
-        let last = self.instruments[&terms.instrument].last as i64;
+        let last = self.instruments[&terms.instrument].last;
         let far = if buy { i64::MAX } else { i64::MIN };
-        let given = options.integer(200) as i64;
+        let given = trigger(&self.instruments[&terms.instrument], options);
         let mut stop = Stop {
-            price: if given == 0 { far } else { given },
+            price: given.unwrap_or(far),
             offset: 0,
             triggered: false,
         };
@@ -92,7 +109,7 @@ impl Oracle {
             b'S' => {}
             _ => {
                 stop.offset = offset(options);
-                if last != 0 {
+                if let Some(last) = last {
                     stop.follow(buy, last);
                 }
             }
@@ -103,8 +120,8 @@ impl Oracle {
     /// Executes an accepted order, or holds it if it is an untriggered stop.
     pub(super) fn act_or_wait(&mut self, mut order: Order, minimum: u32) {
         if let Some(stop) = order.stop {
-            let last = self.instruments[&order.terms.instrument].last as i64;
-            let reached = last != 0 && stop.is_reached(is_buy(order.terms.side), last);
+            let last = self.instruments[&order.terms.instrument].last;
+            let reached = last.is_some_and(|last| stop.is_reached(is_buy(order.terms.side), last));
             if !reached || self.fault == Fault::ReachedStopWaits {
                 self.rest(order);
                 return;
@@ -119,9 +136,9 @@ impl Oracle {
 
     /// Sets the last price, moves trailing stops and triggers the stops that it reaches: buys
     /// first, then by trigger distance, then by order reference.
-    pub(super) fn printed(&mut self, instrument: u32, price: u64) {
-        self.instruments.get_mut(&instrument).unwrap().last = price;
-        let traded = price as i64;
+    pub(super) fn printed(&mut self, instrument: u32, traded: i64) {
+        let is_lost = self.fault == Fault::ZeroIsNoPrice && traded == 0;
+        self.instruments.get_mut(&instrument).unwrap().last = (!is_lost).then_some(traded);
         for order in &mut self.orders {
             let buy = is_buy(order.terms.side);
             let Some(stop) = order.stop.as_mut() else {
@@ -144,10 +161,12 @@ impl Oracle {
 
     /// Returns whether an order is an untriggered stop that the last trade price reaches.
     fn is_due(&self, order: &Order) -> bool {
-        let last = self.instruments[&order.terms.instrument].last as i64;
+        let last = self.instruments[&order.terms.instrument].last;
         order.stop.is_some_and(|stop| {
-            let late = self.fault == Fault::StopBeyondItsPrice && last == stop.price;
-            !stop.triggered && last != 0 && stop.is_reached(is_buy(order.terms.side), last) && !late
+            let late = self.fault == Fault::StopBeyondItsPrice && last == Some(stop.price);
+            !stop.triggered
+                && last.is_some_and(|last| stop.is_reached(is_buy(order.terms.side), last))
+                && !late
         })
     }
 
@@ -270,7 +289,7 @@ impl Oracle {
         }
         let update = PriorityUpdate {
             user_ref: order.terms.user_ref,
-            price: Price(order.terms.price.cast_signed()),
+            price: Price(order.terms.price),
             display: order.terms.display,
             order_reference: OrderReference(order.terms.order_reference),
         };

@@ -431,8 +431,8 @@ impl<'a> Options<'a> {
     /// it comes from the event.
     #[inline(never)]
     fn echo(&mut self, parts: Parts<'_>) {
-        let mut echoed = 0u32;
-        const _: () = assert!(OPTIONS.len() <= 32);
+        let mut echoed = 0u64;
+        const _: () = assert!(OPTIONS.len() <= 64);
         for part in parts {
             let Some((row, tag)) = echoed_tag(&part) else {
                 continue;

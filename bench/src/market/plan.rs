@@ -13,7 +13,7 @@ use serde::Serialize;
 use std::collections::{HashMap, VecDeque};
 
 /// Largest quantity that OUCH accepts, for an order and for a chain of replacements.
-pub const ORDER_QUANTITY_MAX: u32 = lockstep_core::QUANTITY_CEILING;
+pub const ORDER_QUANTITY_MAX: u32 = lockstep_core::OUCH_QUANTITY_MAX;
 
 /// Which of the replay's sessions sends an order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

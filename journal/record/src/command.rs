@@ -261,7 +261,7 @@ bodies! {
         0 symbol: [u8; 8],
         /// 1..=instruments_max and at most 65,535 (the ITCH stock locate).
         8 instrument: u32,
-        /// Prices must be multiples of this, in 1/10,000; at least 1.
+        /// Prices must be multiples of this; at least 1. The part `SCALE` gives the units of prices and quantities.
         12 tick_size: u32,
         /// Quantities must be multiples of this; at least 1.
         16 lot_size: u32,
@@ -452,7 +452,8 @@ bodies! {
         9 _reserved: [u8; 7],
     }
 
-    /// Sets all limits of a session or a firm; 0 = none.
+    /// Sets all limits of a session or a firm; 0 = none. Notionals are in the limit currency of [`SetRates`], and the
+    /// part `QUANTITY_EXPONENT` gives the unit of the quantities.
     SetLimits / ArchivedSetLimits = SET_LIMITS(84, "set_limits") v 1 Halt, 56 bytes {
         /// Price times quantity of one order, in 1/10,000.
         0 order_notional_max: u64,
@@ -474,6 +475,12 @@ bodies! {
         /// b'S' session, b'F' firm.
         52 scope: u8 => letter,
         53 _reserved: [u8; 3],
+    }
+
+    /// Sets the currency of all notional limits, and replaces the rates of other currencies with its `RATE` parts.
+    SetRates / ArchivedSetRates = SET_RATES(104, "set_rates") v 1 Halt, 8 bytes {
+        /// Padded right with spaces; blank = not stated, which allows no rates.
+        0 currency: [u8; 8],
     }
 
     /// Limits a session's requests in a time window; 0 messages = no limit.

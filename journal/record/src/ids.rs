@@ -1,4 +1,4 @@
-//! Identifiers and units. All are integers: prices in 1/10,000, times in ns.
+//! Identifiers and units. All are integers: prices and quantities in the units of their instrument's scale, times in ns.
 
 macro_rules! newtype {
     ($($(#[$doc:meta])* $name:ident($inner:ty);)*) => {$(

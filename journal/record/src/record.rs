@@ -178,6 +178,16 @@ impl PartTag {
     pub const QUOTE_CURRENCY: Self = Self(338);
     /// Twelve characters: see [`crate::Isin`].
     pub const ISIN: Self = Self(339);
+    /// u32: the largest quantity of an order, at most 2^31 - 1 units. Absent = 999,999 for the default scale, otherwise
+    /// 2^31 - 1.
+    pub const ORDER_QUANTITY_MAX: Self = Self(340);
+
+    /// i8 from -9 to 9 in `SetLimits` and `SetProtection`: their quantities are real quantities in units of 10 to this
+    /// power, whatever the scale of an instrument is. Absent = 0.
+    pub const QUANTITY_EXPONENT: Self = Self(341);
+    /// In `SetRates`: a currency, padded right with spaces to 8 bytes, and the u64 value of one unit of it in 10^-9 of
+    /// the limit currency. Repeatable, in ascending order of currency.
+    pub const RATE: Self = Self(342);
 
     // Parts of a feature's activation, for operators and for tools that do not know the feature
     /// The feature's name: `a` to `z`, digits and `_`.

@@ -48,6 +48,7 @@ impl From<Limits> for LimitsConfig {
             long_max,
             short_max,
             gross_max,
+            quantity_exponent: _,
         } = limits;
         Self {
             order_quantity_max,

@@ -69,7 +69,7 @@ impl Settings {
             risk_bounds: machine.risk_bounds(),
             calendar: machine.calendar().copied(),
             day_times: day.open.then_some(day.times),
-            size_limits: Some(machine.size_limits(InstrumentId(0))),
+            size_limits: Some(size_limits(machine, InstrumentId(0))),
         }
     }
 
@@ -134,7 +134,7 @@ impl Instrument {
             definition: InstrumentDefinition::of(machine, id)?,
             schedule: machine.schedule(InstrumentId(id)).unwrap_or(Schedule::NONE),
             is_retired: machine.instrument(InstrumentId(id))?.retired,
-            size_limits: Some(machine.size_limits(InstrumentId(id))),
+            size_limits: Some(size_limits(machine, InstrumentId(id))),
         })
     }
 
@@ -209,4 +209,15 @@ fn write_table(text: &mut String, header: &str, fields: &impl Serialize) {
     for (key, value) in table {
         let _ = writeln!(text, "{key} = {value}");
     }
+}
+
+fn size_limits(machine: &StateMachine, id: InstrumentId) -> (u32, u32) {
+    let (limits, entry) = (
+        machine.feature_limits(id),
+        lockstep_core::DirectoryEntry::DEFAULT,
+    );
+    (
+        limits.tick_size_max(entry.data.scale),
+        limits.quantity_max(&entry),
+    )
 }

@@ -14,8 +14,8 @@ use lockstep_record::command::{
     ModifyOrder, OperatorCancel, OperatorDisconnect, OperatorMassCancel, ReplaceOrder,
     ReportMember, ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetCalendar,
     SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
-    SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds,
-    SetSchedule, SetThrottle, SkipRecord, StartAuction, StartTimeline,
+    SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice,
+    SetRiskBounds, SetSchedule, SetThrottle, SkipRecord, StartAuction, StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -149,6 +149,7 @@ impl StateMachine {
             }
             Kind::BREAK_TRADE => self.operator::<BreakTrade, S>(record, out, Self::break_trade),
             Kind::SET_LIMITS => self.operator::<SetLimits, S>(record, out, Self::set_limits),
+            Kind::SET_RATES => self.operator::<SetRates, S>(record, out, Self::set_rates),
             Kind::SET_THROTTLE => self.operator::<SetThrottle, S>(record, out, Self::set_throttle),
             Kind::SET_PROTECTION => {
                 self.operator::<SetProtection, S>(record, out, Self::set_protection)

@@ -189,8 +189,9 @@ impl StateMachine {
         for feature in REGISTRY.iter().filter(|f| f.number > LAST_IN_RULES) {
             self.features.set(feature, rules.value(feature));
         }
-        self.active.set_fast_limits(&mut rules);
-        self.active.set_fast_limits(&mut self.features);
+        // Each instrument lowers them when it is read.
+        rules.reset_fast_limits();
+        self.features.reset_fast_limits();
         if rules != self.features {
             return Err(reader.invalid("the rules do not match the active features"));
         }

@@ -263,6 +263,7 @@ impl StateMachine {
         walk_phase(reader, &mut phase);
         reader.check()?;
         *self.instruments.phase_mut(id) = phase;
+        self.read_directory_entry(id, reader)?;
         let listing = self.instruments.get_mut(id);
         (listing.banded, listing.retired) = (banded, instrument.retired);
         (listing.state, listing.last_price) = (instrument.state, instrument.last_price);
@@ -414,8 +415,10 @@ impl StateMachine {
         self.details[slot as usize] = detail;
         self.extensions.deadlines.add(slot, deadline, &self.details);
         if self.extensions.first.is_kept {
-            let legal = self.total_of(slot)..=QUANTITY_CEILING;
-            if !legal.contains(&initial_quantity) {
+            // The quantities are not validated yet, so their sum may not fit 32 bits.
+            let total = [order.open, order.executed, extension.reserve].map(u64::from);
+            let legal = total.iter().sum()..=u64::from(QUANTITY_CEILING);
+            if !legal.contains(&u64::from(initial_quantity)) {
                 return Err(reader.invalid("an order's initial quantity is out of range"));
             }
             self.extensions.first.set(slot, initial_quantity);

@@ -13,6 +13,7 @@
 //! then stay readable, and older journals keep their state hashes.
 
 mod access;
+mod directory;
 mod executions;
 mod features;
 mod instrument;
@@ -197,12 +198,13 @@ impl StateMachine {
             expiry: _,      // calculated from the time, the sweeps and the instruments
             timers: _,      // calculated from the times of each instrument
             random,
-            stops: _,   // written by write_waiting
-            pegs: _,    // written order by order
-            touched: _, // calculated from the triggered stops and the pegged orders
-            work: _,    // used only within a record
-            risk: _,    // written by write_risk (image/risk.rs)
-            ticks: _,   // written book by book
+            stops: _,     // written by write_waiting
+            pegs: _,      // written order by order
+            touched: _,   // calculated from the triggered stops and the pegged orders
+            work: _,      // used only within a record
+            risk: _,      // written by write_risk (image/risk.rs)
+            ticks: _,     // written book by book
+            directory: _, // written book by book
             random_seed,
             last_reference,
             last_match,
@@ -288,6 +290,7 @@ impl StateMachine {
         walk_instrument(writer, &mut instrument);
         walk_ticks(writer, &mut self.ticks.get(id).clone());
         walk_phase(writer, &mut self.instruments.phase(id).clone());
+        self.write_directory_entry(id, writer);
         for book_kind in BookKind::ALL {
             self.write_ladders(self.instruments.book(id, book_kind), writer);
         }

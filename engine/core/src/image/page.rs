@@ -88,6 +88,7 @@ impl StateMachine {
                 &mut self.last_match.clone(),
             );
             walk_counters(writer, &mut self.counters.clone());
+            self.write_rates(writer);
         }
         let end = self.instruments.id_end().min(from + SKIPPED_MAX);
         let is_defined = |id: &u32| self.instruments.is_defined(Locate(*id));
@@ -97,6 +98,7 @@ impl StateMachine {
             walk_instrument(writer, &mut self.instruments.get(id).clone());
             walk_ticks(writer, &mut self.ticks.get(id).clone());
             walk_phase(writer, &mut self.instruments.phase(id).clone());
+            self.write_directory_entry(id, writer);
         }
         let next = found.map_or(end, |id| id + 1);
         PageCursor {
@@ -169,7 +171,7 @@ impl StateMachine {
         }
         writer.put(self.pool.tick(order));
         let level = self.pool.level(order.level);
-        writer.put(level.quantity as u32);
+        writer.u64(&mut level.quantity.clone());
         let neighbour = |slot: u32| {
             let is_slot = (slot as usize) < self.details.len();
             is_slot.then(|| self.pool.order(slot))

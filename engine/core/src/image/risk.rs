@@ -13,6 +13,7 @@ use crate::state::risk::{Account, EntryState, Firm, Grace, Risk, RiskBounds};
 use crate::state::session::owner_session;
 use crate::table::NONE;
 use alloc::vec::Vec;
+use lockstep_record::Scale;
 use lockstep_record::{FirmId, Locate, SessionId, Side, Timestamp};
 
 /// Largest carried position that an image may contain. Trading cannot reach it, and it is far from
@@ -26,8 +27,10 @@ impl StateMachine {
             entry,
             node_entry,
             bounds,
-            tracking: _,  // true if any limit is set
-            over_rate: _, // used only within a record
+            tracking: _,   // true if any limit is set
+            over_rate: _,  // used only within a record
+            converts: _,   // follows from the instruments and the limits
+            conversion: _, // written by write_rates; the rest is calculated
             grace,
             sessions: _, // by id, below
             firms: _,    // by id, below
@@ -39,6 +42,7 @@ impl StateMachine {
         entry.clone().walk(writer);
         node_entry.clone().walk(writer);
         walk_grace(writer, &mut grace.clone());
+        self.write_rates(writer);
         for (id, _) in self.firms.defined() {
             walk_firm(writer, &mut self.risk.firm(id).clone());
         }
@@ -76,7 +80,7 @@ impl StateMachine {
         self.risk.entry.walk(reader);
         self.risk.node_entry.walk(reader);
         walk_grace(reader, &mut self.risk.grace);
-        reader.check()?;
+        self.read_rates(reader)?;
         let earliest = self.risk.grace.deadline;
         let is_too_early = |id| {
             let reconnect_by = self.sessions.get(id).reconnect_by;
@@ -220,20 +224,18 @@ impl StateMachine {
 
     /// Calculates the totals over all live orders, if a limit needs them.
     pub(super) fn count_loaded(&mut self, reader: &Reader<'_>) -> Loaded {
-        let limited = |account: &Account| account.limits != Limits::default();
         let kept = self.risk.positions.are_kept();
-        let any_session = self
-            .sessions
-            .defined()
-            .any(|id| limited(self.risk.session(id)));
-        let any_firm = self
-            .firms
-            .defined()
-            .any(|(id, _)| limited(&self.risk.firm(id).account));
+        let is_limited = self.all_limits().any(|limits| *limits != Limits::default());
+        let has_exponent = self
+            .all_limits()
+            .any(|limits| limits.quantity_exponent != 0);
+        let notional_limits = self.all_limits().filter(|limits| limits.limits_notional());
+        self.risk.conversion.notional_limits = notional_limits.count() as u32;
+        self.risk.converts |= has_exponent;
         if kept && !self.orders_have_positions() {
             return Err(reader.invalid("a live order's firm has no position"));
         }
-        if kept || any_session || any_firm {
+        if kept || is_limited {
             self.track();
         }
         Ok(())
@@ -276,6 +278,7 @@ impl Limits {
             long_max,
             short_max,
             gross_max,
+            quantity_exponent,
         } = self;
         walk.u32(order_quantity_max);
         walk.u32(open_orders_max);
@@ -284,6 +287,12 @@ impl Limits {
         walk.u64(long_max);
         walk.u64(short_max);
         walk.u64(gross_max);
+        let mut byte = quantity_exponent.cast_unsigned();
+        walk.u8(&mut byte);
+        *quantity_exponent = byte.cast_signed();
+        if quantity_exponent.unsigned_abs() > Scale::QUANTITY_EXPONENT_MAX {
+            walk.refuse("the quantity exponent of a limit is out of range");
+        }
     }
 }
 
@@ -346,10 +355,10 @@ fn walk_protection(walk: &mut impl Walk, protection: &mut Protection) {
     } = protection;
     walk.u32(group_key);
     walk.u64(window);
-    walk.u64(quantity_max);
+    walk.u128(quantity_max);
     walk.u32(executions_max);
     walk.u32(executions);
-    walk.u64(quantity);
+    walk.u128(quantity);
     walk.u64(&mut start.0);
     walk.flag(tripped);
 }

@@ -46,6 +46,12 @@ pub(crate) trait Walk {
         self.bytes(&mut bytes);
         *value = i64::from_le_bytes(bytes);
     }
+    #[inline(always)]
+    fn u128(&mut self, value: &mut u128) {
+        let mut bytes = value.to_le_bytes();
+        self.bytes(&mut bytes);
+        *value = u128::from_le_bytes(bytes);
+    }
     /// Signed 128 bits, for notional sums.
     #[inline(always)]
     fn i128(&mut self, value: &mut i128) {

@@ -12,7 +12,7 @@ use crate::state::book_kind::BookKind;
 use crate::state::features::Features;
 use crate::state::instrument::Instrument;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{DISPLAYS_MAX, PRICE_MAX, QUANTITY_MAX};
+use crate::state::registry::DISPLAYS_MAX;
 use crate::state::trading_state::TradingState;
 use core::hint::select_unpredictable;
 use lockstep_record::event::RejectReason;
@@ -227,13 +227,13 @@ impl StateMachine {
     /// Returns whether an instrument's own limit allows a quantity that failed the fast-path check.
     #[cold]
     fn takes_quantity(&self, id: Locate, quantity: u32) -> bool {
-        quantity != 0 && u64::from(quantity) <= self.value_at(QUANTITY_MAX, id)
+        quantity != 0 && quantity <= self.quantity_max_at(id)
     }
 
     /// Returns whether a price is on the instrument's grid and at most its `price_max`. Ignores tick bands.
     #[cold]
     pub(crate) fn is_valid_price(&self, instrument: &Instrument, price: i64) -> bool {
-        let price_max = self.value_at(PRICE_MAX, Locate(instrument.book.id));
+        let price_max = self.price_max_at(Locate(instrument.book.id));
         instrument.grid().contains(price) && price <= price_max.cast_signed()
     }
 

@@ -188,8 +188,8 @@ impl StateMachine {
             let first = self.sessions.get(session).first_protection;
             if first != NONE {
                 let group_id = self.details[slot as usize].group_id;
-                let protections = &mut self.risk.protections;
-                protections.executed(first, group_id, quantity, out.timestamp);
+                self.risk
+                    .count_execution(first, group_id, (id, quantity), out.timestamp);
             }
         }
     }

@@ -5,15 +5,13 @@
 //! a commit of staged definitions calls too (`staging.rs`).
 
 use crate::book::allocation::Allocation;
-use crate::book::ladder::TICK_MAX;
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::credential::PasswordHash;
 use crate::state::features::PRICE_CEILING;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
-use crate::state::price::Grid;
-use crate::state::registry::{PRICE_MAX, QUANTITY_MAX};
+use crate::state::price::{Grid, OptionalPrice};
 use crate::state::schedule::AuctionRules;
 use crate::state::session::PERMITTED_FIRMS_MAX;
 use crate::state::tick::TickTable;
@@ -202,6 +200,7 @@ impl StateMachine {
         let id = self.locate(body.instrument.to_native());
         let (grid, ticks, allocation, rules) =
             self.check_instrument(record, body, &self.nothing_pending())?;
+        let entry = self.check_directory_entry(record, body, &self.nothing_pending())?;
         if !self.instruments.is_defined(id) {
             // The locate may still have positions of the instrument that the last roll freed.
             self.purge_positions(usize::MAX);
@@ -213,10 +212,15 @@ impl StateMachine {
         *self.ticks.get_mut(id) = ticks;
         self.instruments.phase_mut(id).rules = rules;
         self.instruments.get_mut(id).collared = rules.collars();
+        if !self.directory.get(id).has_same_units(&entry) {
+            // It would be another price in the new units.
+            self.instruments.phase_mut(id).reference_price = OptionalPrice::NONE;
+        }
+        self.set_directory_entry(id, entry);
         Ok(())
     }
 
-    /// Returns the values of the record's parts.
+    /// Returns the values of the record's parts, except those that `check_directory_entry` checks afterwards.
     pub(crate) fn check_instrument(
         &self,
         record: &Record<'_>,
@@ -227,11 +231,7 @@ impl StateMachine {
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
         let id_max = pending.bounds.instruments_max;
         check_id(id.0, id_max, Refusal::InstrumentCapacity)?;
-        let (tick_size_max, lot_size_max) = self.size_limits(self.instruments.id(id));
-        if body.symbol == [b' '; 8]
-            || !(1..=tick_size_max).contains(&tick_size)
-            || !(1..=lot_size_max).contains(&lot_size)
-        {
+        if body.symbol == [b' '; 8] || tick_size == 0 || lot_size == 0 {
             return Err(Refusal::Value);
         }
         let is_retired = |id: Locate| {
@@ -271,19 +271,6 @@ impl StateMachine {
             }
         }
         Ok((grid, ticks, allocation, rules))
-    }
-
-    /// The largest tick size (in 1/10,000) and lot size with which an instrument could trade. The features `price_max`
-    /// and `quantity_max` determine them.
-    pub fn size_limits(&self, id: InstrumentId) -> (u32, u32) {
-        let price_max = self.value_for(PRICE_MAX, id);
-        let tick_size_max = if price_max < PRICE_CEILING {
-            TICK_MAX.min(price_max as u32)
-        } else {
-            TICK_MAX
-        };
-        let lot_size_max = u32::try_from(self.value_for(QUANTITY_MAX, id));
-        (tick_size_max, lot_size_max.unwrap_or(u32::MAX))
     }
 }
 

@@ -167,6 +167,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         self.risk.positions.claim(detail.firm(), instrument);
+        self.directory.set_used(instrument, true);
         if admitted.takes {
             let book = &self.instruments.get(instrument).book;
             let first = self.pool.warm_first(book, admitted.side, admitted.limit);

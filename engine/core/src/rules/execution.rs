@@ -273,8 +273,12 @@ impl<S: EventSink> Executions<'_, '_, S> {
             let first = self.sessions.get(owner_session(owner)).first_protection;
             if first != NONE {
                 let now = self.out.timestamp;
-                let protections = &mut self.risk.protections;
-                protections.executed(first, detail.group_id, fill.quantity, now);
+                self.risk.count_execution(
+                    first,
+                    detail.group_id,
+                    (self.instrument, fill.quantity),
+                    now,
+                );
             }
         }
     }

@@ -9,11 +9,10 @@ use crate::rules::outbox::Outbox;
 use crate::state::active::{
     AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,
 };
-use crate::state::features::PRICE_CEILING;
 use crate::state::guard::Guards;
 use crate::state::initial_quantity::PREPARATION;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
+use crate::state::registry::{Feature, REGISTRY};
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
 use lockstep_record::event::{Control, EventSink, FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Locate, PartTag, Record, Timestamp};
@@ -80,13 +79,11 @@ impl StateMachine {
         if value == feature.default {
             return Err(Refusal::FeatureDefault);
         }
-        let instruments = &self.instruments;
-        check_tradable(
-            feature,
-            value,
-            || instruments.largest(|instrument| instrument.lot_size),
-            || instruments.largest(|instrument| instrument.tick_size),
-        )
+        let mut live = self
+            .instruments
+            .defined()
+            .filter(|id| self.instruments.is_live(*id));
+        live.try_for_each(|id| self.check_tradable_at(feature, value, id))
     }
 
     /// Checks whether an instrument can take this override now.
@@ -121,9 +118,7 @@ impl StateMachine {
         instrument: InstrumentId,
         value: u64,
     ) -> Result<(), Refusal> {
-        let instrument = self.instruments.get(self.locate(instrument.0));
-        let (lot, tick) = (instrument.lot_size, instrument.tick_size);
-        check_tradable(feature, value, || lot.into(), || tick.into())
+        self.check_tradable_at(feature, value, self.locate(instrument.0))
     }
 
     /// Checks whether an instrument could still trade without this override. The check is advisory,
@@ -326,7 +321,12 @@ impl StateMachine {
 
     /// Recomputes the values that are derived from the active features.
     pub(crate) fn update_derived_features(&mut self) {
-        self.active.set_fast_limits(&mut self.features);
+        self.features.reset_fast_limits();
+        for id in (1..self.instruments.id_end()).map(Locate) {
+            if self.instruments.is_defined(id) {
+                self.lower_fast_limits(id);
+            }
+        }
         self.features.set_version = self.active.set_version(&self.features);
     }
 
@@ -621,20 +621,4 @@ pub(super) fn planned_for(record: &Record<'_>) -> Result<Option<Timestamp>, Refu
     let part = record.parts().find(PartTag::FEATURE_AT);
     let at = part.map(|part| part.u64().map(Timestamp).ok_or(Refusal::Value));
     at.transpose()
-}
-
-/// Refuses a limit that would reject even an order of one lot at one tick.
-fn check_tradable(
-    feature: &Feature,
-    value: u64,
-    lot: impl FnOnce() -> u64,
-    tick: impl FnOnce() -> u64,
-) -> Result<(), Refusal> {
-    if feature.number == QUANTITY_MAX && lot() > value {
-        Err(Refusal::FeatureLot)
-    } else if feature.number == PRICE_MAX && tick().min(PRICE_CEILING) > value {
-        Err(Refusal::FeatureTick)
-    } else {
-        Ok(())
-    }
 }

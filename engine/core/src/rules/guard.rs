@@ -7,6 +7,7 @@ use crate::book::Limit;
 use crate::rules::execution::Aggressor;
 use crate::rules::outbox::Outbox;
 use crate::state::active::PreviousValue;
+use crate::state::directory::FeatureLimits;
 use crate::state::guard::{Exceeded, Guarded, Guards};
 use crate::state::machine::StateMachine;
 use crate::state::registry::{DISPLAYS_MAX, Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
@@ -59,12 +60,16 @@ impl StateMachine {
         };
         let quantity = u64::from(order.open) + u64::from(order.executed);
         let is_caused = |machine: &mut Self, feature: &Feature, previous: u64| {
-            let amount = if feature.number == PRICE_MAX {
-                price
+            let (limits, entry) = (
+                FeatureLimits::only(feature, previous),
+                machine.directory.get(order.instrument),
+            );
+            let is_above = if feature.number == PRICE_MAX {
+                price > limits.price_max(entry.data.scale)
             } else {
-                quantity
+                quantity > limits.quantity_max(entry).into()
             };
-            amount > previous
+            is_above
                 && machine
                     .active
                     .own(feature, machine.instruments.id(order.instrument))

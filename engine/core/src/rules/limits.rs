@@ -9,6 +9,7 @@ use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
+use crate::state::risk::conversion::Notional;
 use crate::state::risk::limits::Limits;
 use crate::state::risk::position::FREE_POSITION;
 use crate::state::risk::throttle::Throttle;
@@ -21,29 +22,44 @@ use lockstep_record::{FirmId, Locate, Record, SessionId, Side};
 impl StateMachine {
     pub(crate) fn set_limits<S: EventSink>(
         &mut self,
-        _: &Record<'_>,
+        record: &Record<'_>,
         body: &ArchivedSetLimits,
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let limits = Limits::of(body);
-        match self.check_set_limits(body, &self.nothing_pending())? {
-            Scope::Session(id) => self.risk.session_mut(id).limits = limits,
-            Scope::Firm(id) => self.risk.firm_mut(id).account.limits = limits,
+        let (scope, limits) = self.check_set_limits(record, body, &self.nothing_pending())?;
+        let account = match scope {
+            Scope::Session(id) => self.risk.session_mut(id),
+            Scope::Firm(id) => &mut self.risk.firm_mut(id).account,
             _ => unreachable!("only sessions and firms have limits"),
-        }
+        };
+        let before = core::mem::replace(&mut account.limits, limits);
+        self.risk.conversion.notional_limits += u32::from(limits.limits_notional());
+        self.risk.conversion.notional_limits -= u32::from(before.limits_notional());
+        self.risk.converts |= limits.quantity_exponent != 0;
         if !self.risk.tracking {
             self.track();
         }
         Ok(())
     }
 
-    /// Returns the session or the firm that gets the limits.
+    /// The limits of all sessions and firms.
+    pub(crate) fn all_limits(&self) -> impl Iterator<Item = &Limits> {
+        let sessions = self.sessions.defined().map(|id| self.risk.session(id));
+        let firms = self
+            .firms
+            .defined()
+            .map(|(id, _)| &self.risk.firm(id).account);
+        sessions.chain(firms).map(|account| &account.limits)
+    }
+
+    /// Returns the session or the firm, and its new limits.
     pub(crate) fn check_set_limits(
         &self,
+        record: &Record<'_>,
         body: &ArchivedSetLimits,
         pending: &Pending,
-    ) -> Result<Scope, Refusal> {
-        let limits = Limits::of(body);
+    ) -> Result<(Scope, Limits), Refusal> {
+        let limits = Limits::of(body, record.parts()).ok_or(Refusal::Value)?;
         let scope = Scope::read(body.scope, body.id.to_native()).ok_or(Refusal::Value)?;
         // Positions belong to firms, and exist only if `positions_max` is set.
         if limits.limits_position() && !matches!(scope, Scope::Firm(_)) {
@@ -57,7 +73,13 @@ impl StateMachine {
             Scope::Firm(id) => self.has_firm(id, pending),
             _ => return Err(Refusal::Value),
         };
-        is_defined.then_some(scope).ok_or(Refusal::Undefined)
+        if !is_defined {
+            return Err(Refusal::Undefined);
+        }
+        if limits.limits_notional() {
+            self.check_covered(self.rates_after(pending), pending)?;
+        }
+        Ok((scope, limits))
     }
 
     pub(crate) fn check_throttle(
@@ -201,7 +223,7 @@ impl StateMachine {
         let (orders, freed_notional) = freed.map_or((0, 0), |(order, open)| {
             (1, notional(order.price, open) as i128)
         });
-        // Prices and quantities are below 2^31 and 2^20 (state/registry.rs).
+        // Prices and quantities have at most 32 bits (state/features.rs).
         let worth = |quantity| notional(incoming.price, quantity) as i128;
         let increment = Increment {
             total: incoming.total,
@@ -210,18 +232,73 @@ impl StateMachine {
             orders: 1 - orders,
             notional: worth(incoming.open) - freed_notional,
         };
+        let freed = freed.map_or(0, |(_, open)| i128::from(open));
+        if self.risk.converts {
+            return self.check_converted(*incoming, freed_notional as u128, freed);
+        }
         let session = self.risk.session(incoming.session).exceeded(&increment);
         let firm = self.risk.firm(incoming.firm).account.exceeded(&increment);
         if session | firm != 0 {
             return Err(first_exceeded(session | firm));
         }
-        let freed = freed.map_or(0, |(_, open)| i128::from(open));
-        self.check_position(incoming, freed)
+        self.check_position(incoming, freed, exceeds)
+    }
+
+    /// The same checks, for any scale and currency. A replacement releases `freed_notional` and the open quantity `freed`.
+    #[cold]
+    #[inline(never)]
+    fn check_converted(
+        &self,
+        incoming: IncomingOrder,
+        freed_notional: u128,
+        freed: i128,
+    ) -> Result<(), RejectReason> {
+        let (conversion, id) = (&self.risk.conversion, incoming.instrument);
+        let unit = conversion.units(id).quantity_unit();
+        let worth = |quantity| conversion.value(id, notional(incoming.price, quantity));
+        let mut bits = 0;
+        for (Account { exposure, limits }, totals) in
+            self.risk.accounts(incoming.session, incoming.firm)
+        {
+            let quantity = limits.is_exceeded(
+                limits.order_quantity_max.into(),
+                incoming.total.into(),
+                unit,
+            );
+            let limit = limits.order_notional_max;
+            let single = limit != 0 && worth(incoming.total) > Notional::plain(limit.into());
+            let open_orders = i128::from(exposure.open_orders) + i128::from(freed == 0);
+            let orders = incoming.may_rest && exceeds(limits.open_orders_max.into(), open_orders);
+            let limit = limits.open_notional_max;
+            let open = limit != 0 && {
+                let all = conversion
+                    .sum(exposure.open_notional, totals)
+                    .plus(worth(incoming.open));
+                all > Notional::plain(limit.into()).plus(conversion.value(id, freed_notional))
+            };
+            bits |= u32::from(quantity)
+                | u32::from(single) << 1
+                | u32::from(orders) << 2
+                | u32::from(open) << 3;
+        }
+        if bits != 0 {
+            return Err(first_exceeded(bits));
+        }
+        let limits = &self.risk.firm(incoming.firm).account.limits;
+        self.check_position(&incoming, freed, |limit, quantity| {
+            limits.is_exceeded(limit, quantity, unit)
+        })
     }
 
     /// Checks the firm's position limits. A replacement first releases the open quantity `freed` on
-    /// this side.
-    fn check_position(&self, incoming: &IncomingOrder, freed: i128) -> Result<(), RejectReason> {
+    /// this side. `exceeds` compares a limit with a quantity of this instrument.
+    #[inline(always)]
+    fn check_position(
+        &self,
+        incoming: &IncomingOrder,
+        freed: i128,
+        exceeds: impl Fn(u64, i128) -> bool,
+    ) -> Result<(), RejectReason> {
         let positions = &self.risk.positions;
         if positions.lacks_capacity(incoming.firm, incoming.instrument) {
             return Err(RejectReason::Other);

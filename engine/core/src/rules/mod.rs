@@ -45,6 +45,7 @@ pub(crate) mod replace;
 pub(crate) mod retire;
 pub(crate) mod revert;
 pub(crate) mod risk_bounds;
+pub(crate) mod scale;
 pub(crate) mod schedule;
 pub(crate) mod settle;
 pub(crate) mod skip;

@@ -26,6 +26,7 @@ impl StateMachine {
         match self.risk.positions.claim_today(firm, instrument) {
             Some(position) => {
                 position.carried = i128::from(body.position.to_native());
+                self.directory.set_used(instrument, true);
                 Ok(())
             }
             None => Err(Refusal::PositionCapacity),

@@ -3,6 +3,8 @@
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::risk::BY_SYSTEM;
+use crate::state::risk::conversion::quantity_unit;
+use crate::state::risk::limits::quantity_exponent_of;
 use crate::state::risk::protection::{FREE_PROTECTION, Protection, group_key};
 use lockstep_record::command::{ArchivedResetProtection, ArchivedSetProtection};
 use lockstep_record::event::{EventSink, Refusal};
@@ -18,7 +20,7 @@ impl StateMachine {
 
     pub(crate) fn set_protection<S: EventSink>(
         &mut self,
-        _: &Record<'_>,
+        record: &Record<'_>,
         body: &ArchivedSetProtection,
         _: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
@@ -26,10 +28,9 @@ impl StateMachine {
         if self.sessions.find(id).is_none() {
             return Err(Refusal::Undefined);
         }
-        let (executions_max, quantity_max) = (
-            body.executions_max.to_native(),
-            body.quantity_max.to_native(),
-        );
+        let unit = quantity_unit(quantity_exponent_of(record.parts()).ok_or(Refusal::Value)?);
+        let quantity_max = u128::from(body.quantity_max.to_native()) * u128::from(unit);
+        let executions_max = body.executions_max.to_native();
         let (window, group_id) = (body.window.to_native(), body.group_id.to_native());
         let ends = executions_max == 0 && quantity_max == 0;
         if !names_group(body.by_group, group_id) || (window == 0) != ends {

@@ -71,6 +71,7 @@ impl StateMachine {
         let mut any = false;
         for id in (1..self.instruments.id_end()).map(Locate) {
             if self.instruments.get(id).retired {
+                self.remove_directory_entry(id);
                 self.instruments.undefine(id);
                 *self.ticks.get_mut(id) = TickTable::default();
                 any = true;

@@ -8,6 +8,7 @@
 use crate::error::ApplyError;
 use crate::rules::operator_parts::is_operator_part;
 use crate::rules::outbox::Outbox;
+use crate::rules::scale::PendingUnits;
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use crate::state::risk::RiskBounds;
@@ -15,7 +16,8 @@ use crate::state::staging::{RecordBuffer, StagedRecords};
 use alloc::collections::{BTreeMap, BTreeSet};
 use lockstep_record::command::{
     ArchivedCommitDefinition, DefineFirm, DefineInstrument, DefineSession, RetireInstrument,
-    SetBounds, SetCalendar, SetDayTimes, SetLimits, SetRiskBounds, SetSchedule, SetThrottle,
+    SetBounds, SetCalendar, SetDayTimes, SetLimits, SetRates, SetRiskBounds, SetSchedule,
+    SetThrottle,
 };
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{
@@ -36,6 +38,7 @@ pub(crate) fn is_definition(record: &Record<'_>) -> bool {
             | Kind::RETIRE_INSTRUMENT
             | Kind::SET_CALENDAR
             | Kind::SET_LIMITS
+            | Kind::SET_RATES
             | Kind::SET_THROTTLE
     )
 }
@@ -53,6 +56,7 @@ pub(crate) struct Pending {
     pub sessions: Claims<6>,
     pub instruments: Claims<8>,
     pub retired: BTreeSet<u32>,
+    pub units: PendingUnits,
 }
 
 /// The ids and names that earlier records of a commit define.
@@ -109,6 +113,7 @@ impl StateMachine {
             sessions: Claims::default(),
             instruments: Claims::default(),
             retired: BTreeSet::new(),
+            units: PendingUnits::default(),
         }
     }
 
@@ -237,6 +242,8 @@ impl StateMachine {
             pending.sessions.claim(body.session.to_native(), user);
         } else if let Some(body) = record.body::<DefineInstrument>() {
             self.check_instrument(record, body, pending)?;
+            let entry = self.check_directory_entry(record, body, pending)?;
+            pending.units.define(body, &entry);
             let id = body.instrument.to_native();
             pending.instruments.claim(id, body.symbol);
         } else if let Some(body) = record.body::<SetSchedule>() {
@@ -245,7 +252,10 @@ impl StateMachine {
             self.check_retire(body, pending)?;
             pending.retired.insert(body.instrument.to_native());
         } else if let Some(body) = record.body::<SetLimits>() {
-            self.check_set_limits(body, pending)?;
+            let (_, limits) = self.check_set_limits(record, body, pending)?;
+            pending.units.has_notional_limit |= limits.limits_notional();
+        } else if let Some(body) = record.body::<SetRates>() {
+            pending.units.rates = Some(self.check_rates(record, body, pending)?);
         } else if let Some(body) = record.body::<SetThrottle>() {
             self.check_throttle(body, pending)?;
         } else if let Some(body) = record.body::<SetCalendar>() {

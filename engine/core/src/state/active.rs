@@ -3,7 +3,7 @@
 
 use crate::state::features::Features;
 use crate::state::guard::{Exceeded, Guards};
-use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
+use crate::state::registry::{Feature, REGISTRY};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use lockstep_record::{InstrumentId, Sequence, Timestamp};
@@ -218,17 +218,6 @@ impl ActiveFeatures {
             |state: &FeatureState| state.active.is_some() && !state.planned.is_some_and(ends);
         let mut active = self.iter().filter(|(_, state)| stays(state));
         active.any(|(other, _)| needs(other)) || self.own.iter().any(|own| needs(own.feature))
-    }
-
-    /// Computes the fast-path limits: the quantity and price up to which an order needs no override
-    /// lookup.
-    pub fn set_fast_limits(&self, features: &mut Features) {
-        let least = |number: u32, of_venue: u64| {
-            let own = self.own.iter().filter(|own| own.feature.number == number);
-            own.map(|own| own.value).fold(of_venue, u64::min)
-        };
-        features.fast_quantity_max = least(QUANTITY_MAX, u64::from(features.quantity_max)) as u32;
-        features.fast_price_max = least(PRICE_MAX, features.price_max);
     }
 
     /// The time of the next change that is planned for a fixed time.

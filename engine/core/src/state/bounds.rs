@@ -45,11 +45,11 @@ pub fn state_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
     let tables = [
         (bounds.open_orders_max, 190),
         (bounds.price_levels_max, 540),
-        (bounds.instruments_max, 1_500),
-        (bounds.sessions_max, 1_600),
-        (bounds.firms_max, 136),
+        (bounds.instruments_max, 1_600),
+        (bounds.sessions_max, 2_120),
+        (bounds.firms_max, 660),
         (risk.trades_max, 80),
-        (risk.protections_max, 64),
+        (risk.protections_max, 96),
     ];
     let tables = tables.map(|(entries, entry_bytes)| u64::from(entries) * entry_bytes);
     tables.iter().sum::<u64>() + 64 * position_slots

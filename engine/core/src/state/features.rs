@@ -8,8 +8,10 @@
 //! `QUANTITY_CEILING`.
 /// Hard maximum of a limit price, in 1/10,000. It comes from OUCH, and no feature raises it.
 pub const PRICE_CEILING: u64 = 1_999_999_900;
-/// Hard maximum of an order's quantity. It comes from OUCH, and no feature raises it.
-pub const QUANTITY_CEILING: u32 = 999_999;
+/// Hard maximum of an order's quantity over its replace chain, in its instrument's units. Rankings store it as an `i32`.
+pub const QUANTITY_CEILING: u32 = i32::MAX as u32;
+/// The largest quantity that OUCH 5.0 allows, and so the default for an instrument with the default scale.
+pub const OUCH_QUANTITY_MAX: u32 = 999_999;
 
 /// The rules in force.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,10 +56,17 @@ pub struct Features {
     pub work_max: u32,
     #[cfg(feature = "future")]
     pub orders_max: u32,
-    /// Derived fast-path limits: the minimum over the venue's limit and all overrides. An order
+    /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
     /// within them needs one comparison and no override lookup.
     pub(crate) fast_quantity_max: u32,
     pub(crate) fast_price_max: u64,
+}
+
+impl Features {
+    /// Sets the fast-path limits of a venue without instruments.
+    pub(crate) fn reset_fast_limits(&mut self) {
+        (self.fast_price_max, self.fast_quantity_max) = (self.price_max, self.quantity_max);
+    }
 }
 
 impl Default for Features {
@@ -66,7 +75,7 @@ impl Default for Features {
             set_version: 0,
             // OUCH 5.0: 199,999.9900.
             price_max: PRICE_CEILING,
-            quantity_max: QUANTITY_CEILING,
+            quantity_max: OUCH_QUANTITY_MAX,
             displays_max: 100,
             looks_max: 1_000,
             sweep_first: 1_000,
@@ -83,7 +92,7 @@ impl Default for Features {
             work_max: 10_000,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
-            fast_quantity_max: QUANTITY_CEILING,
+            fast_quantity_max: OUCH_QUANTITY_MAX,
             fast_price_max: PRICE_CEILING,
         }
     }

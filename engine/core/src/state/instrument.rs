@@ -311,12 +311,6 @@ impl Instruments {
         }
     }
 
-    /// The maximum of a field over the instruments that are not retired; 0 if there are none.
-    pub fn largest(&self, field: fn(&Instrument) -> u32) -> u64 {
-        let live = self.table.iter().filter(|i| i.is_defined() && !i.retired);
-        live.map(field).max().unwrap_or(0).into()
-    }
-
     /// Ids of the defined instruments, in ascending order.
     pub fn defined(&self) -> impl Iterator<Item = Locate> + '_ {
         let table = self.table.iter().zip(0..);

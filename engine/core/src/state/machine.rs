@@ -7,6 +7,7 @@ use crate::state::calendar::Calendar;
 use crate::state::confirmation::Confirmation;
 use crate::state::day::{Day, DayTimes};
 use crate::state::digest::Digest;
+use crate::state::directory::Directory;
 use crate::state::executions::Executions;
 use crate::state::expiry::Expiry;
 use crate::state::extension::Extensions;
@@ -48,7 +49,8 @@ impl StateMachine {
         self.sessions.sweeps.grow(&self.features);
         self.instruments.grow(instruments_max, progress);
         self.ticks.grow(instruments_max, progress);
-        self.risk.grow(sessions_max, firms_max, progress);
+        self.directory.grow(instruments_max, progress);
+        self.risk.grow(bounds, progress);
         // The hash seed is the same on every node, and a client can neither know nor choose it.
         let seed = self.position.timestamp.0;
         self.pool.grow(orders_max, price_levels_max, seed, progress);
@@ -146,6 +148,7 @@ pub struct StateMachine {
     pub(crate) work: Work,
     pub(crate) risk: Risk,
     pub(crate) ticks: TickTables,
+    pub(crate) directory: Directory,
     /// Seed for the random refresh sizes of reserve orders. It comes from the record that opens the
     /// day.
     pub(crate) random_seed: u64,
@@ -205,6 +208,7 @@ impl StateMachine {
             work: Work::default(),
             risk: Risk::new(),
             ticks: TickTables::new(),
+            directory: Directory::default(),
             random_seed: 0,
             last_reference: 0,
             last_match: 0,

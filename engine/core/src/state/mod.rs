@@ -12,6 +12,7 @@ pub(crate) mod credential;
 pub(crate) mod day;
 pub(crate) mod deadlines;
 pub(crate) mod digest;
+pub(crate) mod directory;
 pub(crate) mod executions;
 pub(crate) mod expiry;
 pub(crate) mod extension;

@@ -4,7 +4,7 @@
 //! log refers to them permanently. A wider range is therefore a new feature. `tests/features.rs`
 //! fails if a released entry changes.
 
-use crate::state::features::{Features, PRICE_CEILING, QUANTITY_CEILING};
+use crate::state::features::{Features, OUCH_QUANTITY_MAX, PRICE_CEILING};
 use lockstep_record::command::{ActivateFeature, ArchivedActivateFeature};
 use lockstep_record::{Body, InstrumentId, PartTag};
 
@@ -81,8 +81,8 @@ pub const REGISTRY: [Feature; 11 + cfg!(feature = "future") as usize] = [
         text: "most shares of a new order or replacement",
         value_type: FeatureType::Number,
         lowest: 1,
-        highest: QUANTITY_CEILING as u64,
-        default: QUANTITY_CEILING as u64,
+        highest: OUCH_QUANTITY_MAX as u64,
+        default: OUCH_QUANTITY_MAX as u64,
         per_instrument: true,
         ..PLAIN
     },

@@ -1,19 +1,23 @@
 //! Views of instruments: definition, trading state, auction and statistics.
 
 use crate::book::allocation::Allocation;
+use crate::state::directory::DirectoryEntry;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::{AuctionRules, Schedule};
 use crate::state::statistics::Statistics;
 use crate::state::tick::TickBand;
 use crate::state::trading_state::TradingState;
-use lockstep_record::{InstrumentId, Locate, Price, Side, Timestamp};
+use lockstep_record::{
+    InstrumentId, InstrumentName, Locate, Price, ReferenceData, Scale, Side, Timestamp,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InstrumentView {
     pub instrument: InstrumentId,
     pub locate: Locate,
     pub symbol: [u8; 8],
-    /// In 1/10,000.
+    /// The units of its prices and quantities.
+    pub scale: Scale,
     pub tick_size: u32,
     /// The lowest valid price, if it is zero or negative. `None`: only positive prices are valid.
     pub price_min: Option<i32>,
@@ -63,6 +67,7 @@ impl StateMachine {
             instrument: self.instruments.id(id),
             locate: id,
             symbol: instrument.symbol,
+            scale: self.directory.get(id).data.scale,
             tick_size: instrument.tick_size,
             price_min: instrument.grid().price_min(),
             price_ceiling: Price(instrument.grid().price(instrument.grid().tick_max())),
@@ -88,6 +93,24 @@ impl StateMachine {
         let id = self.instruments.locate(id);
         let defined = self.instruments.in_bounds(id) && self.instruments.get(id).is_defined();
         defined.then(|| self.instrument_view(id))
+    }
+
+    /// The scale, name, currencies and ISIN of a defined instrument.
+    pub fn reference_data(&self, id: InstrumentId) -> Option<ReferenceData> {
+        self.directory_entry(id).map(|entry| entry.data)
+    }
+
+    /// The reference data of a defined instrument, and the quantity limit in its definition.
+    pub fn directory_entry(&self, id: InstrumentId) -> Option<DirectoryEntry> {
+        let id = self.instruments.locate(id);
+        self.instruments
+            .is_defined(id)
+            .then(|| *self.directory.get(id))
+    }
+
+    /// The instrument with this name, or with this text as its symbol.
+    pub fn find_instrument_by_name(&self, name: &InstrumentName) -> Option<InstrumentId> {
+        Some(self.instruments.id(self.holder_of(name)?))
     }
 
     /// The instrument of a symbol (padded right with spaces).

@@ -1,15 +1,19 @@
 //! Views of limits, request rates and protections: how much of each is used. They never run on the hot path.
 
 use crate::state::machine::StateMachine;
+use crate::state::risk::conversion::Notional;
 use crate::state::risk::limits::Limits;
 use crate::state::risk::position::Position;
+use crate::state::risk::rates::Rates;
 use crate::state::risk::trade::TradeSide;
-use crate::state::risk::{Exposure, RiskBounds, notional};
+use crate::state::risk::{Exposure, RiskBounds, Scope, notional};
 use crate::state::session::{owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_record::event::Refusal;
 use lockstep_record::event::UserRef;
-use lockstep_record::{FirmId, InstrumentId, Locate, MatchNumber, SessionId, Side, Timestamp};
+use lockstep_record::{
+    Currency, FirmId, InstrumentId, Locate, MatchNumber, SessionId, Side, Timestamp,
+};
 
 /// A firm's position in an instrument, as quantities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,9 +49,10 @@ pub struct ProtectionView {
     pub window: u64,
     /// Highest number of executions in a window; 0 = no limit.
     pub executions_max: u32,
-    pub quantity_max: u64,
+    /// Quantities are real ones, in 10^-[`QUANTITY_DECIMALS`](crate::QUANTITY_DECIMALS).
+    pub quantity_max: u128,
     pub executions: u32,
-    pub quantity: u64,
+    pub quantity: u128,
     pub start: Timestamp,
     /// True if it has tripped: its orders were cancelled, and new ones are refused.
     pub tripped: bool,
@@ -98,6 +103,34 @@ impl StateMachine {
         counted.then(|| self.risk.firm(id).account.exposure)
     }
 
+    /// The limit currency and the rates of other currencies.
+    pub fn rates(&self) -> Rates {
+        self.risk.conversion.rates
+    }
+
+    /// The value of all live orders of a defined session or firm, in the limit currency. `None` while totals are not
+    /// tracked, or while a quote currency has no rate.
+    pub fn open_notional(&self, scope: Scope) -> Option<Notional> {
+        let conversion = &self.risk.conversion;
+        let (exposure, totals) = match scope {
+            Scope::Session(id) => (
+                self.tracked_session_exposure(id)?,
+                conversion.of_session(id),
+            ),
+            Scope::Firm(id) => (self.tracked_firm_exposure(id)?, conversion.of_firm(id)),
+            Scope::Venue | Scope::Node => return None,
+        };
+        let is_covered = self
+            .quote_currencies()
+            .all(|it| conversion.rates.covers(it));
+        is_covered.then(|| conversion.sum(exposure.open_notional, totals))
+    }
+
+    /// The stated quote currencies of all defined instruments, in ascending order.
+    pub fn quote_currencies(&self) -> impl Iterator<Item = Currency> + '_ {
+        self.directory.quote_currencies()
+    }
+
     /// How long sessions have to reconnect after a leader change, in ns; 0 = until the next day
     /// opens.
     pub fn grace_period(&self) -> u64 {
@@ -130,7 +163,9 @@ impl StateMachine {
             let order = self.counted(slot);
             if selected(order.firm) {
                 sum.open_orders += 1;
-                sum.open_notional += notional(order.price, self.open_of(slot));
+                if self.risk.conversion.units(order.instrument).is_plain() {
+                    sum.open_notional += notional(order.price, self.open_of(slot));
+                }
             }
             slot = self.details[slot as usize].next;
         }

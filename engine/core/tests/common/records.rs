@@ -66,7 +66,7 @@ requests! {
     Login Logout Disconnect EnterOrder ReplaceOrder CancelOrder ModifyOrder MassCancel DisableEntry
     EnableEntry AccountQuery SetBounds DefineFirm DefineSession DefineInstrument DayOpen DayClose
     DayRoll SetInstrumentState
-    SetEntryState OperatorMassCancel OperatorCancel OperatorDisconnect BreakTrade SetLimits SetThrottle SetProtection
+    SetEntryState OperatorMassCancel OperatorCancel OperatorDisconnect BreakTrade SetLimits SetRates SetThrottle SetProtection
     ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature
     FinaliseFeature SetMembers ReportMember ClusterCommand

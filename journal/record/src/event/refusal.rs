@@ -130,4 +130,10 @@ refusals! {
     PriceMin = 54: "price_min must be zero or a negative multiple of tick_size, less than 1,999,999,900 price units below zero",
     /// An instrument with zero or negative prices has a collar in percent.
     PercentCollar = 55: "a percentage of a zero or negative price is no collar: with price_min, use static_collar_ticks and dynamic_collar_ticks",
+    /// The instrument's scale or currencies would change after they were used.
+    ScaleFixed = 57: "the instrument has had an order or a position, so its scale and currencies are fixed: list a new instrument",
+    /// A notional limit would cover an instrument whose quote currency has no rate.
+    NoRate = 58: "a notional limit would cover a quote currency that has no rate: state the limit currency and the rates in [notional] first",
+    /// The limit currency would change while notional limits are stated in it.
+    LimitCurrencyFixed = 59: "notional limits are stated in the limit currency: remove them before changing it",
 }

@@ -154,9 +154,9 @@ fn protection_view(protection: &inspect::ProtectionView) -> ProtectionView {
         group_id: protection.group_id,
         window_ns: protection.window,
         executions_max: protection.executions_max,
-        quantity_max: protection.quantity_max,
+        quantity_max: (protection.quantity_max / 1_000_000_000) as u64,
         executions: protection.executions,
-        quantity: protection.quantity,
+        quantity: (protection.quantity / 1_000_000_000) as u64,
         window_start: protection.start.0,
         tripped: protection.tripped,
     }

@@ -3,15 +3,21 @@
 //! The totals of live orders are kept only while a limit needs them (`tracking`). They must always equal the sum over
 //! the live orders; `check_invariants` verifies this.
 
+pub(crate) mod amount;
 pub(crate) mod bounds;
+pub(crate) mod conversion;
 pub(crate) mod limits;
 pub(crate) mod position;
 pub(crate) mod protection;
+pub(crate) mod rates;
 pub(crate) mod throttle;
 pub(crate) mod trade;
 
+use crate::state::bounds::Bounds;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
+use amount::Amount;
+use conversion::{Conversion, Notional, Totals};
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
 use lockstep_record::event::CancelReason;
@@ -75,7 +81,7 @@ impl Scope {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Exposure {
     pub open_orders: u32,
-    /// Sum of price times open quantity, in 1/10,000.
+    /// Sum of price times open quantity, in 1/10,000, over the orders in plain instruments (`conversion.rs`).
     pub open_notional: u128,
 }
 
@@ -151,6 +157,10 @@ pub(crate) struct Risk {
     /// True while the totals of live orders are kept. It cannot influence an outcome, because without limits nothing
     /// reads them.
     pub tracking: bool,
+    /// True once an instrument or a limit has had other units than the default ones. It cannot influence an outcome:
+    /// until then a conversion would change nothing.
+    pub converts: bool,
+    pub conversion: Conversion,
     /// True if the current request exceeds its session's throttle.
     pub over_rate: bool,
     pub grace: Grace,
@@ -170,6 +180,8 @@ impl Risk {
             node_entry: EntryState::Enabled,
             bounds: RiskBounds::default(),
             tracking: false,
+            converts: false,
+            conversion: Conversion::default(),
             over_rate: false,
             grace: Grace::default(),
             sessions: Vec::new(),
@@ -180,8 +192,14 @@ impl Risk {
         }
     }
 
-    pub fn grow(&mut self, sessions_max: u32, firms_max: u32, progress: Progress<'_>) {
-        let (sessions, firms) = (sessions_max as usize + 1, firms_max as usize + 1);
+    pub fn grow(&mut self, bounds: &Bounds, progress: Progress<'_>) {
+        let ids_max = [
+            bounds.instruments_max,
+            bounds.sessions_max,
+            bounds.firms_max,
+        ];
+        let [instruments, sessions, firms] = ids_max.map(|id_max| id_max as usize + 1);
+        self.conversion.grow(instruments, sessions, firms, progress);
         grow_in_steps(
             &mut self.sessions,
             sessions,
@@ -243,7 +261,7 @@ impl Risk {
         if !self.tracking {
             return;
         }
-        let notional = notional(order.price, quantity);
+        let notional = self.count(order, quantity, Amount::plus);
         for exposure in self.exposures(order) {
             exposure.open_orders += 1;
             exposure.open_notional += notional;
@@ -259,7 +277,7 @@ impl Risk {
         if !self.tracking || quantity == 0 {
             return;
         }
-        let notional = notional(order.price, quantity);
+        let notional = self.count(order, quantity, Amount::minus);
         for exposure in self.exposures(order) {
             exposure.open_notional -= notional;
         }
@@ -274,7 +292,7 @@ impl Risk {
         if !self.tracking {
             return;
         }
-        let notional = notional(order.price, quantity);
+        let notional = self.count(order, quantity, Amount::minus);
         for exposure in self.exposures(order) {
             exposure.open_orders -= 1;
             exposure.open_notional -= notional;
@@ -282,6 +300,73 @@ impl Risk {
         if let Some(position) = self.positions.find_mut(order.firm, order.instrument) {
             position.closed(order.side, quantity);
         }
+    }
+
+    /// Returns the notional by which the exposures change. If the instrument is not plain, that is 0, and `change` is
+    /// applied to the totals of its currency instead.
+    #[inline(always)]
+    fn count(
+        &mut self,
+        order: &Counted,
+        quantity: u32,
+        change: fn(Amount, Amount) -> Amount,
+    ) -> u128 {
+        let notional = notional(order.price, quantity);
+        if self.converts
+            && self.count_converted(
+                (order.session, order.firm, order.instrument),
+                notional,
+                change,
+            )
+        {
+            return 0;
+        }
+        notional
+    }
+
+    /// Returns false, and changes nothing, if the instrument is plain.
+    #[cold]
+    #[inline(never)]
+    fn count_converted(
+        &mut self,
+        (session, firm, instrument): (SessionId, FirmId, Locate),
+        notional: u128,
+        change: fn(Amount, Amount) -> Amount,
+    ) -> bool {
+        let units = self.conversion.units(instrument);
+        if units.is_plain() {
+            return false;
+        }
+        for totals in self.conversion.totals_mut(session, firm) {
+            units.update(totals, notional, change);
+        }
+        true
+    }
+
+    /// The accounts of a session and a firm, each with its totals by currency.
+    pub fn accounts(&self, session: SessionId, firm: FirmId) -> [(&Account, &Totals); 2] {
+        [
+            (self.session(session), self.conversion.of_session(session)),
+            (&self.firm(firm).account, self.conversion.of_firm(firm)),
+        ]
+    }
+
+    /// Counts an execution for a session's protections. `first` is the first of them.
+    #[inline(never)]
+    pub fn count_execution(
+        &mut self,
+        first: u32,
+        group_id: u16,
+        (instrument, quantity): (Locate, u32),
+        now: Timestamp,
+    ) {
+        let unit = if self.converts {
+            self.conversion.units(instrument).quantity_unit()
+        } else {
+            const { 10u64.pow(conversion::QUANTITY_DECIMALS as u32) }
+        };
+        let quantity = u128::from(unit) * u128::from(quantity);
+        self.protections.executed(first, group_id, quantity, now);
     }
 
     #[inline(always)]
@@ -295,6 +380,9 @@ impl Risk {
     /// The highest price at which an order's `open` quantity fits the notional limits of its session and its firm.
     /// `order.price` is the price at which the totals include it now; 0 if they do not.
     pub fn price_cap(&self, order: &Counted, open: u32, executed: u32) -> u64 {
+        if self.converts {
+            return self.converted_price_cap(order, open, executed);
+        }
         let cap = |Account { exposure, limits }: &Account| {
             let by_order = match limits.order_notional_max {
                 0 => u64::MAX,
@@ -308,6 +396,25 @@ impl Risk {
             by_order.min(by_open)
         };
         cap(self.session(order.session)).min(cap(&self.firm(order.firm).account))
+    }
+
+    #[cold]
+    fn converted_price_cap(&self, order: &Counted, open: u32, executed: u32) -> u64 {
+        let (conversion, id) = (&self.conversion, order.instrument);
+        let own = conversion.value(id, notional(order.price, open));
+        let mut cap = u64::MAX;
+        for (Account { exposure, limits }, totals) in self.accounts(order.session, order.firm) {
+            if limits.order_notional_max != 0 {
+                let budget = Notional::plain(limits.order_notional_max.into());
+                cap = cap.min(conversion.price_within(id, open + executed, budget));
+            }
+            if limits.open_notional_max != 0 {
+                let all = conversion.sum(exposure.open_notional, totals);
+                let budget = Notional::plain(limits.open_notional_max.into()).plus(own);
+                cap = cap.min(conversion.price_within(id, open, budget.saturating_minus(all)));
+            }
+        }
+        cap
     }
 
     /// Records a trade in the positions and in the list of trades that can be broken.
@@ -346,6 +453,7 @@ impl Risk {
         for firm in &mut self.firms {
             firm.account.exposure = Exposure::default();
         }
+        self.conversion.reset_totals();
         self.positions.reset_open();
     }
 }

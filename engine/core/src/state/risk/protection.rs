@@ -12,15 +12,16 @@ use lockstep_record::{SessionId, Timestamp};
 pub(crate) struct Protection {
     /// Length of the window in ns.
     pub window: u64,
-    /// Maximum executed quantity per window; 0 = no limit.
-    pub quantity_max: u64,
+    /// Maximum executed quantity per window; 0 = no limit. Quantities are real ones, in 10^-9, so that those of different
+    /// scales add up.
+    pub quantity_max: u128,
     /// Highest number of executions in a window; 0 = no limit.
     pub executions_max: u32,
     /// 0 = all orders of the session; otherwise the group + 1.
     pub group_key: u32,
     /// Executions and executed quantity in the window that began at `start`.
     pub executions: u32,
-    pub quantity: u64,
+    pub quantity: u128,
     pub start: Timestamp,
     pub tripped: bool,
     pub session: SessionId,
@@ -65,7 +66,7 @@ impl Protection {
     }
 
     /// Counts an execution. Returns whether the protection trips now.
-    fn count(&mut self, quantity: u32, now: Timestamp) -> bool {
+    fn count(&mut self, quantity: u128, now: Timestamp) -> bool {
         if self.tripped {
             return false;
         }
@@ -75,7 +76,7 @@ impl Protection {
             self.quantity = 0;
         }
         self.executions = self.executions.saturating_add(1);
-        self.quantity = self.quantity.saturating_add(u64::from(quantity));
+        self.quantity = self.quantity.saturating_add(quantity);
         let many = self.executions_max != 0 && self.executions >= self.executions_max;
         let much = self.quantity_max != 0 && self.quantity >= self.quantity_max;
         self.tripped = many || much;
@@ -135,8 +136,8 @@ impl Protections {
     }
 
     /// Counts an execution of an order of this group.
-    #[inline(never)]
-    pub fn executed(&mut self, first: u32, group_id: u16, quantity: u32, now: Timestamp) {
+    #[inline(always)]
+    pub fn executed(&mut self, first: u32, group_id: u16, quantity: u128, now: Timestamp) {
         let mut at = first;
         while at != NONE {
             let protection = &mut self.table[at as usize];

@@ -1,5 +1,6 @@
 //! The invariant check of the whole state, which tests and the simulator run after every step.
 
+mod directory;
 mod expiry;
 pub(crate) mod held;
 pub(crate) mod risk;

@@ -1,6 +1,8 @@
 //! Checks of positions and of the totals that count against limits.
 
 use crate::state::machine::StateMachine;
+use crate::state::risk::amount::Amount;
+use crate::state::risk::conversion::NO_TOTALS;
 use crate::state::risk::{Exposure, notional};
 use crate::table::NONE;
 use crate::view::invariants::{Check, state};
@@ -13,30 +15,43 @@ impl StateMachine {
         if !self.risk.protections.pending.is_empty() {
             return Err(state("a tripped protection has not cancelled its orders"));
         }
+        self.check_directory()?;
         if !self.risk.tracking {
             return Ok(());
         }
-        let mut firms = alloc::vec![Exposure::default(); self.bounds.firms_max as usize + 1];
+        let mut firms =
+            alloc::vec![(Exposure::default(), NO_TOTALS); self.bounds.firms_max as usize + 1];
+        let conversion = &self.risk.conversion;
         let mut open: BTreeMap<(u32, u32), [u64; 2]> = BTreeMap::new();
         for id in self.sessions.defined() {
-            let mut own = Exposure::default();
+            let mut own = (Exposure::default(), NO_TOTALS);
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
                 let (order, quantity) = (self.counted(slot), self.open_of(slot));
-                for sum in [&mut own, &mut firms[order.firm.0 as usize]] {
+                let (units, notional) = (
+                    conversion.units(order.instrument),
+                    notional(order.price, quantity),
+                );
+                for (sum, totals) in [&mut own, &mut firms[order.firm.0 as usize]] {
                     sum.open_orders += 1;
-                    sum.open_notional += notional(order.price, quantity);
+                    if units.is_plain() {
+                        sum.open_notional += notional;
+                    } else {
+                        units.update(totals, notional, Amount::plus);
+                    }
                 }
                 let pair = open.entry((order.firm.0, order.instrument.0)).or_default();
                 pair[order.side as usize] += u64::from(quantity);
                 slot = self.details[slot as usize].next;
             }
-            if self.risk.session(id).exposure != own {
+            if (self.risk.session(id).exposure, *conversion.of_session(id)) != own {
                 return Err(state("a session's exposure does not match its live orders"));
             }
         }
         for (id, _) in self.firms.defined() {
-            if self.risk.firm(id).account.exposure != firms[id.0 as usize] {
+            if (self.risk.firm(id).account.exposure, *conversion.of_firm(id))
+                != firms[id.0 as usize]
+            {
                 return Err(state("a firm's exposure does not match its live orders"));
             }
         }

@@ -1,0 +1,101 @@
+//! The reference data of instruments, and the rates between currencies.
+
+use super::load::Loaded;
+use super::walk::{Reader, Walk, Writer};
+use crate::state::directory::DirectoryEntry;
+use crate::state::machine::StateMachine;
+use crate::state::risk::rates::{RATES_MAX, Rates};
+use lockstep_record::{Currency, InstrumentName, Isin, Locate, ReferenceData, Scale};
+
+impl StateMachine {
+    pub(super) fn write_directory_entry(&self, id: Locate, writer: &mut Writer<'_>) {
+        walk_entry(writer, &mut self.directory.get(id).clone());
+        writer.flag(&mut self.directory.is_used(id));
+    }
+
+    /// The instrument must be defined. `check_invariants` compares its name with the symbols.
+    pub(super) fn read_directory_entry(&mut self, id: Locate, reader: &mut Reader<'_>) -> Loaded {
+        let (mut entry, mut is_used) = (DirectoryEntry::DEFAULT, false);
+        walk_entry(reader, &mut entry);
+        reader.flag(&mut is_used);
+        reader.check()?;
+        if !entry.is_legal() || self.directory.find(&entry.data.name).is_some() {
+            return Err(
+                reader.invalid("an instrument has an invalid quantity limit or a duplicate name")
+            );
+        }
+        self.set_directory_entry(id, entry);
+        self.directory.set_used(id, is_used);
+        Ok(())
+    }
+
+    pub(super) fn write_rates(&self, writer: &mut Writer<'_>) {
+        let rates = &self.risk.conversion.rates;
+        walk_currency(writer, &mut rates.currency());
+        writer.put(rates.iter().count() as u32);
+        for (mut currency, mut rate) in rates.iter() {
+            walk_currency(writer, &mut currency);
+            writer.u64(&mut rate);
+        }
+    }
+
+    pub(super) fn read_rates(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        let (mut currency, mut rates) = (Currency::NONE, [(Currency::NONE, 0); RATES_MAX]);
+        walk_currency(reader, &mut currency);
+        let rates = rates.get_mut(..reader.get()? as usize);
+        let rates = rates.ok_or_else(|| reader.invalid("there are too many rates"))?;
+        for (other, rate) in rates.iter_mut() {
+            walk_currency(reader, other);
+            reader.u64(rate);
+        }
+        reader.check()?;
+        let rates = Rates::new(currency, rates.iter().copied());
+        self.store_rates(
+            rates.ok_or_else(|| reader.invalid("a rate is out of order or out of range"))?,
+        );
+        Ok(())
+    }
+}
+
+fn walk_entry<W: Walk>(walk: &mut W, entry: &mut DirectoryEntry) {
+    let DirectoryEntry {
+        data:
+            ReferenceData {
+                scale,
+                name,
+                base_currency,
+                quote_currency,
+                isin,
+            },
+        quantity_max,
+    } = entry;
+    walk_encoded(walk, scale, Scale::to_bytes, Scale::from_bytes);
+    walk_encoded(
+        walk,
+        name,
+        InstrumentName::padded,
+        InstrumentName::from_padded,
+    );
+    walk_currency(walk, base_currency);
+    walk_currency(walk, quote_currency);
+    walk_encoded(walk, isin, Isin::padded, Isin::from_padded);
+    walk.u32(quantity_max);
+}
+
+fn walk_currency(walk: &mut impl Walk, currency: &mut Currency) {
+    walk_encoded(walk, currency, Currency::padded, Currency::from_padded);
+}
+
+fn walk_encoded<T: Copy, const N: usize>(
+    walk: &mut impl Walk,
+    value: &mut T,
+    encode: fn(T) -> [u8; N],
+    decode: fn([u8; N]) -> Option<T>,
+) {
+    let mut bytes = encode(*value);
+    walk.bytes(&mut bytes);
+    match decode(bytes) {
+        Some(valid) => *value = valid,
+        None => walk.refuse("a scale, a name, a currency or an ISIN is not valid"),
+    }
+}

@@ -1,0 +1,168 @@
+//! The reference data of each instrument, and a lookup by name. Matching never reads it.
+
+use crate::book::TICK_MAX;
+use crate::state::features::{OUCH_QUANTITY_MAX, PRICE_CEILING, QUANTITY_CEILING};
+use crate::table::{Progress, grow_in_steps};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use lockstep_record::{Currency, InstrumentName, Locate, PartTag, Parts, ReferenceData, Scale};
+
+/// What a definition says about an instrument's units and names.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DirectoryEntry {
+    pub data: ReferenceData,
+    /// The largest quantity of an order, in the instrument's units.
+    pub quantity_max: u32,
+}
+
+impl DirectoryEntry {
+    /// That of a definition without any of the parts.
+    pub const DEFAULT: Self = Self::new(ReferenceData::DEFAULT);
+
+    /// An entry with the default `quantity_max`: that of OUCH for the default scale, so that stock clients never see a
+    /// larger order, and otherwise the ceiling.
+    pub const fn new(data: ReferenceData) -> Self {
+        let quantity_max = match data.scale {
+            Scale::DEFAULT => OUCH_QUANTITY_MAX,
+            _ => QUANTITY_CEILING,
+        };
+        Self { data, quantity_max }
+    }
+
+    /// Reads the parts of a definition. `None` if one is not valid.
+    pub(crate) fn read(parts: Parts<'_>) -> Option<Self> {
+        let mut entry = Self::new(ReferenceData::read(parts)?);
+        if let Some(part) = parts.find(PartTag::ORDER_QUANTITY_MAX) {
+            entry.quantity_max = part.u32()?;
+        }
+        entry.is_legal().then_some(entry)
+    }
+
+    pub(crate) fn is_legal(&self) -> bool {
+        (1..=QUANTITY_CEILING).contains(&self.quantity_max)
+    }
+
+    /// Returns whether prices and quantities mean the same under both.
+    pub(crate) fn has_same_units(&self, other: &Self) -> bool {
+        let units = |data: ReferenceData| (data.scale, data.base_currency, data.quote_currency);
+        units(self.data) == units(other.data)
+    }
+}
+
+/// The values of the features `price_max` and `quantity_max`. They are real values, so they mean the same in every
+/// scale. At its default, a feature limits nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FeatureLimits {
+    /// In 1/10,000.
+    pub price: u64,
+    /// A whole real quantity.
+    pub quantity: u64,
+}
+
+impl FeatureLimits {
+    /// The defaults of both features.
+    pub const NONE: Self = Self {
+        price: PRICE_CEILING,
+        quantity: OUCH_QUANTITY_MAX as u64,
+    };
+
+    /// The highest price, in the units of a scale.
+    pub fn price_max(self, scale: Scale) -> u64 {
+        if self.price == Self::NONE.price {
+            return PRICE_CEILING;
+        }
+        let digits = Scale::DEFAULT.price_exponent() - scale.price_exponent();
+        shifted(self.price, digits).min(PRICE_CEILING)
+    }
+
+    /// The largest tick size with which an instrument could trade, in the units of its scale.
+    pub fn tick_size_max(self, scale: Scale) -> u32 {
+        match self.price_max(scale) {
+            PRICE_CEILING => TICK_MAX,
+            price_max => price_max as u32,
+        }
+    }
+
+    /// The largest quantity of an order, in the units of an instrument.
+    pub fn quantity_max(self, entry: &DirectoryEntry) -> u32 {
+        if self.quantity == Self::NONE.quantity {
+            return entry.quantity_max;
+        }
+        let units = shifted(self.quantity, -entry.data.scale.quantity_exponent());
+        units.min(entry.quantity_max.into()) as u32
+    }
+}
+
+/// `value` × 10^`digits`, rounded down: a whole number is above the result exactly if it is above the product.
+fn shifted(value: u64, digits: i8) -> u64 {
+    let power = 10u64.pow(digits.unsigned_abs().into());
+    if digits < 0 {
+        value / power
+    } else {
+        value.saturating_mul(power)
+    }
+}
+
+/// The entries by locate. An undefined instrument has the default one.
+#[derive(Debug, Default)]
+pub(crate) struct Directory {
+    entries: Vec<DirectoryEntry>,
+    /// True once an order or a position has used the instrument's units. It is apart from the entries because every
+    /// accepted order writes it.
+    is_used: Vec<bool>,
+    names: BTreeMap<InstrumentName, Locate>,
+    /// The number of instruments with each stated quote currency.
+    quoted: BTreeMap<Currency, u32>,
+}
+
+impl Directory {
+    pub fn grow(&mut self, instruments_max: u32, progress: Progress<'_>) {
+        let length = instruments_max as usize + 1;
+        grow_in_steps(&mut self.entries, length, DirectoryEntry::DEFAULT, progress);
+        grow_in_steps(&mut self.is_used, length, false, progress);
+    }
+
+    pub fn get(&self, id: Locate) -> &DirectoryEntry {
+        &self.entries[id.0 as usize]
+    }
+
+    pub fn is_used(&self, id: Locate) -> bool {
+        self.is_used[id.0 as usize]
+    }
+
+    #[inline(always)]
+    pub fn set_used(&mut self, id: Locate, is_used: bool) {
+        self.is_used[id.0 as usize] = is_used;
+    }
+
+    /// Replaces an entry. No other instrument may have its name. Allocates only for a name or a quote currency.
+    pub fn set(&mut self, id: Locate, entry: DirectoryEntry) {
+        let before = core::mem::replace(&mut self.entries[id.0 as usize], entry).data;
+        self.names.remove(&before.name);
+        if let Some(count) = self.quoted.get_mut(&before.quote_currency) {
+            *count -= 1;
+            if *count == 0 {
+                self.quoted.remove(&before.quote_currency);
+            }
+        }
+        if entry.data.name != InstrumentName::NONE {
+            self.names.insert(entry.data.name, id);
+        }
+        if entry.data.quote_currency != Currency::NONE {
+            *self.quoted.entry(entry.data.quote_currency).or_default() += 1;
+        }
+    }
+
+    pub fn find(&self, name: &InstrumentName) -> Option<Locate> {
+        self.names.get(name).copied()
+    }
+
+    /// The stated quote currencies of all defined instruments, in ascending order.
+    pub fn quote_currencies(&self) -> impl Iterator<Item = Currency> + '_ {
+        self.quoted.keys().copied()
+    }
+
+    pub fn name_count(&self) -> usize {
+        self.names.len()
+    }
+}

@@ -1,0 +1,177 @@
+//! Compares quantities and notionals with limits exactly, whatever the scale and the currency of their instrument
+//! (decision 0079).
+//!
+//! An instrument is *plain* if its price times its quantity is in 1/10,000 of the limit currency, like a notional limit.
+//! Open orders in plain instruments are summed in [`Exposure`](super::Exposure). All others are summed here, by
+//! currency, and converted only when they are compared. A new rate therefore visits no order.
+//!
+//! A price and a quantity have at most 32 bits each, the shift to `QUOTE_DECIMALS` 100, a rate 60 and the number of
+//! orders 27. So every sum fits the 256 bits of an [`Amount`].
+
+use super::amount::Amount;
+use super::rates::{RATE_DECIMALS, RATES_MAX, Rates};
+use crate::table::{Progress, grow_in_steps};
+use alloc::vec::Vec;
+use core::fmt;
+use lockstep_record::{FirmId, Locate, ReferenceData, Scale, SessionId};
+
+/// Decimal places in which a quantity of any scale is a whole number.
+pub const QUANTITY_DECIMALS: u8 = Scale::QUANTITY_EXPONENT_MAX;
+/// Decimal places of a notional limit.
+pub const LIMIT_DECIMALS: u8 = 4;
+/// Decimal places in which a notional of any scale is a whole number of its quote currency.
+const QUOTE_DECIMALS: u8 = Scale::PRICE_DECIMALS_MAX + QUANTITY_DECIMALS;
+/// Decimal places of a [`Notional`].
+const NOTIONAL_DECIMALS: u8 = QUOTE_DECIMALS + RATE_DECIMALS;
+
+/// The value of 10^`exponent` in 10^-[`QUANTITY_DECIMALS`]; at most 10^18.
+pub(crate) fn quantity_unit(exponent: i8) -> u64 {
+    10u64.pow(QUANTITY_DECIMALS.wrapping_add_signed(exponent).into())
+}
+
+/// An exact amount of the limit currency. It prints as a decimal with four places, or as many as it needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Notional(Amount);
+
+impl Notional {
+    /// The value of a limit or of a plain notional, in 1/10,000.
+    pub(crate) fn plain(units: u128) -> Self {
+        Self(Amount::new(units).shifted_left((NOTIONAL_DECIMALS - LIMIT_DECIMALS).into()))
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self(self.0.plus(other.0))
+    }
+
+    /// The difference, or 0 if `other` is larger.
+    pub(crate) fn saturating_minus(self, other: Self) -> Self {
+        Self(self.0.minus(other.0.min(self.0)))
+    }
+}
+
+impl fmt::Display for Notional {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let places = NOTIONAL_DECIMALS.into();
+        self.0.write_decimal(places, LIMIT_DECIMALS.into(), f)
+    }
+}
+
+/// The open notional of a session or a firm in instruments that are not plain: by currency index, in
+/// 10^-`QUOTE_DECIMALS` of that currency.
+pub(crate) type Totals = [Amount; 1 + RATES_MAX];
+pub(crate) const NO_TOTALS: Totals = [Amount::ZERO; 1 + RATES_MAX];
+
+/// What one unit of an instrument's numbers is worth.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Units {
+    scale: Scale,
+    /// The currency's index in [`Rates`]. It is also 0 for a currency without a rate, because then no notional limit
+    /// exists.
+    currency: u8,
+}
+
+impl Units {
+    pub fn of(data: &ReferenceData, rates: &Rates) -> Self {
+        Self {
+            scale: data.scale,
+            currency: rates.index_of(data.quote_currency).unwrap_or(0) as u8,
+        }
+    }
+
+    pub fn is_plain(self) -> bool {
+        self.currency == 0 && self.scale.notional_exponent() == -(LIMIT_DECIMALS as i8)
+    }
+
+    /// One unit of a quantity, in 10^-[`QUANTITY_DECIMALS`].
+    pub fn quantity_unit(self) -> u64 {
+        quantity_unit(self.scale.quantity_exponent())
+    }
+
+    fn digits(self) -> u32 {
+        let exponent = self.scale.notional_exponent();
+        QUOTE_DECIMALS.wrapping_add_signed(exponent).into()
+    }
+
+    /// Applies `change` to the total of this currency, and `notional`, which is a price times a quantity.
+    pub fn update(self, totals: &mut Totals, notional: u128, change: fn(Amount, Amount) -> Amount) {
+        let total = &mut totals[usize::from(self.currency)];
+        *total = change(*total, Amount::new(notional).shifted_left(self.digits()));
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Conversion {
+    pub rates: Rates,
+    /// The number of sessions and firms that have a notional limit.
+    pub notional_limits: u32,
+    /// By locate.
+    pub units: Vec<Units>,
+    /// By session id and by firm id. Correct only while `tracking` is on.
+    sessions: Vec<Totals>,
+    firms: Vec<Totals>,
+}
+
+impl Conversion {
+    /// Each length is the highest id plus one.
+    pub fn grow(
+        &mut self,
+        instruments: usize,
+        sessions: usize,
+        firms: usize,
+        progress: Progress<'_>,
+    ) {
+        grow_in_steps(&mut self.units, instruments, Units::default(), progress);
+        grow_in_steps(&mut self.sessions, sessions, NO_TOTALS, progress);
+        grow_in_steps(&mut self.firms, firms, NO_TOTALS, progress);
+    }
+
+    pub fn units(&self, instrument: Locate) -> Units {
+        self.units[instrument.0 as usize]
+    }
+
+    pub fn of_session(&self, id: SessionId) -> &Totals {
+        &self.sessions[id.0 as usize]
+    }
+
+    pub fn of_firm(&self, id: FirmId) -> &Totals {
+        &self.firms[id.0 as usize]
+    }
+
+    pub fn totals_mut(&mut self, session: SessionId, firm: FirmId) -> [&mut Totals; 2] {
+        [
+            &mut self.sessions[session.0 as usize],
+            &mut self.firms[firm.0 as usize],
+        ]
+    }
+
+    pub fn reset_totals(&mut self) {
+        self.sessions.fill(NO_TOTALS);
+        self.firms.fill(NO_TOTALS);
+    }
+
+    /// The value of `notional`, which is a price times a quantity of this instrument.
+    pub fn value(&self, instrument: Locate, notional: u128) -> Notional {
+        let units = self.units(instrument);
+        let quoted = Amount::new(notional).shifted_left(units.digits());
+        Notional(quoted.times(self.rates.at(units.currency.into())))
+    }
+
+    /// The value of all open orders of a session or a firm. `plain` is that of its [`Exposure`](super::Exposure).
+    pub fn sum(&self, plain: u128, totals: &Totals) -> Notional {
+        let used = totals.iter().take(1 + self.rates.iter().count());
+        let value = |(index, total): (usize, &Amount)| Notional(total.times(self.rates.at(index)));
+        let values = used.enumerate().map(value);
+        values.fold(Notional::plain(plain), Notional::plus)
+    }
+
+    /// The highest price at which `quantity` of this instrument is worth at most `budget`.
+    pub fn price_within(&self, instrument: Locate, quantity: u32, budget: Notional) -> u64 {
+        // Rounding down after each division equals rounding down once.
+        let units = self.units(instrument);
+        let (quoted, _) = budget.0.divided(self.rates.at(units.currency.into()));
+        let (price, _) = quoted
+            .shifted_right(units.digits())
+            .divided(quantity.into());
+        price.saturating_u64()
+    }
+}

@@ -7,7 +7,7 @@
 use super::instrument::{walk_instrument, walk_phase, walk_ticks};
 use super::session::walk_session;
 use super::venue::{walk_bounds, walk_counters, walk_last_numbers};
-use super::{ImageSink, Section, Writer};
+use super::{ImageSink, Section, Walk, Writer};
 use crate::state::digest;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;

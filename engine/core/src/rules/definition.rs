@@ -19,7 +19,7 @@ use lockstep_record::command::{
     ArchivedDefineFirm, ArchivedDefineInstrument, ArchivedDefineSession,
 };
 use lockstep_record::event::{Event, EventSink, Refusal, SystemEventCode};
-use lockstep_record::{FirmId, InstrumentId, Locate, PartTag, Record, SessionId};
+use lockstep_record::{FirmId, Locate, PartTag, Record, SessionId};
 
 impl StateMachine {
     pub(crate) fn define_firm<S: EventSink>(

@@ -5,6 +5,7 @@
 //! a commit of staged definitions calls too (`staging.rs`).
 
 use crate::book::allocation::Allocation;
+use crate::book::ladder::TICK_MAX;
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::credential::PasswordHash;
@@ -231,7 +232,7 @@ impl StateMachine {
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
         let id_max = pending.bounds.instruments_max;
         check_id(id.0, id_max, Refusal::InstrumentCapacity)?;
-        if body.symbol == [b' '; 8] || tick_size == 0 || lot_size == 0 {
+        if body.symbol == [b' '; 8] || !(1..=TICK_MAX).contains(&tick_size) || lot_size == 0 {
             return Err(Refusal::Value);
         }
         let is_retired = |id: Locate| {

@@ -346,28 +346,13 @@ fn an_earlier_day_is_distinguished_from_one_that_never_existed() {
     // This does not become the session's connection: the live connection, its orders and its epoch
     // are unaffected.
     assert_eq!(driver.machine.session(SessionId(1)).unwrap().epoch.0, 1);
-    // After a reassignment, the new user must not read the previous user's streams.
+    // Order entry withholds the previous user's days by this date.
+    let other_user_until = |driver: &Driver| {
+        let credential = driver.machine.credential(SessionId(1));
+        credential.unwrap().other_user_until
+    };
+    assert_eq!(other_user_until(&driver), 0);
     driver.send(&[define_session(1, 1, b"DORA  ")]);
-    let mut ask = |name: &[u8; 10]| {
-        let mut named = login(1, b"DORA  ", 1);
-        let Request::Login(body) = &mut named.request else {
-            unreachable!("the command is a login");
-        };
-        body.requested_session = *name;
-        rejected(&driver.send(&[named]))
-    };
-    assert_eq!(ask(b"  20250101"), unavailable);
     driver.send(&[close_day(), open_day(20_250_106)]);
-    let mut named = login(1, b"DORA  ", 1);
-    let Request::Login(body) = &mut named.request else {
-        unreachable!("the command is a login");
-    };
-    body.requested_session = *b"  20250103";
-    assert_eq!(rejected(&driver.send(&[named.clone()])), unavailable);
-    driver.send(&[close_day(), open_day(20_250_107)]);
-    let Request::Login(body) = &mut named.request else {
-        unreachable!("the command is a login");
-    };
-    body.requested_session = *b"  20250106";
-    assert_eq!(rejected(&driver.send(&[named])), earlier);
+    assert_eq!(other_user_until(&driver), 20_250_103);
 }

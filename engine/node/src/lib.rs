@@ -335,7 +335,10 @@ fn recover_and_repair(
             Err(failure) if failure.missing.is_none() => return Err(failure.fatal),
             Err(failure) => failure,
         };
-        let archive = config.archive.directory.as_deref().map(DirectStorage::at);
+        let default = Some(lockstep_api::config::default_archive_directory(config))
+            .filter(|path| path.exists());
+        let archive = config.archive.directory.clone().or(default);
+        let archive = archive.as_deref().map(DirectStorage::at);
         let counters = create_counters(config)?;
         let mut node = RepairingNode::new(config, parts, (data, archive), failure, &counters)?;
         repaired_files += loop {

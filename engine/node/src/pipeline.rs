@@ -97,7 +97,9 @@ impl<S: Storage> Pipeline<S> {
         let mut path = OrderPath::new(config, machine, log, 2, wakers, &platform, counters)?;
         let mut node = Builder::new(config, counters, &platform, path.ends.status);
         let mut archiver = worker_parts.archiver;
-        archiver.archive = usable_archive(&path.log.storage, archiver.archive)?;
+        if archiver.default_parent.is_none() {
+            archiver.archive = usable_archive(&path.log.storage, archiver.archive)?;
+        }
         path.log.archive.clone_from(&archiver.archive);
         path.log.streams = Some(streams.root().clone());
 

@@ -61,6 +61,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             meta: read_meta(&journal).map_err(|e| directory_fatal(&e))?,
             journal,
             archive,
+            expires_archive: config.archive.keep_days != 0,
             is_clustered: false,
             capacity: parts.platform.capacity(),
             repairs: Arc::default(),

@@ -31,6 +31,7 @@ mod raw_peer;
 mod recovery;
 mod repair;
 mod replacement;
+mod retention;
 mod site;
 mod stepped;
 mod terms;

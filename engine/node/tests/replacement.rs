@@ -66,7 +66,7 @@ fn assert_removed(cluster: &Cluster, at: usize) {
 }
 
 /// Returns the ids of the remaining nodes and of the new one.
-fn members(cluster: &Cluster, lost: usize, new: u8) -> Vec<u8> {
+pub fn members(cluster: &Cluster, lost: usize, new: u8) -> Vec<u8> {
     let mut members: Vec<_> = cluster.nodes.iter().map(|node| node.id).collect();
     members.remove(lost);
     members.push(new);

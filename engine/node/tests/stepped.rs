@@ -97,6 +97,7 @@ impl Environment<'_> {
         recovered.machine = change(recovered.machine);
         let mut workers = WorkerParts::none();
         workers.archiver.archive.clone_from(&self.archive);
+        workers.archiver.default_parent = self.archive.is_none().then(|| self.disk.clone());
         let pipeline = Pipeline::new(self.config, recovered, parts, workers, &counters).unwrap();
         SteppedNode::new(pipeline).unwrap()
     }

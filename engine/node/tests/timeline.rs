@@ -29,7 +29,7 @@ fn connect(cluster: &Cluster, at: usize, user: &str, requested: ([u8; 10], u64))
 }
 
 /// Logs in, and reads what arrives within 50 ms.
-fn log_in(cluster: &mut Cluster, at: usize, user: &str, requested: ([u8; 10], u64)) -> Client {
+pub fn log_in(cluster: &mut Cluster, at: usize, user: &str, requested: ([u8; 10], u64)) -> Client {
     cluster.run("the node listens", |cluster| {
         cluster.nodes[at].status().unwrap().listening().is_some()
     });

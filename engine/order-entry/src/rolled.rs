@@ -53,7 +53,7 @@ impl<S: StreamSource> OrderEntry<S> {
 
     fn requested_past(&mut self, id: ConnectionId) -> Option<StreamCursor> {
         let connection = self.connection(id)?;
-        let (session, date_min) = (connection.verified, connection.other_user_until);
+        let session = connection.verified;
         let login = connection.login.as_ref()?.body;
         let number = Some(login.requested_number).filter(|number| *number != 0)?;
         let session_name = self.streams.rolled_past(session, number)?;
@@ -62,7 +62,7 @@ impl<S: StreamSource> OrderEntry<S> {
         is_current.then_some(StreamCursor {
             session_name,
             session: session.0,
-            date_min,
+            date_min: 0,
             number,
             end: None,
         })
@@ -129,7 +129,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let cursor = StreamCursor {
             session_name,
             session: connection.session.0,
-            date_min: connection.other_user_until,
+            date_min: 0,
             number: connection.next_to_send,
             end: None,
         };

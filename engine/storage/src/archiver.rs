@@ -1,15 +1,20 @@
 //! The archiver: a worker that seals finished files, archives them, and enforces retention.
 //!
-//! Without an archive the whole log is retained, and only old snapshots are removed. The archiver
+//! Without an archive the whole log is retained, and only old snapshots are removed. A venue that
+//! rolls its day always has an archive, and a snapshot after each roll. The archiver
 //! works in small chunks with pauses, because it shares the disk with the journal. An error never
 //! stops the node: it is logged, and that part of the work is retried with backoff.
 
 use super::drill::Drill;
-use crate::snapshot::Backoff;
-use crate::streams::awaits_seal;
-use lockstep_api::config::{Config, journal_directory};
+use crate::snapshot::{Backoff, RollSnapshots};
+use crate::streams::{StreamDay, awaits_seal, day_directories};
+use lockstep_api::config::{
+    ARCHIVE_DIRECTORY, AgentName, Config, default_archive_directory, journal_directory,
+};
 use lockstep_journal::archive::retention::Retention;
-use lockstep_journal::archive::{Archive, ArchiveError, Archiver};
+use lockstep_journal::archive::{
+    Archive, ArchiveError, Archiver, archive_location, set_archive_location,
+};
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::seal::{SealKey, Sealer};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
@@ -40,6 +45,8 @@ const STREAMS_WAIT_NS_MAX: u64 = 120_000_000_000;
 pub struct ArchiverParts<S: Storage> {
     pub key: Option<SealKey>,
     pub archive: Option<S>,
+    /// The data directory, if the archive is the default one. That is created and used from the first day roll on.
+    pub default_parent: Option<S>,
 }
 
 impl ArchiverParts<DirectStorage> {
@@ -58,11 +65,22 @@ impl ArchiverParts<DirectStorage> {
                 "this journal is a drill: the node writes to no archive and connects to no other node"
             );
         }
-        let archive = config.archive.directory.as_deref().filter(|_| !is_drill);
-        let archive = archive.map(DirectStorage::create).transpose();
+        let default = default_archive_directory(config);
+        let (archive, default_parent) = match &config.archive.directory {
+            _ if is_drill => (None, None),
+            None if !config.archive.continuous => {
+                let data = DirectStorage::at(&config.data.directory);
+                (Some(DirectStorage::at(&default)), Some(data))
+            }
+            configured => {
+                let archive = DirectStorage::create(configured.as_ref().unwrap_or(&default));
+                (Some(archive.map_err(|e| storage_fatal(&e))?), None)
+            }
+        };
         Ok(Self {
             key: key_file.map(|path| read_key(path)).transpose()?,
-            archive: archive.map_err(|e| storage_fatal(&e))?,
+            archive,
+            default_parent,
         })
     }
 }
@@ -72,6 +90,15 @@ impl ArchiverParts<DirectStorage> {
 pub struct ArchiverWorker<S: Storage = DirectStorage> {
     sealer: Option<Sealer<S>>,
     archiver: Archiver<S, S>,
+    journal: S,
+    /// [`ArchiverParts::default_parent`], until the default archive is in use.
+    default_parent: Option<S>,
+    /// `None` if the node has a snapshot agent.
+    roll_snapshots: Option<RollSnapshots<S>>,
+    /// `archive.keep_days`.
+    keep_days: u32,
+    /// Whether the archive has grown since its retention was last applied.
+    must_expire: bool,
     seal_backoff: Backoff,
     trim_backoff: Backoff,
     /// The streams directory.
@@ -99,9 +126,19 @@ impl<S: Storage> ArchiverWorker<S> {
         } else {
             None
         };
+        let mut agents = config.threads.iter().flat_map(|thread| &thread.agents);
+        let has_agent = agents.any(|agent| *agent == AgentName::Snapshot);
+        let (capacity, is_clustered) = (platform.capacity(), config.cluster.is_enabled());
+        let archive = parts.archive.filter(|_| parts.default_parent.is_none());
         Ok(Self {
             sealer,
-            archiver: archiver(config, parts.archive, storage, meta)?,
+            archiver: archiver(config, archive, storage, meta)?,
+            journal: storage.clone(),
+            default_parent: parts.default_parent,
+            roll_snapshots: (!has_agent)
+                .then(|| RollSnapshots::new(storage, meta, capacity, is_clustered)),
+            keep_days: config.archive.keep_days,
+            must_expire: true,
             seal_backoff: Backoff::default(),
             trim_backoff: Backoff::default(),
             streams,
@@ -154,6 +191,13 @@ impl<S: Storage> ArchiverWorker<S> {
     }
 
     fn try_trim(&mut self, now_ns: u64) -> Result<Duration, ArchiveError> {
+        let days = day_directories(&self.streams)?;
+        let open_day = days.first().and_then(|name| StreamDay::parse(name));
+        let rolled = open_day.filter(StreamDay::is_rolled);
+        if let Some((snapshots, day)) = self.roll_snapshots.as_mut().zip(rolled) {
+            snapshots.request(day, now_ns);
+        }
+        self.open_default_archive(rolled.is_some())?;
         if self.waits_for_streams(now_ns)? {
             return Ok(SEAL_PERIOD);
         }
@@ -164,8 +208,10 @@ impl<S: Storage> ArchiverWorker<S> {
         };
         let wall_ns = self.platform.wall_ns();
         let Some(kept) = self.archiver.do_work(wall_ns, segments, snapshots)? else {
+            self.expire()?;
             return Ok(TRIM_PERIOD);
         };
+        self.must_expire = true;
         let done = if kept.stored_length == 0 {
             "removed"
         } else {
@@ -173,6 +219,45 @@ impl<S: Storage> ArchiverWorker<S> {
         };
         tracing::info!("{done} {}", kept.kind.name(kept.number));
         Ok(TRIM_PAUSE)
+    }
+
+    /// Begins to use the default archive if it exists, or if the day has rolled.
+    fn open_default_archive(&mut self, has_rolled: bool) -> Result<(), ArchiveError> {
+        let Some(data) = &self.default_parent else {
+            return Ok(());
+        };
+        let directory = match data.open_directory(ARCHIVE_DIRECTORY) {
+            Err(StorageError::NotFound { .. }) if !has_rolled => return Ok(()),
+            Err(StorageError::NotFound { .. }) => match archive_location(&self.journal)? {
+                // A second archive would lack the beginning of the log.
+                Some(path) => {
+                    let directory = path.display().to_string();
+                    return Err(ArchiveError::NotConfigured { directory });
+                }
+                None => data.create_directory(ARCHIVE_DIRECTORY)?,
+            },
+            opened => opened?,
+        };
+        set_archive_location(&self.journal, &directory)?;
+        self.archiver.set_archive(Archive::open(directory)?);
+        self.default_parent = None;
+        Ok(())
+    }
+
+    /// Applies `archive.keep_days`.
+    fn expire(&mut self) -> Result<(), ArchiveError> {
+        if self.keep_days == 0 || !self.must_expire {
+            return Ok(());
+        }
+        match self.archiver.expire(self.keep_days) {
+            // Another process is adding a file.
+            Err(ArchiveError::Storage(StorageError::Locked { .. })) => return Ok(()),
+            Err(error) => return Err(error),
+            Ok(0) => {}
+            Ok(files) => tracing::info!(files, "deleted archived files beyond `archive.keep_days`"),
+        }
+        self.must_expire = false;
+        Ok(())
     }
 
     /// Whether the stream files of a past day are still unsynced. After a power loss, rebuilding
@@ -242,6 +327,11 @@ impl<S: Storage> Worker for ArchiverWorker<S> {
         }
         if now_ns >= self.next_trim_ns {
             self.next_trim_ns = now_ns + self.trim(now_ns).as_nanos() as u64;
+        }
+        if let Some(snapshots) = &mut self.roll_snapshots
+            && snapshots.do_work(self.buffer.commit_index(), now_ns)
+        {
+            return Wake::After(PAUSE);
         }
         let pause = Duration::from_nanos(self.next_trim_ns - now_ns);
         let seals = self.sealer.is_some();

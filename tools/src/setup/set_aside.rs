@@ -2,7 +2,9 @@
 //!
 //! That node's log may have diverged, so it cannot be continued. Nothing is deleted: `cluster loss` and auditors read it.
 
-use lockstep_api::config::{ClusterIds, Config, journal_directory, stream_directory};
+use lockstep_api::config::{
+    ClusterIds, Config, default_archive_directory, journal_directory, stream_directory,
+};
 use lockstep_cluster::fencing::{marker, timeline};
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::DirectStorage;
@@ -26,6 +28,8 @@ pub fn aside(path: &Path, node: u64) -> PathBuf {
 /// it again. Without a configured name, each journal has a log buffer of its own.
 pub fn leftovers(config: &Config) -> Vec<PathBuf> {
     let paths = config.data.log_buffer.iter().cloned();
+    let has_default_archive = config.archive.directory.is_none();
+    let paths = paths.chain(has_default_archive.then(|| default_archive_directory(config)));
     let paths = paths.chain([stream_directory(config), journal_directory(config)]);
     paths.filter(|path| path.exists()).collect()
 }

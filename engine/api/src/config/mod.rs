@@ -49,7 +49,8 @@ pub use network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS};
 pub use participant::{FirmConfig, SessionConfig};
 pub use password::{HashCost, Secret, hash_password, parse_hash};
 pub use paths::{
-    JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file, journal_directory, stream_directory,
+    ARCHIVE_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file,
+    default_archive_directory, journal_directory, stream_directory,
 };
 pub use proxies::AddressRange;
 use schemars::JsonSchema;

@@ -7,6 +7,12 @@ use std::path::PathBuf;
 pub const JOURNAL_DIRECTORY: &str = "journal";
 /// Name of the stream files' subdirectory.
 pub const STREAM_DIRECTORY: &str = "streams";
+/// Name of the subdirectory that is the archive if `archive.directory` is not set. The first day roll creates it.
+pub const ARCHIVE_DIRECTORY: &str = "archive";
+
+pub fn default_archive_directory(config: &Config) -> PathBuf {
+    config.data.directory.join(ARCHIVE_DIRECTORY)
+}
 
 pub fn journal_directory(config: &Config) -> PathBuf {
     config.data.directory.join(JOURNAL_DIRECTORY)

@@ -101,7 +101,8 @@ impl Default for JournalConfig {
     }
 }
 
-/// Snapshot schedule and retention. Without `every` and `every_records`, snapshots are taken only on request.
+/// Snapshot schedule and retention. A snapshot is taken after each day roll, and on request. Set `every` or
+/// `every_records` for more.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct SnapshotConfig {
@@ -110,8 +111,8 @@ pub struct SnapshotConfig {
     /// Take a snapshot after this time if the log has grown. 0s disables this trigger.
     #[serde(rename = "every", with = "Seconds")]
     pub every_seconds: u64,
-    /// Number of most recent snapshots to retain. Older ones are removed, after being archived if `archive.directory`
-    /// is set.
+    /// Number of most recent snapshots to retain. Older ones are removed, after being archived if there is an
+    /// archive.
     pub keep: u32,
     /// Snapshots younger than this are retained.
     #[serde(rename = "keep_for", with = "Seconds")]
@@ -158,7 +159,8 @@ impl Default for DiskConfig {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct StreamsConfig {
-    /// Number of trading days before the current one whose streams are retained. A reopened date counts once, and
+    /// Number of trading days before the current one whose streams are retained. Each roll begins a day. A reopened
+    /// date counts once, and
     /// earlier sessions of the current date are always retained.
     pub keep_days: u32,
     /// If the stream files exceed this total size, the oldest days are removed early. 0 disables the limit.
@@ -193,12 +195,15 @@ pub struct SealConfig {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct ArchiveConfig {
-    /// Directory for compressed copies of the files that are removed from the journal. Without it, the journal retains
-    /// the whole log and grows until the disk is full.
+    /// Directory for compressed copies of the files that are removed from the journal. Without it, a venue that rolls its
+    /// day uses `archive` in the data directory. Any other retains the whole log, which grows until the disk is full.
     pub directory: Option<PathBuf>,
     /// Continuous backup: also archive the live part of the journal, half a second after it is committed, so that a
     /// venue can be restored from the archive alone ([disaster.md](disaster.md)).
     pub continuous: bool,
+    /// Delete archived files once the archive has this many later trading days, which span at least as many times 24
+    /// hours of log time. With 0, nothing is ever deleted.
+    pub keep_days: u32,
 }
 
 /// Sizes of the state's tables. An order that would exceed one is rejected. The values are stored in the log. They can

@@ -98,8 +98,8 @@ impl StateMachine {
         };
         let wanted = trim(&body.requested_session);
         if !wanted.is_empty() && wanted != trim(&self.day.session_name) {
-            // Days on which this session id belonged to another user stay private.
-            let named = SessionName::parse(wanted).filter(|n| n.date > session.other_user_until);
+            // Order entry withholds the days on which this session id belonged to another user.
+            let named = SessionName::parse(wanted);
             return Err(
                 named.map_or(LoginRejectReason::SessionNotAvailable, |named| {
                     self.other_session(named)

@@ -54,7 +54,7 @@ pub struct Credential {
     pub password: PasswordHash,
     /// The last record that changed the password, or the user of a session with a password; 0 = none.
     pub sequence: Sequence,
-    /// Date of the last day on which another user had the session id, YYYYMMDD; 0 = none. Order entry replays no past day
-    /// before it, and of an earlier trading session no day up to it.
+    /// Date of the last day on which another user had the session id, YYYYMMDD; 0 = none. Of an earlier trading session, order
+    /// entry replays only later days.
     pub other_user_until: u32,
 }

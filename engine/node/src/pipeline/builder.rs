@@ -228,6 +228,7 @@ impl<'a> Builder<'a> {
             journal: log.storage.clone(),
             meta: log.meta,
             archive: log.archive.clone(),
+            expires_archive: self.config.archive.keep_days != 0,
             is_clustered: self.config.cluster.is_enabled(),
             capacity: self.platform.capacity(),
             repairs: Arc::clone(&self.status.repairs),

@@ -132,6 +132,7 @@ impl<S: Storage> WorkerParts<S> {
             archiver: ArchiverParts {
                 key: None,
                 archive: None,
+                default_parent: None,
             },
             admin: None,
             segments_nice: None,

@@ -7,6 +7,7 @@ mod equality;
 mod faults;
 mod memory;
 mod replica;
+mod rolls;
 mod streams;
 
 use super::*;

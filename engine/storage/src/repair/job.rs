@@ -171,7 +171,7 @@ impl<S: Storage> Job<S> {
         window: &mut Window<S::File>,
     ) -> Outcome {
         self.remote = Remote::default();
-        if parts.archive.is_some() || !matches!(self.source, Source::Archive(_)) {
+        if parts.has_archive() || !matches!(self.source, Source::Archive(_)) {
             self.failures.push(format!("{} {why}", self.source));
         }
         self.source = match self.source {
@@ -193,7 +193,7 @@ impl<S: Storage> Job<S> {
         }
         match self.source {
             Source::Peer { node: 0, .. } => self.failures.push("no peer is connected".to_owned()),
-            Source::Archive(_) if parts.archive.is_none() => {
+            Source::Archive(_) if !parts.has_archive() => {
                 self.failures
                     .push("there is no peer and no archive".to_owned());
             }

@@ -18,7 +18,7 @@ pub use startup::{Missing, RepairProgress, StartupRepair};
 pub use worker::RepairWorker;
 
 use lockstep_core::Capacity;
-use lockstep_journal::archive::{Archive, LayeredStorage};
+use lockstep_journal::archive::{Archive, ArchiveKind, LayeredStorage};
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::segment::segment_number;
 use lockstep_journal::snapshot::{SnapshotFile, SnapshotInfo};
@@ -31,7 +31,10 @@ use std::sync::Arc;
 pub struct RepairParts<S: Storage> {
     pub journal: S,
     pub meta: JournalMeta,
+    /// The default archive does not exist before the first roll.
     pub archive: Option<S>,
+    /// Whether the oldest files of the archive are deleted (`archive.keep_days`).
+    pub expires_archive: bool,
     /// Whether something responds to the requests in `repairs`.
     pub is_clustered: bool,
     /// Of the state machine that replays the log.
@@ -40,9 +43,20 @@ pub struct RepairParts<S: Storage> {
 }
 
 impl<S: Storage> RepairParts<S> {
+    fn has_archive(&self) -> bool {
+        (self.archive.as_ref()).is_some_and(|archive| archive.location().is_ok())
+    }
+
     /// `None` if there is none, or its manifest cannot be read. The archiver reports that.
     fn open_archive(&self) -> Option<Archive<S>> {
-        Archive::open(self.archive.clone()?).ok()
+        Archive::open(self.archive.clone().filter(|_| self.has_archive())?).ok()
+    }
+
+    /// Whether this segment was deleted from the archive on purpose.
+    fn has_expired(&self, archive: &Archive<S>, number: u64) -> bool {
+        let entries = archive.entries().iter();
+        let segments = entries.filter(|entry| entry.kind == ArchiveKind::Segment);
+        self.expires_archive && segments.map(|entry| entry.number).min() > Some(number)
     }
 
     fn with_archive(&self) -> LayeredStorage<S> {

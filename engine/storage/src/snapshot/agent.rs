@@ -193,13 +193,15 @@ impl<S: Storage> SnapshotAgent<S> {
         let by_time = self.config.every_seconds != 0 && now.monotonic_ns >= self.next_time_ns;
         let requested = wanted.filter(|_| caught_up);
         let again = self.backoff.is_due(now.monotonic_ns);
-        if !(by_records || by_time || again || requested.is_some()) {
+        let by_roll = shadow.has_rolled() && !self.backoff.is_pending();
+        if !(by_records || by_time || by_roll || again || requested.is_some()) {
             return Ok(applied + usize::from(has_stopped || self.trial.is_some()));
         }
         tracing::debug!(
             index,
             by_records,
             by_time,
+            by_roll,
             retry = again,
             requested = requested.is_some(),
             "snapshot due"

@@ -133,7 +133,8 @@ pub fn follow<S: Storage>(
         let by_records =
             options.every_records != 0 && tail.next_sequence - records >= options.every_records;
         let now_ns = begun.elapsed().as_nanos() as u64;
-        let is_due = by_time || by_records || backoff.is_due(now_ns);
+        let by_roll = shadow.has_rolled() && !backoff.is_pending();
+        let is_due = by_time || by_records || by_roll || backoff.is_due(now_ns);
         if is_due && tail.index > shadow.last_saved() {
             due = Instant::now() + options.every;
             records = tail.next_sequence;

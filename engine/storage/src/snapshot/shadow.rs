@@ -11,6 +11,7 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::snapshot::{SnapshotHeader, read_back};
 use lockstep_journal::storage::{Storage, StorageFile, WriteMode};
+use lockstep_journal::stream::StreamDay;
 use lockstep_journal::{LogTail, TimelineId};
 use lockstep_pipeline::journal::{read_fatal, storage_fatal};
 use lockstep_pipeline::poison::Exclusions;
@@ -106,6 +107,16 @@ impl<S: Storage> Shadow<S> {
     /// Index of the last snapshot that this shadow loaded or wrote; 0 = none.
     pub fn last_saved(&self) -> u64 {
         self.last_saved
+    }
+
+    /// The trading day of the last applied batch.
+    pub fn day(&self) -> StreamDay {
+        self.streams.marks.day()
+    }
+
+    /// Whether the day has rolled since the last snapshot. Only a new one lets retention trim the log before the roll.
+    pub fn has_rolled(&self) -> bool {
+        self.day().is_rolled() && self.last_saved < self.streams.stream_index
     }
 
     /// Writes a snapshot of the current state, and reads it back.

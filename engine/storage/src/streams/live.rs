@@ -22,11 +22,6 @@ pub struct LiveStreams<S> {
 }
 
 impl<S> LiveStreams<S> {
-    /// The day that is being written.
-    pub fn day(&self) -> StreamDay {
-        self.day.lock().1.day()
-    }
-
     /// What is in a session's file; `None` unless `day` is being written.
     pub fn written(&self, day: &StreamDay, session: u32) -> Option<Written> {
         let open = self.day.lock();

@@ -100,3 +100,57 @@ fn readers_are_bounded() {
         }
     }
 }
+
+/// A roll sends a message to every session, and the stream agent may share its thread with the order path.
+#[test]
+fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
+    use crate::stream_agent::StreamAgent;
+    use lockstep_journal::storage::{Fault, FaultyStorage};
+    use lockstep_pipeline::egress::{self, MESSAGE_HEADER, TAG_CONTROL, TAG_MESSAGE};
+    use lockstep_record::{StreamNumber, event::Control};
+    use lockstep_runtime::agent::{Agent, Now};
+
+    const SESSIONS: u32 = 1_000;
+    let (session_name, date) = (*b"  20261121", 20_261_122);
+    let disk = FaultyStorage::new(MemoryStorage::new(), Fault::Fail, 0);
+    let mut streams = DayStreams::new(disk.clone(), BootId::ZERO).unwrap();
+    streams.begin_day(StreamDay::first(&session_name)).unwrap();
+    let mut readers = streams.readers();
+    let (mut engine, mut egress) = lockstep_runtime::ring::create(1 << 20, 1).unwrap();
+    for number in [1, 2] {
+        for id in 1..=SESSIONS {
+            let mut frame = vec![0; MESSAGE_HEADER];
+            egress::write_message_header(&mut frame, SessionId(id), StreamNumber(number), 63);
+            assert!(engine.push(TAG_MESSAGE, &[frame, packet(number)].concat()));
+        }
+        if number == 1 {
+            let midnight = 0;
+            let roll = Control::DayRolled {
+                date,
+                midnight,
+                session_name,
+            };
+            assert!(engine.push(TAG_CONTROL, &egress::write_control(&roll)));
+        }
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let counters = lockstep_runtime::counters::Counters::create(&directory.path().join("counters"));
+    let egress = egress.pop().unwrap();
+    let mut agent = StreamAgent::new(egress, streams, Arc::default(), &counters.unwrap());
+    for ms in 0..1_000 {
+        let (before, monotonic_ns) = (disk.operation_count(), ms * 1_000_000);
+        agent.do_work(Now { monotonic_ns }).unwrap();
+        let operations = disk.operation_count() - before;
+        assert!(
+            operations < 100,
+            "{operations} file operations in cycle {ms}"
+        );
+    }
+    readers.begin_day(StreamDay::first(&session_name).rolled(date));
+    let mut out = vec![0; 4096];
+    for id in (1..=SESSIONS).map(SessionId) {
+        assert_eq!(readers.rolled_past(id, 1), Some(session_name));
+        assert_eq!(readers.read(id, 2, &mut out).unwrap(), (63, 1));
+        assert_eq!(&out[..63], packet(2));
+    }
+}

@@ -1,13 +1,13 @@
 //! Archives and removes old files while the journal is in use: one file per step, on a worker
 //! thread.
 
-use super::retention::{Retention, TrimPlan, plan};
+use super::retention::{Retention, TrimPlan, expiry_point, plan};
 use super::{Archive, ArchiveError, ArchiveKind};
 use crate::directory::JournalMeta;
 use crate::segment::segment_number;
 use crate::snapshot::{self, SnapshotFile, SnapshotInfo};
 use crate::storage::{Storage, StorageError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A file that was archived or removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,6 +78,42 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
             Some(number) => self.remove(ArchiveKind::Segment, number),
             None => Ok(None),
         }
+    }
+
+    /// Archives to `archive` from now on.
+    pub fn set_archive(&mut self, archive: Archive<A>) {
+        self.archive = Some(archive);
+    }
+
+    /// Deletes what the archive has beyond `keep_days` ([`expiry_point`]). What remains begins with a verified snapshot, and
+    /// has all of the log after it. Returns the number of deleted files.
+    pub fn expire(&mut self, keep_days: u32) -> Result<usize, ArchiveError> {
+        let Some(archive) = &mut self.archive else {
+            return Ok(0);
+        };
+        let numbers = |kind| -> BTreeSet<u64> {
+            let entries = archive.entries().iter().filter(|entry| entry.kind == kind);
+            entries.map(|entry| entry.number).collect()
+        };
+        let segments = numbers(ArchiveKind::Segment);
+        let indices = numbers(ArchiveKind::Snapshot).into_iter();
+        let snapshots: Vec<_> = indices.filter_map(|i| archive.snapshot_info(i)).collect();
+        let Some(point) = expiry_point(&snapshots, keep_days) else {
+            return Ok(0);
+        };
+        let segment = point.tail.position.segment(self.meta.segment_data_length);
+        let names = self.storage.list()?;
+        let first = names.iter().filter_map(|name| segment_number(name)).min();
+        let Some(first) = first.filter(|first| (segment..*first).all(|n| segments.contains(&n)))
+        else {
+            return Ok(0);
+        };
+        let entry = archive.entry(ArchiveKind::Snapshot, point.tail.index);
+        archive.verify(entry.expect("the snapshot was found in the manifest"))?;
+        // The continuous backup would copy a file again that the journal still has.
+        let oldest = snapshot::list(&self.storage)?.first().copied();
+        let index = point.tail.index.min(oldest.unwrap_or(u64::MAX));
+        archive.delete_before(index, segment.min(first))
     }
 
     /// Returns the files that may be removed now.

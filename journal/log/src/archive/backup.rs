@@ -56,6 +56,8 @@ pub struct ContinuousBackup<J: Storage, A: Storage> {
     bytes: AlignedBuffer,
     /// The last archived segment that was verified to match this log.
     compared: Option<u64>,
+    /// The open segment when the archive was last searched for `.open` files. The search lists the whole archive.
+    cleaned: Option<u64>,
 }
 
 impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
@@ -70,6 +72,7 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
             end: None,
             bytes: AlignedBuffer::new((CHUNK_LENGTH + BLOCK_LENGTH) as usize),
             compared: None,
+            cleaned: None,
         }
     }
 
@@ -84,8 +87,8 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         self.copy_end(tail.position, open)?;
         self.copy_skipped()?;
         let has_more = self.copy_file(open)? || tail.index < commit_index;
-        if !has_more {
-            self.remove_open_copies(open)?;
+        if !has_more && self.cleaned != Some(open) && self.remove_open_copies(open)? {
+            self.cleaned = Some(open);
         }
         Ok(BackupProgress { tail, has_more })
     }
@@ -249,16 +252,18 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         copy_small(&self.journal, self.archive.storage(), SKIPPED_NAME)
     }
 
-    /// Removes the `.open` files of segments that are now fully archived.
-    fn remove_open_copies(&self, open: u64) -> Result<(), StorageError> {
+    /// Removes the `.open` files of segments that are now fully archived. Returns whether no earlier one is left.
+    fn remove_open_copies(&self, open: u64) -> Result<bool, StorageError> {
+        let mut is_clean = true;
         let storage = self.archive.storage();
         for number in ends(storage)? {
             let is_whole = self.archive.entry(ArchiveKind::Segment, number).is_some();
             if number < open && is_whole {
                 storage.delete(&open_segment_name(number))?;
             }
+            is_clean &= number >= open || is_whole;
         }
-        Ok(())
+        Ok(is_clean)
     }
 }
 

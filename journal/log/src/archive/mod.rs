@@ -77,6 +77,15 @@ pub enum ArchiveError {
         /// Path of the archive.
         directory: String,
     },
+    /// The journal records an archive that the node does not use.
+    #[error(
+        "this journal has an archive in {directory}: set `archive.directory` to it. If it no longer exists, remove the file \
+         {ARCHIVE_LOCATION_NAME} from the journal directory"
+    )]
+    NotConfigured {
+        /// Path of the archive.
+        directory: String,
+    },
     /// A file failed verification right after it was written.
     #[error("{name}: the copy just written differs from the file")]
     ReadBackMismatch {

@@ -32,7 +32,7 @@ pub fn plan(
     let Some(newest) = snapshots.last() else {
         return TrimPlan::default();
     };
-    // The streams of an open day are rebuilt by a replay, which must start before the day opened.
+    // The streams of an open day are rebuilt by a replay, which must start before the day opened or rolled.
     let opened = newest.stream_index;
     let before_day = |info: &&SnapshotInfo| info.tail.index < opened;
     let before_day = snapshots.iter().rev().find(before_day);
@@ -54,6 +54,19 @@ pub fn plan(
             _ => 0,
         },
     }
+}
+
+/// The newest of the archived `snapshots` (ascending by index) before which the archive may be deleted. At least
+/// `keep_days` later trading days have a snapshot, and the log after it spans as many times 24 hours. So neither a clock
+/// step nor a day that is reopened many times shortens the retention.
+pub fn expiry_point(snapshots: &[SnapshotInfo], keep_days: u32) -> Option<&SnapshotInfo> {
+    const DAY_NS: u64 = 86_400_000_000_000;
+    let keep_ns = u64::from(keep_days).saturating_mul(DAY_NS);
+    let until_ns = snapshots.last()?.tail.timestamp.checked_sub(keep_ns)?;
+    let days = snapshots.chunk_by(|a, b| a.stream_index == b.stream_index);
+    let older = days.rev().skip(keep_days.max(1) as usize);
+    let mut older = older.flat_map(|day| day.iter().rev());
+    older.find(|info| info.tail.timestamp <= until_ns)
 }
 
 #[cfg(test)]
@@ -98,6 +111,22 @@ mod tests {
             segments_before: before,
         };
         assert_eq!(plan, wanted, "{snapshots:?}");
+    }
+
+    #[test]
+    fn an_archive_expires_only_by_both_trading_days_and_log_time() {
+        const DAY: u64 = 86_400;
+        let point = |snapshots: &[(u64, u64)], keep_days| {
+            let snapshots: Vec<_> = snapshots.iter().map(|(i, s)| info(*i, *s)).collect();
+            expiry_point(&snapshots, keep_days).map(|info| info.tail.index)
+        };
+        let daily = [1, 2, 3, 4].map(|day| (day * DAY, day));
+        assert_eq!(point(&daily, 2), Some(2 * DAY));
+        assert_eq!(point(&daily, 4), None);
+        // The clock stepped ten years ahead.
+        assert_eq!(point(&[daily[0], daily[1], (3650 * DAY, 3)], 2), Some(DAY));
+        // One date was opened four times.
+        assert_eq!(point(&[1, 2, 3, 4].map(|n| (9 * DAY + n, n)), 2), None);
     }
 
     #[test]

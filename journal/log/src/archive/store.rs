@@ -3,6 +3,7 @@
 use super::manifest::{MANIFEST_PREPARING_NAME, stored_name};
 use super::{ArchiveEntry, ArchiveError, ArchiveKind, MANIFEST_NAME};
 use crate::seal::Hash;
+use crate::snapshot::{SnapshotHeader, SnapshotInfo};
 use crate::storage::{Storage, StorageBytes, StorageError, StorageFile, WriteMode, remove_file};
 use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 use sha2::{Digest, Sha256};
@@ -128,6 +129,46 @@ impl<A: Storage> Archive<A> {
         self.write_manifest(&entries)?;
         self.entries = entries;
         Ok(entry)
+    }
+
+    /// Reads the header of an archived snapshot. `None` if it is missing or damaged.
+    pub(super) fn snapshot_info(&self, index: u64) -> Option<SnapshotInfo> {
+        let stored = stored_name(ArchiveKind::Snapshot, index);
+        let stored = self.storage.map(&stored).ok()?;
+        let mut block = [0; crate::BLOCK_LENGTH as usize];
+        FrameDecoder::new(&stored[..]).read_exact(&mut block).ok()?;
+        Some(SnapshotHeader::decode(&block).ok()?.info)
+    }
+
+    /// Deletes the snapshots before index `snapshot`, and the segments before number `segment`. Returns the number of files.
+    /// They leave the manifest first. If a crash leaves some behind, the next call deletes them.
+    pub(super) fn delete_before(
+        &mut self,
+        snapshot: u64,
+        segment: u64,
+    ) -> Result<usize, ArchiveError> {
+        let _lock = self.storage.lock(LOCK_NAME)?;
+        let mut entries = Self::read_manifest(&self.storage)?;
+        let count = entries.len();
+        entries.retain(|entry| match entry.kind {
+            ArchiveKind::Snapshot => entry.number >= snapshot,
+            ArchiveKind::Segment => entry.number >= segment,
+        });
+        if entries.len() != count {
+            self.write_manifest(&entries)?;
+        }
+        self.entries = entries;
+        let is_expired = |name: &str| {
+            crate::snapshot::snapshot_index(name).is_some_and(|index| index < snapshot)
+                || crate::segment::segment_number(name).is_some_and(|number| number < segment)
+        };
+        let mut names = self.storage.list()?;
+        names.retain(|name| name.strip_suffix(".lz4").is_some_and(is_expired));
+        for name in &names {
+            self.storage.delete(name)?;
+        }
+        self.storage.sync_directory()?;
+        Ok(names.len())
     }
 
     fn compress(&self, stored: &str, original: &[u8]) -> Result<(u64, Hash), StorageError> {

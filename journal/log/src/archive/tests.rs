@@ -27,6 +27,10 @@ fn journal() -> Harness<MemoryStorage> {
 }
 
 fn snapshot(storage: &MemoryStorage, tail: &LogTail) {
+    snapshot_of_day(storage, tail, 0);
+}
+
+fn snapshot_of_day(storage: &MemoryStorage, tail: &LogTail, stream_index: u64) {
     let mut writer = SnapshotWriter::create(storage, tail.index).unwrap();
     writer.section(1).unwrap();
     writer.bytes(&tail.index.to_le_bytes()).unwrap();
@@ -39,7 +43,7 @@ fn snapshot(storage: &MemoryStorage, tail: &LogTail) {
         image_version: 1,
         state_hash: [0; 32],
         engine_version: "test".to_owned(),
-        stream_index: 0,
+        stream_index,
     };
     writer.finish(&info).unwrap();
 }
@@ -314,4 +318,67 @@ fn round_trip_on_disk() {
         harness.storage.map(&segment_name(0)).unwrap().to_vec(),
         before
     );
+}
+
+/// Seven days with a segment and a snapshot each. The journal keeps the last two.
+fn archived_week() -> (Harness<MemoryStorage>, MemoryStorage) {
+    let mut harness = Harness::new(MemoryStorage::new(), AcknowledgementPolicy::Durable);
+    for day in 0..7 {
+        while harness.buffer.published_position().0 < day * DATA_LENGTH + 5000 {
+            harness.append(1, &[2000], 0);
+            harness.drain().unwrap();
+        }
+        let mut tail = *harness.appender.tail();
+        tail.timestamp = day * 86_400_000_000_000;
+        snapshot_of_day(&harness.storage, &tail, tail.index);
+    }
+    let archive = MemoryStorage::new();
+    keep(&harness.storage, archive.clone()).unwrap();
+    (harness, archive)
+}
+
+fn expire<A: Storage>(harness: &Harness<MemoryStorage>, archive: A) -> Result<usize, ArchiveError> {
+    let archive = Some(Archive::open(archive)?);
+    Archiver::new(&harness.storage, &harness.meta, archive, ONE).expire(2)
+}
+
+#[test]
+fn expiry_survives_a_power_cut_at_every_step() {
+    let (harness, whole) = archived_week();
+    let counted = FaultyStorage::new(whole.copy(), Fault::PowerCut, 0);
+    assert_eq!(expire(&harness, counted.clone()).unwrap(), 4, "two days");
+    for operation in 1..=counted.operation_count() {
+        let faulty = FaultyStorage::new(whole.copy(), Fault::PowerCut, operation);
+        let _ = expire(&harness, faulty.clone());
+        assert!(!faulty.hits().is_empty());
+        let disk = faulty.after_power_cut().inner().clone();
+        let archive = Archive::open(disk.clone()).unwrap();
+        for entry in archive.entries() {
+            archive.verify(entry).unwrap();
+        }
+        expire(&harness, disk.clone()).unwrap();
+        assert_eq!(
+            disk.list().unwrap(),
+            counted.inner().list().unwrap(),
+            "{operation}"
+        );
+    }
+}
+
+#[test]
+fn nothing_expires_if_the_first_remaining_snapshot_is_damaged() {
+    let (harness, archive) = archived_week();
+    let names = archive.list().unwrap();
+    let name = names
+        .iter()
+        .filter(|name| name.ends_with(".snapshot.lz4"))
+        .nth(2)
+        .unwrap();
+    archive.put(name, &[archive.get(name).unwrap(), vec![0]].concat());
+    let expired = expire(&harness, archive.clone());
+    assert!(
+        matches!(expired, Err(ArchiveError::Damaged { .. })),
+        "{expired:?}"
+    );
+    assert_eq!(archive.list().unwrap(), names);
 }

@@ -17,9 +17,7 @@ impl Oracle {
             .filter(|session| session.user == user)
         {
             None => Some(LoginRejectReason::NotAuthorized),
-            Some(session) if self.is_earlier(session, &wanted) => {
-                Some(LoginRejectReason::EarlierSession)
-            }
+            Some(_) if self.is_earlier(&wanted) => Some(LoginRejectReason::EarlierSession),
             Some(session) if !available || body.requested_number > session.next_outbound => {
                 Some(LoginRejectReason::SessionNotAvailable)
             }
@@ -66,9 +64,8 @@ impl Oracle {
         self.output.push(Output::Control(control));
     }
 
-    /// Returns whether the name is that of an earlier trading session in which this session already
-    /// had its current user. The name of a reopened date ends in a letter.
-    fn is_earlier(&self, session: &Session, wanted: &str) -> bool {
+    /// Returns whether the name is that of an earlier trading session. The name of a reopened date ends in a letter.
+    fn is_earlier(&self, wanted: &str) -> bool {
         let is_name = |name: &str| {
             let date = name.trim_end_matches(|letter| ('B'..='Z').contains(&letter));
             let is_date = date.len() == 8 && date.bytes().all(|letter| letter.is_ascii_digit());
@@ -79,12 +76,11 @@ impl Oracle {
         }
         let current = trimmed(&self.session_name);
         let date: u32 = wanted[..8].parse().unwrap();
-        let is_before = if is_name(&current) {
+        if is_name(&current) {
             *wanted < *current
         } else {
             date < self.date
-        };
-        is_before && session.users_before.iter().all(|before| date > *before)
+        }
     }
 
     pub(super) fn end(&mut self, id: u32, why: ConnectionEnd) {

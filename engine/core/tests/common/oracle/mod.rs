@@ -49,8 +49,6 @@ struct Session {
     self_trade_mode: u8,
     /// The entry state set by the operator: `E`, `D` or `K`.
     entry: u8,
-    /// Dates on which this session was reassigned to another user.
-    users_before: Vec<u32>,
     /// Its user has changed since the last login.
     has_new_user: bool,
     first_readable: u64,

@@ -141,7 +141,6 @@ impl Oracle {
             self_trade_group: 0,
             self_trade_mode: 0,
             entry: b'E',
-            users_before: Vec::new(),
             has_new_user: false,
             first_readable: 1,
             level: 0,
@@ -154,7 +153,6 @@ impl Oracle {
         let session = self.sessions.entry(body.session).or_insert(fresh);
         session.firm = body.firm;
         if session.user != user {
-            session.users_before.push(self.date);
             session.has_new_user = true;
             if self.has_rolled {
                 session.first_readable = session.next_outbound;

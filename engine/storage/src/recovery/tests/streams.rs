@@ -14,15 +14,15 @@ const FIRST_BOOT: BootId = BootId(1u128.to_le_bytes());
 
 /// The progress of two trading days until the stream store failed.
 #[derive(Default)]
-struct Run {
+pub(super) struct Run {
     /// The numbers of the stream store's disk operations.
-    operations: Vec<u64>,
-    newest_snapshot: u64,
+    pub operations: Vec<u64>,
+    pub newest_snapshot: u64,
 }
 
 impl Run {
     /// Commits one batch, and writes its messages to the stream files.
-    fn batch(
+    pub fn batch(
         &mut self,
         node: &mut NodeRun<FaultyStorage>,
         records: &[Vec<u8>],
@@ -37,7 +37,7 @@ impl Run {
         Ok(())
     }
 
-    fn snapshot(&mut self, node: &NodeRun<FaultyStorage>) {
+    pub fn snapshot(&mut self, node: &NodeRun<FaultyStorage>) {
         let (storage, meta) = (node.recovered.log.storage.inner(), &node.recovered.log.meta);
         let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ()).unwrap();
         while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
@@ -198,6 +198,7 @@ fn archiver(
     let parts = ArchiverParts {
         key: None,
         archive: None,
+        default_parent: None,
     };
     let (buffer, platform) = (Arc::clone(&log.buffer), ThisMachine::shared());
     let streams = (root.clone(), FIRST_BOOT);

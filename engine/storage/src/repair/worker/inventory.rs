@@ -23,7 +23,7 @@ pub(super) struct Inventory<S: Storage> {
     end: LogPosition,
     /// The end of a committed batch, which becomes `end` when it is durable. The durable position itself may be inside a batch.
     next_end: LogPosition,
-    /// The lowest segment that the journal has had in this run.
+    /// The lowest segment that the journal has had in this run, and that is not archived.
     first_segment: u64,
     /// Retention keeps this segment and all later ones.
     first_retained: u64,
@@ -105,9 +105,25 @@ impl<S: Storage> Inventory<S> {
         Ok(indices)
     }
 
+    /// Leaves archived segments out of later passes, which would otherwise grow with uptime.
+    fn pass_archived(&mut self) {
+        let Some(archive) = self.parts.open_archive() else {
+            return;
+        };
+        let is_gone = |number: u64| {
+            let is_archived = archive.entry(ArchiveKind::Segment, number).is_some();
+            (is_archived || self.parts.has_expired(&archive, number))
+                && exists(&self.parts.journal, &segment_name(number)) == Ok(false)
+        };
+        while self.first_segment < self.first_retained && is_gone(self.first_segment) {
+            self.first_segment += 1;
+        }
+    }
+
     /// All files of a scrub pass. Those that a start needs come last, and are checked first.
     pub fn list(&mut self) -> Result<Vec<FileName>, StorageError> {
         let snapshots = self.update_files()?;
+        self.pass_archived();
         let mut files = Vec::new();
         for name in day_directories(&self.streams.root)?.iter().rev() {
             let Some(day) = StreamDay::parse(name) else {
@@ -206,7 +222,9 @@ impl<S: Storage> Inventory<S> {
         }
         Ok(match self.parts.open_archive() {
             Some(archive) if archive.entry(ArchiveKind::Segment, number).is_some() => is_needed,
-            Some(_) => number >= self.first_segment,
+            Some(archive) => {
+                number >= self.first_segment && !self.parts.has_expired(&archive, number)
+            }
             // `journal archive` may have moved it to an archive that the node does not know.
             None => {
                 number >= self.first_segment && archive_location(&self.parts.journal)?.is_none()

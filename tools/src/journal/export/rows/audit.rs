@@ -93,6 +93,7 @@ impl AuditTrail {
                 3 => "protocol violation",
                 4 => "I/O error",
                 5 => "node shutdown",
+                6 => "too slow",
                 _ => "other",
             };
             let connection = gone.connection.to_native();

@@ -1,0 +1,93 @@
+//! Takes the snapshot after a day roll on a node that has no snapshot agent. Without it the log could never be trimmed.
+//!
+//! Its shadow exists only until that snapshot is written, so the node holds no second state for the rest of the day.
+
+use super::{Backoff, STREAMS_TAG, Shadow};
+use lockstep_core::Capacity;
+use lockstep_journal::directory::JournalMeta;
+use lockstep_journal::snapshot::{self, SnapshotFile};
+use lockstep_journal::storage::Storage;
+use lockstep_journal::stream::{StreamDay, StreamMarks};
+use lockstep_runtime::fatal::Fatal;
+
+/// Most batches applied in one step.
+const BATCHES_MAX: usize = 4096;
+
+#[derive(Debug)]
+pub(crate) struct RollSnapshots<S: Storage> {
+    storage: S,
+    meta: JournalMeta,
+    capacity: Capacity,
+    is_clustered: bool,
+    /// The shadow, and the day for whose snapshot it follows the log.
+    shadow: Option<(Shadow<S>, StreamDay)>,
+    backoff: Backoff,
+}
+
+impl<S: Storage> RollSnapshots<S> {
+    pub fn new(storage: &S, meta: &JournalMeta, capacity: Capacity, is_clustered: bool) -> Self {
+        Self {
+            storage: storage.clone(),
+            meta: *meta,
+            capacity,
+            is_clustered,
+            shadow: None,
+            backoff: Backoff::default(),
+        }
+    }
+
+    /// Begins a snapshot unless `day`, which a roll began, has one.
+    pub fn request(&mut self, day: StreamDay, now_ns: u64) {
+        let may_try = !self.backoff.is_pending() || self.backoff.is_due(now_ns);
+        if self.shadow.is_some() || !may_try || self.newest_day() >= Some(day) {
+            return;
+        }
+        let mut report = |line: &str| tracing::warn!("{line}");
+        match Shadow::start(&self.storage, &self.meta, self.capacity, &mut report) {
+            Ok(shadow) => self.shadow = Some((shadow.clustered(self.is_clustered), day)),
+            Err(fatal) => self.fail(&fatal, now_ns),
+        }
+    }
+
+    /// Continues the snapshot. Returns whether there was any progress.
+    pub fn do_work(&mut self, commit_index: u64, now_ns: u64) -> bool {
+        self.step(commit_index).unwrap_or_else(|fatal| {
+            self.fail(&fatal, now_ns);
+            false
+        })
+    }
+
+    fn step(&mut self, commit_index: u64) -> Result<bool, Fatal> {
+        let Some((shadow, day)) = &mut self.shadow else {
+            return Ok(false);
+        };
+        let applied = shadow.follow(commit_index, BATCHES_MAX)?;
+        if shadow.day() < *day {
+            // The roll may not be in the segments yet.
+            return Ok(applied != 0);
+        }
+        let header = shadow.save()?;
+        let (index, bytes) = (header.info.tail.index, header.file_length);
+        tracing::info!(index, bytes, "snapshot taken");
+        self.shadow = None;
+        self.backoff.on_success();
+        Ok(true)
+    }
+
+    fn fail(&mut self, fatal: &Fatal, now_ns: u64) {
+        self.shadow = None;
+        let again_in_seconds = self.backoff.on_failure(now_ns);
+        tracing::error!(
+            again_in_seconds,
+            "snapshot failed, the log is not trimmed: {fatal}"
+        );
+    }
+
+    fn newest_day(&self) -> Option<StreamDay> {
+        let indices = snapshot::list(&self.storage).ok()?;
+        indices.into_iter().rev().find_map(|index| {
+            let file = SnapshotFile::open(&self.storage, index, self.meta.cluster_id).ok()?;
+            Some(StreamMarks::decode(file.verified_section(STREAMS_TAG)?)?.day())
+        })
+    }
+}

@@ -7,6 +7,7 @@
 //! would. That exposes anything the feature left behind in the tables of running nodes.
 
 use crate::invariant::{Invariant, Violation};
+use crate::lifetimes::Lifetimes;
 use crate::machine::Recovery;
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_api::proposals::OPERATOR;
@@ -108,6 +109,7 @@ struct Streams {
     /// The keys of all commands whose last record was executed.
     executed: BTreeSet<u64>,
     executed_twice: Option<String>,
+    lifetimes: Lifetimes,
 }
 
 /// The image of a state.
@@ -156,6 +158,7 @@ impl EventSink for Streams {
         let message = StreamMessage::of(self.name, to.session.0, to.number.0, payload);
         stream.push(message.fingerprint);
         self.new.push(message);
+        self.lifetimes.handle_event(to.session.0, event);
     }
 
     fn record(&mut self, _: Sequence, record: &Record<'_>) {
@@ -163,6 +166,7 @@ impl EventSink for Streams {
     }
 
     fn control(&mut self, control: &Control) {
+        self.lifetimes.handle_control(control);
         if let (
             Control::OperatorResult {
                 sequence, refusal, ..
@@ -232,6 +236,17 @@ impl Auditor {
 
     pub fn day(&self) -> DayView {
         self.machine().day()
+    }
+
+    pub fn lifetimes(&self) -> &Lifetimes {
+        &self.streams.lifetimes
+    }
+
+    /// The size of the state's image.
+    pub fn image_bytes(&self) -> u64 {
+        let mut image = Image::default();
+        self.machine().write_image(&mut image);
+        image.0.iter().map(|(_, bytes)| bytes.len() as u64).sum()
     }
 
     /// The last batch that was read.
@@ -310,6 +325,9 @@ impl Auditor {
         }
         if let Some(what) = self.streams.executed_twice.take() {
             return Err(Violation::new(Invariant::Durability, what));
+        }
+        if let Some(what) = self.streams.lifetimes.violation.take() {
+            return Err(Violation::new(Invariant::Expiry, what));
         }
         match self.streams.gap.take() {
             Some(gap) => Err(Violation::new(Invariant::Streams, gap)),

@@ -17,6 +17,7 @@ use lockstep_net::{Limits, MemoryDriver, MemoryNetwork};
 use lockstep_record::{Price, SessionName, Side, StreamNumber};
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::Login;
+use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -52,6 +53,10 @@ const TRADER_LIMITS: TraderLimits = TraderLimits {
 /// The position of ClOrdID in an Enter Order message, and the value that aborts a node
 /// (`lockstep_pipeline::poison::mark`).
 const CLIENT_ORDER_ID: std::ops::Range<usize> = 31..45;
+/// The position of Time In Force in an Enter Order message.
+const TIME_IN_FORCE: usize = 26;
+/// A client cancels a GTC order after it has entered this many later ones, which takes several days.
+const GTC_ORDERS_MAX: usize = 30;
 const POISON: &[u8; 14] = b"poison-planted";
 /// Requests whichever trading session is current.
 const NO_DAY: [u8; 10] = lockstep_client::CURRENT_SESSION;
@@ -105,7 +110,10 @@ pub struct SimClient {
     random: Random,
     /// Its next order aborts every node.
     is_poisonous: bool,
+    /// The UserRefNums of its latest GTC orders, oldest first; `None` if it enters none.
+    pub gtc_orders: Option<VecDeque<u32>>,
     pub requests: u64,
+    pub logins: u32,
 }
 
 impl std::fmt::Debug for SimClient {
@@ -214,7 +222,9 @@ impl SimClient {
             is_steady: false,
             random,
             is_poisonous: false,
+            gtc_orders: None,
             requests: 0,
+            logins: 0,
         }
     }
 
@@ -340,6 +350,7 @@ impl SimClient {
             self.reconnect_ns = now_ns + self.random.around(pause);
         }
         if has_joined {
+            self.logins += 1;
             self.rejections = 0;
             let mut query = [0; REQUEST_LENGTH_MAX];
             let length = encode_account_query(&mut query);
@@ -464,6 +475,18 @@ impl SimClient {
             return;
         }
         let mut message = [0; REQUEST_LENGTH_MAX];
+        let surplus = self
+            .gtc_orders
+            .as_mut()
+            .filter(|it| it.len() > GTC_ORDERS_MAX);
+        if let Some(order) = surplus
+            .and_then(VecDeque::pop_front)
+            .filter(|it| self.is_open(*it))
+        {
+            trace.note(format_args!("session {} cancels {order}", self.session));
+            let length = encode_cancel(order, 0, &mut message);
+            return self.send(&message[..length], now_ns);
+        }
         let live = self.trader.orders().live_count();
         let choice = self.random.below(100);
         let length = match self
@@ -498,11 +521,12 @@ impl SimClient {
     fn some_order(&mut self) -> Option<u32> {
         let last = self.trader.next_user_ref();
         let from = last.saturating_sub(1 + self.random.below(120) as u32);
-        let is_open = |user_ref: &u32| {
-            let order = self.trader.orders().get(OrderId::new(*user_ref));
-            order.is_some_and(|order| order.open > 0)
-        };
-        (from..last).find(is_open)
+        (from..last).find(|user_ref| self.is_open(*user_ref))
+    }
+
+    fn is_open(&self, user_ref: u32) -> bool {
+        let order = self.trader.orders().get(OrderId::new(user_ref));
+        order.is_some_and(|order| order.open > 0)
     }
 
     fn price(&mut self) -> Price {
@@ -532,6 +556,12 @@ impl SimClient {
             self.session, order.user_ref
         ));
         let length = encode_enter(&order, message);
+        if let Some(orders) = &mut self.gtc_orders
+            && self.random.happens(15)
+        {
+            message[TIME_IN_FORCE] = b'1';
+            orders.push_back(order.user_ref);
+        }
         if std::mem::take(&mut self.is_poisonous) {
             message[CLIENT_ORDER_ID].copy_from_slice(POISON);
         }

@@ -37,6 +37,11 @@ pub enum FaultKind {
     Names,
     ClientInterface,
     StaleFile,
+    RollCrash,
+    RollPowerLoss,
+    RollPartition,
+    RollOutage,
+    RollStateSync,
 }
 
 impl FaultKind {
@@ -71,6 +76,11 @@ impl FaultKind {
         Self::Names,
         Self::ClientInterface,
         Self::StaleFile,
+        Self::RollCrash,
+        Self::RollPowerLoss,
+        Self::RollPartition,
+        Self::RollOutage,
+        Self::RollStateSync,
     ];
 
     pub fn name(self) -> &'static str {
@@ -105,6 +115,11 @@ impl FaultKind {
             Self::Names => "names",
             Self::ClientInterface => "client-interface",
             Self::StaleFile => "stale-file",
+            Self::RollCrash => "roll-crash",
+            Self::RollPowerLoss => "roll-power-loss",
+            Self::RollPartition => "roll-partition",
+            Self::RollOutage => "roll-outage",
+            Self::RollStateSync => "roll-state-sync",
         }
     }
 
@@ -152,6 +167,17 @@ impl FaultKind {
                 "the leader's interface for clients loses its carrier for a while"
             }
             Self::StaleFile => "nodes restart with another definition in their file, or with none",
+            Self::RollCrash => "processes are killed at a step of a day roll",
+            Self::RollPowerLoss => "hosts lose power at a step of a day roll",
+            Self::RollPartition => {
+                "the leader is partitioned from its peers at a step of a day roll"
+            }
+            Self::RollOutage => {
+                "all nodes are killed at a step of a day roll, and stay down for days"
+            }
+            Self::RollStateSync => {
+                "a spare host copies the leader's state from a step of a day roll on"
+            }
         }
     }
 
@@ -173,7 +199,7 @@ impl FaultKind {
         )
     }
 
-    /// The mean time between two occurrences; `None` if the disk's fault plan, a start or a cluster command
+    /// The mean time between two occurrences; `None` if the disk's fault plan, a start, a roll or a cluster command
     /// triggers it.
     pub fn interval(self) -> Option<Duration> {
         let seconds = match self {
@@ -200,7 +226,8 @@ impl FaultKind {
             Self::Names => 5,
             Self::ClientInterface => 12,
             Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
-            Self::StaleFile => return None,
+            Self::StaleFile | Self::RollOutage | Self::RollStateSync => return None,
+            Self::RollCrash | Self::RollPowerLoss | Self::RollPartition => return None,
             Self::Disk | Self::SlowDisk | Self::LyingDisk | Self::DamagedStreams => return None,
         };
         Some(Duration::from_secs(seconds))

@@ -22,6 +22,7 @@ mod fault;
 mod forks;
 mod invariant;
 mod journals;
+mod lifetimes;
 mod log_observer;
 mod machine;
 mod operator;

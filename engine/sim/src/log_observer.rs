@@ -4,6 +4,7 @@
 
 use crate::invariant::{Invariant, Violation};
 use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader, LogBuffer, LogPosition, LogTail};
+use lockstep_record::Kind;
 use lockstep_record::batch::BatchKind;
 use std::collections::VecDeque;
 use std::fs::File;
@@ -23,10 +24,18 @@ pub struct LogObserver {
     uncommitted: VecDeque<LogTail>,
     /// Index of the last membership batch that was appended since the node's start; 0 = none.
     pub membership_index: u64,
+    /// Whether to read the records of each batch, to find day rolls.
+    finds_rolls: bool,
+    /// The last batch with a day roll that was appended since the node's start.
+    pub last_roll: Option<BatchHeader>,
 }
 
 impl LogObserver {
-    pub fn new(buffer: &Arc<LogBuffer>, committed: LogTail) -> std::io::Result<Self> {
+    pub fn new(
+        buffer: &Arc<LogBuffer>,
+        committed: LogTail,
+        finds_rolls: bool,
+    ) -> std::io::Result<Self> {
         Ok(Self {
             buffer: Arc::clone(buffer),
             file: File::open(buffer.path())?,
@@ -34,7 +43,13 @@ impl LogObserver {
             is_reported: false,
             uncommitted: VecDeque::new(),
             membership_index: 0,
+            finds_rolls,
+            last_roll: None,
         })
+    }
+
+    pub fn buffer(&self) -> Arc<LogBuffer> {
+        Arc::clone(&self.buffer)
     }
 
     pub fn last(&self) -> LogTail {
@@ -71,6 +86,9 @@ impl LogObserver {
         if header.kind == BatchKind::Membership as u8 {
             self.membership_index = header.index;
         }
+        if self.finds_rolls && self.has_roll(&header, position) {
+            self.last_roll = Some(header);
+        }
         Ok(Some(header))
     }
 
@@ -95,16 +113,37 @@ impl LogObserver {
     }
 
     fn header_at(&self, position: LogPosition) -> Option<BatchHeader> {
+        let mut bytes = [0; BATCH_HEADER_LENGTH];
+        self.read_at(position.0, &mut bytes)?;
+        BatchHeader::decode(&bytes).ok()
+    }
+
+    fn has_roll(&self, header: &BatchHeader, position: LogPosition) -> bool {
+        let mut body = vec![0; header.body_length as usize];
+        let read = self.read_at(position.0 + BATCH_HEADER_LENGTH as u64, &mut body);
+        read.expect("the log buffer has the batch");
+        // A record begins with its length and its kind.
+        let mut rest = &body[..];
+        while let [a, b, c, d, low, high, ..] = *rest {
+            if Kind(u16::from_le_bytes([low, high])) == Kind::DAY_ROLL {
+                return true;
+            }
+            rest = &rest[(u32::from_le_bytes([a, b, c, d]) as usize)
+                .next_multiple_of(8)
+                .max(8)..];
+        }
+        false
+    }
+
+    fn read_at(&self, position: u64, bytes: &mut [u8]) -> Option<()> {
         let identity = self.buffer.identity();
         let (ring, at) = (
             u64::from(identity.ring_offset),
-            position.0 % identity.ring_length,
+            position % identity.ring_length,
         );
-        let mut bytes = [0; BATCH_HEADER_LENGTH];
-        let before_end = BATCH_HEADER_LENGTH.min((identity.ring_length - at) as usize);
+        let before_end = bytes.len().min((identity.ring_length - at) as usize);
         let (first, wrapped) = bytes.split_at_mut(before_end);
         self.file.read_exact_at(first, ring + at).ok()?;
-        self.file.read_exact_at(wrapped, ring).ok()?;
-        BatchHeader::decode(&bytes).ok()
+        self.file.read_exact_at(wrapped, ring).ok()
     }
 }

@@ -80,6 +80,8 @@ pub struct Machine {
     pub keys: ClusterKeys,
     pub rotation_steps: u32,
     pub disk: FaultyStorage,
+    /// The disk of its archive, if the venue never closes. It has no faults.
+    archive: Option<FaultyStorage>,
     pub binary: Installed,
     /// `None` while the node is down.
     pub node: Option<SteppedNode<FaultyStorage>>,
@@ -173,7 +175,9 @@ impl Machine {
         let directory = tempfile::tempdir()?;
         config.data.directory = directory.path().to_owned();
         config.file = Some(directory.path().join("venue.toml"));
+        let archive = || FaultyStorage::with_plan(MemoryStorage::new(), FaultPlan::default());
         let machine = Self {
+            archive: config.day.never_closes().then(archive),
             host: config.network.listen.ip(),
             role: Role::Node,
             history: 0,
@@ -359,9 +363,14 @@ impl Machine {
             next_numbers: sessions.collect(),
             session_name: machine.day().session_name,
         };
-        let log = LogObserver::new(&recovered.log.buffer, recovered.log.committed)
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;
-        let workers = WorkerParts::none();
+        let log = LogObserver::new(
+            &recovered.log.buffer,
+            recovered.log.committed,
+            self.config.day.never_closes(),
+        )
+        .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;
+        let mut workers = WorkerParts::none();
+        workers.archiver.archive.clone_from(&self.archive);
         let mut config = self.config.clone();
         if self.has_stale_file && recovered.machine.calendar().is_some() {
             venue::make_stale(&mut config, recovery.index.is_multiple_of(3));

@@ -27,6 +27,8 @@ pub struct Scenario {
     pub standbys: u8,
     /// Simulates bare journals, without a venue.
     pub is_journals_only: bool,
+    /// If above 0, the venue never closes, and a run lasts at least this many days.
+    pub days_min: u32,
 }
 
 const PLAIN: Scenario = Scenario {
@@ -40,6 +42,7 @@ const PLAIN: Scenario = Scenario {
     nodes: 1,
     standbys: 0,
     is_journals_only: false,
+    days_min: 0,
 };
 
 use FaultKind::*;
@@ -229,6 +232,30 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "poison records on a single node",
         faults: &[Kill, PowerCut, Stop, Clients, Operator, Poison],
         essential: &[Poison],
+        ..PLAIN
+    },
+    Scenario {
+        name: "thirty-days",
+        about: "a node that never closes, without faults: each client keeps one connection, and disk use is flat",
+        days_min: 30,
+        ..PLAIN
+    },
+    Scenario {
+        name: "rolls",
+        about: "three nodes that never close, with failovers, outages and state syncs aimed at the day roll",
+        faults: &[
+            Kill,
+            Clients,
+            RollCrash,
+            RollPowerLoss,
+            RollPartition,
+            RollOutage,
+            RollStateSync,
+        ],
+        essential: &[RollCrash, RollPartition],
+        kill_interval: Some(Duration::from_secs(20)),
+        nodes: 3,
+        days_min: 1,
         ..PLAIN
     },
     Scenario {

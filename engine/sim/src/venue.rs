@@ -1,7 +1,8 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
 use lockstep_api::config::{
-    AcknowledgementPolicy, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening,
+    AcknowledgementPolicy, CloseAt, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening,
+    TimeOfDay,
 };
 use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
@@ -48,6 +49,18 @@ pub fn make_stale(config: &mut Config, is_empty: bool) {
     for instrument in &mut config.instruments {
         instrument.fields.lot_size = Some(7);
     }
+}
+
+/// Makes the venue trade around the clock. Its day rolls at `hour`.
+pub fn never_close(config: &mut Config, hour: u32, is_cluster: bool) {
+    config.day.close_at = Some(CloseAt::Never);
+    config.day.open_at = TimeOfDay::from_ms(hour * 3_600_000).expect("an hour of the day");
+    // The hosts' clocks skip most of each day, in which no heartbeat arrives.
+    config.network.peer_timeout_ms = 25 * 3_600_000;
+    // The auditor reads each segment before it is archived.
+    config.snapshot.keep_seconds = 5;
+    // In a cluster, clients reconnect and request their whole stream.
+    config.streams.keep_days = if is_cluster { 1_000 } else { 2 };
 }
 
 /// The cluster keys of a node that has taken this many steps of key rotations. An odd step adds a key, and an even one removes one.

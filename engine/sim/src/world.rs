@@ -12,6 +12,7 @@ mod links;
 mod poison;
 mod raft;
 mod releases;
+mod rolls;
 mod rot;
 mod sites;
 
@@ -32,7 +33,7 @@ use lockstep_api::config::{AcknowledgementPolicy, AfterOutage};
 use lockstep_net::MemoryNetwork;
 use lockstep_node::stepped::SteppedNode;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -86,6 +87,8 @@ pub struct World {
     raft: raft::RaftChecker,
     /// `None` unless the scenario aims faults at cluster commands.
     cluster_operator: Option<commands::ClusterOperator>,
+    /// `None` if the venue has opening hours.
+    rolls: Option<rolls::Rolls>,
 }
 
 impl World {
@@ -102,8 +105,10 @@ impl World {
         trace.note(format_args!("faults: {}", names.join(", ")));
         // In a cluster, `replicated` is safe if no host loses power.
         let has_commands = scenario.faults.contains(&FaultKind::AimedCrash);
-        let may_replicate =
-            scenario.nodes > 1 && !chosen.contains(&FaultKind::PowerCut) && !has_commands;
+        let loses_power = [FaultKind::PowerCut, FaultKind::RollPowerLoss]
+            .iter()
+            .any(|kind| chosen.contains(kind));
+        let may_replicate = scenario.nodes > 1 && !loses_power && !has_commands;
         let policy = if may_replicate && random.happens(50) {
             AcknowledgementPolicy::Replicated
         } else {
@@ -126,6 +131,10 @@ impl World {
                 config.journal.scrub_bytes_per_second,
             ) = (8, 16 << 20);
         }
+        let rolls = (scenario.days_min > 0).then(|| {
+            venue::never_close(&mut config, *random.pick(&[0, 17]), scenario.nodes > 1);
+            rolls::Rolls::new(Random::new(seed, "rolls"), &chosen, scenario.days_min)
+        });
         let machine = |number| {
             let mut plan = faults::disk_plan(seed, &chosen, has_power);
             plan.seed ^= u64::from(number - 1) << 32;
@@ -152,7 +161,7 @@ impl World {
                 Random::new(seed, &format!("member {session}")),
             )
         };
-        let begin_ns = if random.happens(25) {
+        let begin_ns = if random.happens(25) && rolls.is_none() {
             venue::LATE_NS
         } else {
             venue::BEGIN_NS
@@ -188,6 +197,7 @@ impl World {
             leaders: BTreeMap::new(),
             raft: raft::RaftChecker::default(),
             cluster_operator,
+            rolls,
             has_clock_faults: chosen.contains(&FaultKind::Clock),
             has_sites: scenario.faults.contains(&FaultKind::Sites),
             sites,
@@ -198,6 +208,13 @@ impl World {
         if has_commands {
             // Most logins are refused here, so long pauses after them would leave few orders in flight.
             world.clients.iter_mut().for_each(|m| m.end_faults(0));
+        }
+        if world.rolls.is_some() {
+            for client in &mut world.clients {
+                client.gtc_orders = Some(VecDeque::new());
+                // A day is shorter than a long absence.
+                client.end_faults(0);
+            }
         }
         let mut releases = Random::new(seed, "installed releases");
         for (at, machine) in world.machines.iter_mut().enumerate() {
@@ -221,12 +238,18 @@ impl World {
 
     /// Runs with faults until `end_ns`, then without, and compares everything at the end.
     pub fn run(&mut self, end_ns: u64) -> Result<(), Violation> {
-        while self.now_ns < end_ns && !self.is_over {
+        self.run_with_faults(end_ns)?;
+        if self.is_over { Ok(()) } else { self.end() }
+    }
+
+    fn run_with_faults(&mut self, end_ns: u64) -> Result<(), Violation> {
+        while (self.now_ns < end_ns || self.has_day_left()) && !self.is_over {
             self.step()?;
+            self.pass_days(end_ns)?;
             self.make_requests();
             faults::inject_due(self)?;
         }
-        if self.is_over { Ok(()) } else { self.end() }
+        Ok(())
     }
 
     /// Advances the clock and runs every part once.
@@ -287,7 +310,8 @@ impl World {
         let starts = self.start_ns.iter().copied().filter(|at| *at > self.now_ns);
         let faults = self.faults.iter().map(|due| due.at_ns);
         let moments = clients.chain(starts).chain(faults).chain(network);
-        let moments = moments.chain([self.request_ns, self.audit_ns]);
+        let roll = self.rolls.as_ref().map(|it| it.next_ns(self.begin_ns));
+        let moments = moments.chain([self.request_ns, self.audit_ns]).chain(roll);
         // An overdue event is waiting for something else.
         let next_ns = moments.filter(|at| *at > self.now_ns).min();
         let idle = self.machines.iter().filter_map(Machine::idle_ns).min();

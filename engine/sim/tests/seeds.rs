@@ -120,3 +120,22 @@ fn capacities_grow_up_to_the_memory_of_the_nodes() {
     });
     assert!(has_both, "no run had both an accepted and a refused raise");
 }
+
+/// Each kind of fault hits a roll, while the auditor checks the lifetimes of day and GTC orders.
+#[test]
+fn rolls_survive_aimed_faults() {
+    use FaultKind::{RollCrash, RollOutage, RollPartition, RollPowerLoss, RollStateSync};
+    let all = [
+        RollCrash,
+        RollPowerLoss,
+        RollPartition,
+        RollOutage,
+        RollStateSync,
+    ];
+    for fault in all {
+        let without: Vec<_> = all.into_iter().filter(|other| *other != fault).collect();
+        let fired = |seed| run_without(seed, "rolls", 14_000, &without).fired;
+        let has_fired = (1..=4).any(|seed| fired(seed).contains_key(&fault));
+        assert!(has_fired, "{fault:?} never fired");
+    }
+}

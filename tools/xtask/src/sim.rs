@@ -34,6 +34,8 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("steady", 4, Part::Node, 100),
     ("poison-alone", 15, Part::Node, 500),
     ("journals", 15, Part::Node, 1_000),
+    ("thirty-days", 2, Part::Node, 50),
+    ("rolls", 3, Part::Cluster, 100),
     ("cluster", 8, Part::Cluster, 500),
     ("cluster-five", 2, Part::Cluster, 120),
     ("poison", 2, Part::Cluster, 200),

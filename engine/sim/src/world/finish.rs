@@ -24,6 +24,7 @@ impl World {
         self.step_until(until_ns, "the last cluster command is done", |world| {
             !world.has_cluster_command()
         })?;
+        self.step_until(until_ns, "the day has rolled", Self::has_rolled_to_today)?;
         while !self.open_venue(until_ns)? {}
         for client in &mut self.clients {
             client.settle(self.now_ns);
@@ -112,6 +113,7 @@ impl World {
     /// orders match the state.
     fn compare_final_state(&mut self) -> Result<(), Violation> {
         self.auditor.check_all_received("the final log")?;
+        self.check_rolls()?;
         for client in &self.clients {
             let session = lockstep_record::SessionId(client.session);
             let state = self.auditor.machine().open_orders(session);

@@ -1,0 +1,98 @@
+//! A state sync while the day rolls: a spare host copies the leader's files, one chunk in each step, and recovers from them.
+//!
+//! The transport of a state sync has its own threads, so the simulator connects sender and receiver itself. The spare host
+//! never joins the cluster.
+
+use super::World;
+use crate::fault::FaultKind;
+use crate::invariant::{Invariant, Violation};
+use crate::machine::Machine;
+use crate::random::Random;
+use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_journal::directory::read_meta;
+use lockstep_journal::state_sync::{StateSyncReceiver, StateSyncSender};
+use lockstep_journal::storage::{FaultPlan, MemoryStorage, Storage};
+use std::error::Error;
+
+/// Host number and node id of the spare host.
+const SPARE: u8 = 9;
+
+#[derive(Debug)]
+pub(super) struct StateSync {
+    spare: Machine,
+    sender: StateSyncSender<MemoryStorage>,
+    receiver: StateSyncReceiver<MemoryStorage>,
+}
+
+fn failed(why: impl std::fmt::Display) -> Violation {
+    Violation::new(Invariant::Replay, format!("state sync at a roll: {why}"))
+}
+
+impl World {
+    pub(super) fn begin_state_sync(&self, from: usize, seed: u64) -> Result<StateSync, Violation> {
+        self.connect_spare(&self.machines[from], seed)
+            .map_err(failed)
+    }
+
+    fn connect_spare(&self, source: &Machine, seed: u64) -> Result<StateSync, Box<dyn Error>> {
+        let disk = source.disk.inner();
+        let journal = disk.open_directory(JOURNAL_DIRECTORY)?;
+        let (meta, streams) = (read_meta(&journal)?, disk.open_directory(STREAM_DIRECTORY)?);
+        let buffer = source.log.as_ref().ok_or("the leader is down")?.buffer();
+        let sender = StateSyncSender::new(journal, Some(streams), meta, buffer);
+
+        let (nodes, policy) = (self.machines.len() as u8, source.config.acknowledge.policy);
+        let mut config = crate::venue::on_host(SPARE, nodes, policy, &source.config);
+        config.cluster.node = 0;
+        let random = Random::new(seed, "spare host");
+        let mut spare = Machine::new(SPARE, config, &self.network, FaultPlan::default(), random)?;
+        spare.reformat(SPARE.into())?;
+        let disk = spare.disk.inner();
+        let journal = disk.open_directory(JOURNAL_DIRECTORY)?;
+        let streams = disk.create_directory(STREAM_DIRECTORY)?;
+        let receiver = StateSyncReceiver::begin(&journal, &streams, &read_meta(&journal)?)?;
+        let receiver = receiver.ok_or("the new journal is not empty")?;
+        Ok(StateSync {
+            spare,
+            sender,
+            receiver,
+        })
+    }
+
+    /// Copies one chunk. After the last one, compares the recovered state with the log. Returns the transfer if it continues.
+    pub(super) fn continue_state_sync(
+        &mut self,
+        mut sync: StateSync,
+    ) -> Result<Option<StateSync>, Violation> {
+        if let Some(wanted) = sync.receiver.wanted() {
+            let Some(chunk) = sync.sender.read(0, wanted, self.now_ns).map_err(failed)? else {
+                self.trace
+                    .note("a file of the state sync was trimmed meanwhile");
+                return Ok(None);
+            };
+            sync.receiver.take(&chunk).map_err(failed)?;
+            return Ok(Some(sync));
+        }
+        if !sync.receiver.finish().map_err(failed)? {
+            self.trace
+                .note("the leader has nothing for a state sync yet");
+            return Ok(None);
+        }
+        self.read_log()?;
+        let mut spare = sync.spare;
+        spare.set_wall_ns(self.true_ns());
+        let recovery = spare.start().map_err(failed)?;
+        let recovery = recovery.ok_or_else(|| failed("the copy needs a repair"))?;
+        self.trace.note(format_args!(
+            "the spare host recovers batch {}",
+            recovery.index
+        ));
+        if recovery.index == 0 {
+            return Err(failed("the copy has no batch"));
+        }
+        self.auditor
+            .compare_cluster_node(spare.disk.inner(), &recovery)?;
+        self.trace.count_fault(FaultKind::RollStateSync);
+        Ok(None)
+    }
+}

@@ -726,6 +726,17 @@ pub mod apply_orders {
                     self.refs = [0; SESSIONS as usize + 1];
                     record(&DayClose { _reserved: 0 }, Source::default())
                 }
+                18 if script.u8().is_multiple_of(2) => {
+                    self.date += 1;
+                    let body = lockstep_record::command::DayRoll {
+                        midnight: 1,
+                        times_from: 1,
+                        evening_times_from: 1,
+                        date: self.date,
+                        evening_ms: u32::MAX,
+                    };
+                    record(&body, Source::default())
+                }
                 18 => {
                     self.date += 1;
                     day_open(self.date)

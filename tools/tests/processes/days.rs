@@ -331,3 +331,41 @@ fn all_sessions_of_reopened_date_can_be_fetched() {
     assert_eq!(whole(venue.address, "20260105B"), second);
     stop_cleanly(venue);
 }
+
+/// A venue with opening hours becomes one that never closes. An operator rolls its day, closes it and reopens it.
+#[test]
+fn a_running_venue_stops_closing_and_rolls_on_command() {
+    let [zone, _] = zones_at_noon();
+    let section = format!("time_zone = \"{zone}\"\nclose_at = \"23:00\"");
+    let (fixture, venue) = Fixture::serving(with_day(&section));
+    let directory = &fixture.directory;
+    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
+    client.message(&bid(1));
+    client.receive_for(b'A', 1);
+    replace(directory, "\"23:00\"", "\"never\"");
+    let applied = apply(directory, &["--yes"]);
+    assert!(applied.contains("does not close: it rolls at"), "{applied}");
+
+    let before = json(directory, &["show", "day"]);
+    assert!(before["closes_at"].is_null() && before["rolls_at"].is_u64());
+    let today = before["date"].as_u64().expect("a date") as u32;
+    let next = day::dates_from(today).nth(1).expect("a date").to_string();
+    bad(directory, &["open-day"], 1, &format!("--date {next}"));
+    let roll = ["open-day", "--date", &next];
+    good(directory, &roll);
+    bad(directory, &roll, 1, &format!("day {next} is open"));
+    client.receive_for(b'C', 1);
+    client.message(&bid(2));
+    client.receive_for(b'A', 2);
+    let after = json(directory, &["show", "day"]);
+    assert_eq!(after["date"].to_string(), next);
+    assert_eq!(after["session_name"], before["session_name"]);
+
+    // No session has the name of the rolled date, but only reopen-day may open it again.
+    good(directory, &["--yes", "close-day"]);
+    bad(directory, &roll, 1, "refused");
+    good(directory, &["reopen-day"]);
+    let reopened = json(directory, &["show", "day"]);
+    assert_eq!(reopened["session_name"], format!("{next}B"));
+    stop_cleanly(venue);
+}

@@ -45,6 +45,10 @@ fn errors_name_the_invalid_entry() {
             "segment_bytes",
         ),
         (
+            &format!("{SMALL}\n[day]\nclose_at = \"never\"\nholidays = [\"2026-12-25\"]"),
+            "excludes day.closed_weekdays and day.holidays",
+        ),
+        (
             &format!("{SMALL}\n[day]\nclose_at = \"5:30 pm\""),
             "write hours and minutes as \"17:30\"",
         ),

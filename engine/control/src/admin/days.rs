@@ -4,7 +4,9 @@ use super::context::CommandContext;
 use super::records::malformed;
 use super::views;
 use crate::schedule::Schedule;
-use lockstep_api::admin::protocol::{Applied, CloseDayIn, CommandResult, Problem, RecordOutcome};
+use lockstep_api::admin::protocol::{
+    Applied, CloseDayIn, CommandResult, Problem, ProblemCode, RecordOutcome,
+};
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::record;
 use lockstep_api::day::{self, VenueDay};
@@ -37,11 +39,14 @@ impl CommandContext {
             let next = day::dates_from(last.date).nth(1).unwrap_or_default();
             // The date makes a repeated command harmless, and a mistyped one would put off all rolls until then.
             if date != Some(next) {
-                return Err(malformed(format!(
-                    "day {} is open and the venue never closes: to roll to the next day now, which expires all day orders, \
+                return Err(Problem::new(
+                    ProblemCode::Refused,
+                    format!(
+                        "day {} is open and the venue never closes: to roll to the next day now, which expires all day orders, \
                      use `open-day --date {next}`",
-                    last.date
-                )));
+                        last.date
+                    ),
+                ));
             }
             let roll = self.schedule.roll(&day, &[], identity);
             let (records, takes_effect) = self.change_day(&[roll], identity).await;

@@ -299,6 +299,27 @@ mod tests {
         assert_eq!(tags, [1; IN_FLIGHT_MAX + 1]);
     }
 
+    /// Regression: a record that found the ring full had no result, like one that was sent. `open-day` then expected the
+    /// day to open, and the schedule did not open it.
+    #[test]
+    fn a_record_that_finds_the_ring_full_does_not_count_as_sent() {
+        let (mut ring, _out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
+        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "");
+        while ring.push(0, &record) {}
+        let (_sender, results, _) = queries::create().unwrap();
+        let steps = Steps::default();
+        let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+        let mut submitter = Submitter::new(ring, results, Arc::default(), steps.clone(), status);
+        let mut operator = Task::new(steps, async move {
+            let results = submitter.submit(&[record], "anna").await;
+            assert!(results[0].1.is_none());
+            assert_eq!(submitter.sent_count(), 0);
+        });
+        operator.do_work(Now { monotonic_ns: 0 });
+        let monotonic_ns = RESULT_TIMEOUT.as_nanos() as u64;
+        assert_eq!(operator.do_work(Now { monotonic_ns }), Wake::Over);
+    }
+
     /// With more records than may be in flight, each gets its own result, and each has the identity.
     #[test]
     fn each_record_gets_its_own_result() {

@@ -99,7 +99,7 @@ impl World {
 
     fn pass(&mut self, rolls: &mut Rolls, end_ns: u64) -> Result<(), Violation> {
         if let Some((fault, step)) = rolls.aim
-            && self.has_reached(step, rolls.due_ns)
+            && self.has_roll_reached(step, rolls.due_ns)
         {
             rolls.aim = None;
             self.trace
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    fn has_reached(&self, step: RollStep, due_ns: u64) -> bool {
+    fn has_roll_reached(&self, step: RollStep, due_ns: u64) -> bool {
         let mut commits = self.machines.iter().filter_map(|machine| {
             let roll = machine.log.as_ref()?.last_roll?;
             let commit_index = machine.node.as_ref()?.status.commit_index().0;

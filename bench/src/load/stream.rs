@@ -171,7 +171,7 @@ impl RequestStream {
 
     fn take_user_ref(&mut self) -> u32 {
         let user_ref = self.next_user_ref;
-        self.next_user_ref = user_ref.wrapping_add(1);
+        self.next_user_ref = lockstep_client::request::user_ref_after(user_ref);
         user_ref
     }
 

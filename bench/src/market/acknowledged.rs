@@ -23,7 +23,7 @@ impl AcknowledgedLevels {
                 self.add(order);
             }
             Change::Reduced { order, by, .. } => self.take(order, *by),
-            Change::Refused { .. } | Change::None => {}
+            Change::Refused { .. } | Change::Cleared | Change::None => {}
         }
     }
 

@@ -239,6 +239,16 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         self.sessions.entries[session].session.rewind(number);
     }
 
+    /// After [`SessionEnd::Trimmed`]: connects again as in [`Session::skip_trimmed`], unless the
+    /// caller has ended the session.
+    pub fn skip_trimmed(&mut self, session: usize, first_available: u64) -> Result<(), NetError> {
+        let entry = &mut self.sessions.entries[session];
+        entry.session.skip_trimmed(first_available);
+        entry
+            .address
+            .map_or(Ok(()), |address| self.connect(session, address))
+    }
+
     /// Makes the next login request this trading session; spaces = the current one. The venue also
     /// serves earlier sessions while it retains them.
     pub fn follow_session(&mut self, session: usize, day: [u8; 10]) {

@@ -3,15 +3,18 @@
 //! After a venue crash, the client replays its stream and uses the fingerprints to verify that no
 //! message has changed.
 
+use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher};
 use thiserror::Error;
 
-/// Fingerprints of one session's messages of the day, from number 1.
+/// Fingerprints of the newest messages of one trading session, which may never end.
 #[derive(Debug)]
 pub struct StreamHistory {
     /// Sequence number of `fingerprints[0]`.
     first: u64,
-    fingerprints: Vec<u64>,
+    fingerprints: VecDeque<u64>,
+    /// Number of messages recorded, including those whose fingerprint was evicted.
+    count: u64,
     messages_max: usize,
 }
 
@@ -24,7 +27,7 @@ pub enum Receipt {
     Duplicate,
 }
 
-/// The stream is inconsistent with the messages received earlier, or the history is full.
+/// The stream is inconsistent with the messages received earlier.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum StreamError {
     /// A replayed message is not identical to the original.
@@ -49,20 +52,15 @@ pub enum StreamError {
         /// The first sequence number in the history.
         first: u64,
     },
-    /// The history has reached its capacity.
-    #[error("the history is full ({messages_max} messages); raise the client's `messages_max`")]
-    Full {
-        /// The capacity in messages.
-        messages_max: usize,
-    },
 }
 
 impl StreamHistory {
-    /// Creates a history for up to `messages_max` messages, at 8 bytes each.
+    /// Creates a history of the newest `messages_max` messages, at 8 bytes each.
     pub fn new(messages_max: usize) -> Self {
         Self {
             first: 1,
-            fingerprints: Vec::new(),
+            fingerprints: VecDeque::new(),
+            count: 0,
             messages_max,
         }
     }
@@ -74,15 +72,18 @@ impl StreamHistory {
 
     /// Number of distinct messages recorded.
     pub fn count(&self) -> u64 {
-        self.fingerprints.len() as u64
+        self.count
     }
 
-    /// Starts the history at `number`, for a client that did not request earlier messages. Has no
-    /// effect after the first message.
-    pub fn begin_at(&mut self, number: u64) {
-        if self.fingerprints.is_empty() {
+    /// Continues at `number` if that is ahead, for a client that did not request the messages
+    /// before it. Returns whether it skipped any.
+    pub fn skip_to(&mut self, number: u64) -> bool {
+        let skips = number > self.next_number();
+        if skips {
             self.first = number;
+            self.fingerprints.clear();
         }
+        skips
     }
 
     /// Records message `number`, or compares it with the recorded one.
@@ -107,11 +108,11 @@ impl StreamHistory {
                 Err(StreamError::Differs { number })
             };
         }
-        if self.fingerprints.len() == self.messages_max {
-            let messages_max = self.messages_max;
-            return Err(StreamError::Full { messages_max });
+        if self.fingerprints.len() >= self.messages_max {
+            self.first += u64::from(self.fingerprints.pop_front().is_some());
         }
-        self.fingerprints.push(fingerprint);
+        self.fingerprints.push_back(fingerprint);
+        self.count += 1;
         Ok(Receipt::New)
     }
 }
@@ -135,9 +136,9 @@ mod tests {
     }
 
     #[test]
-    fn rejects_changed_content_gaps_and_overflow() {
+    fn rejects_changed_content_and_gaps_and_evicts_the_oldest() {
         let mut history = StreamHistory::new(2);
-        history.begin_at(5);
+        assert!(history.skip_to(5));
         assert_eq!(history.handle_message(5, b"a"), Ok(Receipt::New));
         assert_eq!(
             history.handle_message(5, b"x"),
@@ -154,15 +155,13 @@ mod tests {
         };
         assert_eq!(history.handle_message(4, b"b"), Err(before));
         assert_eq!(history.handle_message(6, b"b"), Ok(Receipt::New));
-        assert_eq!(
-            history.handle_message(7, b"c"),
-            Err(StreamError::Full { messages_max: 2 })
-        );
-        history.begin_at(9);
-        assert_eq!(
-            history.next_number(),
-            7,
-            "begin_at has no effect after the first message"
-        );
+        assert_eq!(history.handle_message(7, b"c"), Ok(Receipt::New));
+        let evicted = StreamError::BeforeFirst {
+            number: 5,
+            first: 6,
+        };
+        assert_eq!(history.handle_message(5, b"a"), Err(evicted));
+        assert!(!history.skip_to(7));
+        assert_eq!((history.next_number(), history.count()), (8, 3));
     }
 }

@@ -116,6 +116,8 @@ pub enum Change {
         /// The OUCH reject code; `None` if the order was accepted as dead.
         reason: Option<u16>,
     },
+    /// The table was emptied, because messages were skipped. `Opened` follows for each live order.
+    Cleared,
     /// The response changes no order.
     None,
 }
@@ -146,6 +148,16 @@ pub enum OrderStateError {
         id: OrderId,
         /// The quantity in the message.
         quantity: u32,
+        /// The open quantity before it.
+        open: u32,
+    },
+    /// Open Order contradicts the earlier messages.
+    #[error("order {id:?} is restated with open quantity {restated}, but has {open}")]
+    Misstated {
+        /// The id in the message.
+        id: OrderId,
+        /// The quantity in the message.
+        restated: u32,
         /// The open quantity before it.
         open: u32,
     },
@@ -252,6 +264,34 @@ impl Orders {
         }
     }
 
+    /// Call this when a restatement begins that replaces the table.
+    pub fn clear(&mut self) {
+        self.orders.clear();
+        self.awaiting_restatement.clear();
+    }
+
+    /// Like [`Self::handle_response`], from [`Self::clear`] to the end of the restatement. A message
+    /// about an order that is not in the table is no error then: if it stays live, it is restated.
+    pub fn handle_restating(&mut self, message: &Outbound<'_>) -> Result<Change, OrderStateError> {
+        let index = message.appendage().user_ref_idx();
+        let user_ref = match (self.handle_response(message), message) {
+            (Err(OrderStateError::UnknownOrder { .. }), Outbound::OpenOrder(it)) => {
+                it.user_ref_num()
+            }
+            (Err(OrderStateError::UnknownOrder { .. }), Outbound::Replaced(it)) => {
+                it.user_ref_num()
+            }
+            (Err(OrderStateError::UnknownOrder { .. }), _) => return Ok(Change::None),
+            (result, _) => return result,
+        };
+        let id = OrderId { index, user_ref };
+        let Some((order, true)) = order_of(message, id)? else {
+            return Ok(Change::None);
+        };
+        self.insert(id, order, true)?;
+        Ok(Change::Opened { id, order })
+    }
+
     /// Applies one response. Responses must be passed once each, in stream order.
     pub fn handle_response(&mut self, message: &Outbound<'_>) -> Result<Change, OrderStateError> {
         let index = message.appendage().user_ref_idx();
@@ -290,6 +330,14 @@ impl Orders {
             }
             Outbound::Restated(restated) => {
                 self.restate(id(restated.user_ref_num()), message.appendage())
+            }
+            Outbound::OpenOrder(order) => {
+                self.tally.other += 1;
+                let (id, restated) = (id(order.user_ref_num()), order.quantity());
+                match self.open_order("a restatement", id)?.open {
+                    open if open == restated => Ok(Change::None),
+                    open => Err(OrderStateError::Misstated { id, restated, open }),
+                }
             }
             Outbound::Rejected(rejected) => {
                 self.tally.rejected += 1;
@@ -490,29 +538,30 @@ impl Orders {
     }
 }
 
-/// The order in an Accepted or Replaced message, and whether it is live. `None` for other messages.
+/// The order in an Accepted, Replaced or Open Order message, and whether it is live. `None` for other messages.
 fn order_of(message: &Outbound<'_>, id: OrderId) -> Result<Option<(Order, bool)>, OrderStateError> {
     macro_rules! order {
-        ($message:expr) => {{
+        ($message:expr, $executed:expr, $state:expr) => {{
             let side = $message.side();
             let quantity = $message.quantity();
             let order = Order {
                 side: side_of(side).ok_or(OrderStateError::Side { id, side })?,
                 symbol: $message.symbol(),
                 price: $message.price(),
-                quantity,
-                executed: 0,
+                quantity: quantity.saturating_add($executed),
+                executed: $executed,
                 canceled: 0,
                 open: quantity,
                 is_immediate: $message.time_in_force() == b'3',
                 order_reference: $message.order_reference(),
             };
-            Ok(Some((order, $message.state() == b'L' && quantity > 0)))
+            Ok(Some((order, $state == b'L' && quantity > 0)))
         }};
     }
     match message {
-        Outbound::Accepted(message) => order!(message),
-        Outbound::Replaced(message) => order!(message),
+        Outbound::Accepted(message) => order!(message, 0, message.state()),
+        Outbound::Replaced(message) => order!(message, 0, message.state()),
+        Outbound::OpenOrder(message) => order!(message, message.executed(), b'L'),
         _ => Ok(None),
     }
 }

@@ -16,7 +16,11 @@ pub const MESSAGE_LENGTH_MAX: usize = 64;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Enter,
-    Replace { original: u32 },
+    /// A new order whose response may have been among messages that the client has skipped.
+    EnterBeforeGap,
+    Replace {
+        original: u32,
+    },
     Cancel,
     Query,
 }
@@ -97,6 +101,14 @@ impl Outbox {
     pub fn begins_with_query(&self) -> bool {
         let first = self.pending.front();
         first.is_some_and(|pending| pending.kind == Kind::Query)
+    }
+
+    /// Call this when messages were skipped. A new order that then gets no response is not lost:
+    /// the venue may have responded already, and ignores it when it is resent.
+    pub fn handle_gap(&mut self) {
+        for pending in self.pending.iter_mut().filter(|it| it.kind == Kind::Enter) {
+            pending.kind = Kind::EnterBeforeGap;
+        }
     }
 
     /// Stores a request that is about to be sent.
@@ -184,7 +196,7 @@ impl Settles {
 
     fn matches(&self, pending: &Pending) -> bool {
         match (self, pending.kind) {
-            (Self::Number(number), Kind::Enter | Kind::Replace { .. }) => {
+            (Self::Number(number), Kind::Enter | Kind::EnterBeforeGap | Kind::Replace { .. }) => {
                 pending.user_ref == *number
             }
             (Self::CancelOf(number), Kind::Cancel) => pending.user_ref == *number,

@@ -2,8 +2,8 @@
 //! panic if `out` is too short; [`REQUEST_LENGTH_MAX`] bytes always suffice.
 
 use lockstep_record::{Price, Side};
-use lockstep_wire::ouch::Appendage;
 use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder, ReplaceOrder};
+use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
 
 /// Length of the longest request that this module writes.
 pub const REQUEST_LENGTH_MAX: usize = EnterOrder::FIXED_LENGTH;
@@ -22,7 +22,7 @@ pub fn symbol(text: &str) -> Option<[u8; 8]> {
 /// A displayed limit order in principal capacity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LimitOrder {
-    /// OUCH UserRefNum; must be above every one that the session has used today.
+    /// OUCH UserRefNum; must come after the last one that the session has used.
     pub user_ref: u32,
     /// A sell is sent as `S`, never as a short sale.
     pub side: Side,
@@ -92,4 +92,16 @@ pub fn encode_replace(
 /// Writes `Q`; returns its length, 1.
 pub fn encode_account_query(out: &mut [u8]) -> usize {
     AccountQuery {}.encode(Appendage::ABSENT, out)
+}
+
+/// Writes `Q` with the option OpenOrders; returns its length, 6.
+pub fn encode_open_orders_query(out: &mut [u8]) -> usize {
+    let mut options = AppendageBuffer::new();
+    let pushed = options.push(OptionTag::OPEN_ORDERS, b'Y');
+    AccountQuery {}.encode(pushed.expect("one option fits").appendage(), out)
+}
+
+/// The UserRefNum after this one. It wraps around to 1, because 0 is never valid.
+pub const fn user_ref_after(user_ref: u32) -> u32 {
+    user_ref % u32::MAX + 1
 }

@@ -5,7 +5,7 @@
 //! when it is open, then [`Session::handle_bytes`] for received bytes, [`Session::encode`] for requests, and
 //! [`Session::poll_timer`] from time to time. Call [`Session::end`] when the connection is closed.
 //!
-//! A session does not track orders. **Invariant:** it never skips a sequence number. If the venue
+//! A session does not track orders. **Invariant:** it never skips a sequence number unasked. If the venue
 //! resumes the stream at a number other than the requested one, the connection ends with
 //! [`SessionEnd::Gap`].
 //!
@@ -32,6 +32,12 @@ pub enum SessionEnd {
     ConnectFailed(io::ErrorKind),
     /// `A` not authorised, `S` session or number not available.
     LoginRejected(u8),
+    /// The login was rejected, because the venue no longer has the requested message. See
+    /// [`Session::skip_trimmed`].
+    Trimmed {
+        /// The oldest sequence number that the venue still has.
+        first_available: u64,
+    },
     /// The trading session has ended, or a newer login has superseded this one.
     EndOfSession,
     /// The trading session has ended, and the venue lost messages in a recovery after the client
@@ -165,6 +171,11 @@ impl Session {
                 Some(SessionEvent::LoggedIn { day, number })
             }
             Some(ServerInput::LoginRejected(reason)) => {
+                if let Some((first_available, name)) = self.redirect().and_then(parse_trimmed) {
+                    // End of Session may have meant only that a newer login superseded this one.
+                    self.has_ended &= name.as_bytes() != self.login.session.trim_ascii();
+                    return Err(SessionEnd::Trimmed { first_available });
+                }
                 // The leader no longer has this trading session.
                 self.has_ended |= reason == b'S'
                     && self.redirect.is_none()
@@ -212,6 +223,15 @@ impl Session {
         (self.next_number, self.delivered_below) = (number, 0);
     }
 
+    /// After [`SessionEnd::Trimmed`]: makes the next login request new messages only, unless it can
+    /// resume without a gap. The caller then needs a restatement of its open orders.
+    pub fn skip_trimmed(&mut self, first_available: u64) {
+        if self.requested_number() < first_available {
+            self.follow_session(self.requested_name());
+            (self.login.number, self.next_number) = (0, 0);
+        }
+    }
+
     /// Makes the next login request this trading session; spaces = the current one.
     pub fn follow_session(&mut self, day: [u8; 10]) {
         (self.login.session, self.has_ended, self.delivered_below) = (day, false, 0);
@@ -250,6 +270,13 @@ impl Session {
             next => next,
         }
     }
+}
+
+/// The number and the name in `first available sequence number 1234 of session 20261217`.
+fn parse_trimmed(debug: &str) -> Option<(u64, &str)> {
+    let rest = debug.strip_prefix("first available sequence number ")?;
+    let (number, name) = rest.split_once(" of session ")?;
+    Some((number.parse().ok()?, name.trim()))
 }
 
 #[cfg(test)]
@@ -366,6 +393,31 @@ mod tests {
             receive(&mut session, &bytes, 1000),
             Ok(vec![(3, b"c".to_vec())])
         );
+    }
+
+    #[test]
+    fn skips_trimmed_messages_only_if_it_has_missed_some() {
+        for (is_superseded, first, number) in [(false, 9, 0), (true, 9, 0), (true, 3, 3)] {
+            let mut session = session(1);
+            let bytes = stream(&mut session, 1, &[b"a", b"b"]);
+            receive(&mut session, &bytes, 1000).expect("valid");
+            if is_superseded {
+                receive(&mut session, b"\0\x01Z", 1000).expect_err("the end");
+            }
+            stream(&mut session, 3, &[]);
+            let refusal =
+                format!("\0\x33+first available sequence number {first} of session SESS1\0\x02JS");
+            let trimmed = SessionEnd::Trimmed {
+                first_available: first,
+            };
+            assert_eq!(
+                receive(&mut session, refusal.as_bytes(), 1000),
+                Err(trimmed)
+            );
+            session.skip_trimmed(first);
+            assert_eq!(session.requested_name(), *b"     SESS1");
+            assert_eq!(session.requested_number(), number);
+        }
     }
 
     #[test]

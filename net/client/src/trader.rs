@@ -8,21 +8,28 @@
 //! Down ──logged in: Q──▶ CatchingUp ──Q response───▶ Resending ──all in doubt are resent──▶ Ready
 //!  ▲────────────────────────────────── ended ───────────────────────────────────────────────┘
 //! ```
+//! If the stream resumes after a gap, because the venue has trimmed it, the query asks for the open
+//! orders, and `CatchingUp` lasts until they are restated.
 
 use crate::history::{Receipt, StreamError, StreamHistory};
-use crate::orders::{Change, OrderStateError, Orders};
+use crate::orders::{Change, OrderId, OrderStateError, Orders};
 use crate::outbox::{Outbox, OutboxError};
+use crate::request::{encode_account_query, encode_open_orders_query, user_ref_after};
 use crate::session::SessionEnd;
 use lockstep_record::SessionName;
-use lockstep_wire::ouch::{OuchError, Outbound};
+use lockstep_record::event::is_after;
+use lockstep_wire::ouch::{OptionTag, OuchError, Outbound};
 use thiserror::Error;
+
+/// The pause before a restatement that the venue has refused is requested again, in ns.
+const QUERY_PAUSE_NS: u64 = 1_000_000_000;
 
 /// Capacity limits of a trader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TraderLimits {
     /// Maximum number of stored orders, including ended ones. Each needs about 80 bytes.
     pub orders_max: usize,
-    /// Maximum number of message fingerprints. Each needs 8 bytes.
+    /// How many of the newest messages can be verified when they are replayed. Each needs 8 bytes.
     pub messages_max: usize,
     /// Maximum number of unacknowledged requests.
     pub requests_max: usize,
@@ -49,6 +56,15 @@ pub enum Phase {
     Resending,
     /// Caught up, with nothing left to resend.
     Ready,
+}
+
+/// How much of the order table is known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum View {
+    Complete,
+    /// Messages were skipped, and no restatement has begun since.
+    Lost,
+    Restating,
 }
 
 /// The venue sent an invalid or inconsistent message, or the trader reached a limit.
@@ -93,7 +109,15 @@ pub struct Trader {
     history: StreamHistory,
     outbox: Outbox,
     phase: Phase,
-    next_user_ref: u32,
+    view: View,
+    /// When the account query of this connection is due, in ns; `None` once it is sent.
+    query_due_ns: Option<u64>,
+    /// When it was last sent, in ns.
+    query_sent_ns: u64,
+    /// `None` until the venue has named one or the trader has used one.
+    next_user_ref: Option<u32>,
+    /// The trading session has outlasted a day, so its name does not have the current date.
+    has_rolled: bool,
     /// Number of replayed messages that were verified as identical.
     verified: u64,
     resent: u64,
@@ -114,7 +138,11 @@ impl Trader {
             history: StreamHistory::new(limits.messages_max),
             outbox: Outbox::new(limits.requests_max),
             phase: Phase::Down,
-            next_user_ref: 1,
+            view: View::Complete,
+            query_due_ns: None,
+            query_sent_ns: 0,
+            next_user_ref: None,
+            has_rolled: false,
             verified: 0,
             resent: 0,
             resend_left: 0,
@@ -132,18 +160,21 @@ impl Trader {
         self.history = StreamHistory::new(self.limits.messages_max);
         self.outbox = Outbox::new(self.limits.requests_max);
         self.phase = Phase::Down;
-        self.next_user_ref = 1;
+        (self.view, self.next_user_ref, self.has_rolled) = (View::Complete, None, false);
         self.session_name = None;
         open
     }
 
     /// Call this with the name in Login Accepted, before [`Self::handle_logged_in`]. In a new
-    /// session of the same date, an order is live only if the venue restates it. UserRefNums
+    /// session of the same day, an order is live only if the venue restates it. UserRefNums
     /// continue, and requests in doubt are resent.
     pub fn handle_session(&mut self, name: &[u8; 10]) {
         if let Some(before) = self.session_name.filter(|before| before != name) {
             let date = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.date);
-            if date(&before) == date(name) {
+            if self.has_rolled || date(&before) == date(name) {
+                if self.view == View::Restating {
+                    self.view = View::Lost;
+                }
                 self.orders.await_restatements();
                 self.history = StreamHistory::new(self.limits.messages_max);
             } else {
@@ -188,15 +219,21 @@ impl Trader {
         self.last_end
     }
 
-    /// The UserRefNum for the next request that needs one.
+    /// The UserRefNum for the next request that needs one. After a wrap-around it skips those in
+    /// the order table. A number is therefore reused only once the end of its order was received, so
+    /// that a resent cancel cannot hit a new order.
     pub fn next_user_ref(&self) -> u32 {
-        self.next_user_ref
+        let mut user_ref = self.next_user_ref.unwrap_or(1);
+        while self.orders.get(OrderId::new(user_ref)).is_some() {
+            user_ref = user_ref_after(user_ref);
+        }
+        user_ref
     }
 
     /// Returns the next UserRefNum and marks it as used.
     pub fn take_user_ref(&mut self) -> u32 {
-        let user_ref = self.next_user_ref;
-        self.next_user_ref = user_ref.wrapping_add(1);
+        let user_ref = self.next_user_ref();
+        self.next_user_ref = Some(user_ref_after(user_ref));
         user_ref
     }
 
@@ -205,11 +242,26 @@ impl Trader {
         Ok(self.outbox.push(message)?)
     }
 
-    /// Call this when the login was accepted. The stream continues at `number`. The caller must then send an account
-    /// query.
+    /// Call this when the login was accepted. The stream continues at `number`. The caller must then send the account
+    /// query of [`Self::poll_query`].
     pub fn handle_logged_in(&mut self, number: u64) {
-        self.history.begin_at(number);
+        if self.history.skip_to(number) {
+            self.outbox.handle_gap();
+            (self.view, self.has_rolled) = (View::Lost, true);
+        }
         self.phase = Phase::CatchingUp;
+        // A restatement continues on the new connection, and its end serves as the response.
+        self.query_due_ns = (self.view != View::Restating).then_some(0);
+    }
+
+    /// Writes the account query that is due in phase `CatchingUp`, if any, and returns its length.
+    pub fn poll_query(&mut self, now_ns: u64, out: &mut [u8]) -> Option<usize> {
+        self.query_due_ns.take_if(|due_ns| *due_ns <= now_ns)?;
+        self.query_sent_ns = now_ns;
+        Some(match self.view {
+            View::Lost => encode_open_orders_query(out),
+            View::Complete | View::Restating => encode_account_query(out),
+        })
     }
 
     /// Call this when the connection has ended. Unacknowledged requests are then in doubt.
@@ -229,26 +281,66 @@ impl Trader {
             self.verified += 1;
             return Ok(Change::None);
         }
+        let mut change = Change::None;
+        match message {
+            Outbound::AccountQueryResponse(response) => {
+                change = self.handle_query_response(&message, response.next_user_ref_num());
+            }
+            Outbound::SystemEvent(event) => self.has_rolled = event.code() == b'S' && number > 1,
+            _ => self.outbox.handle_response(&message),
+        }
+        self.settle_resends();
+        let result = match self.view {
+            View::Complete => self.orders.handle_response(&message),
+            View::Restating if change == Change::None => self.orders.handle_restating(&message),
+            View::Restating | View::Lost => Ok(change),
+        };
+        result.map_err(|error| TraderError::OrderState { number, error })
+    }
+
+    fn handle_query_response(&mut self, response: &Outbound<'_>, next: u32) -> Change {
+        let is_ahead = self.next_user_ref.is_none_or(|own| is_after(next, own));
+        if is_ahead && next != 0 && response.appendage().user_ref_idx() == 0 {
+            self.next_user_ref = Some(next);
+        }
+        let mark = response.appendage().value::<u8>(OptionTag::OPEN_ORDERS);
         // Until the session has caught up, this may be the response to the post-login query or to
         // an older one, so it does not settle other requests.
-        let is_query = matches!(message, Outbound::AccountQueryResponse(_));
-        if !(is_query && self.phase == Phase::CatchingUp) || self.outbox.begins_with_query() {
-            self.outbox.handle_response(&message);
+        if mark.is_none() && (self.phase != Phase::CatchingUp || self.outbox.begins_with_query()) {
+            self.outbox.handle_response(response);
         }
-        if let Outbound::AccountQueryResponse(response) = message
-            && self.phase == Phase::CatchingUp
-        {
+        match (self.view, mark) {
+            (View::Lost, Some(b'L')) => {
+                self.query_due_ns = Some(self.query_sent_ns + QUERY_PAUSE_NS)
+            }
+            (View::Lost, Some(b'B')) => {
+                (self.view, self.query_due_ns) = (View::Restating, None);
+                self.orders.clear();
+                return Change::Cleared;
+            }
+            (View::Restating, Some(b'E')) => {
+                self.view = View::Complete;
+                if !self.outbox.is_empty() {
+                    // It settles the requests that the venue ignores. If the outbox is full, they
+                    // stay until a later response does.
+                    let mut query = [0; 8];
+                    let length = encode_account_query(&mut query);
+                    let _ = self.outbox.push(&query[..length]);
+                }
+                self.begin_resending();
+            }
             // The response to an older query may be replayed first. Resending too early is
             // harmless: the venue ignores requests that it has processed, and their responses still
             // arrive.
-            self.next_user_ref = self.next_user_ref.max(response.next_user_ref_num());
-            self.phase = Phase::Resending;
-            self.resend_left = self.outbox.len();
+            (View::Complete, None) if self.phase == Phase::CatchingUp => self.begin_resending(),
+            _ => {}
         }
-        self.settle_resends();
-        self.orders
-            .handle_response(&message)
-            .map_err(|error| TraderError::OrderState { number, error })
+        Change::None
+    }
+
+    fn begin_resending(&mut self) {
+        self.phase = Phase::Resending;
+        self.resend_left = self.outbox.len();
     }
 
     /// Requests that the venue may not have received, oldest first.
@@ -287,175 +379,5 @@ fn new_orders(limits: TraderLimits, retains_ended: bool) -> Orders {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::request::{encode_account_query, encode_cancel};
-    use lockstep_net::CloseReason;
-    use lockstep_wire::ouch::Appendage;
-    use lockstep_wire::ouch::outbound::{AccountQueryResponse, Canceled, SystemEvent};
-
-    fn query_response(next_user_ref_num: u32) -> Vec<u8> {
-        let message = AccountQueryResponse {
-            timestamp: 1,
-            next_user_ref_num,
-        };
-        let mut bytes = vec![0; 32];
-        let length = message.encode(Appendage::ABSENT, &mut bytes);
-        bytes.truncate(length);
-        bytes
-    }
-
-    #[test]
-    fn catches_up_after_reconnect() {
-        let mut trader = Trader::new(TraderLimits::default(), false);
-        assert_eq!(trader.phase(), Phase::Down);
-        trader.handle_logged_in(1);
-        assert_eq!(trader.phase(), Phase::CatchingUp);
-        trader
-            .handle_message(1, &query_response(5))
-            .expect("consistent");
-        assert_eq!(
-            (
-                trader.phase(),
-                trader.take_user_ref(),
-                trader.next_user_ref()
-            ),
-            (Phase::Ready, 5, 6)
-        );
-        let mut query = [0; 8];
-        let length = encode_account_query(&mut query);
-        trader
-            .handle_request(&query[..length])
-            .expect("outbox has capacity");
-        trader.handle_ended(SessionEnd::Closed(CloseReason::Reset));
-        assert_eq!(
-            (trader.phase(), trader.in_doubt().count()),
-            (Phase::Down, 1)
-        );
-        trader.handle_logged_in(2);
-        // The missed response arrives first and settles the only request.
-        trader
-            .handle_message(2, &query_response(6))
-            .expect("consistent");
-        assert_eq!((trader.phase(), trader.resent_count()), (Phase::Ready, 0));
-    }
-
-    #[test]
-    fn resends_in_doubt_requests_before_ready() {
-        let mut trader = Trader::new(TraderLimits::default(), false);
-        trader.handle_logged_in(1);
-        trader
-            .handle_message(1, &query_response(1))
-            .expect("consistent");
-        for user_ref in 1..=3 {
-            let mut message = [0; 16];
-            let length = encode_cancel(user_ref, 0, &mut message);
-            trader
-                .handle_request(&message[..length])
-                .expect("outbox has capacity");
-        }
-        assert_eq!(trader.next_resend(), None, "a live session resends nothing");
-        trader.handle_ended(SessionEnd::TimedOut);
-        trader.handle_logged_in(2);
-        trader
-            .handle_message(2, &query_response(1))
-            .expect("consistent");
-        let user_ref = |trader: &Trader| trader.next_resend().map(|message| message[4]);
-        assert_eq!(
-            (trader.phase(), user_ref(&trader)),
-            (Phase::Resending, Some(1))
-        );
-        trader.handle_resent();
-        assert_eq!(user_ref(&trader), Some(2));
-        trader.handle_resent();
-        trader.handle_resent();
-        assert_eq!(
-            (trader.phase(), trader.resent_count(), user_ref(&trader)),
-            (Phase::Ready, 3, None)
-        );
-    }
-
-    /// Regression: a cancel and an account query were lost with their connection. The response to
-    /// the post-login query was attributed to the lost one, so the cancel counted as settled and
-    /// was never resent.
-    #[test]
-    fn post_login_query_settles_no_request() {
-        let mut trader = Trader::new(TraderLimits::default(), false);
-        trader.handle_logged_in(1);
-        trader
-            .handle_message(1, &query_response(1))
-            .expect("consistent");
-        let mut message = [0; 16];
-        let length = encode_cancel(1, 0, &mut message);
-        trader
-            .handle_request(&message[..length])
-            .expect("outbox has capacity");
-        let length = encode_account_query(&mut message);
-        trader
-            .handle_request(&message[..length])
-            .expect("outbox has capacity");
-        trader.handle_ended(SessionEnd::TimedOut);
-        trader.handle_logged_in(2);
-        trader
-            .handle_message(2, &query_response(1))
-            .expect("consistent");
-        assert_eq!(trader.next_resend().map(|message| message[0]), Some(b'X'));
-    }
-
-    #[test]
-    fn errors_include_the_sequence_number() {
-        let mut trader = Trader::new(TraderLimits::default(), false);
-        trader.handle_logged_in(1);
-        let gap = trader
-            .handle_message(2, &query_response(1))
-            .expect_err("gap");
-        assert!(
-            matches!(gap, TraderError::Stream { number: 2, .. }),
-            "{gap}"
-        );
-        let unreadable = trader.handle_message(1, b"?").expect_err("no OUCH");
-        assert!(
-            matches!(unreadable, TraderError::Malformed { number: 1, .. }),
-            "{unreadable}"
-        );
-        let canceled = Canceled {
-            timestamp: 1,
-            user_ref_num: 9,
-            quantity: 1,
-            reason: b'U',
-        };
-        let mut bytes = [0; 32];
-        let length = canceled.encode(Appendage::ABSENT, &mut bytes);
-        let unknown = trader
-            .handle_message(2, &bytes[..length])
-            .expect_err("no such order");
-        assert!(
-            matches!(unknown, TraderError::OrderState { number: 2, .. }),
-            "{unknown}"
-        );
-    }
-
-    #[test]
-    fn a_new_day_begins_at_number_one() {
-        let mut trader = Trader::new(TraderLimits::default(), true);
-        trader.handle_logged_in(1);
-        trader
-            .handle_message(1, &query_response(7))
-            .expect("consistent");
-        assert_eq!(trader.begin_day(), 0);
-        assert_eq!(
-            (trader.history().next_number(), trader.next_user_ref()),
-            (1, 1)
-        );
-        trader.handle_logged_in(1);
-        let event = SystemEvent {
-            timestamp: 1,
-            code: b'S',
-        };
-        let mut bytes = [0; 32];
-        let length = event.encode(Appendage::ABSENT, &mut bytes);
-        trader
-            .handle_message(1, &bytes[..length])
-            .expect("a new day has a new history");
-    }
-}
+#[path = "trader_tests.rs"]
+mod tests;

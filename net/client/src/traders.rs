@@ -78,7 +78,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     }
 
     /// Adds a trader and returns its index. It requests its stream from number 1, regardless of
-    /// `login.number`, because it must see all orders.
+    /// `login.number`, because it must see all orders. If the venue has trimmed the stream, it has
+    /// its open orders restated instead.
     pub fn add(&mut self, login: Login) -> usize {
         self.traders
             .push(Trader::new(self.limits, self.retains_ended));
@@ -157,14 +158,16 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
             traders: &mut self.traders,
             observe,
             error: None,
-            joined: Vec::new(),
+            trimmed: Vec::new(),
         };
         let work = self.client.poll(&mut adapter);
-        let Adapter { error, joined, .. } = adapter;
-        for trader in joined {
-            self.send_account_query(trader);
+        let Adapter { error, trimmed, .. } = adapter;
+        for (trader, first_available) in trimmed {
+            // Without a free socket the trader stays down, and `connect` can be called again.
+            let _ = self.client.skip_trimmed(trader, first_available);
         }
         for trader in 0..self.traders.len() {
+            self.send_account_query(trader);
             self.resend(trader);
         }
         self.client.flush();
@@ -278,12 +281,15 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     }
 
     fn send_account_query(&mut self, trader: usize) {
-        let mut query = [0; REQUEST_LENGTH_MAX];
-        let length = encode_account_query(&mut query);
-        let now_ns = self.client.now_ns();
-        // A new connection has buffer space. If it is already closed, the query is sent after the
-        // next login.
-        let _ = self.client.send(trader, &query[..length], now_ns);
+        if self.traders[trader].phase() != Phase::CatchingUp {
+            return;
+        }
+        let (mut query, now_ns) = ([0; REQUEST_LENGTH_MAX], self.client.now_ns());
+        if let Some(length) = self.traders[trader].poll_query(now_ns, &mut query) {
+            // The connection has buffer space. If it is already closed, the query is sent after the
+            // next login.
+            let _ = self.client.send(trader, &query[..length], now_ns);
+        }
     }
 
     /// Resends requests in doubt until the send buffer is full.
@@ -302,7 +308,8 @@ struct Adapter<'a> {
     traders: &'a mut [Trader],
     observe: &'a mut dyn FnMut(usize, &Change),
     error: Option<TraderError>,
-    joined: Vec<usize>,
+    /// Traders whose login was refused, with the first available sequence number.
+    trimmed: Vec<(usize, u64)>,
 }
 
 impl Listener for Adapter<'_> {
@@ -312,7 +319,6 @@ impl Listener for Adapter<'_> {
 
     fn logged_in(&mut self, session: usize, number: StreamNumber) {
         self.traders[session].handle_logged_in(number.0);
-        self.joined.push(session);
     }
 
     fn response(&mut self, session: usize, number: StreamNumber, payload: &[u8], _: u64) {
@@ -327,6 +333,9 @@ impl Listener for Adapter<'_> {
 
     fn ended(&mut self, session: usize, why: SessionEnd) {
         self.traders[session].handle_ended(why);
+        if let SessionEnd::Trimmed { first_available } = why {
+            self.trimmed.push((session, first_available));
+        }
     }
 
     fn reconnecting(&mut self, session: usize, why: SessionEnd) {

@@ -206,7 +206,7 @@ pub fn compare_traders(
             return wrong(difference(&client, &state));
         }
         let last = machine.last_user_ref(SessionId(session), 0);
-        if last >= trader.next_user_ref() {
+        if !lockstep_record::event::is_after(trader.next_user_ref(), last) {
             return wrong(format!(
                 "the state has UserRefNum {last}, which the client never sent"
             ));

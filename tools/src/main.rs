@@ -1,4 +1,4 @@
-//! The `lockstep` binary: `serve`, `format`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`,
+//! The `lockstep` binary: `serve`, `format`, `order`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`,
 //! `counters`.
 //!
 //! Every command exits with an `ExitCode`. A fatal error is printed once, here.
@@ -14,6 +14,7 @@ mod demo;
 mod doctor;
 mod init;
 mod journal;
+mod order;
 mod output;
 mod reference;
 mod serve;
@@ -50,6 +51,15 @@ enum Command {
     Serve(serve::ServeArguments),
     /// Create a node's journal before its first start; not needed after `init --hosts` or `join`
     Format(serve::FormatArguments),
+    /// Send one order or cancel as a participant, and print the venue's replies
+    ///
+    /// The password comes from $LOCKSTEP_PASSWORD, else from the terminal or standard input. The login ends any other
+    /// connection of the session. If the session has cancel-on-disconnect, ALL its orders are cancelled when the command
+    /// exits, the new one too.
+    ///
+    /// Exit codes: 0 accepted or cancelled; 1 rejected, no such order, or no day is open; 2 invalid value, nothing was sent;
+    /// 24 venue unreachable; 25 wrong user or password; 26 sent, result unknown.
+    Order(order::OrderArguments),
     /// Measure: load generator, order book, journal, market replay
     Bench(Box<lockstep_bench::cli::BenchArgs>),
     /// Trade on a temporary venue, kill it under load, restart it and verify that nothing was lost
@@ -91,6 +101,7 @@ fn main() -> std::process::ExitCode {
         Command::Join(a) => setup::join::run(&a),
         Command::Serve(a) => serve::serve(&a),
         Command::Format(a) => serve::format(&a),
+        Command::Order(a) => order::run(&a),
         Command::Bench(c) => bench(&c),
         Command::Demo(a) => demo::run(&a),
         Command::Journal(c) => journal::run(&c),

@@ -1,8 +1,8 @@
-//! Account Query with OpenOrders (rows X10 and X11). The differential test compares the fields of
+//! Account Query with OpenOrders (rows X10 and X11) and Instrument (row X12). The differential test compares the fields of
 //! the restated orders; these tests cover the slices and the limits.
 
 use crate::common::*;
-use lockstep_record::event::{RestatementMark, UserRef};
+use lockstep_record::event::{RestatementMark, TradingTerms, UserRef};
 use lockstep_record::*;
 use std::collections::BTreeMap;
 
@@ -161,4 +161,37 @@ fn a_restatement_ends_before_the_day_and_is_dropped_with_its_timeline() {
     let mut output = forked.start_timeline(7, 1 << 52);
     output.extend(idle(&mut forked));
     assert_eq!(marks(&output, 1), []);
+}
+
+#[test]
+fn trading_terms_precede_the_response_if_the_instrument_exists() {
+    let mut driver = venue();
+    driver.send(&[activate("quantity_max", 500), activate("price_max", 70_000)]);
+    let mut ask = |name: &str| {
+        let query = command(
+            1,
+            1,
+            lockstep_record::command::AccountQuery { _reserved: 0 },
+        );
+        driver.send(&[query.option(PartTag::INSTRUMENT, format!("{name:32}").as_str())])
+    };
+    let terms = TradingTerms {
+        symbol: *b"BBBB    ",
+        scale: Scale::DEFAULT,
+        tick_size: 5,
+        lot_size: 10,
+        price_min: Price(5),
+        price_max: Price(70_000),
+        quantity_max: 500,
+        cancel_on_disconnect: false,
+    };
+    let output = ask("BBBB");
+    assert_eq!(
+        messages(&output, 1).next(),
+        Some(&Message::TradingTerms(terms))
+    );
+    assert_eq!(lines(&output[1..]), ["1: next #1"]);
+    for unknown in ["ZZZZ", ""] {
+        assert_eq!(lines(&ask(unknown)), ["1: next #1"]);
+    }
 }

@@ -140,6 +140,9 @@ impl PartTag {
     pub const ATTRIBUTED: Self = Self(205);
     /// In Account Query only: `Y` requests a restatement of the session's open orders.
     pub const OPEN_ORDERS: Self = Self(208);
+    /// In Account Query only: the symbol or name of an instrument whose trading terms are
+    /// requested, padded right with spaces to 32 bytes.
+    pub const INSTRUMENT: Self = Self(209);
     // Internal tags
     /// UTF-8 text that identifies the operator who gave the command.
     pub const OPERATOR: Self = Self(256);

@@ -16,7 +16,7 @@ mod define;
 mod feature;
 mod membership;
 mod pages;
-mod password;
+pub mod password;
 mod site;
 mod socket;
 
@@ -130,7 +130,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// A definition may have thousands of entries.
 const DEFINITION_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
     let is_some = !timeout.is_zero();
     is_some

@@ -11,8 +11,17 @@ pub fn print_hash() -> Result<(), Fatal> {
     crate::output::print(&format!("{}\n", read_and_hash()?))
 }
 
-/// Reads a password from the terminal or from standard input, and returns its hash as a PHC string.
+/// Reads a password, and returns its hash as a PHC string.
 pub fn read_and_hash() -> Result<String, Fatal> {
+    hash_password(&read()?, HashCost::DEFAULT).map_err(invalid)
+}
+
+pub fn invalid(why: impl std::fmt::Display) -> Fatal {
+    Fatal::new(ExitCode::Usage, format!("password: {why}"))
+}
+
+/// Reads a password from the terminal or from standard input.
+pub fn read() -> Result<Password, Fatal> {
     // With spare capacity, because a reallocation would leave a copy.
     let mut line = zeroize::Zeroizing::new(String::with_capacity(256));
     let read = if std::io::stdin().is_terminal() {
@@ -22,8 +31,5 @@ pub fn read_and_hash() -> Result<String, Fatal> {
         std::io::stdin().lock().read_line(&mut line).map(|_| ())
     };
     read.map_err(|e| Fatal::new(ExitCode::Io, format!("password: {e}")))?;
-    let usage = |e: String| Fatal::new(ExitCode::Usage, format!("password: {e}"));
-    let password =
-        Password::new(line.trim_end_matches(['\r', '\n'])).map_err(|e| usage(e.to_string()))?;
-    hash_password(&password, HashCost::DEFAULT).map_err(usage)
+    Password::new(line.trim_end_matches(['\r', '\n'])).map_err(invalid)
 }

@@ -25,13 +25,14 @@ pub fn event_name(event: &Event<'_>) -> &'static str {
         Event::EnableResponse(_) => "enable_response",
         Event::AccountQueryResponse(_) => "account_query_response",
         Event::OpenOrder(_) => "open_order",
+        Event::TradingTerms(_) => "trading_terms",
     }
 }
 
 /// The order or request to which an event belongs.
 pub fn event_user_ref(event: &Event<'_>) -> Option<UserRef> {
     Some(match event {
-        Event::System(_) => return None,
+        Event::System(_) | Event::TradingTerms(_) => return None,
         Event::Accepted(e) => e.terms.user_ref,
         Event::Replaced(e) => e.terms.user_ref,
         Event::Canceled(e) => e.user_ref,
@@ -137,6 +138,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
                     .map(|mark| ("open_orders", letter(mark as u8))),
             );
         }
+        Event::TradingTerms(e) => fields.push(("symbol", trimmed(&e.symbol).into())),
         Event::OpenOrder(e) => {
             terms(&mut fields, &e.terms);
             fields.push(("executed", e.executed.into()));

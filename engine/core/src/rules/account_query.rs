@@ -1,5 +1,5 @@
 //! Account Query: returns the next user reference number that a client may use, and on request
-//! restates the session's open orders (`docs/matching.md`, "Restating open orders").
+//! an instrument's trading terms or the session's open orders (`docs/matching.md`, "Account Query").
 //!
 //! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
 //! the list, not at the newest order that existed when it began: an order that gets a new reference
@@ -12,16 +12,18 @@ use crate::state::machine::StateMachine;
 use crate::state::session::{owner, owner_ref, owner_session};
 use crate::state::sweep::{RESTATEMENTS_MAX, Restatement};
 use crate::table::NONE;
-use lockstep_record::event::{AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark};
-use lockstep_record::{PartTag, Parts, SessionId, Timestamp};
+use lockstep_record::event::{
+    AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, TradingTerms,
+};
+use lockstep_record::{InstrumentName, PartTag, Parts, Price, SessionId, Timestamp};
 
 /// How long a session waits for its next restatement, for each order that it had at the last one.
 /// So queries make it receive at most 10,000 orders a second on average.
 const WAIT_PER_ORDER_NS: u64 = 100_000;
 
 impl StateMachine {
-    /// `parts` are those of the record. OpenOrders is not among `options`, because it is invalid in
-    /// every other request.
+    /// `parts` are those of the record. OpenOrders and Instrument are not among `options`, because
+    /// they are invalid in every other request.
     pub(crate) fn account_query<S: EventSink>(
         &mut self,
         session: SessionId,
@@ -30,6 +32,9 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let owner = owner(session, options.user_ref_idx);
+        if let Some(terms) = self.trading_terms(session, parts) {
+            out.deliver(&mut self.sessions, session, Event::TradingTerms(&terms));
+        }
         if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(b'Y') {
             return self.respond_to_query(owner, None, out);
         }
@@ -42,6 +47,23 @@ impl StateMachine {
         let slot = session.first_order;
         self.respond_to_query(owner, Some(RestatementMark::Begin), out);
         self.restate_some(Restatement { owner, slot }, self.features.sweep_first, out);
+    }
+
+    /// The terms of the instrument that a query names, if there is one.
+    fn trading_terms(&self, session: SessionId, parts: Parts<'_>) -> Option<TradingTerms> {
+        let name = InstrumentName::new(parts.find(PartTag::INSTRUMENT)?.value.trim_ascii_end())?;
+        let view = self.instrument(self.find_instrument_by_name(&name)?)?;
+        let price_max = self.price_max_at(view.locate).cast_signed();
+        Some(TradingTerms {
+            symbol: view.symbol,
+            scale: view.scale,
+            tick_size: view.tick_size,
+            lot_size: view.lot_size,
+            price_min: Price(view.price_min.map_or(view.tick_size.into(), i64::from)),
+            price_max: view.price_ceiling.min(Price(price_max)),
+            quantity_max: self.quantity_max_at(view.locate),
+            cancel_on_disconnect: self.sessions.get(session).cancel_on_disconnect,
+        })
     }
 
     fn may_restate(&self, id: SessionId, now: Timestamp) -> bool {

@@ -347,6 +347,18 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
             let mark = a.restatement.map_or(0, |mark| mark as u64);
             (17, fold([user_ref(a.next), mark]))
         }
+        Event::TradingTerms(t) => {
+            let scale = u64::from(u16::from_le_bytes(t.scale.to_bytes()));
+            let words = [
+                u64::from_le_bytes(t.symbol),
+                scale << 1 | u64::from(t.cancel_on_disconnect),
+                u64::from(t.tick_size) << 32 | u64::from(t.lot_size),
+                t.price_min.0.cast_unsigned(),
+                t.price_max.0.cast_unsigned(),
+                u64::from(t.quantity_max),
+            ];
+            (20, fold(words))
+        }
         Event::OpenOrder(o) => (
             19,
             terms(u64::from(o.instrument.0), u64::from(o.executed), &o.terms),

@@ -55,6 +55,7 @@ pub enum Message {
     AccountQueryResponse(AccountQueryResponse),
     /// With the executed quantity.
     OpenOrder(u32, Terms),
+    TradingTerms(TradingTerms),
 }
 
 fn terms(instrument: InstrumentId, terms: &OrderTerms<'_>) -> Terms {
@@ -105,6 +106,7 @@ impl EventSink for Recorder {
             Event::DisableResponse(e) => Message::DisableResponse(*e),
             Event::EnableResponse(e) => Message::EnableResponse(*e),
             Event::AccountQueryResponse(e) => Message::AccountQueryResponse(*e),
+            Event::TradingTerms(e) => Message::TradingTerms(*e),
             Event::OpenOrder(e) => Message::OpenOrder(e.executed, terms(e.instrument, &e.terms)),
         };
         let (session, number, time_ns) = (to.session.0, to.number.0, to.time_ns);

@@ -11,7 +11,7 @@ pub use control::{ConnectionEnd, Control, FeatureChange, LoginRejectReason};
 pub use refusal::Refusal;
 
 use crate::{
-    InstrumentId, MatchNumber, OrderReference, Parts, Price, Record, Sequence, SessionId,
+    InstrumentId, MatchNumber, OrderReference, Parts, Price, Record, Scale, Sequence, SessionId,
     StreamNumber,
 };
 
@@ -443,6 +443,27 @@ pub enum RestatementMark {
     Limited = b'L',
 }
 
+/// The units and limits in which a session trades an instrument. Sent at the client's request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TradingTerms {
+    /// Padded right with spaces.
+    pub symbol: [u8; 8],
+    /// The units of the prices and quantities, here and in every other message.
+    pub scale: Scale,
+    /// The smallest price step. A tick table may require larger ones.
+    pub tick_size: u32,
+    /// Quantities are multiples of it.
+    pub lot_size: u32,
+    /// The lowest limit price.
+    pub price_min: Price,
+    /// The highest limit price.
+    pub price_max: Price,
+    /// The largest quantity of an order.
+    pub quantity_max: u32,
+    /// The session's orders are cancelled when its connection ends.
+    pub cancel_on_disconnect: bool,
+}
+
 /// The event code of a System Event message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
@@ -494,6 +515,8 @@ pub enum Event<'a> {
     AccountQueryResponse(&'a AccountQueryResponse),
     /// `O` Open Order, a venue extension.
     OpenOrder(&'a OpenOrder<'a>),
+    /// `N` Trading Terms, a venue extension.
+    TradingTerms(&'a TradingTerms),
 }
 
 impl<'a> Event<'a> {

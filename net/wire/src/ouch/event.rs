@@ -278,6 +278,24 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
             options.push_user_ref_idx(response.next);
             options.finish()
         }
+        Event::TradingTerms(terms) => {
+            let message = outbound::TradingTerms {
+                timestamp,
+                symbol: terms.symbol,
+                scale: terms.scale.to_bytes(),
+                tick_size: terms.tick_size,
+                lot_size: terms.lot_size,
+                price_min: terms.price_min,
+                price_max: terms.price_max,
+                quantity_max: terms.quantity_max,
+                cancel_on_disconnect: if terms.cancel_on_disconnect {
+                    b'Y'
+                } else {
+                    b'N'
+                },
+            };
+            Options::after(message.write_fields(out), out).finish()
+        }
         Event::OpenOrder(open) => encode_open_order(timestamp, open, out),
         Event::Accepted(_)
         | Event::Executed(_)

@@ -27,7 +27,7 @@ pub struct OptionSpec {
     /// Determines whether the bytes are swapped between wire and record.
     pub encoding: Encoding,
     /// Whether it is invalid in an order, and never echoed. Of these, a client may send only
-    /// OpenOrders, in Account Query.
+    /// OpenOrders and Instrument, in Account Query.
     pub venue_only: bool,
 }
 
@@ -92,6 +92,7 @@ options! {
     206 COUNTERPARTY "Counterparty" 4 Text Venue;
     207 OPEN_QUANTITY "OpenQty" 4 Integer Venue;
     208 OPEN_ORDERS "OpenOrders" 1 Text Venue;
+    209 INSTRUMENT "Instrument" 32 Text Venue;
 }
 
 /// From this tag on, a reader must not ignore unknown tags.

@@ -195,6 +195,22 @@ messages! {
         46 executed: u32,
         50 client_order_id: [u8; 14],
     }
+
+    /// `N`: an instrument's units and limits. A venue extension, sent only after an Account Query
+    /// with Instrument.
+    TradingTerms / TradingTermsView = b'N', 50 bytes, Always appendage {
+        1 timestamp: u64,
+        9 symbol: [u8; 8],
+        /// Price decimals and the signed quantity exponent: [`Scale`](lockstep_record::Scale).
+        17 scale: [u8; 2],
+        19 tick_size: u32,
+        23 lot_size: u32,
+        27 price_min: Price,
+        35 price_max: Price,
+        43 quantity_max: u32,
+        /// `Y` or `N`.
+        47 cancel_on_disconnect: u8,
+    }
 }
 
 direction! {
@@ -218,4 +234,5 @@ direction! {
     EnableResponse / EnableResponseView
     AccountQueryResponse / AccountQueryResponseView
     OpenOrder / OpenOrderView
+    TradingTerms / TradingTermsView
 }

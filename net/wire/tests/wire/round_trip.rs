@@ -43,8 +43,9 @@ const OUTBOUND_SIZES: &[(u8, usize)] = &[
     (b'G', 19),
     (b'K', 19),
     (b'Q', 13),
-    // A venue extension (docs/wire-protocol.md).
+    // Venue extensions (docs/wire-protocol.md).
     (b'O', 66),
+    (b'N', 50),
 ];
 
 /// Elements with any tag and value that fit into an appendage.

@@ -374,6 +374,7 @@ fn is_order_event(event: &Event<'_>) -> bool {
             | Event::EnableResponse(_)
             | Event::AccountQueryResponse(_)
             | Event::OpenOrder(_)
+            | Event::TradingTerms(_)
     )
 }
 

@@ -1,0 +1,319 @@
+//! `lockstep order`: sends one order or cancel over OUCH, and prints the replies in words.
+//!
+//! It knows nothing about the venue in advance. The scale, the limits and the UserRefNum come from
+//! the leader, on the connection that then carries the order.
+
+mod link;
+mod reply;
+mod terms;
+
+use crate::admin::{parse_timeout, password};
+use crate::config_file::ConfigFile;
+use clap::{Args, Subcommand, ValueEnum};
+use link::Link;
+use lockstep_client::CURRENT_SESSION;
+use lockstep_client::request::{encode_cancel, encode_open_orders_query};
+use lockstep_record::{InstrumentName, Price};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::{Decimal, utc};
+use lockstep_wire::ouch::inbound::{AccountQuery, EnterOrder};
+use lockstep_wire::ouch::{AppendageBuffer, INBOUND_LENGTH_MAX, OptionTag, Outbound};
+use lockstep_wire::soup::{Login, Password, User};
+use reply::Reply;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::time::Duration;
+use terms::Terms;
+
+const PASSWORD_VARIABLE: &str = "LOCKSTEP_PASSWORD";
+/// The query after the request uses this channel, so that its response differs from all earlier ones.
+const BARRIER_CHANNEL: u8 = 1;
+
+#[derive(Args)]
+pub struct OrderArguments {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// User name of the session
+    #[arg(long, value_name = "USER")]
+    user: String,
+    /// OUCH address of the venue, or of any nodes of a cluster, separated by commas [default: from the configuration]
+    #[arg(
+        long = "address",
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        global = true
+    )]
+    addresses: Vec<String>,
+    /// Print the replies as JSON
+    #[arg(long, global = true)]
+    json: bool,
+    /// How long the command may take, including the search for the leader
+    #[arg(long, value_name = "DURATION", global = true, default_value = "30s", value_parser = parse_timeout)]
+    timeout: Duration,
+    #[command(subcommand)]
+    request: Request,
+}
+
+#[derive(Subcommand)]
+enum Request {
+    /// Send a buy order
+    Buy(NewOrder),
+    /// Send a sell order
+    Sell(NewOrder),
+    /// Cancel an open order of the session
+    Cancel {
+        /// The order's UserRefNum, as `buy` and `sell` print it
+        #[arg(value_name = "NUMBER")]
+        number: u32,
+    },
+}
+
+#[derive(Args)]
+#[command(allow_negative_numbers = true)]
+struct NewOrder {
+    /// The quantity, such as 0.5
+    #[arg(value_name = "QUANTITY")]
+    quantity: Decimal,
+    /// The instrument's symbol or name
+    #[arg(value_name = "SYMBOL")]
+    symbol: String,
+    /// The limit price
+    #[arg(value_name = "PRICE", required_unless_present = "market")]
+    price: Option<Decimal>,
+    /// A market order, without a limit price
+    #[arg(long, conflicts_with = "price")]
+    market: bool,
+    /// How long the order stays in the book
+    #[arg(long, value_name = "KIND", value_enum, default_value_t = TimeInForce::Day)]
+    time_in_force: TimeInForce,
+    /// A GTD order that expires at this time in UTC, such as 2030-01-31T17:00Z
+    #[arg(long, value_name = "TIME", value_parser = utc::parse, conflicts_with = "time_in_force")]
+    good_till: Option<utc::Utc>,
+}
+
+/// The value is the letter in OUCH.
+#[derive(Clone, Copy, ValueEnum)]
+#[repr(u8)]
+enum TimeInForce {
+    /// Until the day closes or rolls
+    Day = b'0',
+    /// Until it is cancelled
+    Gtc = b'1',
+    /// Immediate or cancel
+    Ioc = b'3',
+}
+
+/// A request that is ready to be sent.
+struct Prepared {
+    terms: Terms,
+    user_ref: u32,
+    message: Vec<u8>,
+}
+
+pub fn run(arguments: &OrderArguments) -> Result<(), Fatal> {
+    let addresses = addresses(arguments)?;
+    let mut link = Link::new(login(&arguments.user)?, &addresses, arguments.timeout)?;
+    let result = execute(arguments, &mut link);
+    link.log_out();
+    result.map_err(|why| Fatal::new(why.code, format!("order: {}", why.message)))
+}
+
+fn execute(arguments: &OrderArguments, link: &mut Link) -> Result<(), Fatal> {
+    let prepared = match &arguments.request {
+        Request::Buy(order) => prepare_order(b'B', order, link),
+        Request::Sell(order) => prepare_order(b'S', order, link),
+        Request::Cancel { number } => prepare_cancel(*number, link),
+    };
+    let Prepared {
+        terms,
+        user_ref,
+        message,
+    } = prepared
+        .map_err(|why| Fatal::new(why.code, format!("{}; nothing was sent", why.message)))?;
+    let barrier = query(OptionTag::USER_REF_IDX, &[BARRIER_CHANNEL]);
+    let mut replies = Vec::new();
+    let sent = link.exchange(&[message, barrier], |response| {
+        replies.extend(Reply::of(response, user_ref, &terms));
+        is_response_on(BARRIER_CHANNEL, response)
+    });
+    reply::print(&replies, user_ref, &terms, arguments.json)
+        .map_err(|why| unknown(user_ref, &why))?;
+    let is_cancel = matches!(arguments.request, Request::Cancel { .. });
+    for reply in &replies {
+        match reply {
+            Reply::Rejected { .. } => return Err(failed("the venue rejected the order")),
+            Reply::Accepted { .. } => return Ok(()),
+            Reply::Canceled { .. } if is_cancel => return Ok(()),
+            Reply::Canceled { .. } | Reply::Executed { .. } => {}
+        }
+    }
+    sent.map_err(|why| unknown(user_ref, &why))?;
+    Err(failed(if is_cancel {
+        format!("order {user_ref} ended before the cancel arrived")
+    } else {
+        format!("the venue ignored order {user_ref}, because its number was used already")
+    }))
+}
+
+fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared, Fatal> {
+    let (terms, user_ref) = ask_terms(&order.symbol, link)?;
+    if user_ref == 0 {
+        return Err(failed(
+            "the session has used its last UserRefNum; numbers restart when the next day opens",
+        ));
+    }
+    let mut options = AppendageBuffer::new();
+    if let Some(time) = order.good_till {
+        let pushed = options.push(OptionTag::EXPIRE_DATE_TIME, time.0);
+        pushed.expect("one option fits");
+    }
+    let message = EnterOrder {
+        user_ref_num: user_ref,
+        side,
+        quantity: terms.quantity_units(order.quantity)?,
+        symbol: terms.symbol(),
+        price: order
+            .price
+            .map_or(Ok(Price::MARKET), |price| terms.price_units(price))?,
+        time_in_force: order.good_till.map_or(order.time_in_force as u8, |_| b'6'),
+        display: b'Y',
+        capacity: b'P',
+        intermarket_sweep: b'N',
+        cross_type: b'N',
+        client_order_id: *b"lockstep order",
+    };
+    let message = encoded(|out| message.encode(options.appendage(), out));
+    Ok(Prepared {
+        terms,
+        user_ref,
+        message,
+    })
+}
+
+/// Finds the order among the session's open ones, because only its instrument gives the scale of the replies.
+fn prepare_cancel(user_ref: u32, link: &mut Link) -> Result<Prepared, Fatal> {
+    let (mut symbol, mut has_begun, mut is_limited) = (None, false, false);
+    link.exchange(&[encoded(encode_open_orders_query)], |response| {
+        if let Outbound::OpenOrder(order) = response
+            && (order.user_ref_num(), response.appendage().user_ref_idx()) == (user_ref, 0)
+        {
+            symbol = Some(order.symbol());
+        }
+        let mark = response.appendage().value::<u8>(OptionTag::OPEN_ORDERS);
+        has_begun |= mark == Some(b'B');
+        is_limited = !has_begun && mark == Some(b'L');
+        symbol.is_some() || is_limited || (has_begun && mark == Some(b'E'))
+    })?;
+    let symbol = symbol.ok_or_else(|| {
+        if is_limited {
+            failed("the session's orders were restated a moment ago: try again, or use `lockstep admin cancel-order`")
+        } else {
+            failed(format!("the session has no open order {user_ref}"))
+        }
+    })?;
+    let (terms, _) = ask_terms(String::from_utf8_lossy(&symbol).trim_end(), link)?;
+    let message = encoded(|out| encode_cancel(user_ref, 0, out));
+    Ok(Prepared {
+        terms,
+        user_ref,
+        message,
+    })
+}
+
+/// Returns an instrument's terms and the next UserRefNum.
+fn ask_terms(name: &str, link: &mut Link) -> Result<(Terms, u32), Fatal> {
+    let missing = || usage(format!("no instrument has the symbol or name {name:?}"));
+    let padded = InstrumentName::new(name.as_bytes())
+        .ok_or_else(missing)?
+        .padded();
+    let (mut terms, mut next) = (None, 0);
+    link.exchange(&[query(OptionTag::INSTRUMENT, &padded)], |response| {
+        match response {
+            Outbound::TradingTerms(message) => terms = Terms::new(message.values()),
+            Outbound::AccountQueryResponse(message) => next = message.next_user_ref_num(),
+            _ => {}
+        }
+        is_response_on(0, response)
+    })?;
+    Ok((terms.ok_or_else(missing)?, next))
+}
+
+/// Whether it is the response to an Account Query that did not ask for open orders.
+fn is_response_on(channel: u8, response: &Outbound<'_>) -> bool {
+    let options = response.appendage();
+    matches!(response, Outbound::AccountQueryResponse(_))
+        && options.user_ref_idx() == channel
+        && options.find(OptionTag::OPEN_ORDERS).is_none()
+}
+
+fn query(tag: OptionTag, value: &[u8]) -> Vec<u8> {
+    let mut options = AppendageBuffer::new();
+    options.push_bytes(tag, value).expect("one option fits");
+    encoded(|out| AccountQuery {}.encode(options.appendage(), out))
+}
+
+fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {
+    let mut message = vec![0; INBOUND_LENGTH_MAX];
+    let length = encode(&mut message);
+    message.truncate(length);
+    message
+}
+
+fn login(user: &str) -> Result<Login, Fatal> {
+    let user = User::new(user).map_err(|why| usage(format!("--user: {why}")))?;
+    let password = match std::env::var(PASSWORD_VARIABLE).map(zeroize::Zeroizing::new) {
+        Ok(text) => Password::new(&text).map_err(password::invalid)?,
+        Err(_) => password::read()?,
+    };
+    Ok(Login {
+        user,
+        password,
+        session: CURRENT_SESSION,
+        number: 0,
+    })
+}
+
+/// The addresses that resolve. One node of a cluster is enough, because it names the leader.
+fn addresses(arguments: &OrderArguments) -> Result<Vec<SocketAddr>, Fatal> {
+    let mut names = arguments.addresses.clone();
+    if names.is_empty() {
+        let config = arguments.config.load().map_err(|why| {
+            Fatal::new(
+                why.code,
+                format!("{}; or give --address", why.message.trim_end()),
+            )
+        })?;
+        names.push(config.network.listen.to_string());
+        names.extend(
+            config
+                .cluster
+                .nodes
+                .iter()
+                .map(|node| node.clients.to_string()),
+        );
+    }
+    let resolve = |name: &String| name.to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6);
+    let addresses: Vec<_> = names.iter().filter_map(resolve).collect();
+    if addresses.is_empty() {
+        return Err(usage(format!(
+            "cannot resolve {}: an address is HOST:PORT",
+            names.join(", ")
+        )));
+    }
+    Ok(addresses)
+}
+
+fn unknown(user_ref: u32, why: &Fatal) -> Fatal {
+    let message = format!(
+        "{}. The request for order {user_ref} was sent and may have taken effect: check with `lockstep admin show orders USER`",
+        why.message
+    );
+    Fatal::new(ExitCode::Unconfirmed, message)
+}
+
+fn usage(message: impl Into<String>) -> Fatal {
+    Fatal::new(ExitCode::Usage, message.into())
+}
+
+fn failed(message: impl Into<String>) -> Fatal {
+    Fatal::new(ExitCode::CheckFailed, message.into())
+}

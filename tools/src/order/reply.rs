@@ -1,0 +1,175 @@
+//! The venue's replies to one order, in words and as JSON.
+
+use super::terms::Terms;
+use lockstep_record::event::RejectReason;
+use lockstep_runtime::fatal::Fatal;
+use lockstep_wire::ouch::Outbound;
+use serde::Serialize;
+use serde_json::json;
+
+/// Decimals and 64-bit ids are strings, because JSON readers round large numbers.
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub enum Reply {
+    Accepted {
+        side: &'static str,
+        quantity: String,
+        /// `None` for a market order.
+        price: Option<String>,
+        time_in_force: &'static str,
+        order_reference: String,
+    },
+    Executed {
+        quantity: String,
+        price: String,
+        match_number: String,
+    },
+    Canceled {
+        quantity: String,
+        code: char,
+        reason: &'static str,
+    },
+    Rejected {
+        code: u16,
+        reason: String,
+    },
+}
+
+impl Reply {
+    /// `None` if the response is not about the order with this number.
+    pub fn of(response: &Outbound<'_>, user_ref: u32, terms: &Terms) -> Option<Self> {
+        let quantity = |units| terms.quantity(units).to_string();
+        let price = |units| terms.price(units).to_string();
+        let canceled = |units, code| Self::Canceled {
+            quantity: quantity(units),
+            code: char::from(code),
+            reason: cancel_reason(code),
+        };
+        let (number, reply) = match response {
+            Outbound::Accepted(it) => {
+                let accepted = Self::Accepted {
+                    side: if it.side() == b'B' { "buy" } else { "sell" },
+                    quantity: quantity(it.quantity()),
+                    price: (!it.price().is_market()).then(|| price(it.price())),
+                    time_in_force: time_in_force(it.time_in_force()),
+                    order_reference: it.order_reference().to_string(),
+                };
+                (it.user_ref_num(), accepted)
+            }
+            Outbound::Executed(it) => {
+                let executed = Self::Executed {
+                    quantity: quantity(it.quantity()),
+                    price: price(it.price()),
+                    match_number: it.match_number().to_string(),
+                };
+                (it.user_ref_num(), executed)
+            }
+            Outbound::Canceled(it) => (it.user_ref_num(), canceled(it.quantity(), it.reason())),
+            Outbound::SelfMatchCanceled(it) => {
+                (it.user_ref_num(), canceled(it.decrement(), it.reason()))
+            }
+            Outbound::Rejected(it) => {
+                let (code, reason) = (it.reason(), reject_reason(it.reason()));
+                (it.user_ref_num(), Self::Rejected { code, reason })
+            }
+            _ => return None,
+        };
+        (number == user_ref && response.appendage().user_ref_idx() == 0).then_some(reply)
+    }
+
+    fn words(&self, symbol: &str) -> String {
+        match self {
+            Self::Accepted {
+                side,
+                quantity,
+                price,
+                time_in_force,
+                order_reference,
+            } => {
+                let price = price.as_deref().unwrap_or("market");
+                format!(
+                    "accepted: {side} {quantity} {symbol} at {price}, {time_in_force}, order reference {order_reference}"
+                )
+            }
+            Self::Executed {
+                quantity,
+                price,
+                match_number,
+            } => {
+                format!("executed: {quantity} {symbol} at {price}, match number {match_number}")
+            }
+            Self::Canceled {
+                quantity, reason, ..
+            } => format!("cancelled: {quantity} {symbol}, {reason}"),
+            Self::Rejected { code, reason } => format!("rejected: {reason} (0x{code:02X})"),
+        }
+    }
+}
+
+pub fn print(replies: &[Reply], user_ref: u32, terms: &Terms, as_json: bool) -> Result<(), Fatal> {
+    if terms.cancels_on_disconnect() {
+        crate::output::print_error(
+            "lockstep: the session has cancel-on-disconnect: all its open orders are cancelled as this command exits",
+        );
+    }
+    let symbol = terms.symbol_text();
+    if as_json {
+        let json = json!({
+            "user_ref_num": user_ref,
+            "symbol": symbol,
+            "cancel_on_disconnect": terms.cancels_on_disconnect(),
+            "replies": replies,
+        });
+        return crate::output::print(&format!("{json}\n"));
+    }
+    let line = |reply: &Reply| format!("order {user_ref} {}\n", reply.words(&symbol));
+    crate::output::print(&replies.iter().map(line).collect::<String>())
+}
+
+fn time_in_force(letter: u8) -> &'static str {
+    match letter {
+        b'0' => "day",
+        b'1' => "gtc",
+        b'3' => "ioc",
+        b'6' => "gtd",
+        _ => "unknown",
+    }
+}
+
+fn cancel_reason(letter: u8) -> &'static str {
+    match letter {
+        b'U' => "as requested",
+        b'I' => "no further quantity could trade immediately",
+        b'K' => "a price collar stopped it",
+        b'L' => "it reached the work limit",
+        b'N' => "it would exceed a notional limit",
+        b'Q' => "by self-trade prevention",
+        b'E' => "the trading day has ended",
+        b'T' => "it has expired",
+        b'S' => "by an operator",
+        b'Z' => "by cancel-on-disconnect or market-maker protection",
+        _ => "by the venue",
+    }
+}
+
+fn reject_reason(code: u16) -> String {
+    match RejectReason::ALL.iter().find(|it| **it as u16 == code) {
+        None => "unknown reason".into(),
+        Some(RejectReason::DestinationClosed) => "the instrument is closed or has expired".into(),
+        Some(RejectReason::InvalidPrice) => {
+            "the price is off the tick table or beyond a collar".into()
+        }
+        Some(RejectReason::Other) => {
+            "order entry is disabled, the expiry time has passed, or a capacity is exhausted".into()
+        }
+        // `RiskMaxQuantity` becomes `risk max quantity`.
+        Some(reason) => {
+            let name = format!("{reason:?}");
+            let letters = name.chars().flat_map(|it| {
+                let space = it.is_ascii_uppercase().then_some(' ');
+                space.into_iter().chain([it.to_ascii_lowercase()])
+            });
+            letters.skip(1).collect()
+        }
+    }
+}

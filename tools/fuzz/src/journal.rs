@@ -469,7 +469,8 @@ pub mod recovery {
 pub mod stream {
     use super::*;
     use lockstep_journal::stream::{
-        Begin, STREAM_PACKET_LENGTH_MAX, StreamOptions, StreamReader, StreamWriter,
+        Begin, STREAM_PACKET_LENGTH_MAX, StreamDay, StreamMarks, StreamOptions, StreamReader,
+        StreamWriter,
     };
 
     /// Writes stream files with packets that are derived from the input.
@@ -493,11 +494,17 @@ pub mod stream {
     }
 
     pub fn run(data: &[u8]) {
+        if let Some(marks) = StreamMarks::decode(data) {
+            assert_eq!(marks.encode(), data);
+        }
+        let name = String::from_utf8_lossy(data);
+        assert!(StreamDay::parse(&name).is_none_or(|day| day.directory() == name));
         let mut script = Script(data);
         let number = script.u64() % 300;
         let (storage, packets) = written(&mut script);
         for name in ["1.index", "1.stream"] {
-            let mut bytes = storage.get(name).unwrap();
+            // A stream without packets has no files.
+            let mut bytes = storage.get(name).unwrap_or_default();
             for _ in 0..script.u8() % 4 {
                 let at = usize::from(script.u16());
                 match bytes.get_mut(at) {

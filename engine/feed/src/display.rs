@@ -157,7 +157,7 @@ impl Displays {
     }
 }
 
-fn find(machine: &StateMachine, key: &OrderKey) -> Option<lockstep_core::inspect::OrderView> {
+pub fn find(machine: &StateMachine, key: &OrderKey) -> Option<lockstep_core::inspect::OrderView> {
     let user_ref = UserRef {
         number: key.number,
         index: key.index,

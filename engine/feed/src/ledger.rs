@@ -82,6 +82,8 @@ pub struct LiveOrder {
     /// Executed quantity of this order, excluding the orders that it replaced.
     pub executed: u32,
     pub time_in_force: u8,
+    /// True for GTC and GTD orders.
+    pub outlives_day: bool,
     pub display: u8,
     pub capacity: u8,
     /// The firm that the order names; spaces = its session's own.
@@ -144,6 +146,7 @@ impl Ledger {
                     cross_type: order.cross_type,
                     executed: order.executed,
                     time_in_force: order.time_in_force,
+                    outlives_day: order.outlives_day,
                     display: order.display,
                     capacity: b' ',
                     firm: machine
@@ -260,6 +263,8 @@ impl Ledger {
         };
         let firm = terms.options.find(PartTag::FIRM);
         let firm = firm.and_then(|part| part.value.try_into().ok());
+        let expire_time = terms.options.find(PartTag::EXPIRE_TIME);
+        let is_good_till_time = expire_time.is_some_and(|part| part.u32() != Some(0));
         let dead = terms.state == OrderState::Dead;
         LiveOrder {
             key: OrderKey::new(session, terms.user_ref),
@@ -277,6 +282,8 @@ impl Ledger {
             cross_type: terms.cross_type,
             executed: 0,
             time_in_force: terms.time_in_force,
+            outlives_day: terms.time_in_force == b'1'
+                || (terms.time_in_force == b'6' && !is_good_till_time),
             display: terms.display,
             capacity: terms.capacity,
             firm: firm.unwrap_or([b' '; 4]),

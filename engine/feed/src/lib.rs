@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod display;
+mod expired;
 pub mod ledger;
 mod publisher;
 mod scales;
@@ -20,12 +21,13 @@ pub use scales::DefaultData;
 pub use scales::Scales;
 
 use crate::display::Displays;
-use crate::ledger::{Ledger, OrderKey, Touched};
+use crate::expired::Expired;
+use crate::ledger::{Ledger, LiveOrder, OrderKey, Touched};
 use crate::publisher::{Cross, Imbalance, Listed, Publisher, SystemCode, action};
 use lockstep_core::StateMachine;
-use lockstep_record::command::DefineInstrument;
+use lockstep_record::command::{DefineInstrument, RetireInstrument};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{Kind, Record, Sequence};
+use lockstep_record::{InstrumentId, Kind, Record, Sequence};
 use std::collections::BTreeMap;
 use thiserror::Error;
 
@@ -88,6 +90,7 @@ pub struct Feed<O> {
     publisher: Publisher<O>,
     ledger: Ledger,
     displays: Displays,
+    expired: Expired,
     incoming: Option<Incoming>,
     listed: BTreeMap<u32, Listed>,
     /// Instruments that the current batch has defined, and that are not published yet.
@@ -110,6 +113,7 @@ impl<O: Output> Feed<O> {
             publisher: Publisher::new(output),
             ledger: Ledger::default(),
             displays: Displays::default(),
+            expired: Expired::default(),
             incoming: None,
             listed: BTreeMap::new(),
             defined: BTreeMap::new(),
@@ -143,6 +147,7 @@ impl<O: Output> Feed<O> {
         });
         self.ledger.begin(machine);
         self.displays.begin(machine, &self.ledger);
+        self.expired.begin(machine, &self.ledger);
         self.take_definitions(machine);
     }
 
@@ -157,7 +162,8 @@ impl<O: Output> Feed<O> {
         if std::mem::take(&mut self.redefined) {
             self.take_definitions(machine);
         }
-        for key in self.displays.decide(machine) {
+        let expired = self.expired.batch_applied(machine);
+        for key in expired.into_iter().chain(self.displays.decide(machine)) {
             self.refresh(&key);
         }
         self.publisher.result()
@@ -251,12 +257,20 @@ impl<O: Output> Feed<O> {
         };
         match (self.ledger.get(&key), original) {
             (Some(order), Some(original)) => {
-                let shares = self.displays.of(order);
+                let shares = self.displayed(order);
                 self.publisher.replace(&original, order, shares);
             }
             (Some(_), None) => self.refresh(&key),
             (None, Some(original)) => self.publisher.hide(&original),
             (None, None) => {}
+        }
+    }
+
+    fn displayed(&self, order: &LiveOrder) -> u32 {
+        if self.expired.contains(&order.key) {
+            0
+        } else {
+            self.displays.of(order)
         }
     }
 
@@ -267,7 +281,7 @@ impl<O: Output> Feed<O> {
             return;
         }
         match self.ledger.get(key) {
-            Some(order) => self.publisher.show(order, self.displays.of(order)),
+            Some(order) => self.publisher.show(order, self.displayed(order)),
             None => self.publisher.hide(key),
         }
     }
@@ -313,6 +327,14 @@ impl<O: Output> Feed<O> {
         }
     }
 
+    fn retire(&mut self, instrument: InstrumentId) {
+        self.publish_definition(instrument.0);
+        self.expired.retire(instrument);
+        if let Some(listed) = self.listed.get_mut(&instrument.0) {
+            listed.is_retired = true;
+        }
+    }
+
     /// Updates the instruments from the state.
     fn take_definitions(&mut self, machine: &StateMachine) {
         self.defined.clear();
@@ -322,8 +344,12 @@ impl<O: Output> Feed<O> {
                 symbol: instrument.symbol,
                 lot: instrument.lot_size,
                 state: instrument.state as u8,
+                is_retired: instrument.retired,
             };
-            known.insert(instrument.instrument.0, listed);
+            let id = instrument.instrument.0;
+            if !listed.is_retired || self.listed.contains_key(&id) {
+                known.insert(id, listed);
+            }
         }
         self.listed.retain(|id, _| known.contains_key(id));
         for (id, listed) in known {
@@ -347,6 +373,9 @@ impl<O: Output> EventSink for Feed<O> {
 
     fn defined(&mut self, record: &Record<'_>) {
         self.ledger.defined(record);
+        if let Some(retired) = record.body::<RetireInstrument>() {
+            self.retire(InstrumentId(retired.instrument.to_native()));
+        }
         if let Some(defined) = record.body::<DefineInstrument>() {
             self.redefined = true;
             let id = defined.instrument.to_native();
@@ -355,6 +384,7 @@ impl<O: Output> EventSink for Feed<O> {
                     symbol: defined.symbol,
                     lot: defined.lot_size.to_native(),
                     state: b'T',
+                    is_retired: false,
                 };
                 self.defined.insert(id, listed);
             }
@@ -365,6 +395,7 @@ impl<O: Output> EventSink for Feed<O> {
         let event = event.plain();
         let touched = self.ledger.event(to, &event);
         if let Some(touched) = &touched {
+            self.expired.follow(touched);
             self.displays.follow(&event, touched, &mut self.ledger);
         }
         if !self.open {
@@ -401,6 +432,17 @@ impl<O: Output> EventSink for Feed<O> {
                     midnight: *midnight,
                     session_name: *session_name,
                 });
+                // The locate code of a retired instrument may get another owner today.
+                self.listed.retain(|_, listed| !listed.is_retired);
+                if has_rolled {
+                    let is_listed =
+                        |order: &LiveOrder| self.listed.contains_key(&order.instrument.0);
+                    let ended = self
+                        .ledger
+                        .live()
+                        .filter(|o| !o.outlives_day || !is_listed(o));
+                    self.expired.extend(ended);
+                }
                 self.begin_session();
                 // A roll restates no orders, and a timeline restates them by session, not by priority.
                 if has_rolled || self.starts_timeline {

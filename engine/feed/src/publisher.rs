@@ -43,6 +43,8 @@ pub struct Listed {
     pub lot: u32,
     /// The venue's code for its trading state.
     pub state: u8,
+    /// True if it was retired or has expired. It is not in the directory of the next day.
+    pub is_retired: bool,
 }
 
 /// The ITCH code for a trading state. Call phases are "quotation only".

@@ -59,6 +59,10 @@ pub struct OrderView {
     pub client_order_id: [u8; 14],
     /// When it expires; 0 = no expiry time.
     pub deadline: Timestamp,
+    /// True for GTC and GTD orders.
+    pub outlives_day: bool,
+    /// True if it has expired and only waits for its removal.
+    pub has_expired: bool,
     /// The current trigger price, if it is a waiting stop.
     pub trigger: Option<Price>,
 }
@@ -252,6 +256,8 @@ impl StateMachine {
             firm: detail.firm(),
             client_order_id: detail.client_order_id,
             deadline: self.deadline_at(slot),
+            outlives_day: detail.outlives_day(),
+            has_expired: self.is_expired(slot),
             trigger: self.trigger_price(slot),
         }
     }

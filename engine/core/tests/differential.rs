@@ -264,6 +264,10 @@ fn compare(mix: Mix) {
     );
     let enough = |count: &usize| *count > commands / 20_000;
     assert!(
+        mix != Mix::All || coverage.contracts.iter().all(enough),
+        "too few expiries, settlements or reused locates"
+    );
+    assert!(
         mix != Mix::All
             || coverage
                 .changed

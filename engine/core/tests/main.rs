@@ -12,6 +12,7 @@ mod attribution;
 mod auctions;
 mod book;
 mod confirmation;
+mod contracts;
 mod days;
 mod definitions;
 mod differential;

@@ -46,8 +46,8 @@ fn each_refusal_has_its_reason() {
         (define_session(4, 1, b"alice "), Some(Refusal::Taken)),
         (define_session(4, 1, b"FOUR  "), None),
         (
-            define_instrument(9, b"NINE    ", 1, 1),
-            Some(Refusal::InstrumentCapacity),
+            define_instrument(0, b"ZERO    ", 1, 1),
+            Some(Refusal::OutOfBounds),
         ),
         (
             define_instrument(3, b"CCCC    ", 0, 1),

@@ -189,14 +189,16 @@ fn flatten(control: &Control) -> Flat {
             kind: 10,
             gateway: refusal.map_or(0, |why| why as u16),
             session: feature,
-            // Instrument ids have 20 bits.
-            small: instrument.0 << 8 | why as u32,
+            epoch: instrument.0,
+            small: why as u32,
             wide: before,
             first: after,
             next: at.0,
             ..Flat::default()
         },
         Control::InstrumentState { .. }
+        | Control::InstrumentExpired { .. }
+        | Control::InstrumentSettled { .. }
         | Control::Indication { .. }
         | Control::Uncrossed { .. } => flatten_market(control),
     }
@@ -237,6 +239,17 @@ fn flatten_market(control: &Control) -> Flat {
             small: u32::from(cross_type),
             wide: price.0.cast_unsigned(),
             first: quantity,
+            ..Flat::default()
+        },
+        Control::InstrumentExpired { instrument } => Flat {
+            kind: 25,
+            session: instrument.0,
+            ..Flat::default()
+        },
+        Control::InstrumentSettled { instrument, price } => Flat {
+            kind: 26,
+            session: instrument.0,
+            wide: price.0.cast_unsigned(),
             ..Flat::default()
         },
         _ => Flat::default(),
@@ -329,9 +342,16 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
             quantity: u64_at(payload, 24)?,
             cross_type: u8::try_from(small).ok()?,
         },
+        25 => Control::InstrumentExpired {
+            instrument: InstrumentId(session.0),
+        },
+        26 => Control::InstrumentSettled {
+            instrument: InstrumentId(session.0),
+            price: Price(wide.cast_signed()),
+        },
         10 => Control::FeatureChanged {
             feature: session.0,
-            instrument: InstrumentId(small >> 8),
+            instrument: InstrumentId(epoch.0),
             before: wide,
             after: u64_at(payload, 24)?,
             at: Timestamp(u64_at(payload, 32)?),
@@ -398,6 +418,13 @@ mod tests {
                 instrument: InstrumentId(65_535),
                 state: b'V',
             },
+            Control::InstrumentExpired {
+                instrument: InstrumentId(u32::MAX),
+            },
+            Control::InstrumentSettled {
+                instrument: InstrumentId(70_000),
+                price: Price(-525),
+            },
             Control::Indication {
                 instrument: InstrumentId(1),
                 price: Price(-1),
@@ -413,7 +440,7 @@ mod tests {
             },
             Control::FeatureChanged {
                 feature: 3,
-                instrument: InstrumentId(1_000_000),
+                instrument: InstrumentId(u32::MAX),
                 before: u64::MAX,
                 after: 1 << 40,
                 at: Timestamp(1 << 60),

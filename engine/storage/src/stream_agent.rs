@@ -158,6 +158,8 @@ fn log_market_event(control: &Control) {
     if let Control::DayOpened { .. }
     | Control::DayClosed { .. }
     | Control::InstrumentState { .. }
+    | Control::InstrumentExpired { .. }
+    | Control::InstrumentSettled { .. }
     | Control::FeatureChanged { .. }
     | Control::Uncrossed { .. } = control
     {

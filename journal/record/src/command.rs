@@ -259,7 +259,7 @@ bodies! {
     /// Defines or changes an instrument.
     DefineInstrument / ArchivedDefineInstrument = DEFINE_INSTRUMENT(67, "define_instrument") v 1 Halt, 32 bytes {
         0 symbol: [u8; 8],
-        /// 1..=instruments_max and at most 65,535 (the ITCH stock locate).
+        /// Its id. That of a new instrument must be above the id of every deleted one.
         8 instrument: u32,
         /// Prices must be multiples of this; at least 1. The part `SCALE` gives the units of prices and quantities.
         12 tick_size: u32,
@@ -525,10 +525,19 @@ bodies! {
         12 instrument: u32,
     }
 
-    /// Removes an instrument from trading. Its id and symbol are free from the next day on.
+    /// Removes an instrument from trading. Its symbol and locate are free from the next day on; a contract's
+    /// only after its settlement.
     RetireInstrument / ArchivedRetireInstrument = RETIRE_INSTRUMENT(89, "retire_instrument") v 1 Halt, 8 bytes {
         0 instrument: u32,
         4 _reserved: [u8; 4],
+    }
+
+    /// Records or corrects the settlement price of an expired or retired instrument.
+    SettleInstrument / ArchivedSettleInstrument = SETTLE_INSTRUMENT(105, "settle_instrument") v 1 Halt, 16 bytes {
+        /// In the instrument's price units. It need not be a price at which the instrument could trade.
+        0 price: i64,
+        8 instrument: u32,
+        12 _reserved: u32,
     }
 
     /// Sets the capacities of the risk tables; 0 disables a table. They may only be raised.

@@ -191,6 +191,8 @@ impl PartTag {
     /// In `SetRates`: a currency, padded right with spaces to 8 bytes, and the u64 value of one unit of it in 10^-9 of
     /// the limit currency. Repeatable, in ascending order of currency.
     pub const RATE: Self = Self(342);
+    /// u64: when a contract expires, in ns since the Unix epoch; absent = the instrument does not expire.
+    pub const EXPIRES_AT: Self = Self(350);
 
     // Parts of a feature's activation, for operators and for tools that do not know the feature
     /// The feature's name: `a` to `z`, digits and `_`.

@@ -114,6 +114,8 @@ pub mod admin_request {
             r#"{"reset_protection":{"session":1,"group_id":2}}"#,
             r#"{"set_position":{"firm":1,"symbol":"ACME","position":-5}}"#,
             r#"{"retire_instrument":{"symbol":"ACME"}}"#,
+            r#"{"settle_instrument":{"symbol":"ACME","price":"-5.25"}}"#,
+            r#"{"define_instrument":{"symbol":"WINS","expires_at":"2027-03-19T16:00:00Z"}}"#,
             r#"{"set_grace":{"grace_ns":5}}"#,
             r#"{"set_capacity":{"sessions_max":70000}}"#,
             r#"{"activate_feature":{"name":"quantity_max","value":"50"}}"#,

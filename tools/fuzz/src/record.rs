@@ -46,7 +46,7 @@ pub mod record {
         DisableEntry EnableEntry AccountQuery SetBounds DefineFirm DefineSession DefineInstrument
         DayOpen DayRoll DayClose SetInstrumentState StartAuction SetSchedule SetReferencePrice SetDayTimes
         SetEntryState OperatorMassCancel OperatorCancel BreakTrade SetLimits SetThrottle SetProtection
-        ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover SetCalendar
+        ResetProtection SetPosition RetireInstrument SettleInstrument SetRiskBounds SetGrace Handover SetCalendar
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand
         ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect
         StartTimeline CommitDefinition

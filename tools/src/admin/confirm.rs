@@ -5,8 +5,9 @@
 use super::ClientOptions;
 use super::connection::{NodeConnection, not_found};
 use lockstep_api::admin::protocol::{
-    BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, LEVELS_MAX, MassCancel,
-    SessionDetail, SessionView, ShowBook, ShowFirm, ShowSession, ShowTrade, StatusView, TradeView,
+    BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, InstrumentDetail,
+    LEVELS_MAX, MassCancel, SessionDetail, SessionView, ShowBook, ShowFirm, ShowInstrument,
+    ShowSession, ShowTrade, StatusView, TradeView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
@@ -136,6 +137,17 @@ fn describe(
             let orders = orders_in(&retire.symbol, connection)?;
             let symbol = escaped(&retire.symbol);
             format!("it delists {symbol} permanently and cancels its {orders} open orders")
+        }
+        Command::SettleInstrument(settle) => {
+            let symbol = settle.symbol.clone();
+            let detail: InstrumentDetail =
+                connection.view(Command::ShowInstrument(ShowInstrument { symbol }))?;
+            let before = detail.settlement_price;
+            let before = before.map_or_else(String::new, |price| format!(" instead of {price}"));
+            let (symbol, price) = (escaped(&settle.symbol), &settle.price);
+            format!(
+                "it settles {symbol} at {price}{before}; this is final when the next day begins"
+            )
         }
         Command::FinaliseFeature(request) => describe_finalise(&request.name, connection)?,
         Command::ReplaceNode(request) => format!(

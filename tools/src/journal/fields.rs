@@ -172,6 +172,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::SELF_TRADE_GROUP => ("self_trade_group", Integer),
         PartTag::SELF_TRADE_MODE => ("self_trade_mode", Text),
         PartTag::COLLAR_ACTION => ("collar_action", Text),
+        PartTag::EXPIRES_AT => ("expires_at", Integer),
         PartTag::TICK_BAND => ("tick_band", Band),
         PartTag::FEATURE_NAME => ("feature_name", Text),
         PartTag::FEATURE_TEXT => ("feature_text", Text),

@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct InstrumentConfig {
-    /// 1 to `capacity.instruments_max`, and at most 65,535 because it is also the ITCH stock locate. By default the id
-    /// that the symbol has, or else a free one.
+    /// By default the id that the symbol has, or else the next one. Ids are never reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u32>,
     /// 1 to 8 printable characters.

@@ -2,6 +2,7 @@
 //!
 //! The entries are `Copy`, so that the engine's thread can read them without allocating.
 
+use super::ids::InstrumentIds;
 use crate::config::capacity_fields;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition, trimmed};
 use crate::config::{
@@ -10,7 +11,7 @@ use crate::config::{
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{Bounds, Calendar, RiskBounds, StateMachine};
 use lockstep_record::command::SetDayTimes;
-use lockstep_record::{FirmId, InstrumentId, Sequence, SessionId};
+use lockstep_record::{FirmId, InstrumentId, Locate, Sequence, SessionId, Timestamp};
 use serde::Serialize;
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -36,6 +37,9 @@ pub struct Settings {
     pub(super) day_times: Option<SetDayTimes>,
     /// [`StateMachine::size_limits`] of a new instrument; `None` if they are not known.
     pub(super) size_limits: Option<(u32, u32)>,
+    /// The time of the last batch.
+    pub(super) now: Timestamp,
+    pub(super) instrument_ids: InstrumentIds,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +60,7 @@ pub struct Session {
 pub struct Instrument {
     pub(super) definition: InstrumentDefinition,
     pub(super) schedule: Schedule,
+    pub(super) locate: Locate,
     pub(super) is_retired: bool,
     pub(super) size_limits: Option<(u32, u32)>,
 }
@@ -70,6 +75,8 @@ impl Settings {
             calendar: machine.calendar().copied(),
             day_times: day.open.then_some(day.times),
             size_limits: Some(size_limits(machine, InstrumentId(0))),
+            now: machine.last_timestamp(),
+            instrument_ids: InstrumentIds::of(machine),
         }
     }
 
@@ -129,13 +136,20 @@ impl Session {
 }
 
 impl Instrument {
-    pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
+    /// Reads the instrument that has this locate.
+    pub fn at(machine: &StateMachine, locate: u32) -> Option<Self> {
+        let id = machine.instrument_at(Locate(locate))?.0;
         Some(Self {
             definition: InstrumentDefinition::of(machine, id)?,
             schedule: machine.schedule(InstrumentId(id)).unwrap_or(Schedule::NONE),
+            locate: Locate(locate),
             is_retired: machine.instrument(InstrumentId(id))?.retired,
             size_limits: Some(size_limits(machine, InstrumentId(id))),
         })
+    }
+
+    pub fn id(&self) -> u32 {
+        self.definition.id
     }
 
     pub(super) fn config(&self) -> InstrumentConfig {
@@ -153,21 +167,21 @@ impl VenueDefinition {
     pub fn of(machine: &StateMachine) -> Self {
         let firms = machine.firms().map(|it| it.firm.0);
         let sessions = machine.sessions().map(|it| it.session.0);
-        let instruments = machine.instruments().map(|it| it.instrument.0);
+        let instruments = machine.instruments().map(|it| it.locate.0);
         Self {
             settings: Settings::of(machine),
             firms: firms.filter_map(|id| Firm::of(machine, id)).collect(),
             sessions: sessions.filter_map(|id| Session::of(machine, id)).collect(),
             instruments: instruments
-                .filter_map(|id| Instrument::of(machine, id))
+                .filter_map(|locate| Instrument::at(machine, locate))
                 .collect(),
         }
     }
 
-    /// The id and the symbol of each instrument.
-    pub fn symbols(&self) -> Vec<(u32, String)> {
-        let definitions = self.instruments.iter().map(|it| &it.definition);
-        definitions.map(|it| (it.id, trimmed(&it.symbol))).collect()
+    /// The id, the locate and the symbol of each instrument.
+    pub fn symbols(&self) -> Vec<(InstrumentId, Locate, [u8; 8])> {
+        let names = |it: &Instrument| (InstrumentId(it.id()), it.locate, it.definition.symbol);
+        self.instruments.iter().map(names).collect()
     }
 
     pub(super) fn firm_codes(&self) -> HashMap<u32, String> {
@@ -175,7 +189,7 @@ impl VenueDefinition {
         self.firms.iter().map(code).collect()
     }
 
-    /// The definition as a file, without password hashes and retired instruments. It has every key, so applying it
+    /// The definition as a file, without password hashes and retired or expired instruments. It has every key, so applying it
     /// also undoes later changes. The same revision always gives the same text.
     pub fn export(&self) -> String {
         let settings = &self.settings;

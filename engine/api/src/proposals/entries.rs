@@ -4,7 +4,9 @@ use super::ids::Names;
 use super::{Firm, Instrument, OPERATOR, Plan, Session, Step, VenueDefinition};
 use super::{differences, set_schedule};
 use crate::admin::protocol::{Change, ChangeKind};
-use crate::config::definition::{InstrumentDefinition, SessionDefinition, padded, record, trimmed};
+use crate::config::definition::{
+    Expiry, InstrumentDefinition, SessionDefinition, padded, record, trimmed,
+};
 use crate::config::{
     DayConfig, Entry, FirmConfig, InstrumentConfig, Invalid, LimitsConfig, SessionConfig,
     ThrottleConfig,
@@ -12,6 +14,8 @@ use crate::config::{
 use lockstep_core::PasswordHash;
 use lockstep_core::inspect::Schedule;
 use lockstep_record::command::{DefineFirm, RetireInstrument, SetLimits, SetThrottle};
+use lockstep_record::{Locate, Timestamp};
+use lockstep_runtime::notation::escaped;
 use std::collections::{BTreeMap, HashMap};
 
 /// The firms of the venue and of the file.
@@ -32,9 +36,15 @@ impl Plan {
             section: "firm",
             key: "code",
             id_max: self.bounds.firms_max,
+            instrument_ids: None,
             defined: codes.clone().into_iter().collect(),
         };
-        let resolved = names.resolve(configs.iter().map(|it| (it.id, it.code.clone())))?;
+        let resolved = names.resolve(
+            configs
+                .iter()
+                .map(|it| (it.id, it.code.clone()))
+                .enumerate(),
+        )?;
         for (config, (entry, id)) in configs.iter().zip(resolved) {
             let before = current.get(&id).copied();
             let limits_before = before.map_or(LimitsConfig::default(), |firm| firm.limits);
@@ -75,13 +85,14 @@ impl Plan {
             section: "session",
             key: "user",
             id_max: self.bounds.sessions_max,
+            instrument_ids: None,
             defined: current.iter().map(user).collect(),
         };
         let users = configs
             .iter()
             .map(|it| (it.id, it.user.to_ascii_uppercase()));
         let mut without_password = Vec::new();
-        for (config, (entry, id)) in configs.iter().zip(names.resolve(users)?) {
+        for (config, (entry, id)) in configs.iter().zip(names.resolve(users.enumerate())?) {
             let before = current.remove(&id);
             let changed = session(config, id, before, firms);
             let (after, records) = changed.map_err(|e| entry.invalid(e))?;
@@ -130,13 +141,21 @@ impl Plan {
             section: "instrument",
             key: "symbol",
             id_max: self.bounds.instruments_max,
+            instrument_ids: Some(venue.settings.instrument_ids),
             defined: current.iter().map(symbol).collect(),
         };
-        let resolved = names.resolve(configs.iter().map(|it| (it.id, it.symbol.clone())))?;
-        for (config, (entry, id)) in configs.iter().zip(resolved) {
+        let listed = self.without_ended(configs, venue).into_iter();
+        for (entry, id) in names.resolve(listed.map(|(at, it)| (at, (it.id, it.symbol.clone()))))? {
             let before = current.remove(&id);
-            let changed = instrument(config, id, before, venue.settings.size_limits);
+            let changed = instrument(
+                &configs[entry.index],
+                id,
+                before,
+                venue.settings.size_limits,
+            );
             let (after, records) = changed.map_err(|e| entry.invalid(e))?;
+            let checked = self.check_expiry(&after.definition, venue.settings.now);
+            checked.map_err(|e| entry.invalid(e))?;
             if is_new_calendar || before.is_none_or(|it| it.schedule != after.schedule) {
                 let checked = calendar.check_schedule(&after.schedule);
                 checked.map_err(|e| entry.invalid(e))?;
@@ -159,6 +178,55 @@ impl Plan {
         }
         self.remove("instrument", removals, prune);
         Ok(())
+    }
+
+    /// The entries with their indices, except those of contracts that have ended. A file keeps applying while its
+    /// contracts expire, and never lists one again.
+    fn without_ended<'a>(
+        &mut self,
+        configs: &'a [InstrumentConfig],
+        venue: &VenueDefinition,
+    ) -> Vec<(usize, &'a InstrumentConfig)> {
+        let holders = venue.instruments.iter();
+        let holders: HashMap<_, _> = holders
+            .map(|it| (trimmed(&it.definition.symbol), it))
+            .collect();
+        let has_ended = |config: &InstrumentConfig| {
+            let written = config.fields.expires_at.map(|it| it.0);
+            let is_past = written.flatten().is_some_and(|at| at <= venue.settings.now);
+            holders.get(&config.symbol).map_or(is_past, |holder| {
+                let expires_at = holder.definition.expires_at;
+                let is_same = expires_at.is_some() && written.is_none_or(|at| at == expires_at);
+                holder.is_retired && (is_past || is_same)
+            })
+        };
+        let (ended, listed): (Vec<_>, _) = configs
+            .iter()
+            .enumerate()
+            .partition(|(_, it)| has_ended(it));
+        self.notes.extend(ended.first().map(|(_, first)| {
+            let (count, first) = (ended.len(), escaped(&first.symbol));
+            format!("contracts in the file that have ended are ignored: {count}, first {first}")
+        }));
+        listed
+    }
+
+    fn check_expiry(
+        &self,
+        definition: &InstrumentDefinition,
+        now: Timestamp,
+    ) -> Result<(), String> {
+        let (expiry, time) = (Expiry(definition.expires_at), Expiry(Some(now)));
+        match definition.expires_at {
+            Some(at) if at <= now => Err(format!(
+                "expires_at = {expiry}: must be after {time}, because an instrument with this symbol is trading; \
+                 remove the entry, or end the instrument with `lockstep admin retire`"
+            )),
+            Some(_) if self.risk_bounds.positions_max == 0 => {
+                Err("expires_at requires capacity.positions_max above 0".to_owned())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Adds a step, unless it has no records. `fields` returns the differences, or `None` for a new entry.
@@ -272,7 +340,7 @@ fn instrument(
 ) -> Result<(Instrument, Vec<Vec<u8>>), String> {
     let base = match before {
         Some(before) if before.is_retired => {
-            let what = "symbol: the instrument is retired; remove it from the file, or list it again after the next day has opened";
+            let what = "symbol: the instrument is retired; remove it from the file, or list it again once it is deleted, when the next day begins";
             return Err(what.to_owned());
         }
         Some(before) => *before,
@@ -281,6 +349,7 @@ fn instrument(
             Instrument {
                 definition: InstrumentDefinition::new(id, padded(&config.symbol)),
                 schedule: Schedule::NONE,
+                locate: Locate(0),
                 is_retired: false,
                 size_limits,
             }

@@ -3,7 +3,47 @@
 //! **Invariant:** a file never changes which name an id has. Orders, positions and limits follow the id.
 
 use crate::config::{Entry, Invalid};
+use lockstep_core::StateMachine;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+/// The highest instrument id that an operator may choose. A higher one would use up the ids of later listings.
+const CHOSEN_ID_MAX: u32 = i32::MAX as u32;
+
+/// The instrument ids that a venue has used. They are never reused (decision 0081).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct InstrumentIds {
+    highest: u32,
+    deleted_max: u32,
+}
+
+impl InstrumentIds {
+    pub const EXHAUSTED: &str = "all 4294967295 instrument ids were used, and none is ever reused: this venue cannot list again";
+
+    pub fn of(machine: &StateMachine) -> Self {
+        Self {
+            highest: machine.next_instrument_id().map_or(u32::MAX, |id| id.0 - 1),
+            deleted_max: machine.deleted_instrument_max().0,
+        }
+    }
+
+    /// The ids for new instruments, in the order of allocation. All are above `chosen` too.
+    pub fn free(self, chosen: u32) -> impl Iterator<Item = u32> {
+        (self.highest.max(chosen)..u32::MAX).map(|before| before + 1)
+    }
+
+    /// Checks an id that an operator has chosen for a new instrument.
+    pub fn check_chosen(self, id: u32) -> Result<(), String> {
+        match self.deleted_max {
+            _ if !(1..=CHOSEN_ID_MAX).contains(&id) => Err(format!(
+                "id = {id}: must be 1 to {CHOSEN_ID_MAX}; omit it to get the next id"
+            )),
+            deleted if id <= deleted => Err(format!(
+                "id = {id}: ids are never reused, and instruments up to id {deleted} were deleted; omit it to list a new instrument"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
 
 /// The firms, the sessions or the instruments of a venue.
 pub(super) struct Names {
@@ -11,21 +51,24 @@ pub(super) struct Names {
     pub section: &'static str,
     /// The key that holds the name.
     pub key: &'static str,
+    /// The capacity for such entries. It also limits the ids of firms and sessions.
     pub id_max: u32,
+    /// `None` for firms and sessions.
+    pub instrument_ids: Option<InstrumentIds>,
     pub defined: BTreeMap<u32, String>,
 }
 
 impl Names {
-    /// Returns the location and the id of each entry, given as its optional id and its name.
+    /// Returns the location and the id of each entry, given as its index in the file, its optional id and its name.
     pub fn resolve(
         &self,
-        entries: impl Iterator<Item = (Option<u32>, String)>,
+        entries: impl Iterator<Item = (usize, (Option<u32>, String))>,
     ) -> Result<Vec<(Entry, u32)>, Invalid> {
         let (section, key) = (self.section, self.key);
         let ids: HashMap<&String, u32> = self.defined.iter().map(|(id, it)| (it, *id)).collect();
         let mut used: BTreeSet<u32> = self.defined.keys().copied().collect();
         let (mut names, mut resolved) = (HashSet::new(), Vec::new());
-        for (index, (written, name)) in entries.enumerate() {
+        for (index, (written, name)) in entries {
             let current = ids.get(&name).copied();
             let entry = Entry {
                 section,
@@ -44,6 +87,10 @@ impl Names {
             }
             resolved.push((entry, written.or(current)));
         }
+        if let Some(ids) = self.instrument_ids {
+            return self
+                .allocate_instruments(resolved, ids.free(used.last().copied().unwrap_or(0)));
+        }
         let mut free = free_ids(&used, self.id_max);
         let allocate = |(entry, id): (Entry, Option<u32>)| match id.or_else(|| free.next()) {
             Some(id) => Ok((entry, id)),
@@ -51,6 +98,28 @@ impl Names {
                 "all {} ids are in use: raise capacity.{section}s_max",
                 self.id_max
             ))),
+        };
+        resolved.into_iter().map(allocate).collect()
+    }
+
+    fn allocate_instruments(
+        &self,
+        resolved: Vec<(Entry, Option<u32>)>,
+        mut free: impl Iterator<Item = u32>,
+    ) -> Result<Vec<(Entry, u32)>, Invalid> {
+        let (mut count, count_max) = (self.defined.len(), self.id_max);
+        let allocate = |(entry, id): (Entry, Option<u32>)| {
+            let Some(id) = id.or_else(|| free.next()) else {
+                return Err(entry.invalid(InstrumentIds::EXHAUSTED.to_owned()));
+            };
+            count += usize::from(!self.defined.contains_key(&id));
+            if count > count_max as usize {
+                return Err(entry.invalid(format!(
+                    "all {count_max} locates are in use, also by retired and unsettled instruments: raise \
+                     capacity.instruments_max"
+                )));
+            }
+            Ok((entry, id))
         };
         resolved.into_iter().map(allocate).collect()
     }
@@ -69,6 +138,9 @@ impl Names {
                  `lockstep admin define {section} --rename`"
             ));
         }
+        if let Some(ids) = self.instrument_ids {
+            return ids.check_chosen(id);
+        }
         if !(1..=id_max).contains(&id) {
             return Err(format!(
                 "id = {id}: must be 1 to {id_max} (capacity.{section}s_max)"
@@ -78,8 +150,7 @@ impl Names {
     }
 }
 
-/// The unused ids in the order of allocation: first those above the highest used one, so that the id of a retired
-/// instrument is reused as late as possible.
+/// The unused ids of firms or sessions in the order of allocation: first those above the highest used one.
 pub fn free_ids(used: &BTreeSet<u32>, id_max: u32) -> impl Iterator<Item = u32> {
     let highest = used.last().copied().unwrap_or(0);
     let gaps = (1..highest).filter(|id| !used.contains(id));

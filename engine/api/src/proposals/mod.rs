@@ -15,7 +15,7 @@ use crate::config::definition::{self, record};
 use crate::config::{DayConfig, DefinitionFile, Entry, Invalid};
 use crate::day;
 pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
-pub use ids::free_ids;
+pub use ids::{InstrumentIds, free_ids};
 use lockstep_core::{Bounds, RiskBounds};
 use lockstep_record::Sequence;
 use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};

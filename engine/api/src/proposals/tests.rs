@@ -3,7 +3,7 @@ use crate::config::Config;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
-use lockstep_record::command::{DefineFirm, RetireInstrument};
+use lockstep_record::command::{DayClose, DayOpen, DefineFirm, RetireInstrument, SettleInstrument};
 use lockstep_record::event::NullSink;
 use lockstep_record::{BatchInfo, InstrumentId, LogIndex, SessionId, Term, Timestamp};
 use proptest::prelude::*;
@@ -355,4 +355,53 @@ fn calendar_survives_its_record() {
         let logged = DayConfig::of(venue.0.calendar().unwrap());
         assert_eq!(logged, Ok(calendar));
     }
+}
+
+/// Regression: an old file listed an expired contract again.
+#[test]
+fn a_file_never_lists_an_expired_contract_again() {
+    let mut venue = Venue::new();
+    let contract = |ns: u64| {
+        let at = definition::Expiry(Some(Timestamp(ns)));
+        format!("instrument = [{{ symbol = \"WINS\", expires_at = \"{at}\" }}]")
+    };
+    let old = contract(venue.0.last_timestamp().0 + 2);
+    assert_eq!(venue.apply(&old, false), ["Add instrument WINS (id 4)"]);
+    let is_ignored = |venue: &Venue| {
+        let plan = venue.plan(&old, false).unwrap();
+        plan.is_empty() && plan.notes[0].contains("have ended are ignored: 1, first WINS")
+    };
+    let settle = SettleInstrument {
+        price: 0,
+        instrument: 4,
+        _reserved: 0,
+    };
+    venue.send(&[record(&settle, &[], "")]);
+    assert!(is_ignored(&venue) && !venue.definition().export().contains("WINS"));
+    for date in [19_700_101, 19_700_102] {
+        let open = day::day_open(&day::venue_day(&DayConfig::default(), date).unwrap());
+        let open = DayOpen {
+            midnight: 0,
+            ..open
+        };
+        venue.send(&[
+            record(&open, &[], ""),
+            record(&DayClose { _reserved: 0 }, &[], ""),
+        ]);
+    }
+    assert!(venue.0.instrument(InstrumentId(4)).is_none() && is_ignored(&venue));
+    let error = venue
+        .plan("instrument = [{ symbol = \"D\", id = 4 }]", false)
+        .unwrap_err();
+    assert!(error.contains("id = 4: ids are never reused"), "{error}");
+    // The symbol is free, but the old file must not change its new holder.
+    assert_eq!(
+        venue.apply(&contract(1 << 60), false),
+        ["Add instrument WINS (id 5)"]
+    );
+    let error = venue.plan(&old, false).unwrap_err();
+    assert!(
+        error.contains("an instrument with this symbol is trading"),
+        "{error}"
+    );
 }

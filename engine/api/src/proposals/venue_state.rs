@@ -1,10 +1,11 @@
 //! Reads the current definitions, from a state machine or from the running engine.
 
+use super::ids::InstrumentIds;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_core::inspect::Schedule;
 use lockstep_core::{Bounds, Limits, StateMachine};
 use lockstep_record::command::{DefineFirm, SetSchedule};
-use lockstep_record::{FirmId, InstrumentId, SessionId};
+use lockstep_record::{FirmId, SessionId};
 
 /// Read access to the definitions. It is async because the admin worker must wait for the engine; a
 /// state machine completes immediately.
@@ -15,6 +16,7 @@ use lockstep_record::{FirmId, InstrumentId, SessionId};
 pub trait VenueState {
     /// The id for a new entry; `None` if all are in use.
     async fn free_id(&self, table: Table) -> Option<u32>;
+    async fn used_instrument_ids(&self) -> InstrumentIds;
     async fn firm(&self, id: u32) -> Option<DefineFirm>;
     async fn session(&self, id: u32) -> Option<SessionDefinition>;
     async fn instrument(&self, id: u32) -> Option<InstrumentDefinition>;
@@ -30,12 +32,11 @@ pub trait VenueState {
     async fn firm_limits(&self, id: u32) -> Option<Limits>;
 }
 
-/// A kind of entry that has ids of its own.
+/// A kind of entry whose ids index a table.
 #[derive(Clone, Copy, Debug)]
 pub enum Table {
     Firm,
     Session,
-    Instrument,
 }
 
 impl Table {
@@ -43,7 +44,6 @@ impl Table {
         match self {
             Self::Firm => bounds.firms_max,
             Self::Session => bounds.sessions_max,
-            Self::Instrument => bounds.instruments_max,
         }
     }
 
@@ -52,7 +52,6 @@ impl Table {
         match self {
             Self::Firm => machine.firm_of(id).is_some(),
             Self::Session => machine.session(SessionId(id)).is_some(),
-            Self::Instrument => machine.instrument(InstrumentId(id)).is_some(),
         }
     }
 }
@@ -83,6 +82,10 @@ impl VenueState for StateMachine {
         let id_max = table.id_max(&self.bounds());
         let used = (1..=id_max).filter(|id| table.has(self, *id)).collect();
         super::free_ids(&used, id_max).next()
+    }
+
+    async fn used_instrument_ids(&self) -> InstrumentIds {
+        InstrumentIds::of(self)
     }
 
     async fn firm(&self, id: u32) -> Option<DefineFirm> {

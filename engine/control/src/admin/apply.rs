@@ -12,7 +12,6 @@ use lockstep_api::proposals::{self, Firm, Instrument, Plan, Session, Settings, V
 use lockstep_core::StateMachine;
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::Sequence;
-use lockstep_runtime::event_log;
 use lockstep_runtime::notation::escaped;
 
 /// The text in one page of an export, in bytes.
@@ -59,8 +58,7 @@ impl CommandContext {
             plan.revision = request.revision.map_or(plan.revision, Sequence);
             let locate = |why: Invalid| in_file(&why.in_text(&text));
             result.records = vec![self.commit(&plan, identity, locate).await];
-            let instruments = plan.changes().filter(|it| it.section == "instrument");
-            let ids = instruments.filter_map(|it| it.id).collect();
+            let ids = changed_instruments(&plan);
             result
                 .notes
                 .extend(views::collar_warning(&self.queries, ids).await);
@@ -78,7 +76,7 @@ impl CommandContext {
         let mut staged = self.apply(&plan.staged(), identity).await;
         let mut commit = staged.pop().expect("a plan with changes has a commit");
         if commit.outcome == RecordOutcome::Applied {
-            log_changes(plan, commit.sequence);
+            log_changes(&self.queries, plan, commit.sequence).await;
         } else if let Some(reason) = commit.reason.take() {
             let position = self.queries.ask(None, |machine: &StateMachine, position| {
                 *position = machine.refused_definition();
@@ -114,11 +112,14 @@ impl CommandContext {
     }
 }
 
-/// Reports an applied plan in the event log, and registers its symbols there.
-pub(super) fn log_changes(plan: &Plan, sequence: u64) {
+fn changed_instruments(plan: &Plan) -> Vec<u32> {
     let instruments = plan.changes().filter(|it| it.section == "instrument");
-    let symbols = instruments.filter_map(|it| it.id.zip(it.name.clone()));
-    event_log::name_instruments(symbols.collect());
+    instruments.filter_map(|it| it.id).collect()
+}
+
+/// Reports an applied plan in the event log, and registers its symbols there.
+pub(super) async fn log_changes(queries: &EngineQueries, plan: &Plan, sequence: u64) {
+    views::name_in_event_log(queries, &changed_instruments(plan)).await;
     for change in plan.changes().take(LOGGED_MAX) {
         let (kind, fields) = (views::lower(change.kind), change.fields.join(", "));
         tracing::info!(
@@ -135,12 +136,13 @@ pub(super) fn log_changes(plan: &Plan, sequence: u64) {
 pub(super) async fn read_definition(queries: &EngineQueries) -> Result<VenueDefinition, Problem> {
     let settings = read_settings(queries).await?;
     let bounds = settings.bounds;
-    let venue = VenueDefinition {
+    let mut venue = VenueDefinition {
         settings,
         firms: read_all(queries, bounds.firms_max, Firm::of).await?,
         sessions: read_all(queries, bounds.sessions_max, Session::of).await?,
-        instruments: read_all(queries, bounds.instruments_max, Instrument::of).await?,
+        instruments: read_all(queries, bounds.instruments_max, Instrument::at).await?,
     };
+    venue.instruments.sort_by_key(Instrument::id);
     if read_settings(queries).await?.revision != settings.revision {
         let what = "the venue's definition changed while it was being read; repeat the command";
         return Err(Problem::new(ProblemCode::Refused, what));

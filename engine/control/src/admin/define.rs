@@ -9,7 +9,7 @@ use lockstep_api::config::definition::{
     InstrumentDefinition, PermittedFirms, SessionDefinition, permitted_firms, trimmed,
 };
 use lockstep_api::config::{Secret, parse_hash};
-use lockstep_api::proposals::{Table, VenueState};
+use lockstep_api::proposals::{InstrumentIds, Table, VenueState};
 use lockstep_core::{PERMITTED_FIRMS_MAX, PasswordHash};
 use lockstep_record::command as body;
 
@@ -18,7 +18,7 @@ pub(super) async fn firm(define: &DefineFirm, known: &impl VenueState) -> Result
     let named = known.find_firm(&define.code).await;
     let id = id_of(Table::Firm, define.id.or(named), known).await?;
     let current = known.firm(id).await.map(|firm| firm.code);
-    check_name(Table::Firm, id, current.zip(Some(code)), define.rename)?;
+    check_name("firm", id, current.zip(Some(code)), define.rename)?;
     Ok(unsigned(&body::DefineFirm { firm: id, code }))
 }
 
@@ -38,15 +38,14 @@ async fn id_of(table: Table, id: Option<u32>, known: &impl VenueState) -> Result
 
 /// Checks that an id gets another name only on request. `names` are the current and the given one.
 fn check_name<const N: usize>(
-    table: Table,
+    entry: &str,
     id: u32,
     names: Option<([u8; N], [u8; N])>,
     may_rename: bool,
 ) -> Result<(), Problem> {
     match names {
         Some((current, given)) if current != given && !may_rename => Err(malformed(format!(
-            "{} id {id} belongs to {}: omit the id to define {} under a free one, or add --rename",
-            views::lower(table),
+            "{entry} id {id} belongs to {}: omit the id to define {} under a free one, or add --rename",
             trimmed(&current),
             trimmed(&given),
         ))),
@@ -84,7 +83,7 @@ pub(super) async fn session(
     };
     let current = known.session(id).await;
     let names = current.map(|it| it.user).zip(user);
-    check_name(Table::Session, id, names, define.rename)?;
+    check_name("session", id, names, define.rename)?;
     let firm = required(firm.or(current.map(|c| c.firm)), "session", id, "firm")?;
     let user = required(user.or(current.map(|c| c.user)), "session", id, "user")?;
     let current = current.unwrap_or(SessionDefinition::new(id, firm, user));
@@ -129,10 +128,15 @@ pub(super) async fn instrument(
         (None, Some(symbol)) => known.find_instrument(symbol).await,
         (id, _) => id,
     };
-    let id = id_of(Table::Instrument, named, known).await?;
+    let ids = known.used_instrument_ids().await;
+    let id = named.or_else(|| ids.free(0).next());
+    let id = id.ok_or_else(|| malformed(InstrumentIds::EXHAUSTED))?;
     let current = known.instrument(id).await;
+    if current.is_none() && define.id.is_some() {
+        ids.check_chosen(id).map_err(malformed)?;
+    }
     let names = current.map(|it| it.symbol).zip(symbol);
-    check_name(Table::Instrument, id, names, define.rename)?;
+    check_name("instrument", id, names, define.rename)?;
     let symbol = required(
         symbol.or(current.map(|c| c.symbol)),
         "instrument",

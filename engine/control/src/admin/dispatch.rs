@@ -190,7 +190,7 @@ impl CommandContext {
             if let Some(symbol) = &define.symbol
                 && let Ok(found) = views::find_instrument(&self.queries, symbol).await
             {
-                event_log::name_instruments(vec![(found.0, symbol.clone())]);
+                views::name_in_event_log(&self.queries, &[found.0]).await;
                 id = Some(found.0);
             }
             let warning = views::collar_warning(&self.queries, Vec::from_iter(id)).await;
@@ -261,6 +261,7 @@ impl CommandContext {
             sessions: counts.sessions,
             sessions_connected: counts.sessions_connected,
             instruments: counts.instruments,
+            contracts_unsettled: counts.contracts_unsettled,
             stale: summary.counters.stale,
             refused: summary.counters.refused,
             silent: summary.counters.silent,

@@ -2,7 +2,7 @@
 
 use super::views;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
-use lockstep_api::proposals::{Table, VenueState, free_ids};
+use lockstep_api::proposals::{InstrumentIds, Table, VenueState, free_ids};
 use lockstep_core::{Limits, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command::DefineFirm;
@@ -57,6 +57,11 @@ impl VenueState for EngineState<'_> {
         let used = views::scan(self.queries, 1..=id_max, used, add).await;
         self.failed.fetch_or(used.is_err(), Ordering::Relaxed);
         free_ids(&used.ok()?.into_iter().collect(), id_max).next()
+    }
+
+    async fn used_instrument_ids(&self) -> InstrumentIds {
+        let ids = self.ask(|machine| Some(InstrumentIds::of(machine)));
+        ids.await.unwrap_or_default()
     }
 
     async fn firm(&self, id: u32) -> Option<DefineFirm> {

@@ -67,7 +67,7 @@ impl CommandContext {
                 match results.last() {
                     Some(None) => return false,
                     Some(Some(commit)) if commit.refusal.is_none() => {
-                        log_changes(&plan, commit.sequence.0);
+                        log_changes(&self.queries, &plan, commit.sequence.0).await;
                     }
                     _ => {}
                 }

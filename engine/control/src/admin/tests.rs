@@ -370,6 +370,26 @@ fn halt_all_skips_retired_instruments() {
     );
 }
 
+#[test]
+fn a_contract_is_listed_under_the_next_id_and_settled_after_its_end() {
+    let mut venue = Venue::new();
+    venue.accepts(r#"{"define_instrument":{"id":70000,"symbol":"FAR"}}"#);
+    venue.accepts(r#"{"define_instrument":{"symbol":"WINS","expires_at":"2100-01-01T00:00:00Z"}}"#);
+    let settle = r#"{"settle_instrument":{"symbol":"WINS","price":"-5.25"}}"#;
+    venue.refuses(settle, Refusal::NotExpired);
+    venue.accepts(r#"{"retire_instrument":{"symbol":"WINS"}}"#);
+    venue.accepts(settle);
+    let contract = venue
+        .machine
+        .instrument(lockstep_record::InstrumentId(70_001))
+        .unwrap();
+    assert_eq!(
+        contract.settlement_price.map(|price| price.0),
+        Some(-52_500)
+    );
+    assert_eq!(contract.locate.0, 4);
+}
+
 /// Regression: a used id with a new symbol silently renamed the old contract, which kept its positions.
 #[test]
 fn ids_are_optional_and_renamed_only_on_request() {

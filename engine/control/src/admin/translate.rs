@@ -8,7 +8,7 @@ use super::views::{self, not_found};
 use super::{define, feature};
 use lockstep_api::admin::protocol::{
     Auction, Command, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule,
-    SetState, StartAuction, State,
+    SetState, SettleInstrument, StartAuction, State,
 };
 use lockstep_api::proposals::{self, VenueState};
 use lockstep_record::command as body;
@@ -49,6 +49,7 @@ pub async fn records(
             instrument: instrument_id(&retire.symbol, known).await?,
             _reserved: [0; 4],
         }),
+        Command::SettleInstrument(settle) => settle_instrument(settle, known).await?,
         Command::DefineFirm(define) => define::firm(define, known).await?,
         Command::DefineSession(define) => define::session(define, known).await?,
         Command::DefineInstrument(define) => define::instrument(define, known).await?,
@@ -298,6 +299,20 @@ async fn session_id(session: &IdOrName, known: &impl VenueState) -> Result<u32, 
             .await
             .ok_or_else(|| views::unknown_user(user)),
     }
+}
+
+async fn settle_instrument(
+    settle: &SettleInstrument,
+    known: &impl VenueState,
+) -> Result<Vec<u8>, Problem> {
+    let instrument = instrument_id(&settle.symbol, known).await?;
+    let price = settle.price.parse::<lockstep_runtime::notation::Decimal>();
+    let price = price.and_then(|price| price.to_price(lockstep_record::Scale::DEFAULT));
+    Ok(unsigned(&body::SettleInstrument {
+        price: price.map_err(|why| malformed(format!("price: {why}")))?,
+        instrument,
+        _reserved: 0,
+    }))
 }
 
 async fn instrument_id(symbol: &str, known: &impl VenueState) -> Result<u32, Problem> {

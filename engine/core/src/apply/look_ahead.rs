@@ -234,7 +234,7 @@ impl StateMachine {
     fn warm_lookups(&self, peek: &RawFields) -> Resolved {
         Resolved {
             bucket: self.warm_owner(peek.session, peek.number),
-            symbol: self.instruments.warm_symbol(peek.symbol),
+            symbol: self.instruments.symbols.warm(peek.symbol),
             session: peek.session,
             side: select_unpredictable(peek.side == b'B', Side::Buy, Side::Sell),
             price: peek.price,
@@ -261,7 +261,7 @@ impl StateMachine {
         let (firm, last_order) = self.sessions.peek(resolved.session);
         resolved.firm = firm;
         prefetch(&self.details, last_order as usize);
-        resolved.instrument = self.instruments.peek(resolved.symbol);
+        resolved.instrument = self.instruments.symbols.peek(resolved.symbol);
         self.instruments
             .warm(resolved.instrument, lane(resolved.side, false));
     }

@@ -15,7 +15,8 @@ use lockstep_record::command::{
     ReportMember, ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetCalendar,
     SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
     SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice,
-    SetRiskBounds, SetSchedule, SetThrottle, SkipRecord, StartAuction, StartTimeline,
+    SetRiskBounds, SetSchedule, SetThrottle, SettleInstrument, SkipRecord, StartAuction,
+    StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -160,6 +161,9 @@ impl StateMachine {
             Kind::SET_POSITION => self.operator::<SetPosition, S>(record, out, Self::set_position),
             Kind::RETIRE_INSTRUMENT => {
                 self.operator::<RetireInstrument, S>(record, out, Self::retire_instrument)
+            }
+            Kind::SETTLE_INSTRUMENT => {
+                self.operator::<SettleInstrument, S>(record, out, Self::settle_instrument)
             }
             Kind::SET_RISK_BOUNDS => {
                 let mut beyond = None;

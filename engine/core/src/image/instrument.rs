@@ -3,10 +3,11 @@
 use super::Walk;
 use crate::book::allocation::Allocation;
 use crate::state::instrument::Instrument;
-use crate::state::schedule::{AuctionRules, Phase, Schedule};
+use crate::state::schedule::{AuctionRules, Contract, Phase, Schedule};
 use crate::state::statistics::Statistics;
 use crate::state::tick::{TICK_BANDS_MAX, TickBand, TickTable};
 use crate::state::trading_state::TradingState;
+use lockstep_record::{Price, Timestamp};
 
 pub(super) fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument) {
     let Instrument {
@@ -99,6 +100,7 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
         indicates,
         rules,
         reference_price,
+        contract,
         call: _, // written level by level after the instrument's own book
         close: _,
     } = phase;
@@ -124,9 +126,23 @@ pub(super) fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
     walk.u64(&mut indicates.0);
     walk_rules(walk, rules);
     walk.i32(&mut reference_price.0);
+    walk_contract(walk, contract);
     if !phase.is_legal() {
         walk.refuse("a schedule or an auction rule is invalid");
     }
+}
+
+fn walk_contract(walk: &mut impl Walk, contract: &mut Contract) {
+    let Contract {
+        expires_at,
+        settlement_price,
+    } = contract;
+    let mut time = expires_at.map_or(0, |time| time.0);
+    walk.u64(&mut time);
+    *expires_at = (time != 0).then_some(Timestamp(time));
+    let mut bits = settlement_price.unwrap_or(Price::NONE).0.cast_unsigned();
+    walk.u64(&mut bits);
+    *settlement_price = Some(Price(bits.cast_signed())).filter(|price| *price != Price::NONE);
 }
 
 pub(super) fn walk_rules(walk: &mut impl Walk, rules: &mut AuctionRules) {

@@ -35,7 +35,7 @@ use crate::view::invariants::{Counted, Part};
 use alloc::vec::Vec;
 use core::hint::black_box;
 use lockstep_record::event::CancelReason;
-use lockstep_record::{FirmId, Locate, SessionId, Timestamp};
+use lockstep_record::{FirmId, InstrumentId, Locate, SessionId, Timestamp};
 
 pub(super) type Loaded = Result<(), LoadError>;
 
@@ -210,11 +210,12 @@ impl StateMachine {
     }
 
     fn read_books(&mut self, reader: &mut Reader<'_>, references: &mut References) -> Loaded {
+        self.instruments.locates.deleted_max = InstrumentId(reader.get()?);
         let mut last = Locate(0);
         for _ in 0..reader.get()? {
             let id = Locate(reader.get()?);
             if id <= last {
-                return Err(reader.invalid("instruments are not sorted by id"));
+                return Err(reader.invalid("instruments are not sorted by locate"));
             }
             self.read_book(id, reader, references)?;
             last = id;
@@ -229,8 +230,13 @@ impl StateMachine {
         references: &mut References,
     ) -> Loaded {
         if !self.instruments.in_bounds(id) {
-            return Err(reader.invalid("an instrument id is out of range"));
+            return Err(reader.invalid("a locate is out of range"));
         }
+        let listed = InstrumentId(reader.get()?);
+        if listed.0 == 0 || self.instruments.locate(listed) != Locate(0) {
+            return Err(reader.invalid("an instrument id is 0 or a duplicate"));
+        }
+        self.instruments.list(listed, id);
         let mut instrument = *self.instruments.get(id);
         walk_instrument(reader, &mut instrument);
         walk_ticks(reader, self.ticks.get_mut(id));

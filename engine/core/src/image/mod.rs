@@ -278,6 +278,7 @@ impl StateMachine {
     }
 
     fn write_books(&self, writer: &mut Writer<'_>) {
+        writer.put(self.instruments.locates.deleted_max.0);
         writer.put(self.instruments.defined().count() as u32);
         for id in self.instruments.defined() {
             self.write_book(id, writer);
@@ -287,6 +288,7 @@ impl StateMachine {
     fn write_book(&self, id: Locate, writer: &mut Writer<'_>) {
         let mut instrument = *self.instruments.get(id);
         writer.put(id.0);
+        writer.put(self.instruments.id(id).0);
         walk_instrument(writer, &mut instrument);
         walk_ticks(writer, &mut self.ticks.get(id).clone());
         walk_phase(writer, &mut self.instruments.phase(id).clone());

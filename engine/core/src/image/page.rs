@@ -89,12 +89,14 @@ impl StateMachine {
             );
             walk_counters(writer, &mut self.counters.clone());
             self.write_rates(writer);
+            writer.put(self.instruments.locates.deleted_max.0);
         }
         let end = self.instruments.id_end().min(from + SKIPPED_MAX);
         let is_defined = |id: &u32| self.instruments.is_defined(Locate(*id));
         let found = (from.max(1)..end).find(is_defined);
         if let Some(id) = found.map(Locate) {
             writer.put(id.0);
+            writer.put(self.instruments.id(id).0);
             walk_instrument(writer, &mut self.instruments.get(id).clone());
             walk_ticks(writer, &mut self.ticks.get(id).clone());
             walk_phase(writer, &mut self.instruments.phase(id).clone());

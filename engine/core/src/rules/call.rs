@@ -80,10 +80,10 @@ impl StateMachine {
         self.timers.set(id, time);
     }
 
-    /// The instrument's next event: the end of its call phase, its schedule or an indication.
+    /// The instrument's next event: the end of its call phase, its schedule, its expiry or an indication.
     pub(crate) fn next_time(&self, id: Locate) -> Option<Timestamp> {
         let phase = self.instruments.phase(id);
-        if !self.day.open {
+        if !self.day.open || !self.instruments.is_live(id) {
             return None;
         }
         let scheduled = phase.scheduled(&self.day.times).map(|(time, _)| time);
@@ -91,6 +91,7 @@ impl StateMachine {
             .into_iter()
             .filter(|time| *time != Timestamp(0))
             .chain(scheduled)
+            .chain(phase.contract.expires_at)
             .min()
     }
 }

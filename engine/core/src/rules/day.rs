@@ -68,6 +68,7 @@ impl StateMachine {
             session_name,
         };
         self.begin_day(&opened, is_next, out);
+        self.expire_overdue_contracts(out);
         self.expire(out);
         self.cancel_killed(out);
         self.withdraw_orders(out);

@@ -20,7 +20,7 @@ use lockstep_record::command::{
     ArchivedDefineFirm, ArchivedDefineInstrument, ArchivedDefineSession,
 };
 use lockstep_record::event::{Event, EventSink, Refusal, SystemEventCode};
-use lockstep_record::{FirmId, Locate, PartTag, Record, SessionId};
+use lockstep_record::{FirmId, InstrumentId, Locate, PartTag, Record, SessionId};
 
 impl StateMachine {
     pub(crate) fn define_firm<S: EventSink>(
@@ -196,16 +196,16 @@ impl StateMachine {
         &mut self,
         record: &Record<'_>,
         body: &ArchivedDefineInstrument,
-        _: &mut Outbox<'_, S>,
+        out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let id = self.locate(body.instrument.to_native());
         let (grid, ticks, allocation, rules) =
             self.check_instrument(record, body, &self.nothing_pending())?;
         let entry = self.check_directory_entry(record, body, &self.nothing_pending())?;
-        if !self.instruments.is_defined(id) {
-            // The locate may still have positions of the instrument that the last roll freed.
-            self.purge_positions(usize::MAX);
-        }
+        let expires_at = self.check_expires_at(record, &self.nothing_pending())?;
+        let id = match self.locate(body.instrument.to_native()) {
+            Locate(0) => self.list_instrument(InstrumentId(body.instrument.to_native()), out),
+            locate => locate,
+        };
         self.set_allocation(id, allocation);
         self.instruments
             .define(id, body.symbol, grid, body.lot_size.to_native());
@@ -218,6 +218,8 @@ impl StateMachine {
             self.instruments.phase_mut(id).reference_price = OptionalPrice::NONE;
         }
         self.set_directory_entry(id, entry);
+        self.instruments.phase_mut(id).contract.expires_at = expires_at;
+        self.arm(id);
         Ok(())
     }
 
@@ -230,23 +232,11 @@ impl StateMachine {
     ) -> Result<(Grid, TickTable, Allocation, AuctionRules), Refusal> {
         let id = self.locate(body.instrument.to_native());
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
-        let id_max = pending.bounds.instruments_max;
-        check_id(id.0, id_max, Refusal::InstrumentCapacity)?;
+        let instrument = InstrumentId(body.instrument.to_native());
+        self.check_identity(instrument, body.symbol, pending)?;
+        self.check_expires_at(record, pending)?;
         if body.symbol == [b' '; 8] || !(1..=TICK_MAX).contains(&tick_size) || lot_size == 0 {
             return Err(Refusal::Value);
-        }
-        let is_retired = |id: Locate| {
-            pending.retired.contains(&id.0)
-                || self.instruments.is_defined(id) && self.instruments.get(id).retired
-        };
-        let holder = self.instruments.find(body.symbol);
-        if is_retired(id) || holder.is_some_and(is_retired) {
-            return Err(Refusal::Retired);
-        }
-        if holder.is_some_and(|holder| holder != id)
-            || pending.instruments.is_taken(body.symbol, id.0)
-        {
-            return Err(Refusal::Taken);
         }
         let ticks = TickTable::read(record, tick_size, PRICE_CEILING).ok_or(Refusal::Value)?;
         let allocation = allocation_of(record).ok_or(Refusal::Value)?;
@@ -257,11 +247,7 @@ impl StateMachine {
         if grid.is_signed() && rules.has_percent_collar() {
             return Err(Refusal::PercentCollar);
         }
-        let has_orders = self.instruments.is_defined(id)
-            && (!self.instruments.is_empty(id)
-                || self.stops.any_of(id.0)
-                || self.pegs.any_of(id.0));
-        if has_orders {
+        if self.instruments.is_defined(id) && self.has_orders(id) {
             let now = self.instruments.get(id);
             let is_fixed = self.day.open && !self.features.live_allocation;
             if now.grid() != grid
@@ -272,6 +258,41 @@ impl StateMachine {
             }
         }
         Ok((grid, ticks, allocation, rules))
+    }
+
+    /// Checks that a definition may use this id and symbol, and that a new instrument has a locate.
+    fn check_identity(
+        &self,
+        id: InstrumentId,
+        symbol: [u8; 8],
+        pending: &Pending,
+    ) -> Result<(), Refusal> {
+        if id.0 == 0 {
+            return Err(Refusal::OutOfBounds);
+        }
+        let locates = &self.instruments.locates;
+        if !self.has_instrument(id, pending) {
+            if id <= locates.deleted_max {
+                return Err(Refusal::InstrumentIdUsed);
+            }
+            if locates.count() + pending.listed >= pending.bounds.instruments_max {
+                return Err(Refusal::InstrumentCapacity);
+            }
+        }
+        let has_ended = |id: InstrumentId| {
+            pending.retired.contains(&id.0) || self.has_ended(locates.locate(id))
+        };
+        let holder = self
+            .instruments
+            .find(symbol)
+            .map(|locate| locates.id(locate));
+        if has_ended(id) || holder.is_some_and(has_ended) {
+            return Err(Refusal::Retired);
+        }
+        if holder.is_some_and(|holder| holder != id) || pending.instruments.is_taken(symbol, id.0) {
+            return Err(Refusal::Taken);
+        }
+        Ok(())
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod cancel;
 pub(crate) mod collar;
 pub(crate) mod confirmation;
 pub(crate) mod connection;
+pub(crate) mod contract;
 pub(crate) mod day;
 pub(crate) mod definition;
 pub(crate) mod entry;

@@ -22,6 +22,7 @@ const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::ORDER_QUANTITY_MAX,
     PartTag::QUANTITY_EXPONENT,
     PartTag::RATE,
+    PartTag::EXPIRES_AT,
     PartTag::SELF_TRADE_GROUP,
     PartTag::SELF_TRADE_MODE,
     PartTag::ALLOCATION,

@@ -16,7 +16,7 @@ impl StateMachine {
         &mut self,
         _: &Record<'_>,
         body: &ArchivedSetPosition,
-        _: &mut Outbox<'_, S>,
+        out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let firm = FirmId(body.firm.to_native());
         let instrument = self.locate(body.instrument.to_native());
@@ -27,6 +27,7 @@ impl StateMachine {
             Some(position) => {
                 position.carried = i128::from(body.position.to_native());
                 self.directory.set_used(instrument, true);
+                self.report_settlement(instrument, out);
                 Ok(())
             }
             None => Err(Refusal::PositionCapacity),
@@ -87,6 +88,7 @@ impl StateMachine {
             let session = owner_session(side.owner);
             out.deliver(&mut self.sessions, session, Event::Broken(&broken));
         }
+        self.report_settlement(trade.instrument, out);
         Ok(())
     }
 

@@ -1,19 +1,36 @@
-//! Removes instruments from trading.
+//! The beginning and the end of an instrument's hold on a locate (decision 0081).
 //!
-//! The instrument's orders are cancelled immediately. Its id and symbol become free when the next
-//! day opens, so that they identify only one instrument on any day.
+//! A retired instrument is closed for good and loses its orders. It is deleted when a later day begins, so that its
+//! symbol and its locate identify only one instrument on any day. Its id is never used again.
 
+use crate::book::allocation::Allocation;
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::machine::StateMachine;
-use crate::state::sweep::OrderFilter;
-use crate::state::tick::TickTable;
-use crate::table::NONE;
 use lockstep_record::command::ArchivedRetireInstrument;
-use lockstep_record::event::{CancelReason, EventSink, Refusal};
-use lockstep_record::{InstrumentId, Locate, Record, SessionId};
+use lockstep_record::event::{EventSink, Refusal};
+use lockstep_record::{InstrumentId, Locate, Record};
 
 impl StateMachine {
+    /// Gives a new instrument a locate, and clears all that an earlier holder left there.
+    pub(crate) fn list_instrument<S: EventSink>(
+        &mut self,
+        id: InstrumentId,
+        out: &mut Outbox<'_, S>,
+    ) -> Locate {
+        let locate = self.instruments.locates.choose(id);
+        let locate = locate.expect("the capacity was checked");
+        self.set_allocation(locate, Allocation::PriceTime);
+        self.pegs.unsettle(locate.0);
+        self.expiry.set_retired(locate, false);
+        // The locate may still have positions of the instrument that the last roll deleted.
+        self.purge_positions(usize::MAX);
+        self.remove_directory_entry(locate);
+        self.instruments.list(id, locate);
+        out.sink.listed(id, locate);
+        locate
+    }
+
     pub(crate) fn retire_instrument<S: EventSink>(
         &mut self,
         _: &Record<'_>,
@@ -21,65 +38,41 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let id = self.locate(body.instrument.to_native());
-        let filter = self.check_retire(body, &self.nothing_pending())?;
-        self.instruments.get_mut(id).retired = true;
-        for session in (1..self.sessions.id_end()).map(SessionId) {
-            self.cancel_all(session, &filter, CancelReason::Supervisory, out);
-        }
-        self.end_instrument(id, out);
+        self.check_retire(body, &self.nothing_pending())?;
+        self.retire(id, out);
         Ok(())
     }
 
-    /// Returns the filter that selects the instrument's orders.
+    /// Closes an instrument for good. Its orders expire at once, and are removed in slices (`expiry.rs`).
+    pub(crate) fn retire<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
+        self.instruments.get_mut(id).retired = true;
+        self.expire_orders_of(id);
+        self.end_instrument(id, out);
+    }
+
     pub(crate) fn check_retire(
         &self,
         body: &ArchivedRetireInstrument,
         pending: &Pending,
-    ) -> Result<OrderFilter, Refusal> {
-        let id = self.locate(body.instrument.to_native());
-        if !self.has_live_instrument(InstrumentId(body.instrument.to_native()), pending) {
+    ) -> Result<(), Refusal> {
+        let id = InstrumentId(body.instrument.to_native());
+        if !self.has_live_instrument(id, pending) {
             return Err(Refusal::Undefined);
         }
-        let filter = OrderFilter {
-            firm: None,
-            instrument: Some(id),
-            side: None,
-            group_id: None,
-        };
-        if !self.day.open && self.is_any_live(&filter) {
+        let locate = self.instruments.locate(id);
+        if !self.day.open && self.instruments.is_defined(locate) && self.has_orders(locate) {
             // No stream could report the cancels.
             return Err(Refusal::NoDay);
         }
-        Ok(filter)
+        Ok(())
     }
 
-    fn is_any_live(&self, filter: &OrderFilter) -> bool {
-        self.sessions.defined().any(|id| {
-            let mut slot = self.sessions.get(id).first_order;
-            while slot != NONE {
-                if self.matches_filter(slot, filter) {
-                    return true;
-                }
-                slot = self.details[slot as usize].next;
-            }
-            false
-        })
-    }
-
-    /// Removes retired instruments when a new day begins. Their positions are purged afterwards.
+    /// Deletes the retired instruments when a day begins, except those that await their settlement or the removal of
+    /// their orders.
     pub(crate) fn remove_retired(&mut self) {
-        let mut any = false;
-        for id in (1..self.instruments.id_end()).map(Locate) {
-            if self.instruments.get(id).retired {
-                self.remove_directory_entry(id);
-                self.instruments.undefine(id);
-                *self.ticks.get_mut(id) = TickTable::default();
-                any = true;
-            }
-        }
-        if !any {
-            return;
-        }
-        self.instruments.rebuild_symbols();
+        let (stops, pegs) = (&self.stops, &self.pegs);
+        let has_held = |id: Locate| stops.any_of(id.0) || pegs.any_of(id.0);
+        self.instruments
+            .delete_retired(has_held, |id| self.directory.release_currency(id));
     }
 }

@@ -98,7 +98,10 @@ impl StateMachine {
         let padded = name.padded();
         let symbol = padded.first_chunk().filter(|_| name.as_str().len() <= 8);
         let by_symbol = symbol.and_then(|symbol| self.instruments.find(*symbol));
-        self.directory.find(name).or(by_symbol)
+        let by_name = self.directory.find(name);
+        by_name
+            .filter(|id| self.instruments.is_defined(*id))
+            .or(by_symbol)
     }
 
     /// Stores the entry of a defined instrument, and the values that follow from it.
@@ -108,7 +111,7 @@ impl StateMachine {
         self.lower_fast_limits(id);
     }
 
-    /// Removes the entry of an instrument whose locate becomes free.
+    /// Removes the entry that a deleted instrument left at a locate.
     pub(crate) fn remove_directory_entry(&mut self, id: Locate) {
         self.directory.set(id, DirectoryEntry::DEFAULT);
         self.directory.set_used(id, false);

@@ -62,7 +62,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Handles the earliest event of an instrument: the end of its call phase, then its schedule, then an indication.
+    /// Handles the earliest event of an instrument: the end of its call phase, then its schedule, then its expiry,
+    /// then an indication.
     pub(crate) fn fire<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         let time = self.timers.of(id);
         let phase = self.instruments.phase_mut(id);
@@ -75,6 +76,8 @@ impl StateMachine {
         {
             self.skip_scheduled(id);
             self.enter_scheduled(id, at, state, out);
+        } else if time == phase.contract.expires_at {
+            self.expire_contract(id, out);
         } else {
             let at = phase.indicates;
             self.schedule_indication(id, at, out.timestamp);
@@ -123,7 +126,9 @@ impl StateMachine {
     /// Closes a retired instrument and removes its timers.
     pub(crate) fn end_instrument<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         self.enter_state(id, TradingState::Closed, out);
-        self.instruments.phase_mut(id).next_scheduled = SCHEDULED.len() as u8;
+        // A contract may stay for days, on which no schedule must open it.
+        let phase = self.instruments.phase_mut(id);
+        (phase.schedule, phase.next_scheduled) = (Schedule::NONE, SCHEDULED.len() as u8);
         self.arm(id);
     }
 

@@ -55,6 +55,8 @@ pub(crate) struct Pending {
     pub firms: Claims<4>,
     pub sessions: Claims<6>,
     pub instruments: Claims<8>,
+    /// How many of `instruments` are new.
+    pub listed: u32,
     pub retired: BTreeSet<u32>,
     pub units: PendingUnits,
 }
@@ -112,6 +114,7 @@ impl StateMachine {
             firms: Claims::default(),
             sessions: Claims::default(),
             instruments: Claims::default(),
+            listed: 0,
             retired: BTreeSet::new(),
             units: PendingUnits::default(),
         }
@@ -123,6 +126,10 @@ impl StateMachine {
 
     pub(crate) fn has_session(&self, id: SessionId, pending: &Pending) -> bool {
         self.sessions.find(id).is_some() || pending.sessions.ids.contains(&id.0)
+    }
+
+    pub(crate) fn has_instrument(&self, id: InstrumentId, pending: &Pending) -> bool {
+        self.instruments.is_defined(self.locate(id.0)) || pending.instruments.ids.contains(&id.0)
     }
 
     /// Whether the instrument is defined and not retired.
@@ -245,6 +252,7 @@ impl StateMachine {
             let entry = self.check_directory_entry(record, body, pending)?;
             pending.units.define(body, &entry);
             let id = body.instrument.to_native();
+            pending.listed += u32::from(!self.has_instrument(InstrumentId(id), pending));
             pending.instruments.claim(id, body.symbol);
         } else if let Some(body) = record.body::<SetSchedule>() {
             self.check_schedule(body, pending)?;

@@ -186,6 +186,10 @@ impl Digest {
             Control::InstrumentState { instrument, state } => {
                 (38, fold([u64::from(instrument.0), u64::from(*state)]))
             }
+            Control::InstrumentExpired { instrument } => (65, fold([u64::from(instrument.0), 0])),
+            Control::InstrumentSettled { instrument, price } => {
+                (66, fold([u64::from(instrument.0), price.0.cast_unsigned()]))
+            }
             Control::Indication {
                 instrument,
                 price,
@@ -217,8 +221,8 @@ impl Digest {
                 why,
                 refusal,
             } => {
-                let of = u64::from(instrument.0) << 40;
-                let which = of | u64::from(*feature) << 8 | *why as u64;
+                let of = u64::from(instrument.0).rotate_left(40);
+                let which = of ^ (u64::from(*feature) << 8 | *why as u64);
                 // A change that is refused has no time.
                 let at = refusal.map_or(at.0, |why| why as u64);
                 (49, fold([which, *before, *after, at]))

@@ -103,7 +103,8 @@ fn shifted(value: u64, digits: i8) -> u64 {
     }
 }
 
-/// The entries by locate. An undefined instrument has the default one.
+/// The entries by locate. That of a deleted instrument stays until its locate is reused, because a day roll has no time
+/// to remove thousands of names.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     entries: Vec<DirectoryEntry>,
@@ -137,13 +138,10 @@ impl Directory {
 
     /// Replaces an entry. No other instrument may have its name. Allocates only for a name or a quote currency.
     pub fn set(&mut self, id: Locate, entry: DirectoryEntry) {
+        self.release_currency(id);
         let before = core::mem::replace(&mut self.entries[id.0 as usize], entry).data;
-        self.names.remove(&before.name);
-        if let Some(count) = self.quoted.get_mut(&before.quote_currency) {
-            *count -= 1;
-            if *count == 0 {
-                self.quoted.remove(&before.quote_currency);
-            }
+        if self.find(&before.name) == Some(id) {
+            self.names.remove(&before.name);
         }
         if entry.data.name != InstrumentName::NONE {
             self.names.insert(entry.data.name, id);
@@ -153,6 +151,19 @@ impl Directory {
         }
     }
 
+    /// Stops counting an instrument's quote currency.
+    pub fn release_currency(&mut self, id: Locate) {
+        let data = &mut self.entries[id.0 as usize].data;
+        let currency = core::mem::replace(&mut data.quote_currency, Currency::NONE);
+        if let Some(count) = self.quoted.get_mut(&currency) {
+            *count -= 1;
+            if *count == 0 {
+                self.quoted.remove(&currency);
+            }
+        }
+    }
+
+    /// The last instrument with this name. It may have been deleted.
     pub fn find(&self, name: &InstrumentName) -> Option<Locate> {
         self.names.get(name).copied()
     }
@@ -162,7 +173,8 @@ impl Directory {
         self.quoted.keys().copied()
     }
 
-    pub fn name_count(&self) -> usize {
-        self.names.len()
+    /// The locates that [`Self::find`] can return.
+    pub fn named(&self) -> impl Iterator<Item = Locate> + '_ {
+        self.names.values().copied()
     }
 }

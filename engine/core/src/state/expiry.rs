@@ -75,8 +75,11 @@ impl StateMachine {
     }
 
     /// The reason for the Canceled of a retired instrument's orders.
-    fn retirement_reason(&self, _id: Locate) -> CancelReason {
-        CancelReason::Supervisory
+    fn retirement_reason(&self, id: Locate) -> CancelReason {
+        match self.instruments.phase(id).contract.expires_at {
+            Some(_) => CancelReason::Closed,
+            None => CancelReason::Supervisory,
+        }
     }
 
     /// Returns whether an order has expired and only waits for its removal.

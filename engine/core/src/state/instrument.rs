@@ -1,16 +1,17 @@
-//! Instruments: a table by id, and a lookup by symbol.
+//! Instruments: a table by locate, and lookups by id and by symbol.
 
 use crate::book::allocation::Allocation;
 use crate::book::pool::Book;
 use crate::state::book_kind::BookKind;
+use crate::state::locates::Locates;
 use crate::state::price::{Grid, OptionalPrice};
 use crate::state::schedule::Phase;
 use crate::state::statistics::Statistics;
+use crate::state::symbols::Symbols;
 use crate::state::trading_state::TradingState;
-use crate::table::{NONE, Progress, grow_in_steps};
+use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use core::mem::offset_of;
-use lockstep_prefetch::prefetch;
 use lockstep_record::{InstrumentId, Locate};
 
 /// An instrument. The fields that every order needs share a cache line with the book's best prices.
@@ -31,7 +32,7 @@ pub(crate) struct Instrument {
     pub collared: bool,
     /// True if it has a tick table (`tick.rs`).
     pub banded: bool,
-    /// True if it was removed from trading. It is deleted when the next day opens.
+    /// True if it has expired or was removed from trading; see `rules/retire.rs`.
     pub retired: bool,
     pub allocation: Allocation,
     pub statistics: Statistics,
@@ -74,22 +75,15 @@ impl Instrument {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-struct SymbolEntry {
-    symbol: u64,
-    /// Id of the instrument; `NONE` = the entry is empty.
-    instrument: u32,
-}
-
-/// The instruments and their books, by id. A symbol table with open addressing, at most half full, finds them by
-/// symbol.
+/// The instruments and their books, by locate.
 #[derive(Debug)]
 pub(crate) struct Instruments {
-    /// By instrument id; entry 0 is never used.
+    /// By locate; entry 0 is never used.
     table: Vec<Instrument>,
-    /// The rarely used half of each instrument, by instrument id.
+    /// The rarely used half of each instrument, by locate.
     phases: Vec<Phase>,
-    symbols: Vec<SymbolEntry>,
+    pub locates: Locates,
+    pub symbols: Symbols,
 }
 
 impl Instruments {
@@ -97,7 +91,8 @@ impl Instruments {
         Self {
             table: Vec::new(),
             phases: Vec::new(),
-            symbols: Vec::new(),
+            locates: Locates::default(),
+            symbols: Symbols::default(),
         }
     }
 
@@ -119,44 +114,8 @@ impl Instruments {
             self.table[id].book = Book::new(id as u32);
             self.phases[id] = Phase::new(id as u32);
         }
-        let slots = (instruments_max as usize * 2 + 2).next_power_of_two();
-        self.symbols.clear();
-        grow_in_steps(
-            &mut self.symbols,
-            slots,
-            SymbolEntry {
-                symbol: 0,
-                instrument: NONE,
-            },
-            progress,
-        );
-        for id in 1..self.table.len() {
-            if self.table[id].is_defined() {
-                self.add_symbol(self.table[id].symbol, id as u32);
-            }
-        }
-    }
-
-    #[inline(always)]
-    fn home(&self, symbol: u64) -> usize {
-        let product = u128::from(symbol ^ 0x9E37_79B9_7F4A_7C15) * 0xA076_1D64_78BD_642F;
-        // The mask of an empty table is all ones; no entry is ever read there.
-        ((product >> 64) as u64 ^ product as u64) as usize & self.symbols.len().wrapping_sub(1)
-    }
-
-    /// Prefetches the home slot of a symbol and returns its index; see `apply/look_ahead.rs`.
-    #[inline(always)]
-    pub fn warm_symbol(&self, symbol: [u8; 8]) -> u32 {
-        let home = self.home(u64::from_le_bytes(symbol));
-        prefetch(&self.symbols, home);
-        home as u32
-    }
-
-    /// The instrument in this slot of the symbol table. It may have another symbol.
-    #[inline(always)]
-    pub fn peek(&self, home: u32) -> Locate {
-        let entry = self.symbols.get(home as usize);
-        Locate(entry.map_or(NONE, |entry| entry.instrument))
+        self.locates.grow(instruments_max);
+        self.symbols.grow(instruments_max, progress);
     }
 
     /// The instrument with this id, or another one if the id is not valid. `None` if there are no instruments.
@@ -177,41 +136,18 @@ impl Instruments {
     /// The defined instrument with this symbol.
     #[inline(always)]
     pub fn find(&self, symbol: [u8; 8]) -> Option<Locate> {
-        if self.symbols.is_empty() {
-            return None;
-        }
-        let symbol = u64::from_le_bytes(symbol);
-        let mut at = self.home(symbol);
-        loop {
-            let entry = &self.symbols[at];
-            if entry.instrument == NONE {
-                return None;
-            }
-            if entry.symbol == symbol {
-                return Some(Locate(entry.instrument));
-            }
-            at = (at + 1) & (self.symbols.len() - 1);
-        }
-    }
-
-    fn add_symbol(&mut self, symbol: [u8; 8], instrument: u32) {
-        let symbol = u64::from_le_bytes(symbol);
-        let mut at = self.home(symbol);
-        while self.symbols[at].instrument != NONE {
-            at = (at + 1) & (self.symbols.len() - 1);
-        }
-        self.symbols[at] = SymbolEntry { symbol, instrument };
+        self.symbols.find(symbol)
     }
 
     /// The id of the instrument at a locate.
     #[inline(always)]
     pub fn id(&self, locate: Locate) -> InstrumentId {
-        InstrumentId(locate.0)
+        self.locates.id(locate)
     }
 
-    /// The locate of an instrument. If the id is unknown, no instrument is defined at the result.
+    /// The locate of an instrument. 0 if the id is unknown.
     pub fn locate(&self, id: InstrumentId) -> Locate {
-        Locate(id.0)
+        self.locates.locate(id)
     }
 
     pub fn in_bounds(&self, id: Locate) -> bool {
@@ -281,37 +217,52 @@ impl Instruments {
         }
         (instrument.tick_size, instrument.origin) = (grid.tick_size, grid.origin);
         instrument.lot_size = lot_size;
-        match before {
-            Some(before) if before == symbol => {}
-            // This is rare: an operator has renamed the instrument.
-            Some(_) => self.rebuild_symbols(),
-            None => self.add_symbol(symbol, id.0),
+        if before != Some(symbol) {
+            if let Some(before) = before {
+                self.symbols.remove(before);
+            }
+            self.symbols.insert(symbol, id);
         }
     }
 
-    /// Makes an instrument undefined. Its book must be empty. The caller must then call `rebuild_symbols`.
-    pub fn undefine(&mut self, id: Locate) {
-        self.table[id.0 as usize] = Instrument {
-            book: Book::new(id.0),
+    /// Gives a free locate to a new instrument, and clears what its last holder left. The caller must then call
+    /// [`Self::define`].
+    pub fn list(&mut self, id: InstrumentId, locate: Locate) {
+        self.locates.insert(id, locate);
+        *self.get_mut(locate) = Instrument {
+            book: Book::new(locate.0),
             ..UNDEFINED
         };
-        self.phases[id.0 as usize] = Phase::new(id.0);
+        *self.phase_mut(locate) = Phase::new(locate.0);
     }
 
-    /// Rebuilds the symbol table, so that it needs no tombstones.
-    pub fn rebuild_symbols(&mut self) {
-        self.symbols.fill(SymbolEntry {
-            symbol: 0,
-            instrument: NONE,
-        });
-        for id in 1..self.table.len() {
-            if self.table[id].is_defined() {
-                self.add_symbol(self.table[id].symbol, id as u32);
+    /// Deletes the retired instruments that await no settlement and have no orders. `has_held` returns whether one has
+    /// orders outside its books. Only the slot's first line is written, because a day roll may delete thousands:
+    /// [`Self::list`] clears the rest.
+    pub fn delete_retired(
+        &mut self,
+        has_held: impl Fn(Locate) -> bool,
+        mut deleted: impl FnMut(Locate),
+    ) {
+        self.locates.delete_if(|locate| {
+            let at = locate.0 as usize;
+            let (instrument, phase) = (&mut self.table[at], &self.phases[at]);
+            let is_deleted = instrument.retired
+                && !phase.contract.is_unsettled()
+                && [&instrument.book, &phase.call, &phase.close]
+                    .iter()
+                    .all(|book| book.is_empty())
+                && !has_held(locate);
+            if is_deleted {
+                self.symbols.remove(instrument.symbol);
+                (instrument.tick_size, instrument.retired) = (0, false);
+                deleted(locate);
             }
-        }
+            is_deleted
+        });
     }
 
-    /// Ids of the defined instruments, in ascending order.
+    /// Locates of the defined instruments, in ascending order.
     pub fn defined(&self) -> impl Iterator<Item = Locate> + '_ {
         let table = self.table.iter().zip(0..);
         table
@@ -319,7 +270,7 @@ impl Instruments {
             .map(|(_, id)| Locate(id))
     }
 
-    /// The highest id plus one.
+    /// The highest locate plus one.
     pub fn id_end(&self) -> u32 {
         self.table.len() as u32
     }

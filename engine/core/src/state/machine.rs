@@ -68,7 +68,7 @@ impl StateMachine {
         }
     }
 
-    /// The locate of the instrument with the id in a record. If the id is unknown, no instrument is defined there.
+    /// The locate of the instrument with the id in a record. 0 if the id is 0 or unknown.
     pub(crate) fn locate(&self, id: u32) -> Locate {
         self.instruments.locate(InstrumentId(id))
     }

@@ -7,7 +7,7 @@ use crate::state::price::OptionalPrice;
 use crate::state::trading_state::TradingState;
 use alloc::vec::Vec;
 use lockstep_record::command::ArchivedSetSchedule;
-use lockstep_record::{PartTag, Record, Timestamp};
+use lockstep_record::{PartTag, Price, Record, Timestamp};
 
 /// Longest random part of a call phase, in ms.
 pub(crate) const RANDOM_END_MS_MAX: u32 = 3_600_000;
@@ -225,6 +225,21 @@ impl AuctionRules {
     }
 }
 
+/// The expiry and the settlement of an instrument (`rules/contract.rs`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Contract {
+    /// `None` = the instrument is not a contract.
+    pub expires_at: Option<Timestamp>,
+    pub settlement_price: Option<Price>,
+}
+
+impl Contract {
+    /// Returns whether it is a contract without a settlement price.
+    pub fn is_unsettled(&self) -> bool {
+        self.expires_at.is_some() && self.settlement_price.is_none()
+    }
+}
+
 /// The cold half of an instrument: its schedule and auction state within the day.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Phase {
@@ -243,6 +258,7 @@ pub(crate) struct Phase {
     pub indicates: Timestamp,
     pub rules: AuctionRules,
     pub reference_price: OptionalPrice,
+    pub contract: Contract,
     /// Auction-only orders for the current or the next auction.
     pub call: Book,
     /// On-close orders.
@@ -261,6 +277,10 @@ impl Phase {
             indicates: Timestamp(0),
             rules: AuctionRules::NONE,
             reference_price: OptionalPrice::NONE,
+            contract: Contract {
+                expires_at: None,
+                settlement_price: None,
+            },
             call: Book::new(BookKind::Call.book_id(id)),
             close: Book::new(BookKind::Close.book_id(id)),
         }

@@ -24,10 +24,21 @@ pub struct InstrumentView {
     /// The highest price that the instrument can carry. The feature `price_max` may set a lower limit.
     pub price_ceiling: Price,
     pub lot_size: u32,
-    /// True if it was removed from trading. It is deleted when the next day opens.
+    /// True if it has expired or was removed from trading. It is deleted when the next day begins; a contract only
+    /// after its settlement.
     pub retired: bool,
+    /// `None` if it is not a contract.
+    pub expires_at: Option<Timestamp>,
+    pub settlement_price: Option<Price>,
     pub state: TradingState,
     pub allocation: Allocation,
+}
+
+impl InstrumentView {
+    /// Returns whether it is a contract that has ended and needs a settlement price.
+    pub fn awaits_settlement(&self) -> bool {
+        self.retired && self.expires_at.is_some() && self.settlement_price.is_none()
+    }
 }
 
 /// The current trading state of an instrument and its auction.
@@ -56,13 +67,36 @@ pub struct OutcomeView {
 impl StateMachine {
     /// Defined instruments by id.
     pub fn instruments(&self) -> impl Iterator<Item = InstrumentView> + '_ {
-        self.instruments
-            .defined()
-            .map(|id| self.instrument_view(id))
+        let locates = self.instruments.locates.by_id();
+        locates.map(|locate| self.instrument_view(locate))
+    }
+
+    /// The id of the instrument that has this locate today.
+    pub fn instrument_at(&self, locate: Locate) -> Option<InstrumentId> {
+        let is_defined = self.instruments.is_defined(locate);
+        is_defined.then(|| self.instruments.id(locate))
+    }
+
+    /// The id for the next listing: above every id that was ever used. `None` once 2^32-1 was used.
+    pub fn next_instrument_id(&self) -> Option<InstrumentId> {
+        let highest = self.instruments.locates.id_max();
+        highest.0.checked_add(1).map(InstrumentId)
+    }
+
+    /// The highest id of a deleted instrument; 0 = none. The id of a new one must be above it.
+    pub fn deleted_instrument_max(&self) -> InstrumentId {
+        self.instruments.locates.deleted_max
+    }
+
+    /// The instruments with this symbol in any mix of upper and lower case, in no particular order.
+    pub fn instruments_alike(&self, symbol: [u8; 8]) -> impl Iterator<Item = InstrumentView> + '_ {
+        let locates = self.instruments.symbols.find_alike(symbol);
+        locates.map(|locate| self.instrument_view(locate))
     }
 
     fn instrument_view(&self, id: Locate) -> InstrumentView {
         let instrument = self.instruments.get(id);
+        let contract = self.instruments.phase(id).contract;
         InstrumentView {
             instrument: self.instruments.id(id),
             locate: id,
@@ -72,7 +106,9 @@ impl StateMachine {
             price_min: instrument.grid().price_min(),
             price_ceiling: Price(instrument.grid().price(instrument.grid().tick_max())),
             lot_size: instrument.lot_size,
-            retired: instrument.retired,
+            retired: self.has_ended(id),
+            expires_at: contract.expires_at,
+            settlement_price: contract.settlement_price,
             state: instrument.state,
             allocation: instrument.allocation,
         }

@@ -43,6 +43,20 @@ pub fn define_instrument(
     })
 }
 
+/// Defines an instrument with a tick size of 100 that expires at a time in ns.
+pub fn define_contract(instrument: u32, symbol: &[u8; 8], expires_at: u64) -> Command {
+    define_instrument(instrument, symbol, 100, 1)
+        .option(PartTag::EXPIRES_AT, expires_at.to_le_bytes())
+}
+
+pub fn settle_instrument(instrument: u32, price: i64) -> Command {
+    operator(SettleInstrument {
+        price,
+        instrument,
+        _reserved: 0,
+    })
+}
+
 pub fn set_state(instrument: u32, state: u8) -> Command {
     operator(SetInstrumentState {
         instrument,

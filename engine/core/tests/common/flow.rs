@@ -162,6 +162,10 @@ impl Step {
             987..=999 => self.operate(),
             _ => self.phase(oracle),
         };
+        let replacement = (self.variation % 16 == 13).then(|| self.replace_ended(oracle));
+        let command = replacement
+            .flatten()
+            .unwrap_or_else(|| self.with_ids(command, oracle));
         self.varied(command)
     }
 
@@ -229,7 +233,7 @@ impl Step {
             13 => {
                 // Often a value that the instrument's state accepts.
                 let instrument = if symbol == *b"BBBB    " { 2 } else { 1 };
-                body.cross_type = match oracle.state(instrument) {
+                body.cross_type = match oracle.id_at(instrument).and_then(|id| oracle.state(id)) {
                     Some(b'P' | b'O') => b"OOC"[usize::from(self.pick / 64 % 3)],
                     Some(b'V') => b"HHC"[usize::from(self.pick / 64 % 3)],
                     _ => b"CCCOH"[usize::from(self.pick / 64 % 5)],

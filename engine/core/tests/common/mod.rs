@@ -6,6 +6,7 @@ mod builders;
 mod driver;
 mod events;
 pub mod flow;
+mod flow_contracts;
 mod flow_protection;
 mod notation;
 pub mod options;

@@ -82,6 +82,10 @@ fn control_line(control: &Control) -> String {
             "{instrument} would trade {quantity} @{price}, {imbalance} {} over",
             *imbalance_side as char
         ),
+        Control::InstrumentExpired { instrument } => format!("{instrument} expired"),
+        Control::InstrumentSettled { instrument, price } => {
+            format!("{instrument} settled @{price}")
+        }
         Control::Uncrossed {
             instrument,
             price,

@@ -26,6 +26,8 @@ pub struct Coverage {
     /// Orders that the work limit cancelled, and records after which it deferred triggered orders.
     pub limited: usize,
     pub backlogged: usize,
+    /// Contracts that expired, settlements, and orders in instruments that reuse a locate.
+    pub contracts: [usize; 3],
     pub reloads: usize,
     /// Triggered stops, and those among them that were not the first of their record.
     pub triggered: usize,
@@ -81,12 +83,14 @@ impl Coverage {
             .changed
             .iter()
             .chain(&one.changed_while)
-            .chain(&one.by_sign);
+            .chain(&one.by_sign)
+            .chain(&one.contracts);
         let all = self
             .changed
             .iter_mut()
             .chain(&mut self.changed_while)
-            .chain(&mut self.by_sign);
+            .chain(&mut self.by_sign)
+            .chain(&mut self.contracts);
         all.zip(more).for_each(|(all, more)| *all += more);
     }
 
@@ -98,7 +102,10 @@ impl Coverage {
             match output {
                 Output::Control(Control::DayRolled { .. }) => self.rolled += 1,
                 Output::Control(Control::Uncrossed { .. }) => self.uncrossed += 1,
+                Output::Control(Control::InstrumentExpired { .. }) => self.contracts[0] += 1,
+                Output::Control(Control::InstrumentSettled { .. }) => self.contracts[1] += 1,
                 Output::Event { message, .. } => match message {
+                    Message::Accepted(terms) if terms.instrument > 65_535 => self.contracts[2] += 1,
                     Message::Canceled(canceled)
                         if canceled.reason == CancelReason::MarketCollar =>
                     {
@@ -355,12 +362,14 @@ impl Pair {
                 [p.net, bought, sold, bids, asks],
             )
         };
-        let positions: Vec<_> = machine.positions().map(view).collect();
+        let mut positions: Vec<_> = machine.positions().map(view).collect();
+        positions.sort_unstable();
         let wanted = self.oracle.positions();
         if positions != wanted {
             return Err(format!("machine: {positions:?}\noracle: {wanted:?}"));
         }
-        for instrument in 1..=3u32 {
+        self.compare_listings()?;
+        for instrument in self.oracle.instrument_ids() {
             let id = InstrumentId(instrument);
             self.compare_phase(id)?;
             for side in [Side::Buy, Side::Sell] {
@@ -399,6 +408,25 @@ impl Pair {
 }
 
 impl Pair {
+    /// Compares the ids, locates, expiry times and settlement prices of all instruments.
+    fn compare_listings(&self) -> Result<(), String> {
+        let view = |it: inspect::InstrumentView| {
+            let (expires_at, price) = (
+                it.expires_at.map(|at| at.0),
+                it.settlement_price.map(|it| it.0),
+            );
+            (it.instrument.0, (it.locate.0, expires_at, price))
+        };
+        let listed: Vec<_> = self.driver.machine.instruments().map(view).collect();
+        let ids = self.oracle.instrument_ids().into_iter();
+        let mut wanted: Vec<_> = ids.map(|id| (id, self.oracle.contract(id))).collect();
+        wanted.sort_unstable();
+        if listed != wanted {
+            return Err(format!("machine: {listed:?}\noracle: {wanted:?}"));
+        }
+        Ok(())
+    }
+
     /// Compares the trading state, the daily prices, the indicative auction result and the next
     /// deadline.
     fn compare_phase(&self, id: InstrumentId) -> Result<(), String> {

@@ -67,7 +67,7 @@ requests! {
     EnableEntry AccountQuery SetBounds DefineFirm DefineSession DefineInstrument DayOpen DayClose
     DayRoll SetInstrumentState
     SetEntryState OperatorMassCancel OperatorCancel OperatorDisconnect BreakTrade SetLimits SetRates SetThrottle SetProtection
-    ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
+    ResetProtection SetPosition RetireInstrument SettleInstrument SetRiskBounds SetGrace Handover
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature
     FinaliseFeature SetMembers ReportMember ClusterCommand
     ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel StartTimeline SetCalendar

@@ -5,6 +5,7 @@ use super::line::{Level, Line};
 use crate::notation::{feature_value, short_price};
 use lockstep_core::Feature;
 use lockstep_record::event::{Control, FeatureChange, LoginRejectReason};
+use lockstep_record::{InstrumentId, Locate};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::SystemTime;
@@ -105,12 +106,23 @@ pub enum LogEvent {
 /// Names for the ids in events.
 #[derive(Debug, Default)]
 pub struct Names {
-    pub symbols: HashMap<u32, String>,
+    symbols: HashMap<u32, String>,
+    /// The id at each locate. It keeps `symbols` from growing with every listing.
+    holders: HashMap<Locate, u32>,
     /// User names, as the sessions last logged in.
     users: HashMap<u32, String>,
 }
 
 impl Names {
+    pub fn name_instruments(&mut self, instruments: &[(InstrumentId, Locate, [u8; 8])]) {
+        for (id, locate, symbol) in instruments {
+            if let Some(before) = self.holders.insert(*locate, id.0) {
+                self.symbols.remove(&before);
+            }
+            self.symbols.insert(id.0, text(symbol));
+        }
+    }
+
     fn user(&self, session: u32) -> &str {
         self.users.get(&session).map_or("?", String::as_str)
     }
@@ -210,6 +222,12 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
         Control::InstrumentState { instrument, state } => {
             let line = info("trading state").with("symbol", &*names.symbol(instrument.0));
             line.with("state", state_name(state))
+        }
+        Control::InstrumentExpired { instrument } => {
+            info("contract expired").with("symbol", &*names.symbol(instrument.0))
+        }
+        Control::InstrumentSettled { instrument, .. } => {
+            info("instrument settled").with("symbol", &*names.symbol(instrument.0))
         }
         Control::Uncrossed {
             instrument,

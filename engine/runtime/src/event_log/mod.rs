@@ -25,6 +25,7 @@ pub use warnings::Warnings;
 
 use crate::capabilities::{self, Retain};
 use crate::fatal::{ExitCode, Fatal};
+use lockstep_record::{InstrumentId, Locate};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -68,7 +69,7 @@ enum Entry {
     Line(Line),
     LogEvent(SystemTime, LogEvent),
     /// Symbols of instruments by their ids, for lines that only know the id.
-    Symbols(Vec<(u32, String)>),
+    Symbols(Vec<(InstrumentId, Locate, [u8; 8])>),
     /// Cores of agents, which the writer must avoid.
     KeepOff(Vec<u32>),
     /// Requests a signal once everything before it has been written or dropped.
@@ -134,8 +135,8 @@ pub fn emit(event: LogEvent) {
     put(Entry::LogEvent(SystemTime::now(), event));
 }
 
-/// Sets the symbols of instruments, by id.
-pub fn name_instruments(symbols: Vec<(u32, String)>) {
+/// Sets the symbols of instruments. Each replaces that of the instrument that had its locate before.
+pub fn name_instruments(symbols: Vec<(InstrumentId, Locate, [u8; 8])>) {
     put(Entry::Symbols(symbols));
 }
 

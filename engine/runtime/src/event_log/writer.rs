@@ -85,7 +85,7 @@ impl Writer {
                         self.log(&line);
                     }
                 }
-                Entry::Symbols(symbols) => self.names.symbols.extend(symbols),
+                Entry::Symbols(symbols) => self.names.name_instruments(&symbols),
                 // If this fails, the start reports it for the other workers.
                 Entry::KeepOff(cores) => {
                     let _ = affinity::keep_off(&cores);

@@ -166,6 +166,20 @@ pub enum Control {
         /// The letter that `SetInstrumentState` uses.
         state: u8,
     },
+    /// A contract has reached its expiry time and is closed for good.
+    InstrumentExpired {
+        /// The contract.
+        instrument: InstrumentId,
+    },
+    /// An instrument has a settlement price. Its final positions follow, through
+    /// [`EventSink::final_position`](super::EventSink::final_position). Both are repeated when the price or a position
+    /// is corrected, and replace the earlier report.
+    InstrumentSettled {
+        /// The expired or retired instrument.
+        instrument: InstrumentId,
+        /// The settlement price.
+        price: Price,
+    },
     /// The indicative price and imbalance of an auction in its call phase.
     Indication {
         /// The instrument in auction.

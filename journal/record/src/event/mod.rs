@@ -11,8 +11,8 @@ pub use control::{ConnectionEnd, Control, FeatureChange, LoginRejectReason};
 pub use refusal::Refusal;
 
 use crate::{
-    InstrumentId, MatchNumber, OrderReference, Parts, Price, Record, Scale, Sequence, SessionId,
-    StreamNumber,
+    FirmId, InstrumentId, Locate, MatchNumber, OrderReference, Parts, Price, Record, Scale,
+    Sequence, SessionId, StreamNumber,
 };
 
 /// The destination, sequence number and time of an event.
@@ -541,6 +541,13 @@ pub trait EventSink {
     /// one during the record that commits it. Tools that track firms, sessions or instruments use this.
     #[inline(always)]
     fn defined(&mut self, _record: &Record<'_>) {}
+    /// Called when a new instrument gets its locate, before [`Self::defined`] and before any event about it.
+    #[inline(always)]
+    fn listed(&mut self, _instrument: InstrumentId, _locate: Locate) {}
+    /// Called after [`Control::InstrumentSettled`] for each firm that is not flat, by firm id. `net` is in the
+    /// instrument's quantity units; a negative value is a short position.
+    #[inline(always)]
+    fn final_position(&mut self, _instrument: InstrumentId, _firm: FirmId, _net: i128) {}
     /// Receives the next event of a session's stream. Borrowed data is valid only during the call.
     fn deliver(&mut self, to: &Delivery, event: Event<'_>);
     /// Receives a control, in order with the events.
@@ -559,6 +566,14 @@ impl EventSink for &mut dyn EventSink {
 
     fn defined(&mut self, record: &Record<'_>) {
         (**self).defined(record);
+    }
+
+    fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
+        (**self).listed(instrument, locate);
+    }
+
+    fn final_position(&mut self, instrument: InstrumentId, firm: FirmId, net: i128) {
+        (**self).final_position(instrument, firm, net);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {

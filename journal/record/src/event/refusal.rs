@@ -90,8 +90,8 @@ refusals! {
     FirmCapacity = 28: "the id is above capacity.firms_max",
     /// The id is above `sessions_max`.
     SessionCapacity = 29: "the id is above capacity.sessions_max",
-    /// The id is above `instruments_max`.
-    InstrumentCapacity = 30: "the id is above capacity.instruments_max",
+    /// `instruments_max` is reached.
+    InstrumentCapacity = 30: "the instruments, with the retired and the unsettled ones, would exceed capacity.instruments_max",
     /// `positions_max` is reached, or is 0.
     PositionCapacity = 31: "it needs more positions than capacity.positions_max",
     /// `protections_max` is reached.
@@ -125,7 +125,7 @@ refusals! {
     /// The staged records exceed their size limit.
     DefinitionTooLarge = 52: "the changes exceed the limit of 64 MiB of records: apply them in several files",
     /// The id or the symbol belongs to a retired instrument.
-    Retired = 53: "the id or the symbol belongs to a retired instrument; both are free when the next day opens",
+    Retired = 53: "the id or the symbol belongs to a retired or expired instrument; its symbol is free when the next day begins, a contract's only after `lockstep admin settle`",
     /// An instrument's lowest price is not valid.
     PriceMin = 54: "price_min must be zero or a negative multiple of tick_size, less than 1,999,999,900 price units below zero",
     /// An instrument with zero or negative prices has a collar in percent.
@@ -136,4 +136,10 @@ refusals! {
     NoRate = 58: "a notional limit would cover a quote currency that has no rate: state the limit currency and the rates in [notional] first",
     /// The limit currency would change while notional limits are stated in it.
     LimitCurrencyFixed = 59: "notional limits are stated in the limit currency: remove them before changing it",
+    /// The id of a new instrument is not above that of every deleted one.
+    InstrumentIdUsed = 63: "instrument ids are never reused, and an instrument with this id or a higher one was deleted: omit the id",
+    /// A contract's expiry time has passed.
+    ExpiryPassed = 64: "expires_at must be in the future",
+    /// The instrument has neither expired nor been retired.
+    NotExpired = 65: "the instrument has not expired: wait for its expires_at, or end it early with `lockstep admin retire`",
 }

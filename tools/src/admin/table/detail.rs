@@ -5,6 +5,7 @@ use lockstep_api::admin::protocol::{
     FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
     StatisticsView,
 };
+use lockstep_api::config::definition::Expiry;
 use lockstep_api::config::definition::{ScheduleTimes, entries};
 use lockstep_runtime::notation;
 use lockstep_runtime::notation::Table;
@@ -153,13 +154,35 @@ fn schedule(schedule: &ScheduleTimes) -> String {
     }
 }
 
+/// The trading state, and how far an instrument is on its way from listing to settlement.
+pub fn life_cycle(
+    state: &str,
+    is_retired: bool,
+    expires_at: Expiry,
+    settlement_price: Option<impl std::fmt::Display>,
+) -> String {
+    match (settlement_price, is_retired, expires_at.0) {
+        (Some(price), ..) => format!("{state}, settled at {price}"),
+        (None, true, Some(_)) => format!("{state}, unsettled"),
+        (None, true, None) => format!("{state}, retired"),
+        (None, false, Some(_)) => format!("{state}, expires {expires_at}"),
+        (None, false, None) => state.to_owned(),
+    }
+}
+
 pub fn instrument(detail: &InstrumentDetail) -> String {
     let definition = &detail.definition;
-    let retired = if detail.retired { ", retired" } else { "" };
+    let expires_at = definition.fields.expires_at.unwrap_or(Expiry(None));
+    let state = life_cycle(
+        &detail.state,
+        detail.retired,
+        expires_at,
+        detail.settlement_price.as_ref(),
+    );
     let mut rows = vec![
         ("instrument", definition.id.unwrap_or(0).to_string()),
         ("symbol", definition.symbol.clone().unwrap_or_default()),
-        ("state", format!("{}{retired}", detail.state)),
+        ("state", state),
     ];
     let fields = labelled(&definition.fields);
     rows.extend(

@@ -82,7 +82,7 @@ fn status(s: &StatusView) -> String {
             "sessions",
             format!("{} ({} connected)", s.sessions, s.sessions_connected),
         ),
-        ("instruments", s.instruments.to_string()),
+        ("instruments", instruments_line(s)),
         ("order entry", entry_line(s)),
         ("disk", disk_line(s)),
         ("grace", detail::period(s.grace_ns)),
@@ -234,6 +234,13 @@ fn sessions(sessions: &[SessionView]) -> String {
     table.to_string()
 }
 
+fn instruments_line(status: &StatusView) -> String {
+    match (status.instruments, status.contracts_unsettled) {
+        (all, 0) => all.to_string(),
+        (all, unsettled) => format!("{all} ({unsettled} unsettled: run `lockstep admin settle`)"),
+    }
+}
+
 fn instruments(instruments: &[InstrumentView]) -> String {
     let mut table = Table::new(["id", "symbol", "tick", "lot", "state"]).align_numbers();
     table.extend(instruments.iter().map(|i| {
@@ -242,11 +249,12 @@ fn instruments(instruments: &[InstrumentView]) -> String {
             i.symbol.clone(),
             price(u64::from(i.tick_size)),
             i.lot_size.to_string(),
-            if i.retired {
-                format!("{}, retired", i.state)
-            } else {
-                i.state.clone()
-            },
+            detail::life_cycle(
+                &i.state,
+                i.retired,
+                i.expires_at,
+                i.settlement_price.as_ref(),
+            ),
         ]
     }));
     table.to_string()

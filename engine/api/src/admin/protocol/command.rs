@@ -68,6 +68,12 @@ commands! {
         RetireInstrument(RetireInstrument) -> CommandResult,
             OPERATE.confirm("it delists the instrument").verify("admin show instruments");
 
+        /// Record the settlement price of an expired or retired contract. Until the next day begins and the contract is
+        /// deleted, another price corrects it.
+        #[command(name = "settle")]
+        SettleInstrument(SettleInstrument) -> CommandResult,
+            OPERATE.confirm("it settles the contract").verify("admin show instruments");
+
         /// Define a firm.
         #[command(skip)]
         DefineFirm(DefineFirm) -> CommandResult, OPERATE;
@@ -538,6 +544,16 @@ pub struct SetReferencePrice {
 pub struct RetireInstrument {
     /// The instrument.
     pub symbol: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct SettleInstrument {
+    /// The contract.
+    pub symbol: String,
+    /// With at most the contract's price decimals. It may be zero, negative or between two ticks.
+    #[arg(allow_negative_numbers = true)]
+    pub price: String,
 }
 
 /// Selects exactly one of a session, a firm and the venue.

@@ -63,7 +63,7 @@ pub struct DefineSession {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DefineInstrument {
-    /// The instrument's id, from 1. By default the id that the symbol has, or else a free one.
+    /// The instrument's id. By default the id that the symbol has, or else the next one. Ids are never reused.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub id: Option<u32>,

@@ -1,6 +1,7 @@
 //! The replies to queries about the state.
 
 use super::{DefineInstrument, OrderCursor};
+use crate::config::definition::Expiry;
 use crate::config::definition::ScheduleTimes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ pub struct StatusView {
     pub sessions: u32,
     pub sessions_connected: u32,
     pub instruments: u32,
+    /// Contracts that have ended and have no settlement price yet.
+    pub contracts_unsettled: u32,
     /// Records without effect, by reason.
     pub stale: u64,
     pub refused: u64,
@@ -223,8 +226,14 @@ pub struct InstrumentView {
     pub tick_size: u32,
     pub lot_size: u32,
     pub state: String,
-    /// Whether it is delisted. It is deleted when the next day opens.
+    /// Its ITCH stock locate. Another instrument may get it after this one is deleted.
+    pub locate: u32,
+    /// Whether it has expired or is delisted. It is deleted when the next day begins; a contract only once it is
+    /// settled.
     pub retired: bool,
+    pub expires_at: Expiry,
+    /// Null until it is settled.
+    pub settlement_price: Option<String>,
 }
 
 /// Price levels of an order book.
@@ -256,6 +265,8 @@ pub struct InstrumentDetail {
     pub definition: DefineInstrument,
     pub schedule: ScheduleTimes,
     pub retired: bool,
+    /// Null until it is settled.
+    pub settlement_price: Option<String>,
     pub state: String,
     /// In 1/10,000; 0 = none.
     pub reference_price: u64,

@@ -1,11 +1,12 @@
 //! An instrument's definition as the state stores it, and its conversion from and to fields and records.
 
+use super::expiry::Expiry;
 use super::instrument_fields::{AllocationMethod, InstrumentFields, TickBand};
 use super::record::record;
 use lockstep_core::inspect::{Allocation, AuctionRules};
 use lockstep_core::{PRICE_CEILING, StateMachine, TICK_BANDS_MAX};
 use lockstep_record::command::DefineInstrument;
-use lockstep_record::{InstrumentId, PartTag};
+use lockstep_record::{InstrumentId, PartTag, Timestamp};
 use lockstep_runtime::notation::short_price;
 
 /// A complete definition. It is `Copy`, so that the engine's thread can read it without allocating.
@@ -20,6 +21,8 @@ pub struct InstrumentDefinition {
     pub tick_bands: [Option<TickBand>; TICK_BANDS_MAX],
     pub allocation: Allocation,
     pub rules: AuctionRules,
+    /// `None` if it is not a contract.
+    pub expires_at: Option<Timestamp>,
 }
 
 impl InstrumentDefinition {
@@ -33,6 +36,7 @@ impl InstrumentDefinition {
             tick_bands: [None; TICK_BANDS_MAX],
             allocation: Allocation::PriceTime,
             rules: AuctionRules::NONE,
+            expires_at: None,
         }
     }
 
@@ -52,6 +56,7 @@ impl InstrumentDefinition {
             tick_bands: std::array::from_fn(|_| bands.next()),
             allocation: instrument.allocation,
             rules: machine.auction_rules(id)?,
+            expires_at: instrument.expires_at,
         })
     }
 
@@ -60,6 +65,7 @@ impl InstrumentDefinition {
     pub fn with(mut self, fields: &InstrumentFields) -> Result<Self, String> {
         self.tick_size = fields.tick_size.map_or(self.tick_size, |size| size.get());
         self.lot_size = fields.lot_size.unwrap_or(self.lot_size);
+        self.expires_at = fields.expires_at.map_or(self.expires_at, |it| it.0);
         if let Some(bands) = &fields.tick_bands {
             let is_empty =
                 |band: &TickBand| band.from_price.get() == 0 && band.tick_size.get() == 0;
@@ -102,6 +108,7 @@ impl InstrumentDefinition {
             allocation: Some(method),
             allocation_minimum,
             top_share,
+            expires_at: Some(Expiry(self.expires_at)),
             ..InstrumentFields::from_parts(|tag| self.rules.get(tag))
         }
     }
@@ -186,6 +193,8 @@ impl InstrumentDefinition {
             parts.push((PartTag::TICK_BAND, value.concat()));
         }
         parts.extend(self.rules.parts());
+        let expiry = |at: Timestamp| (PartTag::EXPIRES_AT, at.0.to_le_bytes().to_vec());
+        parts.extend(self.expires_at.map(expiry));
         record(&body, &parts, operator)
     }
 }

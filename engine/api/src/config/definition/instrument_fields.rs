@@ -4,6 +4,7 @@
 //! and the configuration reference are derived from [`InstrumentFields`]. To add a field, declare it there and add its
 //! row to `InstrumentFields::parts`.
 
+use super::expiry::Expiry;
 use super::text::{List, entries, parse_list};
 use crate::config::units::{Milliseconds, Percent, Price, Stored, Value};
 use clap::{Args, ValueEnum};
@@ -75,6 +76,11 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "DURATION")]
     pub indication_interval: Option<Value<Milliseconds>>,
+    /// When the contract expires, such as 2027-03-19T16:00:00Z, or `never`. It then closes for good, its orders are
+    /// cancelled, and it awaits `lockstep admin settle`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "TIME|never")]
+    pub expires_at: Option<Expiry>,
 }
 
 impl InstrumentFields {

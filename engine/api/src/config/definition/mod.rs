@@ -4,6 +4,7 @@
 //! overrides the given fields and writes all of them back (decision 0021).
 
 mod calendar;
+mod expiry;
 mod instrument;
 mod instrument_fields;
 mod record;
@@ -11,6 +12,7 @@ mod schedule;
 mod session;
 mod text;
 
+pub use expiry::Expiry;
 pub use instrument::InstrumentDefinition;
 pub use instrument_fields::{AllocationMethod, CollarAction, InstrumentFields, TickBand};
 pub use record::{record, redacted, signed, staged};

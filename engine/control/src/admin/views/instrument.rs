@@ -1,17 +1,19 @@
-//! Shows instruments: a list by id, one with its rules and trading state, and statistics.
+//! Shows instruments: a list by locate, one with its rules and trading state, and statistics.
 
 use super::{
-    Page, by_id, capacity, find_instrument, letter, lower, names, not_found, scan, text, timed_out,
+    Page, by_id, capacity, find_instrument, instrument_at, letter, lower, names, not_found, scan,
+    text, timed_out,
 };
 use lockstep_api::admin::protocol::{
     DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics,
     StatisticsView,
 };
-use lockstep_api::config::definition::InstrumentDefinition;
+use lockstep_api::config::definition::{Expiry, InstrumentDefinition};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{self, Schedule, Statistics};
 use lockstep_pipeline::queries::EngineQueries;
-use lockstep_record::InstrumentId;
+use lockstep_record::{InstrumentId, Locate};
+use lockstep_runtime::event_log;
 use std::collections::BTreeMap;
 
 pub async fn instruments(
@@ -19,17 +21,39 @@ pub async fn instruments(
     after: u32,
 ) -> Result<Page<InstrumentView>, Problem> {
     let last = capacity(queries).await?.instruments_max;
-    let read = |machine: &StateMachine, id| machine.instrument(InstrumentId(id));
-    let instruments = by_id(queries, (after, last), read).await?;
+    let instruments = by_id(queries, (after, last), instrument_at).await?;
     let view = |instrument: &inspect::InstrumentView| InstrumentView {
         id: instrument.instrument.0,
         symbol: text(&instrument.symbol),
         tick_size: instrument.tick_size,
         lot_size: instrument.lot_size,
         state: lower(instrument.state),
+        locate: instrument.locate.0,
         retired: instrument.retired,
+        expires_at: Expiry(instrument.expires_at),
+        settlement_price: settlement_price(instrument),
     };
     Ok(instruments.map(view))
+}
+
+fn settlement_price(instrument: &inspect::InstrumentView) -> Option<String> {
+    let price = instrument.settlement_price?.0;
+    Some(lockstep_runtime::notation::Decimal::price(price, instrument.scale).to_string())
+}
+
+/// Registers the symbols of these instruments in the event log. If the engine does not answer, lines show their ids.
+pub async fn name_in_event_log(queries: &EngineQueries, ids: &[u32]) {
+    let add = |machine: &StateMachine, id, found: &mut Vec<_>| {
+        let instrument = machine.instrument(InstrumentId(id));
+        found.extend(instrument.map(|it| (it.instrument, it.locate, it.symbol)));
+    };
+    let found = scan(
+        queries,
+        ids.iter().copied(),
+        Vec::with_capacity(ids.len()),
+        add,
+    );
+    event_log::name_instruments(found.await.unwrap_or_default());
 }
 
 /// The symbols of these instruments.
@@ -45,7 +69,7 @@ pub async fn symbols(
 struct Details {
     definition: InstrumentDefinition,
     schedule: Schedule,
-    retired: bool,
+    listing: inspect::InstrumentView,
     auction: inspect::AuctionView,
     statistics: Statistics,
 }
@@ -54,7 +78,7 @@ fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
     Some(Details {
         definition: InstrumentDefinition::of(machine, id.0)?,
         schedule: machine.schedule(id)?,
-        retired: machine.instrument(id)?.retired,
+        listing: machine.instrument(id)?,
         auction: machine.auction(id)?,
         statistics: machine.statistics(id)?,
     })
@@ -108,7 +132,8 @@ pub async fn instrument(
             fields: details.definition.fields(),
         },
         schedule: details.schedule.into(),
-        retired: details.retired,
+        retired: details.listing.retired,
+        settlement_price: settlement_price(&details.listing),
         state: lower(details.auction.state),
         reference_price: details
             .auction
@@ -127,8 +152,7 @@ pub async fn instrument(
 
 type Day = ([u8; 8], Statistics);
 
-fn day_of(machine: &StateMachine, id: u32) -> Option<Day> {
-    let id = InstrumentId(id);
+fn day_of(machine: &StateMachine, id: InstrumentId) -> Option<Day> {
     Some((machine.instrument(id)?.symbol, machine.statistics(id)?))
 }
 
@@ -137,14 +161,17 @@ pub async fn statistics(
     request: &ShowStatistics,
     after: u32,
 ) -> Result<Page<StatisticsView>, Problem> {
-    let ids = match &request.symbol {
-        Some(symbol) => {
-            let id = find_instrument(queries, symbol).await?.0;
-            (id - 1, id)
-        }
-        None => (after, capacity(queries).await?.instruments_max),
+    let (only, locates) = match &request.symbol {
+        Some(symbol) => (Some(find_instrument(queries, symbol).await?), (0, 1)),
+        None => (None, (after, capacity(queries).await?.instruments_max)),
     };
-    Ok(by_id(queries, ids, day_of).await?.map(statistics_view))
+    let read = move |machine: &StateMachine, locate| {
+        day_of(
+            machine,
+            only.or_else(|| machine.instrument_at(Locate(locate)))?,
+        )
+    };
+    Ok(by_id(queries, locates, read).await?.map(statistics_view))
 }
 
 fn statistics_view((symbol, day): &Day) -> StatisticsView {

@@ -8,14 +8,16 @@ mod session;
 
 use crate::schedule::Schedule;
 pub use book::book;
-pub use instrument::{collar_warning, instrument, instruments, statistics, symbols};
+pub use instrument::{
+    collar_warning, instrument, instruments, name_in_event_log, statistics, symbols,
+};
 use lockstep_api::admin::protocol::{DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::padded;
 use lockstep_core::{Bounds, RiskBounds, StateMachine, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::event::Refusal;
-use lockstep_record::{InstrumentId, SessionId};
+use lockstep_record::{InstrumentId, Locate, SessionId};
 use lockstep_runtime::notation::escaped;
 pub use orders::orders;
 pub use risk::{find_firm, firm, positions, trade};
@@ -142,6 +144,7 @@ pub struct Counts {
     pub sessions: u32,
     pub sessions_connected: u32,
     pub instruments: u32,
+    pub contracts_unsettled: u32,
 }
 
 pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
@@ -155,26 +158,32 @@ pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
         counts.firms += u32::from(machine.firm_of(id).is_some());
         counts.sessions += u32::from(session.is_some());
         counts.sessions_connected += u32::from(session.is_some_and(|it| it.connected));
-        counts.instruments += u32::from(machine.instrument(InstrumentId(id)).is_some());
+        let instrument = instrument_at(machine, id);
+        counts.instruments += u32::from(instrument.is_some());
+        counts.contracts_unsettled +=
+            u32::from(instrument.is_some_and(|it| it.awaits_settlement()));
     };
     scan(queries, 1..=last, Counts::default(), count).await
 }
 
-/// The ids of the instruments that `selects` chooses.
+/// The instrument with this locate. Lists visit locates, because ids have no useful limit.
+fn instrument_at(machine: &StateMachine, locate: u32) -> Option<inspect::InstrumentView> {
+    machine.instrument(machine.instrument_at(Locate(locate))?)
+}
+
+/// The ids of the instruments that `selects` chooses, in ascending order.
 pub async fn instrument_ids(
     queries: &EngineQueries,
     selects: fn(&inspect::InstrumentView) -> bool,
 ) -> Result<Vec<u32>, Problem> {
     let last = capacity(queries).await?.instruments_max;
-    let add = move |machine: &StateMachine, id, ids: &mut Vec<u32>| {
-        if machine
-            .instrument(InstrumentId(id))
-            .is_some_and(|it| selects(&it))
-        {
-            ids.push(id);
-        }
+    let add = move |machine: &StateMachine, locate, ids: &mut Vec<u32>| {
+        let selected = instrument_at(machine, locate).filter(selects);
+        ids.extend(selected.map(|it| it.instrument.0));
     };
-    scan(queries, 1..=last, Vec::with_capacity(last as usize), add).await
+    let mut ids = scan(queries, 1..=last, Vec::with_capacity(last as usize), add).await?;
+    ids.sort_unstable();
+    Ok(ids)
 }
 
 /// The lowest id up to `last` whose padded name is `wanted`, in upper or lower case.
@@ -319,8 +328,9 @@ pub fn symbol(name: &str) -> Result<[u8; 8], Problem> {
 /// The instrument with this symbol. If there is none, the only one whose symbol differs just in upper and lower case.
 pub fn instrument_named(machine: &StateMachine, symbol: [u8; 8]) -> Option<InstrumentId> {
     machine.find_instrument(symbol).or_else(|| {
-        let all = machine.instruments().filter(|item| !item.retired);
-        let mut alike = all.filter(|item| item.symbol.eq_ignore_ascii_case(&symbol));
+        let mut alike = machine
+            .instruments_alike(symbol)
+            .filter(|item| !item.retired);
         let only = alike.next()?;
         alike.next().is_none().then_some(only.instrument)
     })

@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_core::{Exposure, Limits, StateMachine, inspect};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::event::Refusal;
-use lockstep_record::{FirmId, InstrumentId, MatchNumber, SessionId};
+use lockstep_record::{FirmId, InstrumentId, Locate, MatchNumber, SessionId};
 
 /// Limits of a session or a firm, and the totals that count against them.
 #[derive(Clone, Copy, Default)]
@@ -137,7 +137,7 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
     })
 }
 
-/// Which positions are wanted: of one firm, or in one instrument. The other id runs over all values.
+/// Which positions are wanted: of one firm, or in one instrument. The firm id or the locate runs over all values.
 #[derive(Clone, Copy)]
 enum Pairs {
     OfFirm(FirmId),
@@ -146,12 +146,12 @@ enum Pairs {
 }
 
 impl Pairs {
-    fn at(self, id: u32) -> (FirmId, InstrumentId) {
-        match self {
-            Self::OfFirm(firm) => (firm, InstrumentId(id)),
+    fn at(self, machine: &StateMachine, id: u32) -> Option<(FirmId, InstrumentId)> {
+        Some(match self {
+            Self::OfFirm(firm) => (firm, machine.instrument_at(Locate(id))?),
             Self::OfInstrument(instrument) => (FirmId(id), instrument),
             Self::One(firm, instrument) => (firm, instrument),
-        }
+        })
     }
 }
 
@@ -159,7 +159,7 @@ impl Pairs {
 type Details = (inspect::PositionView, [u8; 8], [u8; 4]);
 
 fn position_at(machine: &StateMachine, pairs: Pairs, id: u32) -> Option<Details> {
-    let (firm, instrument) = pairs.at(id);
+    let (firm, instrument) = pairs.at(machine, id)?;
     let position = machine.position(firm, instrument)?;
     let code = machine.firm_of(firm.0)?.code;
     Some((position, machine.instrument(instrument)?.symbol, code))

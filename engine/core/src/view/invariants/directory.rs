@@ -4,6 +4,7 @@ use crate::state::machine::StateMachine;
 use crate::state::risk::conversion::Units;
 use crate::view::invariants::{Check, state};
 use lockstep_record::InstrumentName;
+use lockstep_record::Locate;
 
 impl StateMachine {
     pub(super) fn check_directory(&self) -> Check {
@@ -36,7 +37,8 @@ impl StateMachine {
                 return Err(state("a notional limit covers a currency without a rate"));
             }
         }
-        if names != self.directory.name_count() {
+        let is_defined = |id: &Locate| self.instruments.is_defined(*id);
+        if names != self.directory.named().filter(is_defined).count() {
             return Err(state("a name belongs to no instrument"));
         }
         let limited = self.all_limits().filter(|limits| limits.limits_notional());

@@ -135,6 +135,13 @@ impl StateMachine {
         if self.instruments.find(instrument.symbol) != Some(id) {
             return Err(wrong("the symbol does not resolve to the instrument"));
         }
+        if self.instruments.locate(self.instruments.id(id)) != id {
+            return Err(wrong("the id does not resolve to the instrument"));
+        }
+        let contract = self.instruments.phase(id).contract;
+        if contract.settlement_price.is_some() && !self.has_ended(id) {
+            return Err(wrong("an instrument was settled before its end"));
+        }
         Ok(counts)
     }
 

@@ -7,6 +7,7 @@
 mod allocation;
 mod auction;
 mod connection;
+mod contracts;
 mod entry;
 pub mod fault;
 mod features;
@@ -30,7 +31,7 @@ use lockstep_core::inspect::{OptionalPrice, Statistics as Prices};
 use options::{Read, read};
 use phase::Rules;
 use protection::Protection;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]
 struct Session {
@@ -82,8 +83,10 @@ struct Instrument {
     prices: Prices,
     /// (lowest price, tick size from this price up), by price.
     bands: Vec<(u32, u32)>,
-    /// It is removed when the next day opens.
+    locate: u32,
     retired: bool,
+    expires_at: Option<u64>,
+    settlement: Option<i64>,
     /// Price of the last trade; 0 = none.
     last: Option<i64>,
     /// Allocation rule letter, minimum allocation, top order's percentage.
@@ -155,6 +158,8 @@ pub struct Oracle {
     times: SetDayTimes,
     after_outage: bool,
     now: u64,
+    /// The ids of all deleted instruments.
+    deleted: BTreeSet<u32>,
     firms: BTreeMap<u32, [u8; 4]>,
     sessions: BTreeMap<u32, Session>,
     instruments: BTreeMap<u32, Instrument>,
@@ -240,6 +245,7 @@ impl Oracle {
             times: times_of_midnight(0, 0),
             after_outage: false,
             now: 0,
+            deleted: BTreeSet::new(),
             firms: BTreeMap::new(),
             sessions: BTreeMap::new(),
             instruments: BTreeMap::new(),
@@ -361,7 +367,7 @@ impl Oracle {
                 let at = self.orders.iter().position(is_it).unwrap();
                 self.cancel_at(at, CancelReason::Timeout);
             } else if class == 1 {
-                self.fire(id as u32, kind);
+                self.fire(self.id_at(id as u32).unwrap(), kind);
             } else {
                 self.end_grace();
             }

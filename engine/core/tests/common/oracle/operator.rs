@@ -183,8 +183,10 @@ impl Oracle {
         };
         let id = body.instrument;
         let mut others = self.instruments.iter().filter(|(other, _)| **other != id);
-        if !(1..=self.bounds[1]).contains(&id)
-            || body.symbol == [b' '; 8]
+        let (Some(locate), Some(expires_at)) = (self.locate_for(id), self.expiry_of(parts)) else {
+            return;
+        };
+        if body.symbol == [b' '; 8]
             || body.tick_size == 0
             || body.tick_size >= 1 << 31
             || body.lot_size == 0
@@ -209,7 +211,7 @@ impl Oracle {
             }
             bands.push((from, tick));
         }
-        if self.instruments.get(&id).is_some_and(|now| now.retired) {
+        if self.has_ended(id) {
             return;
         }
         let tick_size = i64::from(body.tick_size);
@@ -276,7 +278,10 @@ impl Oracle {
             last,
             allocation,
             bands: Vec::new(),
+            locate,
             retired: false,
+            expires_at,
+            settlement: None,
         };
         let instrument = self.instruments.entry(id).or_insert(fresh);
         instrument.symbol = body.symbol;
@@ -287,6 +292,7 @@ impl Oracle {
         instrument.last = last;
         instrument.allocation = allocation;
         instrument.bands = bands;
+        instrument.expires_at = expires_at;
     }
 
     pub(super) fn open_day(&mut self, body: &DayOpen, parts: &[(u16, Policy, Vec<u8>)]) {
@@ -331,6 +337,7 @@ impl Oracle {
         }
         self.broadcast(SystemEventCode::StartOfDay);
         self.begin_grace_of_day();
+        self.expire_overdue_contracts();
         self.expire_orders();
         self.cancel_killed();
         self.withdraw();
@@ -427,7 +434,7 @@ impl Oracle {
         self.after_outage = false;
         self.pull_tripped();
         if self.fault != Fault::DayOrdersSurvive {
-            for instrument in self.instruments.keys().copied().collect::<Vec<_>>() {
+            for instrument in self.instrument_ids() {
                 // Displayed before hidden orders; bids before asks; best price first; then time.
                 for (hidden, buy) in [(false, true), (false, false), (true, true), (true, false)] {
                     while let Some(at) = self.first_of(instrument, buy, hidden) {

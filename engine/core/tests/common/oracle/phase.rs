@@ -261,21 +261,26 @@ impl Oracle {
     }
 
     /// Returns the next timer event and its time: an order's expiry (by reference), or an
-    /// instrument's end of call phase, next scheduled state or next indication.
+    /// instrument's end of call phase, next scheduled state, expiry or next indication (by locate).
     pub(super) fn next_due(&self) -> Option<(u64, u8, u64, u8)> {
         if !self.day_open {
             return None;
         }
-        let instruments = self.instruments.iter().flat_map(|(id, instrument)| {
-            let id = u64::from(*id);
-            let call = instrument.call_ends.map(|(time, _)| (time, 1, id, 0));
-            let planned = instrument
-                .planned
-                .first()
-                .map(|(time, _)| (*time, 1, id, 1));
-            let indicates = instrument.indicates.map(|time| (time, 1, id, 2));
-            [call, planned, indicates].into_iter().flatten()
-        });
+        let instruments =
+            self.instruments
+                .values()
+                .filter(|it| !it.retired)
+                .flat_map(|instrument| {
+                    let id = u64::from(instrument.locate);
+                    let call = instrument.call_ends.map(|(time, _)| (time, 1, id, 0));
+                    let planned = instrument
+                        .planned
+                        .first()
+                        .map(|(time, _)| (*time, 1, id, 1));
+                    let indicates = instrument.indicates.map(|time| (time, 1, id, 3));
+                    let expires = instrument.expires_at.map(|time| (time, 1, id, 2));
+                    [call, planned, expires, indicates].into_iter().flatten()
+                });
         let grace = self.protection.risk.deadline;
         let grace = (grace != 0).then_some((grace, 2, 0, 0));
         let all = self.next_order_due().into_iter().chain(instruments);
@@ -302,6 +307,7 @@ impl Oracle {
                 let (time, to) = instrument.planned.remove(0);
                 self.enter_planned(id, time, to);
             }
+            2 => self.expire_contract(id),
             _ => {
                 let time = instrument.indicates.unwrap();
                 self.plan_indication(id, time);
@@ -326,7 +332,7 @@ impl Oracle {
     }
 
     pub(super) fn begin_instruments_day(&mut self) {
-        for id in self.instruments.keys().copied().collect::<Vec<_>>() {
+        for id in self.instrument_ids() {
             let instrument = self.instruments.get_mut(&id).unwrap();
             let close = instrument.prices.previous_close_price;
             if self.fault != Fault::DailyPricesNotReset {
@@ -373,7 +379,7 @@ impl Oracle {
     }
 
     pub(super) fn end_instruments_day(&mut self) {
-        for id in self.instruments.keys().copied().collect::<Vec<_>>() {
+        for id in self.instrument_ids() {
             match self.instruments[&id].state {
                 b'L' => self.enter_state(id, b'C'),
                 call @ (b'O' | b'V') => {
@@ -390,7 +396,7 @@ impl Oracle {
     }
 
     pub(super) fn end_instruments_day_by_roll(&mut self) {
-        for id in self.instruments.keys().copied().collect::<Vec<_>>() {
+        for id in self.instrument_ids() {
             let instrument = &self.instruments[&id];
             if instrument.state == b'L' && !instrument.schedule.is_empty() {
                 self.enter_state(id, b'C');

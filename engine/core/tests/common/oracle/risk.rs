@@ -52,7 +52,7 @@ struct Position {
 
 #[derive(Clone, Default)]
 pub(in super::super) struct Risk {
-    positions_max: u32,
+    pub positions_max: u32,
     trades_max: u32,
     protections_max: u32,
     pub(super) sessions: BTreeMap<u32, SetLimits>,
@@ -106,10 +106,12 @@ impl Oracle {
                 {
                     let risk = &mut self.protection.risk;
                     risk.positions.entry(pair).or_default().carried = body.position.into();
+                    self.report_settlement(body.instrument);
                 }
             }
             Request::BreakTrade(body) => self.break_trade(body),
             Request::RetireInstrument(body) => self.retire(body.instrument),
+            Request::SettleInstrument(body) => self.settle_instrument(body),
             Request::SetGrace(body) => self.protection.risk.grace = body.grace,
             _ => {}
         }
@@ -513,23 +515,34 @@ impl Oracle {
                 message,
             });
         }
+        self.report_settlement(trade.instrument);
     }
 
     /// Cancels the orders now. The instrument is removed when the next day opens.
     fn retire(&mut self, id: u32) {
         let live = self.orders.iter().any(|order| order.terms.instrument == id);
-        let day_open = self.day_open;
-        match self.instruments.get_mut(&id) {
-            Some(instrument) if !instrument.retired && (day_open || !live) => {
-                instrument.retired = true;
-            }
-            _ => return,
+        if self.instruments.get(&id).is_some_and(|it| !it.retired) && (self.day_open || !live) {
+            self.end_instrument(id);
         }
+    }
+
+    pub(super) fn end_instrument(&mut self, id: u32) {
+        let instrument = self.instruments.get_mut(&id).unwrap();
+        instrument.retired = true;
+        instrument.schedule.clear();
+        let reason = instrument
+            .expires_at
+            .map_or(CancelReason::Supervisory, |_| CancelReason::Closed);
         if self.fault == Fault::RetiredKeepsOrders {
             return;
         }
-        let own = |order: &&Order| order.terms.instrument == id;
-        self.cancel_by_operator(self.orders.iter().filter(own).cloned().collect());
+        let key = |order: &Order| (order.session, order.terms.order_reference);
+        while let Some(at) = (0..self.orders.len())
+            .filter(|at| self.orders[*at].terms.instrument == id)
+            .min_by_key(|at| key(&self.orders[*at]))
+        {
+            self.cancel_at(at, reason);
+        }
         self.enter_state(id, b'C');
         self.instruments.get_mut(&id).unwrap().planned.clear();
     }
@@ -547,7 +560,7 @@ impl Oracle {
     }
 
     pub(super) fn begin_risk_day(&mut self) {
-        self.instruments.retain(|_, instrument| !instrument.retired);
+        self.delete_retired();
         let there = &self.instruments;
         let positions = &mut self.protection.risk.positions;
         positions.retain(|pair, _| there.contains_key(&pair.1));

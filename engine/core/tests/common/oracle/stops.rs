@@ -200,7 +200,7 @@ impl Oracle {
     /// Completes a record's effects, instrument by instrument: activates triggered stops, then
     /// matches crossing pegged orders, until nothing more is triggered.
     pub(super) fn settle(&mut self) {
-        for instrument in self.instruments.keys().copied().collect::<Vec<_>>() {
+        for instrument in self.instrument_ids() {
             while self.is_trading(instrument) && self.has_work_left() {
                 let late = self.act_on_triggered(instrument);
                 if self.instruments[&instrument].state != b'T' {

@@ -1,0 +1,89 @@
+//! Maps the ids of instruments, which are never reused, to their locates, which are (decision 0081).
+//!
+//! Everything is sized by `instruments_max`, and nothing allocates after `grow`.
+
+use crate::table::grow_table;
+use alloc::vec::Vec;
+use lockstep_record::{InstrumentId, Locate};
+
+#[derive(Debug, Default)]
+pub(crate) struct Locates {
+    /// By locate; id 0 = the locate is free. Entry 0 is never used.
+    ids: Vec<InstrumentId>,
+    /// In ascending order of id.
+    listed: Vec<(InstrumentId, Locate)>,
+    /// No locate from 1 up to and including this one is free. It only shortens the search.
+    used_up_to: usize,
+    /// The highest id of a deleted instrument. A new id must be above it, which rules out reuse without a list of all
+    /// earlier ids.
+    pub deleted_max: InstrumentId,
+}
+
+impl Locates {
+    pub fn grow(&mut self, instruments_max: u32) {
+        let length = instruments_max as usize + 1;
+        grow_table(&mut self.ids, length, InstrumentId(0));
+        self.listed.reserve_exact(length - self.listed.len());
+    }
+
+    pub fn count(&self) -> u32 {
+        self.listed.len() as u32
+    }
+
+    #[inline(always)]
+    pub fn id(&self, locate: Locate) -> InstrumentId {
+        self.ids[locate.0 as usize]
+    }
+
+    /// Locate 0 if no instrument has the id.
+    pub fn locate(&self, id: InstrumentId) -> Locate {
+        self.search(id).map_or(Locate(0), |at| self.listed[at].1)
+    }
+
+    fn search(&self, id: InstrumentId) -> Result<usize, usize> {
+        self.listed.binary_search_by_key(&id, |entry| entry.0)
+    }
+
+    /// The locates in use, in ascending order of id.
+    pub fn by_id(&self) -> impl Iterator<Item = Locate> + '_ {
+        self.listed.iter().map(|entry| entry.1)
+    }
+
+    /// The highest id that an instrument has or had.
+    pub fn id_max(&self) -> InstrumentId {
+        let last = self.listed.last().map(|entry| entry.0);
+        last.unwrap_or_default().max(self.deleted_max)
+    }
+
+    /// The locate for a new instrument: the one that equals its id if that is free, or else the lowest free one.
+    pub fn choose(&mut self, id: InstrumentId) -> Option<Locate> {
+        let is_free = |at: usize| self.ids.get(at) == Some(&InstrumentId(0));
+        if is_free(id.0 as usize) {
+            return Some(Locate(id.0));
+        }
+        let lowest = (self.used_up_to + 1..self.ids.len()).find(|at| is_free(*at))?;
+        self.used_up_to = lowest - 1;
+        Some(Locate(lowest as u32))
+    }
+
+    /// Both the id and the locate must be unused.
+    pub fn insert(&mut self, id: InstrumentId, locate: Locate) {
+        assert!(id.0 != 0 && locate.0 != 0 && self.id(locate).0 == 0);
+        let at = self.search(id).expect_err("the id is unused");
+        self.listed.insert(at, (id, locate));
+        self.ids[locate.0 as usize] = id;
+    }
+
+    /// Deletes the instruments for which `deletes` returns true, in one pass.
+    pub fn delete_if(&mut self, mut deletes: impl FnMut(Locate) -> bool) {
+        self.listed.retain(|&(id, locate)| {
+            let is_deleted = deletes(locate);
+            if is_deleted {
+                self.ids[locate.0 as usize] = InstrumentId(0);
+                self.used_up_to = self.used_up_to.min(locate.0 as usize - 1);
+                self.deleted_max = self.deleted_max.max(id);
+            }
+            !is_deleted
+        });
+    }
+}

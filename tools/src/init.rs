@@ -3,7 +3,7 @@
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::setup::bootstrap::{self, ClusterArguments};
 use crate::setup::node_file::NodeFile;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_journal::random_id;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -15,8 +15,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use toml_edit::DocumentMut;
 
-/// The documented example. All its users have the password `test-only`.
-const EXAMPLE: &str = include_str!("../../docs/venue.toml");
 /// Replaces the example's comment on its passwords.
 const PASSWORD_COMMENT: &str = "\n# Only password hashes are stored here. `lockstep admin hash-password` reads a password and prints its hash.\n";
 /// Replaces the example's comment on its calendar, which is disabled so that the venue can be tried at any hour.
@@ -34,13 +32,34 @@ pub struct InitArguments {
     config: ConfigFile,
     #[command(flatten)]
     cluster: ClusterArguments,
+    /// The kind of venue
+    #[arg(long, value_name = "KIND", value_enum, default_value_t = Preset::Equities, conflicts_with = "template")]
+    preset: Preset,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Preset {
+    /// Trading days that open and close, with two stocks
+    Equities,
+    /// A 24/7 venue whose day rolls, with three currency pairs
+    Continuous,
+}
+
+impl Preset {
+    /// The documented example. All its users have the password `test-only`.
+    fn example(self) -> &'static str {
+        match self {
+            Self::Equities => include_str!("../../docs/venue.toml"),
+            Self::Continuous => include_str!("../../docs/venue-continuous.toml"),
+        }
+    }
 }
 
 pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     if !arguments.cluster.hosts.is_empty() {
         return run_for_cluster(arguments);
     }
-    let (text, passwords) = configuration()?;
+    let (text, passwords) = configuration(arguments.preset)?;
     let path = arguments.config.named().unwrap_or(DEFAULT_PATHS[0].into());
     // Only the owner may read the hashes.
     let mut options = OpenOptions::new();
@@ -76,7 +95,7 @@ fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
     let (template, passwords) = match &arguments.cluster.template {
         Some(path) => (NodeFile::read(path)?, String::new()),
         None => {
-            let (text, passwords) = configuration()?;
+            let (text, passwords) = configuration(arguments.preset)?;
             let sample = text.find("[data]").map_or(&*text, |at| &text[at..]);
             let file = NodeFile::parse(&format!("{CLUSTER_COMMENT}{sample}"));
             let file = file.map_err(|why| Fatal::new(ExitCode::Setup, why))?;
@@ -96,15 +115,17 @@ fn password_list(passwords: &[(String, String)]) -> String {
 }
 
 /// Returns the example with a new password for each user, and those passwords.
-fn configuration() -> Result<(String, Vec<(String, String)>), Fatal> {
+fn configuration(preset: Preset) -> Result<(String, Vec<(String, String)>), Fatal> {
     let failed = |message: String| Fatal::new(ExitCode::Setup, message);
     let malformed = || failed("the built-in example configuration is malformed".to_owned());
-    let mut document: DocumentMut = EXAMPLE.parse().map_err(|_| malformed())?;
-    let day = document["day"].as_table_mut().ok_or_else(malformed)?;
-    day.decor_mut().set_prefix(CALENDAR_COMMENT);
-    for (mut key, _) in day.iter_mut() {
-        // The prefix is written verbatim, so this comments out the line.
-        key.leaf_decor_mut().set_prefix("#");
+    let mut document: DocumentMut = preset.example().parse().map_err(|_| malformed())?;
+    if preset == Preset::Equities {
+        let day = document["day"].as_table_mut().ok_or_else(malformed)?;
+        day.decor_mut().set_prefix(CALENDAR_COMMENT);
+        for (mut key, _) in day.iter_mut() {
+            // The prefix is written verbatim, so this comments out the line.
+            key.leaf_decor_mut().set_prefix("#");
+        }
     }
     let sessions = document["session"]
         .as_array_of_tables_mut()
@@ -134,8 +155,20 @@ mod tests {
     const MINIMAL: &str = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"";
 
     #[test]
+    fn the_continuous_preset_never_closes_and_deletes_no_archive() {
+        let (text, passwords) = configuration(Preset::Continuous).unwrap();
+        let config = Config::parse(&text).unwrap();
+        assert!(
+            config.day.never_closes() && !text.contains("test-only"),
+            "{text}"
+        );
+        assert_eq!((config.instruments.len(), passwords.len()), (3, 2));
+        assert_eq!(config.archive.keep_days, 0);
+    }
+
+    #[test]
     fn generates_valid_configuration_with_unique_passwords() {
-        let (text, passwords) = configuration().unwrap();
+        let (text, passwords) = configuration(Preset::Equities).unwrap();
         let config = Config::parse(&text).unwrap();
         assert_eq!(config.sessions.len(), passwords.len());
         assert!(!text.contains("test-only"), "{text}");
@@ -149,7 +182,13 @@ mod tests {
             .into_iter()
             .map(|(_, password)| password)
             .collect();
-        all.extend(configuration().unwrap().1.into_iter().map(|(_, p)| p));
+        all.extend(
+            configuration(Preset::Equities)
+                .unwrap()
+                .1
+                .into_iter()
+                .map(|(_, p)| p),
+        );
         let count = all.len();
         all.sort_unstable();
         all.dedup();

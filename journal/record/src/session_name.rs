@@ -96,6 +96,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn dates_beyond_the_range_keep_the_last_one_and_their_timeline() {
+        let [one, other] =
+            [1, 2].map(|timeline| SessionName::following(b"  20261217", 22_000_101, timeline));
+        assert_ne!(one, other);
+        assert_eq!(SessionName::parse(&one).unwrap().date / 10_000, 2110);
+    }
+
+    #[test]
     fn names_round_trip_and_sort_by_start() {
         let mut last = *b" 20261217B";
         let sessions = [

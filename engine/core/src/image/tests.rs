@@ -1,6 +1,7 @@
 //! Fixtures for the tests of the state image.
 
 mod checksums;
+mod counters;
 mod hash;
 mod round_trip;
 

@@ -1,0 +1,53 @@
+//! Counters at their limits, which no test can reach by counting (docs/continuous-trading.md).
+
+use super::*;
+
+#[test]
+fn the_connection_epoch_wraps_around() {
+    let mut machine = empty();
+    machine.sessions.get_mut(SessionId(1)).epoch = ConnectionEpoch(u32::MAX);
+    let login = Login {
+        connection: 6,
+        requested_number: 0,
+        peer_address: [0; 16],
+        peer_port: 0,
+        user: *b"ALICE ",
+        requested_session: [b' '; 10],
+        _reserved: [0; 14],
+    };
+    apply(&mut machine, 1, &login, &[]);
+    assert_eq!(machine.sessions.get(SessionId(1)).epoch, ConnectionEpoch(0));
+    apply(&mut machine, 1, &order(1, b'B', 1, 100), &[]);
+    assert_eq!(machine.open_order_count(), 1);
+}
+
+#[test]
+fn ids_continue_and_daily_statistics_saturate() {
+    let mut machine = empty();
+    guard(&mut machine);
+    let last = (1 << PARTITION_SHIFT) - 1;
+    (machine.last_reference, machine.last_match) = (last, last);
+    machine.sessions.get_mut(SessionId(1)).next_outbound = u32::MAX.into();
+    let trade = |machine: &mut StateMachine, number| {
+        apply(machine, 1, &order(number, b'B', 5, 100), &[]);
+        apply(machine, 1, &order(number + 1, b'S', 5, 100), &[]);
+    };
+    trade(&mut machine, 1);
+    let statistics = &mut machine.instruments.get_mut(Locate(1)).statistics;
+    (statistics.trade_count, statistics.volume) = (u32::MAX, u64::MAX - 1);
+    trade(&mut machine, 3);
+    assert_eq!(
+        (machine.last_reference, machine.last_match),
+        (last + 4, last + 2)
+    );
+    assert!(machine.risk.trades.get(last + 1).is_some());
+    assert_eq!(
+        machine.sessions.get(SessionId(1)).next_outbound,
+        u64::from(u32::MAX) + 8
+    );
+    let statistics = machine.instruments.get(Locate(1)).statistics;
+    assert_eq!(
+        (statistics.trade_count, statistics.volume),
+        (u32::MAX, u64::MAX)
+    );
+}

@@ -8,6 +8,7 @@
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault};
 use crate::common::pair::{BOUNDS, Coverage, Pair};
+use crate::common::scaled::{SCALINGS, set_rates};
 use crate::common::signed::FLOORS;
 use crate::common::{activate, continuous_calendar};
 use proptest::prelude::*;
@@ -175,6 +176,63 @@ fn matches_oracle_around_zero() {
     let mut counts = total.by_sign.iter().chain(&reached);
     assert!(
         counts.all(|count| count * 5_000 > total.commands),
+        "{total:?}"
+    );
+}
+
+/// Applies the steps in other units, with more commands about limits and rates between them.
+fn run_scaled(steps: &[Step], mix: Mix) -> Result<Coverage, String> {
+    let scaling = SCALINGS[usize::from(steps[2].pick % 4)];
+    let floor = steps[4].pick.is_multiple_of(4).then_some(FLOORS[0]);
+    let new = |bounds, allocation| Pair::scaled(bounds, allocation, scaling, floor);
+    let mut pair = venue_for(steps, mix, new);
+    if !steps[5].pick.is_multiple_of(4) {
+        pair.send(&set_rates("USD", &[("EUR", 1_080_000_001)]))?;
+    }
+    for step in steps {
+        between_batches(&mut pair, step)?;
+        if step.pick % 17 == 0 {
+            pair.send(&step.about_units())?;
+            pair.compare_books()?;
+        }
+        pair.send(&step.command_of(&pair.oracle, mix))?;
+    }
+    pair.compare_books().map(|()| pair.coverage)
+}
+
+#[test]
+fn matches_oracle_across_scales() {
+    let mut total = Coverage::default();
+    for mix in [
+        Mix::All,
+        Mix::Stops,
+        Mix::Auctions,
+        Mix::Allocations,
+        Mix::Pegs,
+    ] {
+        let cases = operations().div_ceil(STREAM_LENGTH * 4) as u32;
+        let steps = proptest::collection::vec(step(), STREAM_LENGTH);
+        let coverage = std::cell::RefCell::new(Coverage::default());
+        let outcome = runner(cases, b"lockstep differential stream 179").run(&steps, |steps| {
+            let one = run_scaled(&steps, mix).map_err(TestCaseError::fail)?;
+            coverage.borrow_mut().add(&one);
+            Ok(())
+        });
+        if let Err(TestError::Fail(why, _) | TestError::Abort(why)) = outcome {
+            panic!("{mix:?}: {why}");
+        }
+        total.add(&coverage.into_inner());
+    }
+    println!("across scales: {total:?}");
+    let reached = [
+        total.large,
+        total.over_notional,
+        total.uncrossed,
+        total.rounds,
+        total.pegged,
+    ];
+    assert!(
+        reached.iter().all(|count| count * 5_000 > total.commands),
         "{total:?}"
     );
 }

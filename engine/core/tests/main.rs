@@ -39,5 +39,6 @@ mod stops;
 mod supervision;
 mod sweep;
 mod timeline;
+mod units;
 mod views;
 mod wrap_around;

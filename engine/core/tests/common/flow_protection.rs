@@ -86,7 +86,7 @@ impl Step {
     }
 
     /// Limits for some session or firm, mostly high.
-    fn limits(&self) -> Command {
+    pub(super) fn limits(&self) -> Command {
         let variation = self.variation_value;
         let pick = |shift: u32, values: [u64; 4]| values[(variation >> shift) as usize % 4];
         let scope = b"SSSFFFFV"[usize::from(self.side)];
@@ -120,7 +120,7 @@ impl Step {
         define
     }
 
-    fn protection(&self, session: u32) -> Command {
+    pub(super) fn protection(&self, session: u32) -> Command {
         let off = self.price.is_multiple_of(5);
         operator(SetProtection {
             window: if off {

@@ -14,6 +14,7 @@ pub mod oracle;
 pub mod pair;
 mod records;
 pub mod released;
+pub mod scaled;
 pub mod scenario;
 pub mod script;
 pub mod signed;

@@ -56,6 +56,10 @@ pub struct Coverage {
     pub restated: usize,
     /// Executions at negative, zero and positive prices.
     pub by_sign: [usize; 3],
+    /// Executions of more than 2^29 units.
+    pub large: usize,
+    /// Orders that a notional limit rejected or cancelled.
+    pub over_notional: usize,
 }
 
 impl Coverage {
@@ -75,6 +79,8 @@ impl Coverage {
         self.before_due += one.before_due;
         self.opened_inside += one.opened_inside;
         self.rolled += one.rolled;
+        self.large += one.large;
+        self.over_notional += one.over_notional;
         self.in_long_batches += one.in_long_batches;
         self.without_trace += one.without_trace;
         self.in_use += one.in_use;
@@ -119,7 +125,20 @@ impl Coverage {
                         self.in_use += 1
                     }
                     Message::OpenOrder(..) => self.restated += 1,
+                    Message::Rejected(it)
+                        if matches!(
+                            it.reason,
+                            RejectReason::ExceedsMaxNotional
+                                | RejectReason::RiskSingleOrderNotional
+                        ) =>
+                    {
+                        self.over_notional += 1;
+                    }
+                    Message::Canceled(it) if it.reason == CancelReason::NotionalLimit => {
+                        self.over_notional += 1
+                    }
                     Message::Executed(executed) => {
+                        self.large += usize::from(executed.quantity > 1 << 29);
                         self.by_sign[(executed.price.0.signum() + 1) as usize] += 1
                     }
                     _ => {}
@@ -140,6 +159,8 @@ pub struct Pair {
     pub events: Option<Vec<Output>>,
     /// `price_min` in ticks, if all commands are moved to prices around zero.
     floor: Option<i32>,
+    /// The units to which all commands are moved, if they are not the default ones.
+    scaling: Option<scaled::Scaling>,
     /// The open batch, and the oracle's events at its start and for each of its records.
     batch: Vec<Command>,
     wanted: Vec<Vec<Output>>,
@@ -158,6 +179,18 @@ impl Pair {
         Self::set_up(pair, bounds, allocation)
     }
 
+    /// Like `new`, but every command is moved to other units (`scaled.rs`), and with a `floor` also to prices around zero.
+    pub fn scaled(
+        bounds: (u32, u32),
+        allocation: u16,
+        scaling: scaled::Scaling,
+        floor: Option<i32>,
+    ) -> Self {
+        let mut pair = Self::before_all(Driver::default(), Fault::None);
+        (pair.scaling, pair.floor) = (Some(scaling), floor);
+        Self::set_up(pair, bounds, allocation)
+    }
+
     /// Creates both in their initial state.
     pub fn before_all(driver: Driver, fault: Fault) -> Self {
         Self {
@@ -166,6 +199,7 @@ impl Pair {
             coverage: Coverage::default(),
             events: None,
             floor: None,
+            scaling: None,
             batch: Vec::new(),
             wanted: Vec::new(),
         }
@@ -217,6 +251,8 @@ impl Pair {
 
     pub fn add(&mut self, command: &Command) {
         let moved = self.floor.map(|floor| signed::around_zero(command, floor));
+        let command = moved.as_ref().unwrap_or(command);
+        let moved = self.scaling.map(|scaling| scaling.apply(command));
         let command = moved.as_ref().unwrap_or(command);
         let now = self.oracle.now();
         let is_due = self.oracle.next_deadline().is_some_and(|at| at <= now);

@@ -64,7 +64,7 @@ impl Oracle {
             .iter()
             .map(|reference| self.orders[self.at(*reference)].shown())
             .collect();
-        let total: u32 = shown.iter().sum();
+        let total = shown.iter().copied().fold(0, u32::saturating_add);
         let allocated = if order.open >= total {
             shown
         } else {

@@ -60,7 +60,9 @@ fn is_no_later(planned: u64, at: Option<u64>) -> bool {
 }
 
 /// Whether an order of one lot at one tick is within a limit.
-fn can_trade(feature: &Feature, value: u64, lot_size: u32, tick_size: i64) -> bool {
+fn can_trade(feature: &Feature, value: u64, instrument: &Instrument) -> bool {
+    let (lot_size, tick_size) = (instrument.lot_size, instrument.tick_size);
+    let value = instrument.feature(feature.name, value);
     match feature.name {
         "quantity_max" => u64::from(lot_size) <= value,
         "price_max" => tick_size.min(1_999_999_900).cast_unsigned() <= value,
@@ -80,8 +82,15 @@ impl Oracle {
         changed.copied().unwrap_or(feature.default)
     }
 
-    /// The value of a feature for an instrument.
+    /// A feature's value in the units of an instrument.
     pub(super) fn feature_for(&self, name: &str, instrument: u32) -> u64 {
+        let value = self.real_feature_for(name, instrument);
+        let instrument = self.instruments.get(&instrument);
+        instrument.map_or(value, |instrument| instrument.feature(name, value))
+    }
+
+    /// The value of a feature for an instrument.
+    pub(super) fn real_feature_for(&self, name: &str, instrument: u32) -> u64 {
         let number = Feature::of_name(name).unwrap().number;
         let own = self.features.own.get(&(number, instrument)).copied();
         own.filter(|_| self.fault != Fault::OverridesIgnored)
@@ -144,8 +153,7 @@ impl Oracle {
         };
         let why = if let Some(value) = value.or(restored) {
             let known = self.instruments.get(&instrument).filter(|i| !i.retired);
-            let Some(fits) = known.map(|i| can_trade(feature, value, i.lot_size, i.tick_size))
-            else {
+            let Some(fits) = known.map(|i| can_trade(feature, value, i)) else {
                 return;
             };
             let is_plain = !parts.iter().any(|part| [293, 294].contains(&part.0));
@@ -220,7 +228,7 @@ impl Oracle {
 
     fn may_get(&self, feature: &Feature, value: u64, at: Option<u64>) -> bool {
         let mut live = self.instruments.values().filter(|i| !i.retired);
-        let too_small = !live.all(|i| can_trade(feature, value, i.lot_size, i.tick_size));
+        let too_small = !live.all(|i| can_trade(feature, value, i));
         let same = value == self.feature(feature.name) || value == feature.default;
         let needed = self.features.plans.get(&feature.needs);
         let comes = matches!(needed, Some((Some(_), begin, _)) if is_no_later(*begin, at));
@@ -545,7 +553,8 @@ impl Oracle {
                 .features
                 .own
                 .contains_key(&(number, order.terms.instrument));
-            if amount > previous && self.feature(name) > previous && !has_override {
+            let limit = self.instruments[&order.terms.instrument].feature(name, previous);
+            if amount > limit && self.feature(name) > previous && !has_override {
                 self.count_for_guards(number, b'T', 0, order.session);
             }
         }

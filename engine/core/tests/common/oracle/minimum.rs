@@ -24,7 +24,7 @@ impl Oracle {
             .iter()
             .take(budget)
             .flat_map(|bucket| &bucket.orders);
-        if mode == 0 && shown.map(Order::shown).sum::<u32>() >= minimum {
+        if mode == 0 && shown.map(Order::shown).fold(0, u32::saturating_add) >= minimum {
             return true;
         }
         let is_reserve = |o: &Order| o.terms.instrument == id && o.floor != 0 && !o.waits();
@@ -103,7 +103,11 @@ impl Oracle {
                 if own || seen < bucket.orders.len() {
                     return false;
                 }
-                let all: u32 = bucket.orders.iter().map(|other| other.open).sum();
+                let all = bucket
+                    .orders
+                    .iter()
+                    .map(|other| other.open)
+                    .fold(0, u32::saturating_add);
                 found += all.min(open);
                 open -= all.min(open);
             } else {

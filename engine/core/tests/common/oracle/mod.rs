@@ -21,6 +21,7 @@ mod phase;
 mod protection;
 mod request;
 mod risk;
+mod scale;
 mod stops;
 mod user_ref;
 
@@ -64,6 +65,11 @@ struct Instrument {
     /// The lowest price, if it is not positive.
     price_min: Option<i64>,
     lot_size: u32,
+    units: scale::Units,
+    /// The largest quantity in its definition.
+    quantity_max: u64,
+    /// It has had an order or a position, so its units are fixed.
+    is_used: bool,
     state: u8,
     /// (time of day in ms, state)
     schedule: Vec<(u32, u8)>,

@@ -59,8 +59,17 @@ impl Oracle {
                 risk.firms.get(&order.firm)
             };
             let Some(limits) = limits else { continue };
+            let within = |limit: u64, others: i128, quantity: u32| {
+                let budget = (i128::from(limit) * scale::LIMIT_UNIT - others).max(0);
+                let price = budget / (i128::from(quantity) * self.weight(order.terms.instrument));
+                u64::try_from(price).unwrap_or(u64::MAX)
+            };
             if limits.order_notional_max != 0 {
-                cap = cap.min(limits.order_notional_max / u64::from(order.open + order.executed));
+                cap = cap.min(within(
+                    limits.order_notional_max,
+                    0,
+                    order.open + order.executed,
+                ));
             }
             let is_other = |other: &&Order| {
                 let own = if of_session {
@@ -74,12 +83,12 @@ impl Oracle {
                 let found = revalued
                     .iter()
                     .find(|(reference, _)| *reference == other.terms.order_reference);
-                found.map_or(other.counted_price(), |(_, price)| *price) * u64::from(other.open)
+                let price = found.map_or(other.counted_price(), |(_, price)| *price);
+                i128::from(price) * i128::from(other.open) * self.weight(other.terms.instrument)
             };
             if limits.open_notional_max != 0 {
-                let others: u64 = self.orders.iter().filter(is_other).map(worth).sum();
-                cap = cap
-                    .min(limits.open_notional_max.saturating_sub(others) / u64::from(order.open));
+                let others: i128 = self.orders.iter().filter(is_other).map(worth).sum();
+                cap = cap.min(within(limits.open_notional_max, others, order.open));
             }
         }
         cap.max(order.limit_price())

@@ -12,6 +12,7 @@ impl Oracle {
             (256..=264).contains(&tag)
                 || tag == PartTag::TIME_ZONE.0
                 || (270..=275).contains(&tag)
+                || (335..=342).contains(&tag)
                 || [280, 290, 291, 292, 293, 294, 300, 310].contains(&tag)
         };
         let unknown = |part: &&(u16, Policy, Vec<u8>)| !known(part.0) && part.1 == Policy::Reject;
@@ -56,6 +57,9 @@ impl Oracle {
             Request::RevertFeature(body) => {
                 self.command_feature(body.feature, None, &command.parts);
             }
+            Request::SetRates(body) => self.set_rates(body, &command.parts),
+            Request::SetLimits(body) => self.set_limits(body, &command.parts),
+            Request::SetProtection(body) => self.set_protection(body, &command.parts),
             _ => self.protect(&command.request),
         }
     }
@@ -182,6 +186,12 @@ impl Oracle {
             return;
         };
         let id = body.instrument;
+        let Some((units, quantity_max)) =
+            scale::Units::of(parts).filter(|(units, _)| self.may_get_units(id, units))
+        else {
+            return;
+        };
+        let limit = |name| units.feature(name, self.real_feature_for(name, id), quantity_max);
         let mut others = self.instruments.iter().filter(|(other, _)| **other != id);
         let (Some(locate), Some(expires_at)) = (self.locate_for(id), self.expiry_of(parts)) else {
             return;
@@ -190,8 +200,8 @@ impl Oracle {
             || body.tick_size == 0
             || body.tick_size >= 1 << 31
             || body.lot_size == 0
-            || u64::from(body.lot_size) > self.feature_for("quantity_max", id)
-            || u64::from(body.tick_size).min(1_999_999_900) > self.feature_for("price_max", id)
+            || u64::from(body.lot_size) > limit("quantity_max")
+            || u64::from(body.tick_size).min(1_999_999_900) > limit("price_max")
             || others.any(|(_, instrument)| instrument.symbol == body.symbol)
         {
             return;
@@ -264,6 +274,9 @@ impl Oracle {
             tick_size,
             price_min,
             lot_size: 0,
+            units: units.clone(),
+            quantity_max,
+            is_used: false,
             state: b'T',
             schedule: Vec::new(),
             schedule_random_end_ms: 0,
@@ -288,6 +301,10 @@ impl Oracle {
         instrument.tick_size = tick_size;
         instrument.price_min = price_min;
         instrument.lot_size = body.lot_size;
+        if instrument.units != units {
+            instrument.reference = None;
+        }
+        (instrument.units, instrument.quantity_max) = (units, quantity_max);
         instrument.rules = rules;
         instrument.last = last;
         instrument.allocation = allocation;

@@ -25,12 +25,26 @@ struct Trade {
     counted: bool,
 }
 
+/// The limits of a record, and the real value of one unit of its quantities.
+#[derive(Clone)]
+pub(super) struct Limits(SetLimits, i128);
+
+impl std::ops::Deref for Limits {
+    type Target = SetLimits;
+
+    fn deref(&self) -> &SetLimits {
+        &self.0
+    }
+}
+
 #[derive(Clone)]
 struct Guard {
     body: SetProtection,
+    /// The real value of one unit of the body's quantity. `quantity` is a real one.
+    unit: i128,
     start: u64,
     executions: u64,
-    quantity: u64,
+    quantity: i128,
     tripped: bool,
     pending: bool,
 }
@@ -55,8 +69,9 @@ pub(in super::super) struct Risk {
     pub positions_max: u32,
     trades_max: u32,
     protections_max: u32,
-    pub(super) sessions: BTreeMap<u32, SetLimits>,
-    pub(super) firms: BTreeMap<u32, SetLimits>,
+    pub(super) sessions: BTreeMap<u32, Limits>,
+    pub(super) firms: BTreeMap<u32, Limits>,
+    pub(super) rates: scale::Rates,
     positions: BTreeMap<(u32, u32), Position>,
     trades: Vec<Trade>,
     last_of_previous_day: u64,
@@ -86,9 +101,7 @@ impl Oracle {
     pub(super) fn limit(&mut self, request: &Request) {
         match request {
             Request::SetRiskBounds(body) => self.set_risk_bounds(body),
-            Request::SetLimits(body) => self.set_limits(body),
             Request::SetThrottle(body) => self.set_throttle(body),
-            Request::SetProtection(body) => self.set_protection(body),
             Request::ResetProtection(body) => {
                 let by_group = body.by_group == 1;
                 if self.sessions.contains_key(&body.session)
@@ -106,6 +119,7 @@ impl Oracle {
                 {
                     let risk = &mut self.protection.risk;
                     risk.positions.entry(pair).or_default().carried = body.position.into();
+                    self.instruments.get_mut(&body.instrument).unwrap().is_used = true;
                     self.report_settlement(body.instrument);
                 }
             }
@@ -146,7 +160,12 @@ impl Oracle {
         risk.protections_max = body.protections_max;
     }
 
-    fn set_limits(&mut self, body: &SetLimits) {
+    pub(super) fn set_limits(&mut self, body: &SetLimits, parts: &[(u16, Policy, Vec<u8>)]) {
+        let of_notional = body.order_notional_max | body.open_notional_max != 0;
+        let is_covered = !of_notional || self.covers_all(&self.protection.risk.rates);
+        let Some(unit) = scale::quantity_unit(parts).filter(|_| is_covered) else {
+            return;
+        };
         let of_position = body.long_max | body.short_max | body.gross_max != 0;
         let risk = &mut self.protection.risk;
         if of_position && (body.scope != b'F' || risk.positions_max == 0) {
@@ -154,10 +173,10 @@ impl Oracle {
         }
         match body.scope {
             b'S' if self.sessions.contains_key(&body.id) => {
-                risk.sessions.insert(body.id, *body);
+                risk.sessions.insert(body.id, Limits(*body, unit));
             }
             b'F' if self.firms.contains_key(&body.id) => {
-                risk.firms.insert(body.id, *body);
+                risk.firms.insert(body.id, Limits(*body, unit));
             }
             _ => {}
         }
@@ -170,6 +189,7 @@ impl Oracle {
 
     /// Records that a firm has had an order in an instrument.
     pub(super) fn note_pair(&mut self, firm: u32, instrument: u32) {
+        self.instruments.get_mut(&instrument).unwrap().is_used = true;
         let risk = &mut self.protection.risk;
         if risk.positions_max != 0 {
             risk.positions.entry((firm, instrument)).or_default();
@@ -189,26 +209,29 @@ impl Oracle {
         let waits = self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some();
         let may_rest = waits || rests(terms, state);
         let risk = &self.protection.risk;
-        let limits: Vec<(bool, &SetLimits)> = risk
+        let limits: Vec<(bool, &Limits)> = risk
             .sessions
             .get(&session)
             .map(|limits| (true, limits))
             .into_iter()
             .chain(risk.firms.get(&firm).map(|limits| (false, limits)))
             .collect();
-        let over = |limit: u64, value: i128| limit != 0 && value > i128::from(limit);
-        let any = |exceeded: &dyn Fn(bool, &SetLimits) -> bool| {
+        let over_real =
+            |limit: u64, unit: i128, value: i128| limit != 0 && value > i128::from(limit) * unit;
+        let over = |limit, value| over_real(limit, 1, value);
+        let unit = self.instruments[&terms.instrument].units.quantity_unit();
+        let any = |exceeded: &dyn Fn(bool, &Limits) -> bool| {
             limits
                 .iter()
                 .any(|(session, limits)| exceeded(*session, limits))
         };
-        let price = i128::from(self.valuation(terms, options));
+        let price = i128::from(self.valuation(terms, options)) * self.weight(terms.instrument);
         let total = i128::from(terms.quantity);
         let executed = without.map_or(0, |at| i128::from(self.orders[at].executed));
-        if any(&|_, l| over(l.order_quantity_max.into(), total)) {
+        if any(&|_, l| over_real(l.order_quantity_max.into(), l.1, total * unit)) {
             return Err(RejectReason::RiskMaxQuantity);
         }
-        if any(&|_, l| over(l.order_notional_max, total * price)) {
+        if any(&|_, l| over_real(l.order_notional_max, scale::LIMIT_UNIT, total * price)) {
             return Err(RejectReason::RiskSingleOrderNotional);
         }
         // The live orders of the session or of the firm, without the replaced one.
@@ -229,11 +252,15 @@ impl Oracle {
             return Err(RejectReason::RiskAggregateExposure);
         }
         let open_notional = |of_session| {
-            let worth = |order: &Order| i128::from(order.counted_price()) * i128::from(order.open);
+            let worth = |order: &Order| {
+                i128::from(order.counted_price())
+                    * i128::from(order.open)
+                    * self.weight(order.terms.instrument)
+            };
             let sum: i128 = others(of_session).map(|(_, order)| worth(order)).sum();
             sum + (total - executed) * price
         };
-        if any(&|s, l| over(l.open_notional_max, open_notional(s))) {
+        if any(&|s, l| over_real(l.open_notional_max, scale::LIMIT_UNIT, open_notional(s))) {
             return Err(RejectReason::ExceedsMaxNotional);
         }
         self.check_position(firm, terms, total - executed, without)
@@ -274,7 +301,10 @@ impl Oracle {
         } else {
             (bids, asks + open)
         };
-        let over = |limit: u64, value: i128| limit != 0 && value > i128::from(limit);
+        let unit = self.instruments[&terms.instrument].units.quantity_unit();
+        let over = |limit: u64, value: i128| {
+            limit != 0 && value.saturating_mul(unit) > i128::from(limit) * limits.1
+        };
         let asks_too = match self.fault {
             Fault::LongNetsSells => asks,
             _ => 0,
@@ -328,7 +358,14 @@ impl Oracle {
         risk.over_rate = throttle.count > u64::from(throttle.most) + slack;
     }
 
-    fn set_protection(&mut self, body: &SetProtection) {
+    pub(super) fn set_protection(
+        &mut self,
+        body: &SetProtection,
+        parts: &[(u16, Policy, Vec<u8>)],
+    ) {
+        let Some(unit) = scale::quantity_unit(parts) else {
+            return;
+        };
         let ends = body.executions_max == 0 && body.quantity_max == 0;
         let grouped = body.by_group == 1 || (body.by_group == 0 && body.group_id == 0);
         if !self.sessions.contains_key(&body.session) || !grouped || (body.window == 0) != ends {
@@ -348,6 +385,7 @@ impl Oracle {
         {
             let guard = Guard {
                 body: *body,
+                unit,
                 start: 0,
                 executions: 0,
                 quantity: 0,
@@ -387,7 +425,10 @@ impl Oracle {
             buy: is_buy(order.terms.side),
             id: order.terms.client_order_id,
         });
-        let now = self.now;
+        let (now, unit) = (
+            self.now,
+            self.instruments[&instrument].units.quantity_unit(),
+        );
         let risk = &mut self.protection.risk;
         let counted = risk.positions_max != 0;
         for side in sides.iter().filter(|_| counted) {
@@ -418,7 +459,7 @@ impl Oracle {
                     (guard.start, guard.executions, guard.quantity) = (now, 0, 0);
                 }
                 guard.executions += 1;
-                guard.quantity += u64::from(quantity);
+                guard.quantity += i128::from(quantity) * unit;
                 let GuardLimits { many, much } = guard.limits();
                 guard.tripped = many || much;
                 guard.pending = guard.tripped;
@@ -673,7 +714,7 @@ impl Guard {
         let (most, quantity) = (u64::from(self.body.executions_max), self.body.quantity_max);
         GuardLimits {
             many: most != 0 && self.executions >= most,
-            much: quantity != 0 && self.quantity >= quantity,
+            much: quantity != 0 && self.quantity >= i128::from(quantity) * self.unit,
         }
     }
 }

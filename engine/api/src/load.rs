@@ -30,7 +30,6 @@ impl Config {
     /// Parses and checks TOML text. The error names the line, the key and the allowed values.
     pub fn parse(text: &str) -> Result<Self, String> {
         let config = Self::parse_settings(text)?;
-        // Limits that features can raise are not checked, because the file may describe a venue that has raised them.
         let plan = proposals::plan(&config.definition(), &VenueDefinition::default(), false);
         plan.map_err(|why| why.in_text(text))?;
         Ok(config)

@@ -459,6 +459,7 @@ impl<O: Output> EventSink for Feed<O> {
                 price,
                 quantity,
                 cross_type,
+                scale: _,
             } => {
                 let match_number = self.cross_match.take().unwrap_or(0);
                 if self.open {

@@ -36,7 +36,7 @@ fn mark_with_node_id(config: &mut Config) {
     let node = config.cluster.node as u32;
     config.day.close_at =
         TimeOfDay::from_ms((15 + node) * HOUR_MS).map(lockstep_api::config::CloseAt::Time);
-    config.instruments[0].fields.lot_size = Some(node);
+    config.instruments[0].fields.lot_size = Some(u64::from(node).into());
     for session in &mut config.sessions {
         session.fields.self_trade_group = Some(node);
     }
@@ -50,7 +50,11 @@ fn marks(cluster: &mut Cluster, at: usize) -> [u64; 4] {
     let sessions = cluster.admin(at, r#""show_sessions""#);
     [
         (closes_at - TEN_O_CLOCK_NS) / (u64::from(HOUR_MS) * 1_000_000) - 5,
-        number(&instruments[0]["lot_size"]),
+        instruments[0]["lot_size"]
+            .as_str()
+            .unwrap()
+            .parse::<u64>()
+            .unwrap(),
         number(&sessions[0]["self_trade_group"]),
         number(&sessions[1]["self_trade_group"]),
     ]

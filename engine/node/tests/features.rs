@@ -250,7 +250,7 @@ fn reply_shows_fallback_value() {
 fn implausible_value_or_guard_is_refused_or_warned_about() {
     let mut venue = Venue::new("");
     let guard = r#","guards":[{"counts":"rejects","threshold":3,"window_ns":1000}]"#;
-    let reference = r#"{"set_reference_price":{"symbol":"AAAA","price":1000000}}"#;
+    let reference = r#"{"set_reference_price":{"symbol":"AAAA","price":"100.00"}}"#;
     for (name, value, more, expected) in [
         ("price_max", "0.0001", "", "tick size exceeds this limit"),
         ("price_max", "0.05", "", "leaves AAAA only 5 prices"),

@@ -9,6 +9,7 @@
 //! ```
 //! All integers are little-endian. Only the engine writes; order entry and the stream store read.
 
+use lockstep_record::Scale;
 use lockstep_record::event::{ConnectionEnd, Control, FeatureChange, LoginRejectReason, Refusal};
 use lockstep_record::{
     ConnectionEpoch, Gateway, InstrumentId, Price, Sequence, SessionId, StreamNumber, Timestamp,
@@ -233,12 +234,14 @@ fn flatten_market(control: &Control) -> Flat {
             price,
             quantity,
             cross_type,
+            scale,
         } => Flat {
             kind: 9,
             session: instrument.0,
             small: u32::from(cross_type),
             wide: price.0.cast_unsigned(),
             first: quantity,
+            next: u16::from_le_bytes(scale.to_bytes()).into(),
             ..Flat::default()
         },
         Control::InstrumentExpired { instrument } => Flat {
@@ -341,6 +344,7 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
             price: Price(wide.cast_signed()),
             quantity: u64_at(payload, 24)?,
             cross_type: u8::try_from(small).ok()?,
+            scale: Scale::from_bytes(u16::try_from(u64_at(payload, 32)?).ok()?.to_le_bytes())?,
         },
         25 => Control::InstrumentExpired {
             instrument: InstrumentId(session.0),
@@ -437,6 +441,7 @@ mod tests {
                 price: Price(10_000),
                 quantity: 1 << 41,
                 cross_type: b'O',
+                scale: Scale::new(2, -5).unwrap(),
             },
             Control::FeatureChanged {
                 feature: 3,

@@ -13,6 +13,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::Config;
 use lockstep_api::config::definition::{AllocationMethod, CollarAction};
 use lockstep_control::run::Commands;
+use lockstep_runtime::notation::Decimal;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
 /// A command is sent at most this often.
@@ -187,7 +188,7 @@ impl Operator {
             10 => Command::SetPosition(SetPosition {
                 firm: (1 + random.below(2) as u32).into(),
                 symbol,
-                position: random.below(2_000) as i64 - 1_000,
+                position: Decimal::new(i128::from(random.below(2_000)) - 1_000, 0),
             }),
             11 => {
                 self.raises += 1;
@@ -206,7 +207,7 @@ impl Operator {
             }
             _ if random.happens(50) => Command::SetLimits(SetLimits {
                 session: Some(session.into()),
-                order_quantity_max: Some(100 * (5 + random.below(10) as u32)),
+                order_quantity_max: Some(Decimal::from(100 * (5 + random.below(10)))),
                 ..SetLimits::default()
             }),
             _ => Command::StartAuction(StartAuction {
@@ -223,7 +224,7 @@ impl Operator {
     pub fn edit(random: &mut Random, config: &mut Config) {
         let at = random.below(config.instruments.len() as u64) as usize;
         let instrument = &mut config.instruments[at].fields;
-        instrument.lot_size = Some(*random.pick(&[1, 100]));
+        instrument.lot_size = Some(Decimal::from(*random.pick(&[1u64, 100])));
         instrument.allocation =
             Some(*random.pick(&[AllocationMethod::PriceTime, AllocationMethod::ProRata]));
         instrument.dynamic_collar = Some((*random.pick(&[0, 300])).into());

@@ -47,7 +47,7 @@ pub fn make_stale(config: &mut Config, is_empty: bool) {
         session.password_argon2id = Some(PASSWORD_HASH.replace("9NiQ", "AAAA").into());
     }
     for instrument in &mut config.instruments {
-        instrument.fields.lot_size = Some(7);
+        instrument.fields.lot_size = Some(7u64.into());
     }
 }
 

@@ -89,13 +89,15 @@ pub mod admin_request {
     pub fn seeds() -> Vec<Vec<u8>> {
         let commands = [
             r#""show_status""#,
-            r#"{"show_book":{"symbol":"ACME","levels":5,"bids_below":7}}"#,
+            r#"{"show_book":{"symbol":"ACME","levels":5,"bids_below":"0.07"}}"#,
             r#"{"set_state":{"symbol":"ACME","state":"pre_open"}}"#,
             r#"{"halt":{"all":true}}"#,
             r#"{"start_auction":{"symbol":"ACME","auction":"volatility","duration_ms":5,"random_end_ms":1}}"#,
             r#"{"start_auction":{"symbol":"ZINC","auction":"closing","duration_ms":5,"next_state":"closed"}}"#,
             r#"{"set_schedule":{"symbol":"ACME","schedule":{"pre_open":"00:01","trading":"00:02","random_end":"3ms"}}}"#,
-            r#"{"set_reference_price":{"symbol":"ACME","price":10000}}"#,
+            r#"{"set_reference_price":{"symbol":"ACME","price":"1.00"}}"#,
+            r#"{"set_rate":{"currency":"EUR","rate":"1.08"}}"#,
+            r#"{"define_instrument":{"symbol":"BTCUSD","name":"BTC-USD","price_decimals":2,"quantity_decimals":5,"lot_size":"0.001"}}"#,
             r#"{"define_firm":{"id":3,"code":"NEWF"}}"#,
             r#"{"define_session":{"id":1,"permitted_firms":[1,2],"self_trade_group":4,"self_trade_mode":"both"}}"#,
             r#"{"define_session":{"id":4,"user":"U4","firm":1,"cancel_on_disconnect":true,"order_entry":false}}"#,

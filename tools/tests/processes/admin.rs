@@ -73,8 +73,8 @@ fn show_commands_report_venue_state() {
     assert_eq!(status["instruments"], 3);
     assert_eq!(status["day"]["open"], true);
     let book = json(directory, &["show", "book", "AAPL"]);
-    assert_eq!(book["bids"][0]["price"], 10_000);
-    assert_eq!(book["bids"][0]["quantity"], 7_000);
+    assert_eq!(book["bids"][0]["price"], "1.0000");
+    assert_eq!(book["bids"][0]["quantity"], "7000");
     assert_eq!(book["bids"][0]["orders"], 70);
     assert_eq!(book["asks"], Value::Array(vec![]));
     // There are more orders than fit in one engine query or one request.

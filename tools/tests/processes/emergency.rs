@@ -241,7 +241,7 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
     assert_eq!(status["open_orders"], 0);
     bad(directory, &["show", "trade", "1"], 1, "already broken");
     let firm = json(directory, &["show", "firm", "ALFA"]);
-    assert_eq!(firm["limits"]["long_max"], 5_000);
+    assert_eq!(firm["limits"]["long_max"], "5000");
     stop_cleanly(venue);
 }
 

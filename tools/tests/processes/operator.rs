@@ -7,7 +7,9 @@ use crate::raw::{Raw, bid, order};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BookView, Command, ShowBook};
+use lockstep_record::Scale;
 use lockstep_record::Side;
+use lockstep_runtime::notation::Decimal;
 use serde_json::Value;
 
 /// A venue that records positions, trades and protections.
@@ -45,8 +47,8 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     let shown = json(directory, &["show", "instrument", "AAPL"]);
     assert_eq!(shown["state"], "volatility_auction");
     assert!(shown["call_ends"].as_u64().expect("a time") > 0);
-    assert_eq!(shown["outcome"]["price"], 10_000);
-    assert_eq!(shown["outcome"]["quantity"], 100);
+    assert_eq!(shown["outcome"]["price"], "1.0000");
+    assert_eq!(shown["outcome"]["quantity"], "100");
     assert!(good(directory, &["show", "instrument", "AAPL"]).contains("100 at 1.0000"));
     let opening = ["start-auction", "AAPL", "opening", "--duration", "5ms"];
     refused(
@@ -93,7 +95,7 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     let day = json(directory, &["show", "statistics", "AAPL"]);
     assert_eq!(
         (&day[0]["open_price"], &day[0]["volume"]),
-        (&10_000.into(), &100.into())
+        (&"1.0000".into(), &"100".into())
     );
     assert_eq!(
         json(directory, &["show", "statistics"])
@@ -108,7 +110,7 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     assert_eq!(positions[0]["net"], "0");
     assert_eq!(
         (&positions[0]["bought"], &positions[0]["sold"]),
-        (&100.into(), &100.into())
+        (&"100".into(), &"100".into())
     );
     assert_eq!(
         positions,
@@ -339,10 +341,10 @@ fn limits_throttles_and_protections_show_usage() {
     assert_eq!(limits["open_orders_max"], 9, "the earlier limit is kept");
     assert_eq!(
         (&limits["long_max"], &limits["order_quantity_max"]),
-        (&5_000.into(), &500.into())
+        (&"5000".into(), &"500".into())
     );
     assert_eq!(limits["used"]["open_orders"], 4);
-    assert_eq!(limits["used"]["open_notional"], "4000000");
+    assert_eq!(limits["used"]["open_notional"], "400.0000");
     let session = json(directory, &["show", "session", "1"]);
     assert_eq!(session["throttle"]["messages"], 4);
     assert_eq!(session["throttle"]["window_ns"], 60_000_000_000u64);
@@ -391,49 +393,51 @@ fn show_book_paginates_to_last_level() {
     client.message(&order(LEVELS + 601, Side::Sell, 310_000));
     client.receive_for(b'A', LEVELS + 601);
     let book = json(directory, &["show", "book", "AAPL", "--levels", "5000"]);
+    let units = |price: Decimal| price.to_price::<u64>(Scale::DEFAULT).unwrap();
     let bids = book["bids"].as_array().expect("bids");
     let prices: Vec<u64> = bids
         .iter()
-        .map(|b| b["price"].as_u64().expect("a price"))
+        .map(|b| units(b["price"].as_str().expect("a price").parse().unwrap()))
         .collect();
     assert_eq!(prices, (0..LEVELS).map(price).collect::<Vec<u64>>());
     assert!(
         bids.iter()
-            .all(|b| b["orders"] == 1 && b["quantity"] == 100)
+            .all(|b| b["orders"] == 1 && b["quantity"] == "100")
     );
     let asks = book["asks"].as_array().expect("asks");
     assert_eq!(asks.len(), 2);
     assert_eq!(
         (&asks[0]["orders"], &asks[0]["quantity"]),
-        (&Value::Null, &60_000.into())
+        (&Value::Null, &"60000".into())
     );
     assert_eq!(
         (&asks[1]["orders"], &asks[1]["quantity"]),
-        (&1.into(), &100.into())
+        (&1.into(), &"100".into())
     );
     assert!(good(directory, &["show", "book", "AAPL"]).contains("many"));
     let mut operator = AdminClient::connect(&socket(directory)).expect("a socket");
-    let mut ask = |bids_below, asks_above| -> BookView {
+    let mut ask = |bids_below: Option<u64>, asks_above: Option<u64>| -> BookView {
+        let real = |units| Decimal::price(units, Scale::DEFAULT);
         let show = ShowBook {
             symbol: "AAPL".to_owned(),
             levels: 3,
-            bids_below,
-            asks_above,
+            bids_below: bids_below.map(real),
+            asks_above: asks_above.map(real),
         };
         operator.ask(Command::ShowBook(show), None).expect("a book")
     };
     let prices = |levels: &[lockstep_api::admin::protocol::LevelView]| -> Vec<u64> {
-        levels.iter().map(|level| level.price).collect()
+        levels.iter().map(|level| units(level.price)).collect()
     };
     // Continues from a price without orders, and from the last price.
     let book = ask(Some(price(1_147) - 50), Some(305_000));
     assert_eq!(prices(&book.bids), [price(1_148), price(1_149)]);
     assert_eq!(prices(&book.asks), [310_000]);
     for lowest in [0, 1] {
-        let book = ask(Some(lowest), Some(u64::MAX));
+        let book = ask(Some(lowest), Some(u64::MAX / 2));
         assert_eq!((book.bids.len(), book.asks.len()), (0, 0));
     }
-    let book = ask(Some(u64::MAX), Some(0));
+    let book = ask(Some(u64::MAX / 2), Some(0));
     assert_eq!(prices(&book.bids), [price(0), price(1), price(2)]);
     assert_eq!(prices(&book.asks), [300_000, 310_000]);
     stop_cleanly(venue);

@@ -1,7 +1,7 @@
 //! A venue's definition as a file: what `lockstep admin apply` reads, and the part of a configuration that seeds a venue.
 
 use super::{Config, DayConfig, FirmConfig, InstrumentConfig, Invalid, SessionConfig, explain};
-use super::{SetCapacity, capacity_fields};
+use super::{NotionalConfig, SetCapacity, capacity_fields};
 use lockstep_runtime::notation::{escaped, without_hashes};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 pub struct DefinitionFile {
     pub capacity: SetCapacity,
     pub day: Option<DayConfig>,
+    pub notional: Option<NotionalConfig>,
     #[serde(rename = "firm")]
     pub firms: Vec<FirmConfig>,
     #[serde(rename = "session")]
@@ -33,7 +34,7 @@ impl DefinitionFile {
         match file.node_settings.keys().find(|name| !is_known(name)) {
             None => Ok(file),
             Some(name) => Err(Invalid::from(format!(
-                "{}: unknown section; a definition has [capacity], [day], [[firm]], [[session]] and [[instrument]]",
+                "{}: unknown section; a definition has [capacity], [day], [notional], [[firm]], [[session]] and [[instrument]]",
                 escaped(name)
             ))
             .in_text(text)),
@@ -53,6 +54,7 @@ impl Config {
         DefinitionFile {
             capacity: capacity_fields(&bounds, &risk),
             day: Some(self.day.clone()),
+            notional: Some(self.notional.clone()).filter(|it| *it != NotionalConfig::default()),
             firms: self.firms.clone(),
             sessions: self.sessions.clone(),
             instruments: self.instruments.clone(),

@@ -13,7 +13,8 @@ pub struct InstrumentConfig {
     /// By default the id that the symbol has, or else the next one. Ids are never reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u32>,
-    /// 1 to 8 printable characters.
+    /// The instrument's code in OUCH and ITCH: 1 to 8 printable characters. Required.
+    #[serde(default)]
     pub symbol: String,
     #[serde(flatten)]
     pub fields: InstrumentFields,
@@ -31,7 +32,8 @@ impl InstrumentConfig {
     }
 
     pub(crate) fn check_symbol(&self) -> Result<(), String> {
-        let allowed = "printable characters";
+        let allowed = "printable characters, because it is the code in OUCH and ITCH; a longer name such as SHIB-USDT \
+            goes into `name`, with a symbol such as SHIBUSDT";
         validate::name("symbol", &self.symbol, 8, allowed, u8::is_ascii_graphic)
     }
 }

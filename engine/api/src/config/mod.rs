@@ -18,10 +18,12 @@ mod invalid;
 mod limits;
 mod logins;
 mod network;
+mod notional;
 mod participant;
 mod password;
 mod paths;
 mod proxies;
+pub mod real;
 mod storage;
 mod threads;
 pub mod units;
@@ -46,6 +48,7 @@ pub use lockstep_runtime::notation::TimeOfDay;
 use lockstep_runtime::notation::without_hashes;
 pub use logins::LoginsConfig;
 pub use network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS};
+pub use notional::NotionalConfig;
 pub use participant::{FirmConfig, SessionConfig};
 pub use password::{HashCost, Secret, hash_password, parse_hash};
 pub use paths::{
@@ -88,6 +91,8 @@ pub struct Config {
     pub capacity: CapacityConfig,
     #[serde(default)]
     pub day: DayConfig,
+    #[serde(default)]
+    pub notional: NotionalConfig,
     #[serde(default)]
     pub admin: AdminConfig,
     #[serde(default)]

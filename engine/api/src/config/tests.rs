@@ -183,14 +183,14 @@ fn parses_prices_percentages_durations_and_times() {
         schedule = { trading = \"09:30\", closed = \"17:35:30\", random_end = \"30s\" }";
     let config = parse_instrument(keys).unwrap();
     let fields = &config.instruments[0].fields;
-    assert_eq!(fields.tick_size, Some(500.into()));
+    assert_eq!(fields.tick_size, "0.05".parse().ok());
     assert_eq!(fields.static_collar, Some(250.into()));
     assert_eq!(fields.dynamic_collar, Some(0.into()));
     assert_eq!(fields.auction_duration, Some(90_000.into()));
     let band = fields.tick_bands.as_ref().unwrap()[0];
     assert_eq!(
-        (band.from_price.get(), band.tick_size.get()),
-        (100_000, 1_000)
+        format!("{} {}", band.from_price, band.tick_size),
+        "10.00 0.1"
     );
     let schedule = config.instruments[0].schedule().unwrap();
     assert_eq!(
@@ -201,16 +201,41 @@ fn parses_prices_percentages_durations_and_times() {
     assert_eq!(Config::parse(&config.effective()).unwrap(), config);
 }
 
+#[test]
+fn values_that_do_not_fit_the_scale_are_refused_with_their_line() {
+    for (line, advice) in [
+        (
+            "tick_size = \"0.00001\"",
+            "tick_size: 0.00001 has more than 4 decimal places; price_decimals is 4",
+        ),
+        ("tick_size = -1.0", "negative"),
+        ("tick_size = \"999999.00\"", "too large"),
+        (
+            "lot_size = 0.5",
+            "lot_size: 0.5 is not a multiple of 1; see quantity_decimals",
+        ),
+    ] {
+        let error = parse_instrument(line).unwrap_err();
+        assert!(
+            error.starts_with("line ") && error.contains(advice),
+            "{error}"
+        );
+    }
+    let error =
+        Config::parse(&format!("{SMALL}\n[[instrument]]\nname = \"SHIB-USDT\"")).unwrap_err();
+    assert!(
+        error.contains("instrument SHIB-USDT: symbol is missing"),
+        "{error}"
+    );
+}
+
 /// `tick_size = 100` could mean 100.00 or 100/10,000, so neither is assumed.
 #[test]
 fn rejects_invalid_values_and_points_at_their_key() {
     let cases = [
         ("tick_size = 100", "expected a decimal price"),
-        ("tick_size = \"0.00001\"", "more than 4 decimal places"),
         ("tick_size = \"1 000\"", "write it as 101.25"),
-        ("tick_size = -1", "negative"),
-        ("tick_size = \"999999.00\"", "too large"),
-        ("lot_size = \"one\"", "expected u32"),
+        ("lot_size = \"one\"", "write it as 101.25"),
         ("static_collar = 500", "\"5%\""),
         ("static_collar = \"5\"", "write it as 5%"),
         ("static_collar = \"150%\"", "at most 100%"),

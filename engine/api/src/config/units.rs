@@ -1,4 +1,4 @@
-//! Values with a unit: `tick_size = "0.01"`, `static_collar = "5%"`, `heartbeat = "1s"`, `segment_bytes = "64MiB"`.
+//! Values with a unit: `static_collar = "5%"`, `heartbeat = "1s"`, `segment_bytes = "64MiB"`.
 //!
 //! Each value is stored as an integer and written as text. A bare integer other than 0 is rejected, because it could be
 //! meant in either form. Sizes are the exception: a bare integer is a number of bytes.
@@ -105,7 +105,7 @@ impl<U: Unit> JsonSchema for Value<U> {
     }
 }
 
-/// A price, stored in 1/10,000 of the currency unit.
+/// A notional limit, stored in 1/10,000 of the limit currency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "Value<Price>")]
 pub struct Price;
@@ -120,33 +120,6 @@ impl Unit for Price {
 
     fn format(value: u64) -> String {
         notation::short_price(value)
-    }
-}
-
-/// A quantity of up to 64 bits. One that exceeds the integers of TOML is written as text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "u64")]
-pub struct Quantity;
-
-impl Unit for Quantity {
-    const FORMAT: &'static str = "quantity";
-    const EXPECTED: &'static str = "a whole number";
-    const ACCEPTS_INTEGER: bool = true;
-
-    fn parse(text: &str) -> Result<u64, String> {
-        text.parse().map_err(|e| format!("{text:?}: {e}"))
-    }
-
-    fn format(value: u64) -> String {
-        value.to_string()
-    }
-
-    fn serialize<T: Stored, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
-        let raw = value.raw().unwrap_or(0);
-        match i64::try_from(raw) {
-            Ok(number) => to.serialize_i64(number),
-            Err(_) => to.serialize_str(&Self::format(raw)),
-        }
     }
 }
 
@@ -258,9 +231,9 @@ impl<U: Unit> Visitor<'_> for UnitVisitor<U> {
         U::parse(text).map_err(E::custom)
     }
 
-    /// Up to 15 digits, the shortest decimal form of a float is the text from which it was parsed.
     fn visit_f64<E: de::Error>(self, number: f64) -> Result<u64, E> {
-        self.visit_str(&number.to_string())
+        let exact = notation::Decimal::from_float(number).map_err(E::custom)?;
+        self.visit_str(&exact.to_string())
     }
 
     fn visit_i64<E: de::Error>(self, number: i64) -> Result<u64, E> {

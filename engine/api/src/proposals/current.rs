@@ -6,10 +6,11 @@ use super::ids::InstrumentIds;
 use crate::config::capacity_fields;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition, trimmed};
 use crate::config::{
-    DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, SessionConfig, ThrottleConfig,
+    DayConfig, FirmConfig, InstrumentConfig, LimitsConfig, NotionalConfig, SessionConfig,
+    ThrottleConfig,
 };
 use lockstep_core::inspect::Schedule;
-use lockstep_core::{Bounds, Calendar, RiskBounds, StateMachine};
+use lockstep_core::{Bounds, Calendar, FeatureLimits, Rates, RiskBounds, StateMachine};
 use lockstep_record::command::SetDayTimes;
 use lockstep_record::{FirmId, InstrumentId, Locate, Sequence, SessionId, Timestamp};
 use serde::Serialize;
@@ -35,8 +36,9 @@ pub struct Settings {
     pub(super) calendar: Option<Calendar>,
     /// Times of the open day.
     pub(super) day_times: Option<SetDayTimes>,
-    /// [`StateMachine::size_limits`] of a new instrument; `None` if they are not known.
-    pub(super) size_limits: Option<(u32, u32)>,
+    pub(super) rates: Rates,
+    /// Those of a new instrument.
+    pub(super) feature_limits: FeatureLimits,
     /// The time of the last batch.
     pub(super) now: Timestamp,
     pub(super) instrument_ids: InstrumentIds,
@@ -62,7 +64,7 @@ pub struct Instrument {
     pub(super) schedule: Schedule,
     pub(super) locate: Locate,
     pub(super) is_retired: bool,
-    pub(super) size_limits: Option<(u32, u32)>,
+    pub(super) feature_limits: FeatureLimits,
 }
 
 impl Settings {
@@ -74,7 +76,8 @@ impl Settings {
             risk_bounds: machine.risk_bounds(),
             calendar: machine.calendar().copied(),
             day_times: day.open.then_some(day.times),
-            size_limits: Some(size_limits(machine, InstrumentId(0))),
+            rates: machine.rates(),
+            feature_limits: machine.feature_limits(InstrumentId(0)),
             now: machine.last_timestamp(),
             instrument_ids: InstrumentIds::of(machine),
         }
@@ -144,7 +147,7 @@ impl Instrument {
             schedule: machine.schedule(InstrumentId(id)).unwrap_or(Schedule::NONE),
             locate: Locate(locate),
             is_retired: machine.instrument(InstrumentId(id))?.retired,
-            size_limits: Some(size_limits(machine, InstrumentId(id))),
+            feature_limits: machine.feature_limits(InstrumentId(id)),
         })
     }
 
@@ -202,6 +205,11 @@ impl VenueDefinition {
         if let Some(calendar) = settings.calendar() {
             write_table(&mut text, "[day]", &calendar);
         }
+        write_table(
+            &mut text,
+            "[notional]",
+            &NotionalConfig::from(settings.rates),
+        );
         for firm in &self.firms {
             write_table(&mut text, "[[firm]]", &firm.config());
         }
@@ -223,15 +231,4 @@ fn write_table(text: &mut String, header: &str, fields: &impl Serialize) {
     for (key, value) in table {
         let _ = writeln!(text, "{key} = {value}");
     }
-}
-
-fn size_limits(machine: &StateMachine, id: InstrumentId) -> (u32, u32) {
-    let (limits, entry) = (
-        machine.feature_limits(id),
-        lockstep_core::DirectoryEntry::DEFAULT,
-    );
-    (
-        limits.tick_size_max(entry.data.scale),
-        limits.quantity_max(&entry),
-    )
 }

@@ -11,9 +11,9 @@ use crate::config::{
     DayConfig, Entry, FirmConfig, InstrumentConfig, Invalid, LimitsConfig, SessionConfig,
     ThrottleConfig,
 };
-use lockstep_core::PasswordHash;
 use lockstep_core::inspect::Schedule;
-use lockstep_record::command::{DefineFirm, RetireInstrument, SetLimits, SetThrottle};
+use lockstep_core::{FeatureLimits, PasswordHash};
+use lockstep_record::command::{DefineFirm, RetireInstrument, SetThrottle};
 use lockstep_record::{Locate, Timestamp};
 use lockstep_runtime::notation::escaped;
 use std::collections::{BTreeMap, HashMap};
@@ -61,7 +61,7 @@ impl Plan {
                     let what = format!("limits.{key} requires capacity.positions_max above 0");
                     return Err(entry.invalid(what));
                 }
-                records.push(limits_record(b'F', id, &limits));
+                records.push(limits_record(b'F', id, &limits).map_err(|e| entry.invalid(e))?);
             }
             let after = Firm { id, code, limits };
             let fields = |before: &Firm| differences(&before.config(), &after.config());
@@ -134,6 +134,15 @@ impl Plan {
         (calendar, is_new_calendar): (&DayConfig, bool),
         prune: bool,
     ) -> Result<(), Invalid> {
+        if let Some(index) = configs.iter().position(|it| it.symbol.is_empty()) {
+            let entry = Entry {
+                section: "instrument",
+                index,
+                name: configs[index].fields.name.clone().unwrap_or_default(),
+            };
+            let what = "symbol is missing: give the instrument a code of 1 to 8 characters for OUCH and ITCH";
+            return Err(entry.invalid(what.to_owned()));
+        }
         let current = venue.instruments.iter().map(|it| (it.definition.id, it));
         let mut current: BTreeMap<_, _> = current.collect();
         let symbol = |(id, it): (&u32, &&Instrument)| (*id, trimmed(&it.definition.symbol));
@@ -151,7 +160,7 @@ impl Plan {
                 &configs[entry.index],
                 id,
                 before,
-                venue.settings.size_limits,
+                venue.settings.feature_limits,
             );
             let (after, records) = changed.map_err(|e| entry.invalid(e))?;
             let checked = self.check_expiry(&after.definition, venue.settings.now);
@@ -159,6 +168,10 @@ impl Plan {
             if is_new_calendar || before.is_none_or(|it| it.schedule != after.schedule) {
                 let checked = calendar.check_schedule(&after.schedule);
                 checked.map_err(|e| entry.invalid(e))?;
+            }
+            let range = |it: &Instrument| it.definition.range_text(it.feature_limits);
+            if !records.is_empty() && before.map(range) != Some(range(&after)) {
+                self.ranges.push(range(&after));
             }
             let fields = |before: &Instrument| differences(&before.config(), &after.config());
             self.define(entry, id, records, || before.map(fields));
@@ -305,7 +318,7 @@ fn session(
         ));
     }
     if limits != limits_before {
-        records.push(limits_record(b'S', id, &limits));
+        records.push(limits_record(b'S', id, &limits)?);
     }
     let throttle_before = before.map_or(ThrottleConfig::default(), |it| it.throttle);
     let throttle = match config.throttle.unwrap_or(throttle_before) {
@@ -331,12 +344,12 @@ fn session(
     Ok((after, records))
 }
 
-/// The instrument as the file wants it, and the records that get it there. `size_limits` are those of a new one.
+/// The instrument as the file wants it, and the records that get it there. `feature_limits` are those of a new one.
 fn instrument(
     config: &InstrumentConfig,
     id: u32,
     before: Option<&Instrument>,
-    size_limits: Option<(u32, u32)>,
+    feature_limits: FeatureLimits,
 ) -> Result<(Instrument, Vec<Vec<u8>>), String> {
     let base = match before {
         Some(before) if before.is_retired => {
@@ -351,7 +364,7 @@ fn instrument(
                 schedule: Schedule::NONE,
                 locate: Locate(0),
                 is_retired: false,
-                size_limits,
+                feature_limits,
             }
         }
     };
@@ -362,7 +375,7 @@ fn instrument(
     };
     let mut records = Vec::new();
     if before.is_none() || after.definition != base.definition {
-        after.definition.check(base.size_limits)?;
+        after.definition.check(base.feature_limits)?;
         records.push(after.definition.record(OPERATOR));
     }
     if after.schedule != base.schedule {
@@ -375,18 +388,7 @@ fn instrument(
     Ok((after, records))
 }
 
-fn limits_record(scope: u8, id: u32, limits: &LimitsConfig) -> Vec<u8> {
-    let body = SetLimits {
-        order_notional_max: limits.order_notional_max,
-        open_notional_max: limits.open_notional_max,
-        long_max: limits.long_max,
-        short_max: limits.short_max,
-        gross_max: limits.gross_max,
-        order_quantity_max: limits.order_quantity_max,
-        open_orders_max: limits.open_orders_max,
-        id,
-        scope,
-        _reserved: [0; 3],
-    };
-    record(&body, &[], OPERATOR)
+fn limits_record(scope: u8, id: u32, limits: &LimitsConfig) -> Result<Vec<u8>, String> {
+    let record = limits.record(scope, id, OPERATOR);
+    record.map_err(|why| format!("limits.{why}"))
 }

@@ -12,7 +12,7 @@ mod venue_state;
 use crate::admin::protocol::{Change, ChangeKind, SetCapacity};
 use crate::config::capacity_fields;
 use crate::config::definition::{self, record};
-use crate::config::{DayConfig, DefinitionFile, Entry, Invalid};
+use crate::config::{DayConfig, DefinitionFile, Entry, Invalid, NotionalConfig};
 use crate::day;
 pub use current::{Firm, Instrument, Session, Settings, VenueDefinition};
 pub use ids::{InstrumentIds, free_ids};
@@ -20,7 +20,7 @@ use lockstep_core::{Bounds, RiskBounds};
 use lockstep_record::Sequence;
 use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};
 use serde::Serialize;
-pub use venue_state::{Table, VenueState, set_schedule};
+pub use venue_state::{Table, VenueState, instrument_named, set_schedule};
 
 /// The operator identity in records that a node proposes by itself.
 pub const OPERATOR: &str = "configuration";
@@ -35,6 +35,8 @@ pub struct Plan {
     pub risk_bounds: RiskBounds,
     /// What the file does not change although the operator may expect it.
     pub notes: Vec<String>,
+    /// For each instrument that is new or gets another range: the prices and quantities that it can carry.
+    pub ranges: Vec<String>,
     /// In dependency order.
     steps: Vec<Step>,
     /// New times for the open day, if the calendar changes them. Other days get their times when they open.
@@ -59,6 +61,7 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
         bounds: settings.bounds,
         risk_bounds: settings.risk_bounds,
         notes: Vec::new(),
+        ranges: Vec::new(),
         steps: Vec::new(),
         day_times: None,
     };
@@ -72,6 +75,14 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
         plan.set_calendar(calendar, settings)?;
     }
     let calendar = new_calendar.cloned().or(before).unwrap_or_default();
+    let rates = NotionalConfig::from(settings.rates);
+    if let Some(wanted) = file.notional.as_ref().filter(|wanted| **wanted != rates) {
+        plan.change_section(
+            "notional",
+            differences(&rates, wanted),
+            vec![wanted.record(OPERATOR)?],
+        );
+    }
     let firms = plan.define_firms(&file.firms, venue)?;
     plan.define_sessions(&file.sessions, venue, &firms, prune)?;
     let calendar = (&calendar, new_calendar.is_some());

@@ -232,10 +232,15 @@ fn errors_name_line_entry_key_and_limit() {
         "{error}"
     );
     let config = Config::parse(&format!(
-        "{NODE}[[instrument]]\nsymbol = \"A\"\nlot_size = 1000000"
+        "{NODE}[[instrument]]\nsymbol = \"A\"\n[[instrument]]\nsymbol = \"B\"\nname = \"A\""
     ));
     let error = config.unwrap().check_seed().unwrap_err();
-    assert!(error.message.contains("must be 1 to 999999"), "{error}");
+    assert!(
+        error
+            .message
+            .contains("instrument B: the name is already in use"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -245,6 +250,31 @@ fn a_refusal_is_attributed_to_its_entry() {
     assert_eq!(
         plan.refused(2, "why").in_text(text),
         "line 6: instrument A: tick_size 0.01 -> 0.05: why"
+    );
+}
+
+#[test]
+fn rates_precede_the_limits_that_need_them() {
+    let mut venue = Venue::new();
+    let file = "[notional]\ncurrency = \"USD\"\nrates = { BTC = \"97000.5\" }\n\
+        [[firm]]\ncode = \"ACME\"\nlimits = { open_notional_max = \"100.00\", order_quantity_max = \"0.5\" }\n\
+        [[instrument]]\nsymbol = \"ETHBTC\"\nquote_currency = \"BTC\"\nprice_decimals = 5\nquantity_decimals = 4";
+    let ranges = venue.plan(file, false).unwrap().ranges;
+    let range = "ETHBTC can carry prices from 0.00001 to 19999.999 and quantities from 0.0001 to 214748.3647";
+    assert_eq!(ranges, [range]);
+    assert_eq!(venue.apply(file, false).len(), 3);
+    let export = venue.definition().export();
+    assert!(
+        export.contains("BTC = \"97000.5\"") && export.contains("order_quantity_max = \"0.5\""),
+        "{export}"
+    );
+    assert_eq!(venue.apply(&export, true), [""; 0]);
+    let error = venue
+        .plan("[notional]\ncurrency = \"USD\"", false)
+        .unwrap_err();
+    assert!(
+        error.contains("notional: rates.BTC 97000.5 -> none") && error.contains("no rate"),
+        "{error}"
     );
 }
 
@@ -296,6 +326,7 @@ fn any_file() -> impl Strategy<Value = String> {
         "tick_size = 0.0005\nlot_size = 10",
         "tick_bands = [{ from_price = 1.0, tick_size = 0.05 }, { from_price = 5.0, tick_size = 0.1 }]",
         "allocation = \"pro-rata\"\nallocation_minimum = 3",
+        "name = \"C-USD\"\nisin = \"US0378331005\"\nbase_currency = \"C\"\nprice_decimals = 6\nquantity_decimals = 2",
         "static_collar = \"0.01%\"\ndynamic_collar = \"2%\"\ncollar_action = \"auction\"",
         "auction_duration = \"3ms\"\nauction_random_end = \"1m4ms\"\nindication_interval = \"50ms\"",
         "schedule = { pre_open = \"08:00:01\", trading = \"09:30\", random_end = \"30s\" }",

@@ -3,9 +3,9 @@
 use super::ids::InstrumentIds;
 use crate::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_core::inspect::Schedule;
-use lockstep_core::{Bounds, Limits, StateMachine};
+use lockstep_core::{Bounds, Limits, Rates, StateMachine};
 use lockstep_record::command::{DefineFirm, SetSchedule};
-use lockstep_record::{FirmId, SessionId};
+use lockstep_record::{FirmId, InstrumentId, InstrumentName, SessionId};
 
 /// Read access to the definitions. It is async because the admin worker must wait for the engine; a
 /// state machine completes immediately.
@@ -20,8 +20,9 @@ pub trait VenueState {
     async fn firm(&self, id: u32) -> Option<DefineFirm>;
     async fn session(&self, id: u32) -> Option<SessionDefinition>;
     async fn instrument(&self, id: u32) -> Option<InstrumentDefinition>;
-    /// The instrument with this symbol, which must be padded right with spaces.
-    async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32>;
+    /// See [`instrument_named`].
+    async fn find_instrument(&self, name: [u8; 32]) -> Option<u32>;
+    async fn rates(&self) -> Option<Rates>;
     /// The lowest id of a session with this user, ignoring case.
     async fn find_session(&self, user: &str) -> Option<u32>;
     /// The lowest id of a firm with this code, ignoring case.
@@ -54,6 +55,28 @@ impl Table {
             Self::Session => machine.session(SessionId(id)).is_some(),
         }
     }
+}
+
+/// The instrument with this symbol or name, which is padded right with spaces. If there is none, the only one whose
+/// symbol or name differs just in upper and lower case.
+pub fn instrument_named(machine: &StateMachine, name: [u8; 32]) -> Option<InstrumentId> {
+    let symbol = name.first_chunk().copied();
+    let symbol = symbol.filter(|_| name.trim_ascii_end().len() <= 8);
+    let exact = symbol.and_then(|symbol| machine.find_instrument(symbol));
+    let alike = || {
+        let symbol = symbol?;
+        let mut alike = machine
+            .instruments_alike(symbol)
+            .filter(|item| !item.retired);
+        let only = alike.next()?;
+        alike.next().is_none().then_some(only.instrument)
+    };
+    let by_name = || {
+        let name = InstrumentName::from_padded(name.map(|c| c.to_ascii_uppercase()))?;
+        let id = machine.find_instrument_by_name(&name)?;
+        (machine.reference_data(id)?.name == name).then_some(id)
+    };
+    exact.or_else(by_name).or_else(alike)
 }
 
 /// The record that sets this schedule.
@@ -104,8 +127,12 @@ impl VenueState for StateMachine {
         InstrumentDefinition::of(self, id)
     }
 
-    async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32> {
-        Self::find_instrument(self, symbol).map(|id| id.0)
+    async fn find_instrument(&self, name: [u8; 32]) -> Option<u32> {
+        instrument_named(self, name).map(|id| id.0)
+    }
+
+    async fn rates(&self) -> Option<Rates> {
+        Some(Self::rates(self))
     }
 
     async fn find_session(&self, user: &str) -> Option<u32> {

@@ -16,7 +16,7 @@ use lockstep_runtime::notation::escaped;
 
 /// The text in one page of an export, in bytes.
 const EXPORT_PAGE_BYTES: usize = 1 << 20;
-/// The number of changes of one command that the event log lists. The journal has all.
+/// The number of changes of one command that the event log lists, and of ranges in its reply. The journal has all.
 const LOGGED_MAX: usize = 100;
 
 impl CommandContext {
@@ -53,6 +53,15 @@ impl CommandContext {
             notes: plan.notes.clone(),
             ..CommandResult::default()
         };
+        result
+            .notes
+            .extend(plan.ranges.iter().take(LOGGED_MAX).cloned());
+        if plan.ranges.len() > LOGGED_MAX {
+            let more = plan.ranges.len() - LOGGED_MAX;
+            result.notes.push(format!(
+                "`lockstep admin show instrument` has the ranges of {more} more instruments"
+            ));
+        }
         if !request.dry_run && !plan.is_empty() {
             // The state machine decides whether the operator's revision is stale.
             plan.revision = request.revision.map_or(plan.revision, Sequence);
@@ -129,6 +138,9 @@ pub(super) async fn log_changes(queries: &EngineQueries, plan: &Plan, sequence: 
             fields,
             "definition changed"
         );
+    }
+    for range in plan.ranges.iter().take(LOGGED_MAX) {
+        tracing::info!(sequence, range, "instrument defined");
     }
 }
 

@@ -6,7 +6,7 @@ use lockstep_api::admin::protocol::{
     DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem,
 };
 use lockstep_api::config::definition::{
-    InstrumentDefinition, PermittedFirms, SessionDefinition, permitted_firms, trimmed,
+    InstrumentDefinition, PermittedFirms, SessionDefinition, padded, permitted_firms, trimmed,
 };
 use lockstep_api::config::{Secret, parse_hash};
 use lockstep_api::proposals::{InstrumentIds, Table, VenueState};
@@ -123,11 +123,13 @@ pub(super) async fn instrument(
     known: &impl VenueState,
 ) -> Result<Vec<u8>, Problem> {
     let symbol = define.symbol.as_ref();
-    let symbol = symbol.map(|symbol| field("symbol", symbol)).transpose()?;
-    let named = match (define.id, symbol) {
-        (None, Some(symbol)) => known.find_instrument(symbol).await,
+    let named = match (define.id, symbol.or(define.fields.name.as_ref())) {
+        (None, Some(text)) if text.len() <= 32 => known.find_instrument(padded(text)).await,
         (id, _) => id,
     };
+    let symbol = symbol.map(|symbol| field("symbol", symbol)).transpose();
+    let symbol = symbol
+        .map_err(|it| malformed(format!("{}; a longer name goes into --name", it.message)))?;
     let ids = known.used_instrument_ids().await;
     let id = named.or_else(|| ids.free(0).next());
     let id = id.ok_or_else(|| malformed(InstrumentIds::EXHAUSTED))?;

@@ -7,7 +7,8 @@ use super::views::Page;
 use super::{feature, translate, views};
 use lockstep_api::admin::protocol::{
     Applied, Command, CommandResult, CounterView, Outcome, Problem, ProblemCode, RecordOutcome,
-    Reply, SetState, SnapshotState, SnapshotView, StatusView,
+    Reply, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState, SnapshotView,
+    StatusView,
 };
 use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
@@ -185,13 +186,30 @@ impl CommandContext {
         }
         let applied = self.log(command, identity).await?;
         let mut result = CommandResult::from(applied);
+        if let Command::SetReferencePrice(SetReferencePrice { symbol, .. })
+        | Command::SetPosition(SetPosition { symbol, .. })
+        | Command::SettleInstrument(SettleInstrument { symbol, .. }) = command
+            && let Ok(id) = views::find_instrument(&self.queries, symbol).await
+            && let Some((definition, _)) = views::definition(&self.queries, id.0).await
+        {
+            let scale = definition.scale().to_bytes().map(u8::cast_signed);
+            for record in &mut result.records {
+                record.scale = Some(scale.to_vec());
+            }
+        }
         if let Command::DefineInstrument(define) = command {
             let mut id = define.id;
-            if let Some(symbol) = &define.symbol
+            let name = define.fields.name.as_ref().filter(|_| id.is_none());
+            if let Some(symbol) = define.symbol.as_ref().or(name)
                 && let Ok(found) = views::find_instrument(&self.queries, symbol).await
             {
                 views::name_in_event_log(&self.queries, &[found.0]).await;
                 id = Some(found.0);
+            }
+            if let Some(id) = id.filter(|_| result.count(RecordOutcome::Applied) != 0)
+                && let Some((definition, limits)) = views::definition(&self.queries, id).await
+            {
+                result.notes.push(definition.range_text(limits));
             }
             let warning = views::collar_warning(&self.queries, Vec::from_iter(id)).await;
             result.notes.extend(warning);
@@ -344,6 +362,7 @@ fn applied(
         },
         reason,
         symbol: None,
+        scale: None,
         record: hex::encode(config::definition::redacted(record)),
     }
 }

@@ -3,7 +3,7 @@
 use super::views;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_api::proposals::{InstrumentIds, Table, VenueState, free_ids};
-use lockstep_core::{Limits, StateMachine};
+use lockstep_core::{Limits, Rates, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command::DefineFirm;
 use lockstep_runtime::task::at_once;
@@ -79,7 +79,11 @@ impl VenueState for EngineState<'_> {
             .await
     }
 
-    async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32> {
+    async fn rates(&self) -> Option<Rates> {
+        self.ask(|machine| Some(machine.rates())).await
+    }
+
+    async fn find_instrument(&self, symbol: [u8; 32]) -> Option<u32> {
         self.ask(move |machine| views::instrument_named(machine, symbol).map(|id| id.0))
             .await
     }

@@ -85,6 +85,7 @@ impl CommandContext {
             outcome,
             reason,
             symbol: None,
+            scale: None,
             record: String::new(),
         };
         let operators = feature::operators(&self.queries).await.ok()?;

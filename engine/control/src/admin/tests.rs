@@ -260,7 +260,7 @@ fn limit_change_keeps_omitted_limits() {
         limits.long_max,
     );
     assert_eq!(found, (5, 7, 0));
-    venue.accepts(r#"{"set_limits":{"session":1,"gross_max":0,"open_notional_max":3}}"#);
+    venue.accepts(r#"{"set_limits":{"session":1,"gross_max":0,"open_notional_max":"0.0003"}}"#);
     let limits = at_once(VenueState::session_limits(&venue.machine, 1)).unwrap();
     assert_eq!(limits.open_notional_max, 3);
     let unknown = r#"{"set_limits":{"session":7,"open_orders_max":5}}"#;
@@ -334,8 +334,8 @@ fn starts_auctions_and_reports_refusals() {
     venue.rejects(&nothing, ProblemCode::NotFound, "NONE");
     let reference =
         |price| format!(r#"{{"set_reference_price":{{"symbol":"MSFT","price":{price}}}}}"#);
-    venue.accepts(&reference(10_000));
-    venue.refuses(&reference(10_100), Refusal::Value);
+    venue.accepts(&reference("\"1.00\""));
+    venue.refuses(&reference("\"1.01\""), Refusal::Value);
     let schedule =
         |times: &str| format!(r#"{{"set_schedule":{{"symbol":"MSFT","schedule":{{{times}}}}}}}"#);
     venue.accepts(&schedule(
@@ -448,6 +448,53 @@ fn missing_settings_of_a_new_entry_are_named() {
     venue.rejects(&many, malformed, "at most 16");
 }
 
+fn usd() -> Vec<u8> {
+    let notional = lockstep_api::config::NotionalConfig {
+        currency: Some("USD".to_owned()),
+        ..Default::default()
+    };
+    notional.record("test").unwrap()
+}
+
+#[test]
+fn commands_take_names_and_real_decimals() {
+    let mut venue = Venue::new();
+    venue.accepts(
+        r#"{"define_instrument":{"symbol":"SHIBUSDT","name":"SHIB-USDT","price_decimals":8,"quantity_unit":1000,
+        "quote_currency":"USDT"}}"#,
+    );
+    venue.accepts(r#"{"define_instrument":{"name":"SHIB-USDT","lot_size":"5000"}}"#);
+    let id = venue.machine.find_instrument(*b"SHIBUSDT").unwrap();
+    assert_eq!(venue.machine.instrument(id).unwrap().lot_size, 5);
+    let reference =
+        |price| format!(r#"{{"set_reference_price":{{"symbol":"shib-usdt","price":"{price}"}}}}"#);
+    for (price, units) in [("0.00001234", Some(1_234)), ("none", None)] {
+        venue.accepts(&reference(price));
+        let stored = venue.machine.auction(id).unwrap().reference_price;
+        assert_eq!(stored.map(|price| price.0), units);
+    }
+    let malformed = ProblemCode::Malformed;
+    venue.rejects(
+        &reference("0.000012345"),
+        malformed,
+        "more than 8 decimal places",
+    );
+    let position = r#"{"set_position":{"firm":1,"symbol":"SHIB-USDT","position":"-1500"}}"#;
+    venue.rejects(position, malformed, "-1500 is not a multiple of 1000");
+    let limits =
+        r#"{"set_limits":{"firm":1,"open_notional_max":"5.00","order_quantity_max":"5000000000"}}"#;
+    let rate = r#"{"set_rate":{"currency":"usdt","rate":"0.9998"}}"#;
+    venue.refuses(limits, Refusal::NoRate);
+    venue.rejects(rate, malformed, "set notional.currency");
+    venue.put(&[usd()]);
+    venue.accepts(rate);
+    venue.accepts(limits);
+    venue.refuses(
+        r#"{"set_rate":{"currency":"USDT","rate":"none"}}"#,
+        Refusal::NoRate,
+    );
+}
+
 /// JSON commands with arbitrary numbers and words, as an operator's tool could send them.
 fn commands() -> impl Strategy<Value = String> {
     let number = prop_oneof![
@@ -468,7 +515,7 @@ fn commands() -> impl Strategy<Value = String> {
         r#"{"set_state":{"symbol":"WORD","state":"halted"}}"#,
         r#"{"start_auction":{"symbol":"WORD","auction":"volatility","duration_ms":NUMBER,"random_end_ms":OTHER}}"#,
         r#"{"set_schedule":{"symbol":"WORD","schedule":{"pre_open":"NUMBER_TIME","closed":"OTHER_TIME"}}}"#,
-        r#"{"set_reference_price":{"symbol":"WORD","price":NUMBER}}"#,
+        r#"{"set_reference_price":{"symbol":"WORD","price":"NUMBER_PRICE"}}"#,
         r#"{"define_firm":{"id":NUMBER,"code":"WORD"}}"#,
         r#"{"define_session":{"id":NUMBER,"user":"WORD","firm":OTHER,"self_trade_group":OTHER}}"#,
         r#"{"define_session":{"id":NUMBER,"permitted_firms":[OTHER,NUMBER,1]}}"#,
@@ -476,11 +523,13 @@ fn commands() -> impl Strategy<Value = String> {
         r#"{"define_instrument":{"id":NUMBER,"static_collar":"OTHER_PERCENT","indication_interval":"OTHERms"}}"#,
         r#"{"define_instrument":{"id":1,"tick_bands":[{"from_price":"NUMBER_PRICE","tick_size":"OTHER_PRICE"}],"lot_size":OTHER}}"#,
         r#"{"define_instrument":{"id":2,"allocation":"top-share","top_share":NUMBER}}"#,
+        r#"{"define_instrument":{"id":2,"name":"WORD","price_decimals":NUMBER,"quantity_unit":OTHER,"price_min":"-OTHER_PRICE"}}"#,
+        r#"{"set_rate":{"currency":"WORD","rate":"NUMBER_PRICE"}}"#,
         r#"{"kill":{"firm":NUMBER}}"#,
         r#"{"mass_cancel":{"session":NUMBER,"symbol":"WORD","side":"B"}}"#,
         r#"{"cancel_order":{"session":NUMBER,"user_ref":OTHER}}"#,
         r#"{"break_trade":{"match_number":NUMBER,"reason":"S"}}"#,
-        r#"{"set_limits":{"session":NUMBER,"open_notional_max":OTHER}}"#,
+        r#"{"set_limits":{"session":NUMBER,"open_notional_max":"OTHER_PRICE"}}"#,
         r#"{"set_limits":{"firm":NUMBER,"long_max":OTHER,"gross_max":NUMBER}}"#,
         r#"{"set_throttle":{"session":NUMBER,"messages_max":OTHER,"window_ns":NUMBER}}"#,
         r#"{"set_protection":{"session":NUMBER,"group_id":7,"window_ns":OTHER,"quantity_max":NUMBER}}"#,
@@ -538,6 +587,7 @@ proptest! {
 #[test]
 fn every_operators_kind_has_a_command() {
     let mut venue = Venue::new();
+    venue.put(&[usd()]);
     let commands = [
         r#"{"define_firm":{"id":3,"code":"NEWF"}}"#,
         r#"{"define_session":{"id":1,"order_entry":true}}"#,
@@ -552,6 +602,7 @@ fn every_operators_kind_has_a_command() {
         r#"{"cancel_order":{"session":1,"user_ref":1}}"#,
         r#"{"break_trade":{"match_number":1,"reason":"S"}}"#,
         r#"{"set_limits":{"firm":1}}"#,
+        r#"{"set_rate":{"currency":"EUR","rate":"1.08"}}"#,
         r#"{"set_throttle":{"session":1,"messages_max":0,"window_ns":0}}"#,
         r#"{"set_protection":{"session":1,"window_ns":0}}"#,
         r#"{"reset_protection":{"session":1}}"#,

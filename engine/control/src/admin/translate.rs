@@ -10,8 +10,14 @@ use lockstep_api::admin::protocol::{
     Auction, Command, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule,
     SetState, SettleInstrument, StartAuction, State,
 };
+use lockstep_api::admin::protocol::{SetPosition, SetProtection, SetRate, SetReferencePrice};
+use lockstep_api::config::definition::record;
+use lockstep_api::config::real::{common_exponent, exponent_part, units};
+use lockstep_api::config::{LimitsConfig, NotionalConfig};
 use lockstep_api::proposals::{self, VenueState};
 use lockstep_record::command as body;
+use lockstep_record::{Price, Scale};
+use lockstep_runtime::notation::Decimal;
 
 /// Whether the command's record takes a free id or omitted fields from the state. It would overwrite the effect of an
 /// earlier record that is not applied yet.
@@ -22,6 +28,7 @@ pub(super) fn merges_with_state(command: &Command) -> bool {
             | Command::DefineSession(_)
             | Command::DefineInstrument(_)
             | Command::SetLimits(_)
+            | Command::SetRate(_)
     )
 }
 
@@ -37,14 +44,7 @@ pub async fn records(
     let record = match command {
         Command::StartAuction(start) => start_auction(start, known).await?,
         Command::SetSchedule(set) => set_schedule(set, known).await?,
-        Command::SetReferencePrice(set) => unsigned(&body::SetReferencePrice {
-            price: match set.price {
-                0 => lockstep_record::Price::NONE.0,
-                price => i64::try_from(price).unwrap_or(i64::MAX),
-            },
-            instrument: instrument_id(&set.symbol, known).await?,
-            _reserved: 0,
-        }),
+        Command::SetReferencePrice(set) => set_reference_price(set, known).await?,
         Command::RetireInstrument(retire) => unsigned(&body::RetireInstrument {
             instrument: instrument_id(&retire.symbol, known).await?,
             _reserved: [0; 4],
@@ -81,26 +81,15 @@ pub async fn records(
             session: session_id(&set.session, known).await?,
             messages_max: set.messages_max,
         }),
-        Command::SetProtection(set) => unsigned(&body::SetProtection {
-            window: set.window_ns,
-            quantity_max: set.quantity_max,
-            session: session_id(&set.session, known).await?,
-            executions_max: set.executions_max,
-            group_id: set.group_id.unwrap_or(0),
-            by_group: set.group_id.is_some().into(),
-            _reserved: [0; 5],
-        }),
+        Command::SetRate(set) => set_rate(set, known).await?,
+        Command::SetProtection(set) => set_protection(set, known).await?,
         Command::ResetProtection(reset) => unsigned(&body::ResetProtection {
             session: session_id(&reset.session, known).await?,
             group_id: reset.group_id.unwrap_or(0),
             by_group: reset.group_id.is_some().into(),
             _reserved: 0,
         }),
-        Command::SetPosition(set) => unsigned(&body::SetPosition {
-            position: set.position,
-            firm: firm_id(&set.firm, known).await?,
-            instrument: instrument_id(&set.symbol, known).await?,
-        }),
+        Command::SetPosition(set) => set_position(set, known).await?,
         Command::SetGrace(set) => unsigned(&body::SetGrace {
             grace: set.grace_ns,
         }),
@@ -267,7 +256,8 @@ async fn set_limits(set: &SetLimits, known: &impl VenueState) -> Result<Vec<u8>,
         }
     };
     let before = before.ok_or_else(|| not_found(format!("no {kind} {id}")))?;
-    Ok(unsigned(&body::SetLimits {
+    let before = LimitsConfig::from(before);
+    let limits = LimitsConfig {
         order_notional_max: set.order_notional_max.unwrap_or(before.order_notional_max),
         open_notional_max: set.open_notional_max.unwrap_or(before.open_notional_max),
         long_max: set.long_max.unwrap_or(before.long_max),
@@ -275,10 +265,74 @@ async fn set_limits(set: &SetLimits, known: &impl VenueState) -> Result<Vec<u8>,
         gross_max: set.gross_max.unwrap_or(before.gross_max),
         order_quantity_max: set.order_quantity_max.unwrap_or(before.order_quantity_max),
         open_orders_max: set.open_orders_max.unwrap_or(before.open_orders_max),
-        id,
-        scope,
-        _reserved: [0; 3],
+    };
+    limits.record(scope, id, "").map_err(malformed)
+}
+
+/// A record always sets all rates, so the others are repeated.
+async fn set_rate(set: &SetRate, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
+    let mut all = NotionalConfig::from(known.rates().await.ok_or_else(views::timed_out)?);
+    let currency = set.currency.to_ascii_uppercase();
+    if let Some(rate) = set.rate.0 {
+        all.rates.insert(currency, rate);
+    } else if all.rates.remove(&currency).is_none() {
+        return Err(not_found(format!("{currency:?} has no rate")));
+    }
+    all.record("").map_err(malformed)
+}
+
+async fn set_protection(set: &SetProtection, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
+    let exponent =
+        common_exponent(&[("quantity_max", set.quantity_max, u64::MAX)]).map_err(malformed)?;
+    let body = body::SetProtection {
+        window: set.window_ns,
+        quantity_max: units("quantity_max", set.quantity_max, exponent).map_err(malformed)?,
+        session: session_id(&set.session, known).await?,
+        executions_max: set.executions_max,
+        group_id: set.group_id.unwrap_or(0),
+        by_group: set.group_id.is_some().into(),
+        _reserved: [0; 5],
+    };
+    Ok(record(&body, &exponent_part(exponent), ""))
+}
+
+async fn set_position(set: &SetPosition, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
+    let firm = firm_id(&set.firm, known).await?;
+    let (instrument, scale) = scaled_instrument(&set.symbol, known).await?;
+    Ok(unsigned(&body::SetPosition {
+        position: units("position", set.position, scale.quantity_exponent()).map_err(malformed)?,
+        firm,
+        instrument,
     }))
+}
+
+async fn set_reference_price(
+    set: &SetReferencePrice,
+    known: &impl VenueState,
+) -> Result<Vec<u8>, Problem> {
+    let (instrument, scale) = scaled_instrument(&set.symbol, known).await?;
+    Ok(unsigned(&body::SetReferencePrice {
+        price: set
+            .price
+            .0
+            .map_or(Ok(Price::NONE.0), |price| price_units(price, scale))?,
+        instrument,
+        _reserved: 0,
+    }))
+}
+
+/// Every valid price fits 32 bits, and no such value is [`Price::NONE`].
+fn price_units(price: Decimal, scale: Scale) -> Result<i64, Problem> {
+    let price = units::<i32>("price", price, scale.price_exponent());
+    price.map(i64::from).map_err(malformed)
+}
+
+/// The id and the scale of the instrument with this symbol or name.
+async fn scaled_instrument(symbol: &str, known: &impl VenueState) -> Result<(u32, Scale), Problem> {
+    let id = instrument_id(symbol, known).await?;
+    let definition = known.instrument(id).await;
+    let definition = definition.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
+    Ok((id, definition.scale()))
 }
 
 /// Checks a one-letter code of the wire protocol.
@@ -305,11 +359,9 @@ async fn settle_instrument(
     settle: &SettleInstrument,
     known: &impl VenueState,
 ) -> Result<Vec<u8>, Problem> {
-    let instrument = instrument_id(&settle.symbol, known).await?;
-    let price = settle.price.parse::<lockstep_runtime::notation::Decimal>();
-    let price = price.and_then(|price| price.to_price(lockstep_record::Scale::DEFAULT));
+    let (instrument, scale) = scaled_instrument(&settle.symbol, known).await?;
     Ok(unsigned(&body::SettleInstrument {
-        price: price.map_err(|why| malformed(format!("price: {why}")))?,
+        price: price_units(settle.price, scale)?,
         instrument,
         _reserved: 0,
     }))

@@ -85,12 +85,12 @@ impl Round {
         }
     }
 
-    /// The smallest size of an order that gets a share.
-    fn open_min(&self) -> i32 {
+    /// The smallest size of an order that gets a share; `None` if no order is that large.
+    fn open_min(&self) -> Option<i32> {
         let share_min = self.minimum.max(1).next_multiple_of(self.lot_size);
         let open =
             (u128::from(share_min) * u128::from(self.displayed)).div_ceil(u128::from(self.wanted));
-        i32::try_from(open).unwrap_or(i32::MAX)
+        i32::try_from(open).ok()
     }
 }
 
@@ -241,8 +241,10 @@ impl OrderPool {
             lot_size: u64::from(rule.lot_size),
             minimum: u64::from(minimum),
         };
-        let open_min = round.open_min();
-        let first = self.sizes.first(self.order(head), open_min);
+        let (first, open_min) = match round.open_min() {
+            Some(open_min) => (self.sizes.first(self.order(head), open_min), open_min),
+            None => (NONE, i32::MAX),
+        };
         let mut over = wanted;
         let mut slot = first;
         let mut executions = sink.executions_left();

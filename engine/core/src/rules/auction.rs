@@ -105,6 +105,7 @@ impl StateMachine {
             price,
             quantity: equilibrium.quantity,
             cross_type: state.cross_type(),
+            scale: self.directory.get(id).data.scale,
         });
     }
 

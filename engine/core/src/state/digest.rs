@@ -208,6 +208,7 @@ impl Digest {
                 price,
                 quantity,
                 cross_type,
+                scale: _,
             } => {
                 let which = u64::from(instrument.0) << 8 | u64::from(*cross_type);
                 (40, fold([which, price.0.cast_unsigned(), *quantity, 0]))

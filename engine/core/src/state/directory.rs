@@ -59,6 +59,12 @@ pub struct FeatureLimits {
     pub quantity: u64,
 }
 
+impl Default for FeatureLimits {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
 impl FeatureLimits {
     /// The defaults of both features.
     pub const NONE: Self = Self {

@@ -16,6 +16,7 @@ pub struct InstrumentView {
     pub instrument: InstrumentId,
     pub locate: Locate,
     pub symbol: [u8; 8],
+    pub name: InstrumentName,
     /// The units of its prices and quantities.
     pub scale: Scale,
     pub tick_size: u32,
@@ -101,6 +102,7 @@ impl StateMachine {
             instrument: self.instruments.id(id),
             locate: id,
             symbol: instrument.symbol,
+            name: self.directory.get(id).data.name,
             scale: self.directory.get(id).data.scale,
             tick_size: instrument.tick_size,
             price_min: instrument.grid().price_min(),

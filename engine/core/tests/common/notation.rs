@@ -91,6 +91,7 @@ fn control_line(control: &Control) -> String {
             price,
             quantity,
             cross_type,
+            scale: _,
         } => format!(
             "{instrument} uncrossed {quantity} @{price} {}",
             *cross_type as char

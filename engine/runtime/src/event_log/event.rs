@@ -2,7 +2,7 @@
 //! the order path and must not format or allocate.
 
 use super::line::{Level, Line};
-use crate::notation::{feature_value, short_price};
+use crate::notation::{Decimal, feature_value};
 use lockstep_core::Feature;
 use lockstep_record::event::{Control, FeatureChange, LoginRejectReason};
 use lockstep_record::{InstrumentId, Locate};
@@ -234,10 +234,15 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
             price,
             quantity,
             cross_type,
+            scale,
         } => {
             let line = info("auction traded").with("symbol", &*names.symbol(instrument.0));
-            let line = line.with("price", &*short_price(price.0.cast_unsigned()));
-            let line = line.with("quantity", quantity);
+            let (price, quantity) = (
+                Decimal::price(price.0, scale).short(),
+                Decimal::quantity(quantity, scale).trimmed(),
+            );
+            let line = line.with("price", &*price.to_string());
+            let line = line.with("quantity", &*quantity.to_string());
             line.with("auction", cross_name(cross_type))
         }
         Control::FeatureChanged {

@@ -3,7 +3,7 @@
 //! Prices are decimals (`101.25`), parts of a price are per cent (`5%`), durations have a unit (`30s`), times of day
 //! are `09:30`. A value that does not fit the integer exactly is refused, never rounded. Tables, messages, command
 //! lines and the configuration file all use these functions, so a value from the screen can be typed again. Scripts
-//! get the integers (docs/admin-protocol.md).
+//! get prices and quantities as decimal strings, and other values as integers (docs/admin-protocol.md).
 
 mod decimal;
 mod duration;
@@ -14,9 +14,7 @@ mod table;
 mod time_of_day;
 pub mod utc;
 
-pub use decimal::{
-    PRICE_PLACES, Price, parse_percent, parse_price, percent, short_price, wide_price,
-};
+pub use decimal::{parse_percent, parse_price, percent, short_price};
 pub use duration::{clock_time, duration, parse_clock_time, parse_duration};
 pub use escape::{WITHHELD, escaped, without_hashes};
 pub use feature::{feature_value, parse_feature_value};
@@ -38,6 +36,8 @@ pub enum NotationError {
     TooManyPlaces(String, usize),
     #[error("{0} is not a multiple of {1}")]
     NotMultiple(String, Decimal),
+    #[error("{0} has too many digits for a number without quotes; write it in quotes")]
+    Inexact(String),
     #[error("{0} is negative")]
     Negative(String),
     #[error("{0} is too large")]

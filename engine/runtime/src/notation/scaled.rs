@@ -4,6 +4,10 @@
 
 use super::NotationError;
 use lockstep_record::Scale;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::{self, Deserializer, Visitor};
+use serde::{Deserialize, Serialize, Serializer};
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
@@ -73,6 +77,17 @@ impl Decimal {
             }
             None => Err(NotationError::TooLarge(text())),
         }
+    }
+
+    /// Reads a number that TOML or JSON has parsed as a float. Up to 15 digits, its shortest form is the text from which it
+    /// was parsed; a longer one is refused.
+    pub fn from_float(number: f64) -> Result<Self, NotationError> {
+        let text = number.to_string();
+        let value: Self = text.parse()?;
+        let is_exact = value.units.unsigned_abs() < 10u128.pow(15);
+        is_exact
+            .then_some(value)
+            .ok_or(NotationError::Inexact(text))
     }
 
     pub const fn is_zero(&self) -> bool {
@@ -176,6 +191,60 @@ impl FromStr for Decimal {
     }
 }
 
+/// A string, because many parsers would round a number.
+impl Serialize for Decimal {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
+    }
+}
+
+/// Accepts a string, an integer, or what [`Decimal::from_float`] accepts.
+impl<'de> Deserialize<'de> for Decimal {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(DecimalVisitor)
+    }
+}
+
+struct DecimalVisitor;
+
+impl Visitor<'_> for DecimalVisitor {
+    type Value = Decimal;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a decimal number such as \"0.25\"")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Decimal, E> {
+        text.parse().map_err(E::custom)
+    }
+
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<Decimal, E> {
+        Decimal::from_float(number).map_err(E::custom)
+    }
+
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<Decimal, E> {
+        Ok(Decimal::new(number.into(), 0))
+    }
+
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Decimal, E> {
+        Ok(number.into())
+    }
+}
+
+impl JsonSchema for Decimal {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "decimal".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "type": "string", "format": "decimal" })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -221,6 +290,18 @@ mod tests {
         for text in ["", "-", "1.", ".5", "+1", "--1", "1e3", "1,000", "1.2.3"] {
             assert!(error(text, 0).contains("not a decimal"), "{text}");
         }
+    }
+
+    #[test]
+    fn a_float_is_accepted_only_if_it_is_exact() {
+        let read = |json| serde_json::from_str::<Decimal>(json).map(|it| it.to_string());
+        assert_eq!(read("0.00001234").unwrap(), "0.00001234");
+        assert_eq!(
+            read("\"1234567890.123456789\"").unwrap(),
+            "1234567890.123456789"
+        );
+        let error = read("1234567890.123456789").unwrap_err().to_string();
+        assert!(error.contains("write it in quotes"), "{error}");
     }
 
     #[test]

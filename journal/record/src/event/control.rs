@@ -203,6 +203,8 @@ pub enum Control {
         quantity: u64,
         /// The same letter as in the executions: `O` opening, `C` closing, `H` after a halt or a volatility auction.
         cross_type: u8,
+        /// The units of the price and the quantity, for readers that do not follow definitions.
+        scale: crate::Scale,
     },
     /// A matching feature changed, with effect from the next record, or a change was scheduled or
     /// dropped.

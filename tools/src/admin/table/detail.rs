@@ -1,6 +1,6 @@
 //! Prints all details of one entry, and positions and statistics.
 
-use super::{pairs, price, yes};
+use super::{optional, pairs, yes};
 use lockstep_api::admin::protocol::{
     FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
     StatisticsView,
@@ -20,23 +20,20 @@ pub fn period(ns: u64) -> String {
 }
 
 /// A limit, or "-" for none.
-fn limit(value: impl Into<u64>) -> String {
-    match value.into() {
-        0 => "-".to_owned(),
-        value => value.to_string(),
+fn limit<T: Default + PartialEq + ToString>(value: T) -> String {
+    if value == T::default() {
+        "-".to_owned()
+    } else {
+        value.to_string()
     }
 }
 
 fn limits(limits: &LimitsView) -> String {
     let used = limits.used.as_ref();
     let orders = used.map_or(String::new(), |used| used.open_orders.to_string());
-    // The reply has it as text, because it may exceed 64 bits.
-    let amount = |text: &String| text.parse().map_or(text.clone(), notation::wide_price);
-    let notional = used.map_or(String::new(), |used| amount(&used.open_notional));
-    let amount_limit = |value: u64| match value {
-        0 => "-".to_owned(),
-        value => price(value),
-    };
+    let notional = used
+        .and_then(|used| used.open_notional.clone())
+        .unwrap_or_default();
     let row = |name: &str, value: String, used: String| [name.to_owned(), value, used];
     let mut table = Table::new(["limit", "max", "used"]).align_numbers();
     table.extend([
@@ -47,13 +44,13 @@ fn limits(limits: &LimitsView) -> String {
         ),
         row(
             "order_notional_max",
-            amount_limit(limits.order_notional_max),
+            limit(limits.order_notional_max),
             String::new(),
         ),
         row("open_orders_max", limit(limits.open_orders_max), orders),
         row(
             "open_notional_max",
-            amount_limit(limits.open_notional_max),
+            limit(limits.open_notional_max),
             notional,
         ),
         row("long_max", limit(limits.long_max), String::new()),
@@ -191,17 +188,20 @@ pub fn instrument(detail: &InstrumentDetail) -> String {
             .map(|(label, value)| (label.as_str(), value.clone())),
     );
     rows.push(("schedule", schedule(&detail.schedule)));
-    rows.push(("reference price", price(detail.reference_price)));
+    rows.push(("highest price", detail.price_max.to_string()));
+    rows.push(("largest quantity", detail.quantity_max.to_string()));
+    let reference_price = detail.reference_price.map(|price| price.to_string());
+    rows.push((
+        "reference price",
+        reference_price.unwrap_or("none".to_owned()),
+    ));
     if detail.call_ends != 0 {
         rows.push(("call ends", Utc(detail.call_ends).to_string()));
     }
     if let Some(outcome) = &detail.outcome {
         let text = format!(
             "{} at {}, imbalance {} {}",
-            outcome.quantity,
-            price(outcome.price),
-            outcome.imbalance,
-            outcome.imbalance_side
+            outcome.quantity, outcome.price, outcome.imbalance, outcome.imbalance_side
         );
         rows.push(("indicative match", text));
     }
@@ -223,7 +223,7 @@ pub fn positions(positions: &[PositionView]) -> String {
         vec![
             p.firm_code.clone(),
             p.symbol.clone(),
-            p.net.clone(),
+            p.net.to_string(),
             p.bought.to_string(),
             p.sold.to_string(),
             p.open_buy.to_string(),
@@ -238,19 +238,15 @@ pub fn statistics(days: &[StatisticsView]) -> String {
         "symbol", "open", "high", "low", "last", "closing", "previous", "trades", "volume",
     ];
     let mut table = Table::new(names).align_numbers();
-    let paid = |value: u32| match value {
-        0 => String::new(),
-        value => price(u64::from(value)),
-    };
     table.extend(days.iter().map(|day| {
         vec![
             day.symbol.clone(),
-            paid(day.open_price),
-            paid(day.high_price),
-            paid(day.low_price),
-            paid(day.last_price),
-            paid(day.closing_price),
-            paid(day.previous_close_price),
+            optional(day.open_price),
+            optional(day.high_price),
+            optional(day.low_price),
+            optional(day.last_price),
+            optional(day.closing_price),
+            optional(day.previous_close_price),
             day.trade_count.to_string(),
             day.volume.to_string(),
         ]

@@ -11,19 +11,20 @@ use lockstep_api::admin::protocol::{
     Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FirmView, InstrumentView,
     LevelView, OrderView, RecordOutcome, Reply, SessionView, StatusView, TransferView,
 };
-use lockstep_record::Record;
 use lockstep_record::command::SetInstrumentState;
+use lockstep_record::{Kind, Record, ReferenceData, Scale};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
-use lockstep_runtime::notation::{self, Price, escaped};
+use lockstep_runtime::notation::{self, Decimal, escaped};
 
 fn yes(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }
 
-fn price(value: u64) -> String {
-    Price(value).to_string()
+/// Blank if there is none.
+fn optional(value: Option<Decimal>) -> String {
+    value.map_or_else(String::new, |value| value.to_string())
 }
 
 /// Formats a reply. One without a text form here is shown as indented JSON.
@@ -242,12 +243,13 @@ fn instruments_line(status: &StatusView) -> String {
 }
 
 fn instruments(instruments: &[InstrumentView]) -> String {
-    let mut table = Table::new(["id", "symbol", "tick", "lot", "state"]).align_numbers();
+    let mut table = Table::new(["id", "symbol", "name", "tick", "lot", "state"]).align_numbers();
     table.extend(instruments.iter().map(|i| {
         vec![
             i.id.to_string(),
             i.symbol.clone(),
-            price(u64::from(i.tick_size)),
+            i.name.clone().unwrap_or_default(),
+            i.tick_size.to_string(),
             i.lot_size.to_string(),
             detail::life_cycle(
                 &i.state,
@@ -266,7 +268,7 @@ fn book(book: &BookView) -> String {
     let side = |level: Option<&LevelView>| match level {
         Some(l) => {
             let orders = l.orders.map_or("many".to_owned(), |n| n.to_string());
-            [orders, l.quantity.to_string(), price(l.price)]
+            [orders, l.quantity.to_string(), l.price.to_string()]
         }
         None => [String::new(), String::new(), String::new()],
     };
@@ -309,13 +311,14 @@ fn orders(orders: &[OrderView]) -> String {
             o.user_ref_index.to_string(),
             o.symbol.clone(),
             o.side.clone(),
-            price(o.price),
+            o.price
+                .map_or("market".to_owned(), |price| price.to_string()),
             o.open.to_string(),
             o.shown.to_string(),
             o.executed.to_string(),
             o.time_in_force.clone(),
             o.cross_type.clone(),
-            o.trigger.map_or(String::new(), price),
+            optional(o.trigger),
             o.firm.to_string(),
             o.client_order_id.clone(),
         ]
@@ -344,7 +347,12 @@ fn record_fields(applied: &Applied) -> String {
     {
         return format!("{} {}", escaped(symbol), state.1);
     }
-    let scale = lockstep_record::ReferenceData::read(record.parts()).map(|data| data.scale);
+    let scale = match applied.scale.as_deref() {
+        Some(&[decimals, exponent]) => Scale::new(decimals.cast_unsigned(), exponent),
+        _ => ReferenceData::read(record.parts())
+            .filter(|_| record.header().kind == Kind::DEFINE_INSTRUMENT)
+            .map(|data| data.scale),
+    };
     let mut words: Vec<String> = fields::body(&record)
         .unwrap_or_default()
         .iter()

@@ -1,13 +1,15 @@
 //! The list of admin commands, and the arguments of those that change trading.
 //!
 //! A doc comment here is both `--help` text and the entry in docs/admin-protocol.md. It names no unit for an argument,
-//! because the command line takes `30s` and `101.25` where JSON takes integers.
+//! because the command line takes `30s` where JSON takes an integer.
 
 use super::declare::{OPERATE, VIEW, commands};
 use super::*;
 use crate::config::definition::ScheduleTimes;
+use crate::config::real::OrNone;
+use crate::config::units::{Price, Unit};
 use clap::{Args, ValueEnum};
-use lockstep_runtime::notation::{parse_duration, parse_price};
+use lockstep_runtime::notation::{Decimal, parse_duration, parse_price};
 
 commands! {
     /// The subcommands of `lockstep admin`.
@@ -119,6 +121,10 @@ commands! {
         /// Set risk limits of a session or a firm; 0 means no limit, and omitted limits are unchanged.
         #[command(name = "set-limits")]
         SetLimits(SetLimits) -> CommandResult, OPERATE;
+
+        /// Set the rate at which a quote currency counts towards notional limits. Open orders are revalued at once.
+        #[command(name = "set-rate")]
+        SetRate(SetRate) -> CommandResult, OPERATE;
 
         /// Limit the request rate of a session.
         #[command(name = "set-throttle")]
@@ -424,7 +430,7 @@ pub struct CloseDayIn {
 #[serde(deny_unknown_fields)]
 #[group(required = true, multiple = false)]
 pub struct Instruments {
-    /// The instrument.
+    /// The instrument's symbol or name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
     /// Select every instrument that is not retired, instead of one.
@@ -438,7 +444,7 @@ pub struct Instruments {
 pub struct SetState {
     /// The new trading state.
     pub state: State,
-    /// The instrument.
+    /// The instrument's symbol or name.
     #[arg(required_unless_present = "all")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
@@ -479,7 +485,7 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct StartAuction {
-    /// The instrument.
+    /// The instrument's symbol or name.
     pub symbol: String,
     /// The kind of auction.
     pub auction: Auction,
@@ -518,7 +524,7 @@ pub enum NextState {
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true)
     .args(["pre_open", "opening_auction", "trading", "closing_auction", "closed", "none"]))]
 pub struct SetSchedule {
-    /// The instrument.
+    /// The instrument's symbol or name.
     pub symbol: String,
     #[command(flatten)]
     #[serde(default)]
@@ -532,17 +538,26 @@ pub struct SetSchedule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetReferencePrice {
-    /// The instrument.
+    /// The instrument's symbol or name.
     pub symbol: String,
-    /// A multiple of the tick size; 0 removes the reference price.
-    #[arg(value_parser = parse_price)]
-    pub price: u64,
+    /// A multiple of the tick size; `none` removes the reference price.
+    #[arg(allow_negative_numbers = true)]
+    pub price: OrNone,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct SetRate {
+    /// The quote currency.
+    pub currency: String,
+    /// What one unit of it is worth in `notional.currency`; `none` removes the rate.
+    pub rate: OrNone,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct RetireInstrument {
-    /// The instrument.
+    /// The instrument's symbol or name.
     pub symbol: String,
 }
 
@@ -553,7 +568,8 @@ pub struct SettleInstrument {
     pub symbol: String,
     /// With at most the contract's price decimals. It may be zero, negative or between two ticks.
     #[arg(allow_negative_numbers = true)]
-    pub price: String,
+    #[serde(deserialize_with = "crate::config::real::price")]
+    pub price: Decimal,
 }
 
 /// Selects exactly one of a session, a firm and the venue.
@@ -604,7 +620,7 @@ pub struct MassCancel {
     #[arg(long)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firm: Option<IdOrName>,
-    /// The instrument.
+    /// The instrument's symbol or name.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
@@ -667,10 +683,10 @@ pub struct SetLimits {
     /// The maximum quantity of one order.
     #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub order_quantity_max: Option<u32>,
+    pub order_quantity_max: Option<Decimal>,
     /// The maximum notional (price times quantity) of one order.
     #[arg(long, value_name = "AMOUNT", value_parser = parse_price)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, with = "Price", skip_serializing_if = "Option::is_none")]
     pub order_notional_max: Option<u64>,
     /// The maximum number of open orders.
     #[arg(long, value_name = "N")]
@@ -678,20 +694,20 @@ pub struct SetLimits {
     pub open_orders_max: Option<u32>,
     /// The maximum notional of all open orders together.
     #[arg(long, value_name = "AMOUNT", value_parser = parse_price)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, with = "Price", skip_serializing_if = "Option::is_none")]
     pub open_notional_max: Option<u64>,
     /// The maximum long position in one instrument; only for a firm.
     #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub long_max: Option<u64>,
+    pub long_max: Option<Decimal>,
     /// The maximum short position in one instrument; only for a firm.
     #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub short_max: Option<u64>,
+    pub short_max: Option<Decimal>,
     /// The maximum gross position in one instrument; only for a firm.
     #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gross_max: Option<u64>,
+    pub gross_max: Option<Decimal>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
@@ -723,9 +739,9 @@ pub struct SetProtection {
     #[serde(default)]
     pub executions_max: u32,
     /// The maximum executed quantity per window; 0 means no limit.
-    #[arg(long, value_name = "QUANTITY", default_value_t = 0)]
+    #[arg(long, value_name = "QUANTITY", default_value = "0")]
     #[serde(default)]
-    pub quantity_max: u64,
+    pub quantity_max: Decimal,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
@@ -744,10 +760,11 @@ pub struct ResetProtection {
 pub struct SetPosition {
     /// The firm's code or id.
     pub firm: IdOrName,
-    /// The instrument.
+    /// The instrument's symbol or name.
     pub symbol: String,
     /// The net position; negative for a short position.
-    pub position: i64,
+    #[arg(allow_negative_numbers = true)]
+    pub position: Decimal,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]

@@ -71,7 +71,7 @@ pub struct DefineInstrument {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[arg(long, requires = "id")]
     pub rename: bool,
-    /// 1 to 8 printable characters. Required for a new instrument.
+    /// The code in OUCH and ITCH: 1 to 8 printable characters. Required for a new instrument.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub symbol: Option<String>,

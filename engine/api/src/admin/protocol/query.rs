@@ -2,6 +2,7 @@
 
 use super::IdOrName;
 use clap::Args;
+use lockstep_runtime::notation::Decimal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,14 +23,14 @@ pub struct ShowSession {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct ShowInstrument {
-    /// The instrument.
+    /// The instrument's symbol or name.
     pub symbol: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct ShowBook {
-    /// The instrument.
+    /// The instrument's symbol or name.
     pub symbol: String,
     /// The number of price levels on each side.
     #[arg(long, value_name = "N", default_value_t = 10)]
@@ -37,11 +38,11 @@ pub struct ShowBook {
     /// Only bids below this price: the last bid of the previous page.
     #[arg(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bids_below: Option<u64>,
+    pub bids_below: Option<Decimal>,
     /// Only asks above this price: the last ask of the previous page.
     #[arg(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asks_above: Option<u64>,
+    pub asks_above: Option<Decimal>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
@@ -78,7 +79,7 @@ pub struct ShowPositions {
     #[arg(long, required_unless_present = "symbol")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firm: Option<IdOrName>,
-    /// The instrument.
+    /// The instrument's symbol or name.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,

@@ -177,6 +177,10 @@ pub struct Applied {
     /// For a change of trading state: the instrument.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
+    /// For a record with a price or a quantity of an instrument that it does not define: the price decimals and the quantity
+    /// exponent of that instrument.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scale: Option<Vec<i8>>,
     /// The record's bytes in hexadecimal (journal-format.md).
     pub record: String,
 }

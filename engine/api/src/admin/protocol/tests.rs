@@ -129,11 +129,11 @@ fn command_lines_become_requests() {
         ),
         (
             admin("set-position 1 A -5"),
-            r#"{"set_position":{"firm":1,"symbol":"A","position":-5}}"#,
+            r#"{"set_position":{"firm":1,"symbol":"A","position":"-5"}}"#,
         ),
         (
             admin("set-reference-price A 101.25"),
-            r#"{"set_reference_price":{"symbol":"A","price":1012500}}"#,
+            r#"{"set_reference_price":{"symbol":"A","price":"101.25"}}"#,
         ),
         (
             admin("set-schedule A --none"),
@@ -177,7 +177,7 @@ fn classifies_queries_and_commands() {
     let symbol = || "A".to_owned();
     let reference = SetReferencePrice {
         symbol: symbol(),
-        price: 0,
+        price: crate::config::real::OrNone(None),
     };
     assert!(!Command::SetReferencePrice(reference).is_view());
     assert!(Command::ShowInstrument(ShowInstrument { symbol: symbol() }).is_view());
@@ -199,6 +199,7 @@ fn a_long_response_lists_its_failures_and_counts_every_record() {
         },
         reason: None,
         symbol: None,
+        scale: None,
         record: String::new(),
     };
     let whole = CommandResult {

@@ -1,8 +1,9 @@
-//! The replies to queries about the state.
+//! The replies to queries about the state. Prices and quantities are real values, as decimal strings.
 
 use super::{DefineInstrument, OrderCursor};
 use crate::config::definition::Expiry;
 use crate::config::definition::ScheduleTimes;
+use lockstep_runtime::notation::Decimal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -222,9 +223,10 @@ pub struct BypassSession {
 pub struct InstrumentView {
     pub id: u32,
     pub symbol: String,
-    /// In 1/10,000.
-    pub tick_size: u32,
-    pub lot_size: u32,
+    /// Null if it has none.
+    pub name: Option<String>,
+    pub tick_size: Decimal,
+    pub lot_size: Decimal,
     pub state: String,
     /// Its ITCH stock locate. Another instrument may get it after this one is deleted.
     pub locate: u32,
@@ -233,7 +235,7 @@ pub struct InstrumentView {
     pub retired: bool,
     pub expires_at: Expiry,
     /// Null until it is settled.
-    pub settlement_price: Option<String>,
+    pub settlement_price: Option<Decimal>,
 }
 
 /// Price levels of an order book.
@@ -251,9 +253,8 @@ pub struct BookView {
 /// A price level.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct LevelView {
-    /// In 1/10,000.
-    pub price: u64,
-    pub quantity: u64,
+    pub price: Decimal,
+    pub quantity: Decimal,
     /// Number of orders. Null if there are more than 512.
     pub orders: Option<u32>,
 }
@@ -266,10 +267,13 @@ pub struct InstrumentDetail {
     pub schedule: ScheduleTimes,
     pub retired: bool,
     /// Null until it is settled.
-    pub settlement_price: Option<String>,
+    pub settlement_price: Option<Decimal>,
     pub state: String,
-    /// In 1/10,000; 0 = none.
-    pub reference_price: u64,
+    /// The highest price and the largest quantity of a new order, under the current features.
+    pub price_max: Decimal,
+    pub quantity_max: Decimal,
+    /// Null if there is none.
+    pub reference_price: Option<Decimal>,
     /// When the auction ends, including its random part, in ns since the Unix epoch; 0 = only by command.
     pub call_ends: u64,
     /// What would trade now. Absent if nothing would.
@@ -281,41 +285,39 @@ pub struct InstrumentDetail {
 /// The indicative result of a running auction.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct OutcomeView {
-    /// In 1/10,000.
-    pub price: u64,
+    pub price: Decimal,
     /// The matched quantity.
-    pub quantity: u64,
+    pub quantity: Decimal,
     /// The unmatched quantity at this price or better.
-    pub imbalance: u64,
+    pub imbalance: Decimal,
     /// `B`, `S`, or `N` for none.
     pub imbalance_side: String,
 }
 
-/// Results of the trading day. Prices are in 1/10,000; 0 = none.
+/// Results of the trading day. A price that does not exist yet is null.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct StatisticsView {
     pub symbol: String,
-    pub open_price: u32,
-    pub high_price: u32,
-    pub low_price: u32,
-    pub last_price: u32,
-    pub closing_price: u32,
-    pub previous_close_price: u32,
+    pub open_price: Option<Decimal>,
+    pub high_price: Option<Decimal>,
+    pub low_price: Option<Decimal>,
+    pub last_price: Option<Decimal>,
+    pub closing_price: Option<Decimal>,
+    pub previous_close_price: Option<Decimal>,
     pub trade_count: u32,
-    pub volume: u64,
+    pub volume: Decimal,
 }
 
 /// The risk limits of a session or a firm (0 means no limit), and their usage.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct LimitsView {
-    pub order_quantity_max: u32,
-    /// In 1/10,000.
-    pub order_notional_max: u64,
+    pub order_quantity_max: Decimal,
+    pub order_notional_max: Decimal,
     pub open_orders_max: u32,
-    pub open_notional_max: u64,
-    pub long_max: u64,
-    pub short_max: u64,
-    pub gross_max: u64,
+    pub open_notional_max: Decimal,
+    pub long_max: Decimal,
+    pub short_max: Decimal,
+    pub gross_max: Decimal,
     /// Absent until the venue has limits or keeps positions, because nothing is counted before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<ExposureView>,
@@ -325,8 +327,8 @@ pub struct LimitsView {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct ExposureView {
     pub open_orders: u32,
-    /// In 1/10,000, as decimal text, because it may need more than 64 bits.
-    pub open_notional: String,
+    /// An exact decimal in `notional.currency`, of up to 78 digits. Null while a quote currency has no rate.
+    pub open_notional: Option<String>,
 }
 
 /// A firm with its risk limits.
@@ -371,9 +373,9 @@ pub struct ProtectionView {
     pub window_ns: u64,
     /// The maximum number of executions in a window; 0 = no limit.
     pub executions_max: u32,
-    pub quantity_max: u64,
+    pub quantity_max: Decimal,
     pub executions: u32,
-    pub quantity: u64,
+    pub quantity: Decimal,
     /// ns since the Unix epoch.
     pub window_start: u64,
     /// True if it has tripped: its orders were cancelled, and new ones are refused until a reset.
@@ -387,7 +389,7 @@ pub struct TradeView {
     #[schemars(with = "String")]
     pub match_number: u64,
     pub symbol: String,
-    pub quantity: u32,
+    pub quantity: Decimal,
     pub buyer: TradeSideView,
     pub seller: TradeSideView,
 }
@@ -408,14 +410,14 @@ pub struct PositionView {
     pub firm: u32,
     pub firm_code: String,
     pub symbol: String,
-    /// Negative for a short position. Decimal text, because it may need more than 64 bits.
-    pub net: String,
+    /// Negative for a short position.
+    pub net: Decimal,
     /// The quantity bought today, excluding broken trades.
-    pub bought: u64,
-    pub sold: u64,
+    pub bought: Decimal,
+    pub sold: Decimal,
     /// The open quantity of buy orders.
-    pub open_buy: u64,
-    pub open_sell: u64,
+    pub open_buy: Decimal,
+    pub open_sell: Decimal,
 }
 
 /// One page of a session's open orders.
@@ -438,18 +440,18 @@ pub struct OrderView {
     pub instrument: u32,
     pub symbol: String,
     pub side: String,
-    /// In 1/10,000.
-    pub price: u64,
-    pub open: u32,
-    pub shown: u32,
-    pub executed: u32,
+    /// Null for a market order.
+    pub price: Option<Decimal>,
+    pub open: Decimal,
+    pub shown: Decimal,
+    pub executed: Decimal,
     pub time_in_force: String,
     pub display: String,
     /// `N`, or the code of the auction that the order is restricted to.
     pub cross_type: String,
-    /// For an untriggered stop: its current trigger price, in 1/10,000.
+    /// For an untriggered stop: its current trigger price.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trigger: Option<u64>,
+    pub trigger: Option<Decimal>,
     pub firm: u32,
     pub client_order_id: String,
     /// In ns since the Unix epoch; 0 = no expiry.

@@ -3,22 +3,30 @@
 use super::expiry::Expiry;
 use super::instrument_fields::{AllocationMethod, InstrumentFields, TickBand};
 use super::record::record;
+use super::text::trimmed;
+use crate::config::real::{OrNone, units};
 use lockstep_core::inspect::{Allocation, AuctionRules};
-use lockstep_core::{PRICE_CEILING, StateMachine, TICK_BANDS_MAX};
+use lockstep_core::{
+    DirectoryEntry, FeatureLimits, PRICE_CEILING, QUANTITY_CEILING, StateMachine, TICK_BANDS_MAX,
+};
+use lockstep_record::Scale;
 use lockstep_record::command::DefineInstrument;
 use lockstep_record::{InstrumentId, PartTag, Timestamp};
-use lockstep_runtime::notation::short_price;
+use lockstep_runtime::notation::{Decimal, escaped};
 
 /// A complete definition. It is `Copy`, so that the engine's thread can read it without allocating.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InstrumentDefinition {
     pub id: u32,
     pub symbol: [u8; 8],
-    /// In 1/10,000 of the currency unit.
+    /// Its scale gives the units of all prices and quantities here.
+    pub entry: DirectoryEntry,
     pub tick_size: u32,
+    /// `None`: only positive prices are valid.
+    pub price_min: Option<i32>,
     pub lot_size: u32,
     /// Ascending by price, followed by the unused slots.
-    pub tick_bands: [Option<TickBand>; TICK_BANDS_MAX],
+    pub tick_bands: [Option<lockstep_core::TickBand>; TICK_BANDS_MAX],
     pub allocation: Allocation,
     pub rules: AuctionRules,
     /// `None` if it is not a contract.
@@ -31,7 +39,9 @@ impl InstrumentDefinition {
         Self {
             id,
             symbol,
-            tick_size: 100,
+            entry: DirectoryEntry::DEFAULT,
+            tick_size: default_tick_size(Scale::DEFAULT),
+            price_min: None,
             lot_size: 1,
             tick_bands: [None; TICK_BANDS_MAX],
             allocation: Allocation::PriceTime,
@@ -44,14 +54,13 @@ impl InstrumentDefinition {
     pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
         let id = InstrumentId(id);
         let instrument = machine.instrument(id)?;
-        let mut bands = machine.tick_bands(id).iter().map(|band| TickBand {
-            from_price: band.from_price.into(),
-            tick_size: band.tick_size.into(),
-        });
+        let mut bands = machine.tick_bands(id).iter().copied();
         Some(Self {
             id: id.0,
             symbol: instrument.symbol,
+            entry: machine.directory_entry(id)?,
             tick_size: instrument.tick_size,
+            price_min: instrument.price_min,
             lot_size: instrument.lot_size,
             tick_bands: std::array::from_fn(|_| bands.next()),
             allocation: instrument.allocation,
@@ -63,30 +72,11 @@ impl InstrumentDefinition {
     /// Overrides the fields that are set. Fails if no record can express them, whatever the current definition is; the
     /// state machine checks their ranges.
     pub fn with(mut self, fields: &InstrumentFields) -> Result<Self, String> {
-        self.tick_size = fields.tick_size.map_or(self.tick_size, |size| size.get());
-        self.lot_size = fields.lot_size.unwrap_or(self.lot_size);
+        let before = self;
+        self.entry.data = fields.reference_data(before.entry.data)?;
+        self.set_prices(fields, &before)?;
+        self.set_quantities(fields, &before)?;
         self.expires_at = fields.expires_at.map_or(self.expires_at, |it| it.0);
-        if let Some(bands) = &fields.tick_bands {
-            let is_empty =
-                |band: &TickBand| band.from_price.get() == 0 && band.tick_size.get() == 0;
-            if bands.len() > TICK_BANDS_MAX || bands.iter().any(is_empty) {
-                return Err(format!(
-                    "tick_bands: specify at most {TICK_BANDS_MAX} bands, each with a price and a tick size above 0"
-                ));
-            }
-            self.tick_bands = std::array::from_fn(|at| bands.get(at).copied());
-        }
-        self.allocation = match (fields.allocation, fields.allocation_minimum, fields.top_share) {
-            (None, None, None) => Some(self.allocation),
-            (None, ..) => None,
-            (Some(method), minimum, percent) => {
-                Allocation::of(method as u8, minimum.unwrap_or(0), percent.unwrap_or(0))
-            }
-        }
-        .ok_or(
-            "allocation_minimum requires allocation \"pro-rata\"; top_share (1 to 100) and allocation \
-             \"top-share\" require each other",
-        )?;
         for (tag, raw) in fields.part_values() {
             let rules = self.rules.with(tag, raw);
             self.rules = rules.ok_or_else(|| format!("part {} cannot store {raw}", tag.0))?;
@@ -94,52 +84,204 @@ impl InstrumentDefinition {
         Ok(self)
     }
 
+    pub fn scale(&self) -> Scale {
+        self.entry.data.scale
+    }
+
+    fn price(&self, units: impl Into<i128>) -> Decimal {
+        Decimal::price(units, self.scale()).short()
+    }
+
+    fn quantity(&self, units: impl Into<i128>) -> Decimal {
+        Decimal::quantity(units, self.scale()).trimmed()
+    }
+
+    /// If the scale changes, an omitted field keeps its real value, unless that was the old scale's default.
+    fn set_prices(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), String> {
+        let (scale, kept) = (self.scale(), before.fields());
+        let exponent = scale.price_exponent();
+        let is_chosen = before.tick_size != default_tick_size(before.scale());
+        self.tick_size = match fields.tick_size.or(kept.tick_size.filter(|_| is_chosen)) {
+            Some(size) => price_units("tick_size", size, exponent)?,
+            None => default_tick_size(scale),
+        };
+        let price_min = fields.price_min.or(kept.price_min).and_then(|it| it.0);
+        self.price_min = price_min
+            .map(|it| price_units("price_min", it, exponent))
+            .transpose()?;
+        let bands = fields
+            .tick_bands
+            .clone()
+            .or(kept.tick_bands)
+            .unwrap_or_default();
+        let is_empty = |band: &TickBand| band.from_price.is_zero() && band.tick_size.is_zero();
+        if bands.len() > TICK_BANDS_MAX || bands.iter().any(is_empty) {
+            return Err(format!(
+                "tick_bands: specify at most {TICK_BANDS_MAX} bands, each with a price and a tick size above 0"
+            ));
+        }
+        self.tick_bands = [None; TICK_BANDS_MAX];
+        for (slot, band) in self.tick_bands.iter_mut().zip(bands) {
+            *slot = Some(lockstep_core::TickBand {
+                from_price: price_units("tick_bands", band.from_price, exponent)?,
+                tick_size: price_units("tick_bands", band.tick_size, exponent)?,
+            });
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::set_prices`].
+    fn set_quantities(&mut self, fields: &InstrumentFields, before: &Self) -> Result<(), String> {
+        let (exponent, kept) = (self.scale().quantity_exponent(), before.fields());
+        let convert = |key, value: Option<Decimal>, default: u32| {
+            let converted = value.map_or(Ok(default), |value| units(key, value, exponent));
+            converted.map_err(|why| format!("{why}; see quantity_decimals and quantity_unit"))
+        };
+        let lot_size = fields
+            .lot_size
+            .or(kept.lot_size.filter(|_| before.lot_size != 1));
+        let is_chosen = before.entry != DirectoryEntry::new(before.entry.data);
+        let most = fields
+            .order_quantity_max
+            .or(kept.order_quantity_max.filter(|_| is_chosen));
+        let default = DirectoryEntry::new(self.entry.data).quantity_max;
+        self.lot_size = convert("lot_size", lot_size, 1)?;
+        self.entry.quantity_max = convert("order_quantity_max", most, default)?;
+        let source = if fields.allocation.is_some() {
+            fields
+        } else {
+            &kept
+        };
+        let minimum = convert("allocation_minimum", source.allocation_minimum, 0)?;
+        let is_orphaned = fields.allocation.is_none()
+            && (fields.allocation_minimum.is_some() || fields.top_share.is_some());
+        let method = source.allocation.filter(|_| !is_orphaned);
+        let allocation =
+            method.and_then(|it| Allocation::of(it as u8, minimum, source.top_share.unwrap_or(0)));
+        self.allocation = allocation.ok_or(
+            "allocation_minimum requires allocation \"pro-rata\"; top_share (1 to 100) and allocation \
+             \"top-share\" require each other",
+        )?;
+        Ok(())
+    }
+
+    /// The highest price and the largest quantity of an order under these limits, on the instrument's grid.
+    pub fn range(&self, limits: FeatureLimits) -> (Decimal, Decimal) {
+        let tick_size = i64::from(self.tick_size.max(1));
+        let origin = self
+            .price_min
+            .map_or(0, |price| i64::from(price) - tick_size);
+        let ceiling = origin + PRICE_CEILING.cast_signed();
+        let mut price = ceiling.min(limits.price_max(self.scale()).cast_signed());
+        let mut step = tick_size;
+        for band in self.tick_bands.iter().rev().flatten() {
+            let (from_price, size) = (i64::from(band.from_price), i64::from(band.tick_size.max(1)));
+            if price - price % size >= from_price {
+                step = size;
+                break;
+            }
+            price = price.min(from_price - 1);
+        }
+        let quantity = limits.quantity_max(&self.entry);
+        (
+            self.price(price - price % step),
+            self.quantity(quantity - quantity % self.lot_size.max(1)),
+        )
+    }
+
+    /// One line about [`Self::range`], for the operator who defines the instrument.
+    pub fn range_text(&self, limits: FeatureLimits) -> String {
+        let (price_max, quantity_max) = self.range(limits);
+        let price_min = self.price(self.price_min.map_or(i64::from(self.tick_size), i64::from));
+        let (symbol, lot_size) = (trimmed(&self.symbol), self.quantity(self.lot_size));
+        let name = self
+            .entry
+            .data
+            .name
+            .get()
+            .map_or_else(String::new, |name| format!(" ({name})"));
+        format!(
+            "{}{name} can carry prices from {price_min} to {price_max} and quantities from {lot_size} to {quantity_max}",
+            escaped(&symbol)
+        )
+    }
+
     /// All fields. Applied to any definition, they produce this one, apart from id and symbol.
     pub fn fields(&self) -> InstrumentFields {
         let (method, allocation_minimum, top_share) = match self.allocation {
             Allocation::PriceTime => (AllocationMethod::PriceTime, None, None),
-            Allocation::ProRata { minimum } => (AllocationMethod::ProRata, Some(minimum), None),
+            Allocation::ProRata { minimum } => (
+                AllocationMethod::ProRata,
+                Some(self.quantity(minimum)),
+                None,
+            ),
             Allocation::TopShare { percent } => (AllocationMethod::TopShare, None, Some(percent)),
         };
         InstrumentFields {
-            tick_size: Some(self.tick_size.into()),
-            lot_size: Some(self.lot_size),
+            tick_size: Some(self.price(self.tick_size)),
+            price_min: Some(OrNone(self.price_min.map(|price| self.price(price)))),
+            lot_size: Some(self.quantity(self.lot_size)),
+            order_quantity_max: Some(self.quantity(self.entry.quantity_max)),
             tick_bands: Some(self.used_bands().collect()),
             allocation: Some(method),
             allocation_minimum,
             top_share,
             expires_at: Some(Expiry(self.expires_at)),
             ..InstrumentFields::from_parts(|tag| self.rules.get(tag))
+                .with_reference_data(&self.entry.data)
         }
     }
 
-    /// Checks the values as the state machine will. `size_limits` are those of [`StateMachine::size_limits`]; without
-    /// them, only zero sizes are refused. The error begins with the key, and names its value and its limit.
-    pub fn check(&self, size_limits: Option<(u32, u32)>) -> Result<(), String> {
-        let (tick_size_max, lot_size_max) = size_limits.unwrap_or((u32::MAX, u32::MAX));
-        let price = |units: u32| short_price(units.into());
-        let (tick_size, lot_size) = (self.tick_size, self.lot_size);
+    /// Checks the values as the state machine will. The error begins with the key, and names its value and its limit.
+    pub fn check(&self, limits: FeatureLimits) -> Result<(), String> {
+        let (tick_size, unit) = (self.tick_size, self.price(1));
+        let tick_size_max = limits.tick_size_max(self.scale());
         if !(1..=tick_size_max).contains(&tick_size) {
-            let (value, max) = (price(tick_size), price(tick_size_max));
-            return Err(format!("tick_size = {value}: must be 0.0001 to {max}"));
+            let (value, max) = (self.price(tick_size), self.price(tick_size_max));
+            return Err(format!("tick_size = {value}: must be {unit} to {max}"));
         }
-        if !(1..=lot_size_max).contains(&lot_size) {
-            return Err(format!(
-                "lot_size = {lot_size}: must be 1 to {lot_size_max} (the feature quantity_max)"
-            ));
+        for (key, value, max, limit) in [
+            (
+                "order_quantity_max",
+                self.entry.quantity_max,
+                QUANTITY_CEILING,
+                "fewer quantity_decimals allow more",
+            ),
+            (
+                "lot_size",
+                self.lot_size,
+                limits.quantity_max(&self.entry),
+                "order_quantity_max and the feature quantity_max",
+            ),
+        ] {
+            if !(1..=max).contains(&value) {
+                let [value, min, max] = [value, 1, max].map(|units| self.quantity(units));
+                return Err(format!("{key} = {value}: must be {min} to {max} ({limit})"));
+            }
         }
-        let is_legal = |band: TickBand| {
-            let size = band.tick_size.get();
-            size != 0
-                && size.is_multiple_of(tick_size)
-                && (1..=PRICE_CEILING).contains(&band.from_price.get().into())
+        if let Some(price_min) = self.price_min.map(i64::from) {
+            let step = i64::from(tick_size);
+            let lowest = (step - PRICE_CEILING.cast_signed()) / step * step;
+            if !(lowest..=0).contains(&price_min) || price_min % step != 0 {
+                let [value, lowest, step] =
+                    [price_min, lowest, step].map(|units| self.price(units));
+                return Err(format!(
+                    "price_min = {value}: must be {lowest} to 0, in multiples of {step}"
+                ));
+            }
+        }
+        let bands = self.tick_bands.iter().flatten();
+        let is_legal = |band: &lockstep_core::TickBand| {
+            band.tick_size != 0
+                && band.tick_size.is_multiple_of(tick_size)
+                && (1..=PRICE_CEILING).contains(&band.from_price.into())
         };
-        let prices = self.used_bands().map(|band| band.from_price.get());
-        if !prices.is_sorted_by(|a, b| a < b) || !self.used_bands().all(is_legal) {
+        let prices = bands.clone().map(|band| band.from_price);
+        if !prices.is_sorted_by(|a, b| a < b) || !bands.clone().all(is_legal) {
             return Err(format!(
-                "tick_bands: from_price must ascend within 0.0001 to {}, and each tick_size must be a multiple of {}",
-                short_price(PRICE_CEILING),
-                price(tick_size),
+                "tick_bands: from_price must ascend within {unit} to {}, and each tick_size must be a multiple of {}",
+                self.price(PRICE_CEILING),
+                self.price(tick_size),
             ));
         }
         self.check_rules()
@@ -167,7 +309,10 @@ impl InstrumentDefinition {
 
     /// The tick bands in ascending order of price.
     pub fn used_bands(&self) -> impl Iterator<Item = TickBand> + '_ {
-        self.tick_bands.iter().flatten().copied()
+        self.tick_bands.iter().flatten().map(|band| TickBand {
+            from_price: self.price(band.from_price),
+            tick_size: self.price(band.tick_size),
+        })
     }
 
     /// The record that creates this definition. Parts with default values are omitted.
@@ -188,15 +333,41 @@ impl InstrumentDefinition {
                 (PartTag::TOP_SHARE, percent.to_le_bytes().to_vec()),
             ]);
         }
-        for band in self.used_bands() {
-            let value = [band.from_price, band.tick_size].map(|price| price.get().to_le_bytes());
+        for band in self.tick_bands.iter().flatten() {
+            let value = [band.from_price, band.tick_size].map(u32::to_le_bytes);
             parts.push((PartTag::TICK_BAND, value.concat()));
         }
         parts.extend(self.rules.parts());
+        parts.extend(
+            self.price_min
+                .map(|price| (PartTag::PRICE_MIN, price.to_le_bytes().to_vec())),
+        );
+        self.entry
+            .data
+            .write(|tag, value| parts.push((tag, value.to_vec())));
+        if self.entry != DirectoryEntry::new(self.entry.data) {
+            parts.push((
+                PartTag::ORDER_QUANTITY_MAX,
+                self.entry.quantity_max.to_le_bytes().to_vec(),
+            ));
+        }
         let expiry = |at: Timestamp| (PartTag::EXPIRES_AT, at.0.to_le_bytes().to_vec());
         parts.extend(self.expires_at.map(expiry));
         record(&body, &parts, operator)
     }
+}
+
+/// 0.01 with the four decimals of OUCH, and otherwise one unit.
+const fn default_tick_size(scale: Scale) -> u32 {
+    if scale.price_decimals() == Scale::DEFAULT.price_decimals() {
+        100
+    } else {
+        1
+    }
+}
+
+fn price_units<T: TryFrom<i128>>(key: &str, price: Decimal, exponent: i8) -> Result<T, String> {
+    units(key, price, exponent).map_err(|why| format!("{why}; price_decimals is {}", -exponent))
 }
 
 #[cfg(test)]
@@ -243,5 +414,74 @@ mod tests {
         assert_eq!(new.record("x"), record(&body, &[], "x"));
         assert_eq!(new.with(&definition.fields()), Ok(definition));
         assert_eq!(definition.with(&new.fields()), Ok(new));
+    }
+
+    fn defined(base: InstrumentDefinition, text: &str) -> Result<InstrumentDefinition, String> {
+        let definition = base.with(&toml::from_str(text).map_err(|why| why.to_string())?)?;
+        definition.check(FeatureLimits::NONE).map(|()| definition)
+    }
+
+    const NEW: InstrumentDefinition = InstrumentDefinition::new(1, *b"A       ");
+
+    #[test]
+    fn the_range_follows_from_the_scale() {
+        for (text, range) in [
+            (
+                "",
+                "A can carry prices from 0.01 to 199999.99 and quantities from 1 to 999999",
+            ),
+            (
+                "name = 'BTC-USD'\nprice_decimals = 2\nquantity_decimals = 5",
+                "A (BTC-USD) can carry prices from 0.01 to 19999999.00 and quantities from 0.00001 to 21474.83647",
+            ),
+            (
+                "price_decimals = 8\nquantity_unit = 1000\nlot_size = 10000",
+                "A can carry prices from 0.00000001 to 19.999999 and quantities from 10000 to 2147483640000",
+            ),
+            (
+                "price_min = -500.0\norder_quantity_max = 5000000\ntick_bands = [{ from_price = 10.0, tick_size = 0.5 }]",
+                "A can carry prices from -500.00 to 199499.50 and quantities from 1 to 5000000",
+            ),
+        ] {
+            let definition = defined(NEW, text).unwrap();
+            assert_eq!(definition.range_text(FeatureLimits::NONE), range);
+            assert_eq!(NEW.with(&definition.fields()), Ok(definition));
+            assert_eq!(definition.with(&NEW.fields()), Ok(NEW));
+        }
+    }
+
+    #[test]
+    fn another_scale_keeps_real_values_or_is_refused() {
+        let before = defined(NEW, "tick_size = 0.005\nlot_size = 10").unwrap();
+        let after = defined(before, "price_decimals = 3\nquantity_decimals = 2").unwrap();
+        assert_eq!((after.tick_size, after.lot_size), (5, 1_000));
+        for (text, why) in [
+            (
+                "price_decimals = 2",
+                "tick_size: 0.005 has more than 2 decimal places",
+            ),
+            (
+                "quantity_unit = 100",
+                "lot_size: 10 is not a multiple of 100",
+            ),
+            (
+                "quantity_unit = 50",
+                "quantity_unit = 50: must be a power of ten",
+            ),
+            (
+                "price_decimals = 13",
+                "price_decimals = 13: must be 0 to 12",
+            ),
+            ("order_quantity_max = 2147483648", "must be 1 to 2147483647"),
+            (
+                "price_min = -0.001",
+                "price_min = -0.001: must be -199999.985 to 0",
+            ),
+            ("isin = 'US0378331006'", "check digit"),
+            ("name = 'shib'", "upper-case"),
+        ] {
+            let error = defined(before, text).unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
     }
 }

@@ -6,10 +6,12 @@
 
 use super::expiry::Expiry;
 use super::text::{List, entries, parse_list};
-use crate::config::units::{Milliseconds, Percent, Price, Stored, Value};
+use crate::config::real::{self, OrNone};
+use crate::config::units::{Milliseconds, Percent, Stored, Value};
 use clap::{Args, ValueEnum};
 use lockstep_core::inspect::AuctionRules;
 use lockstep_record::PartTag;
+use lockstep_runtime::notation::{Decimal, NotationError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
@@ -18,14 +20,58 @@ use std::sync::LazyLock;
 /// The settings of an instrument. An absent field keeps its current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 pub struct InstrumentFields {
-    /// Minimum price increment.
+    /// A unique name of up to 32 characters, such as SHIB-USDT, or `none`. Commands accept it in place of the symbol.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<String>,
+    /// International Securities Identification Number, or `none`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "ISIN")]
+    pub isin: Option<String>,
+    /// What a quantity counts, such as BTC, or `none`. Fixed once the instrument has had an order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "CURRENCY")]
+    pub base_currency: Option<String>,
+    /// What a price counts, such as USD, or `none`. Fixed once the instrument has had an order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "CURRENCY")]
+    pub quote_currency: Option<String>,
+    /// Decimal places of a price, 0 to 12. A price has at most 1,999,999,900 units, so each place costs a factor of 10
+    /// in range. Fixed once the instrument has had an order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "N")]
+    pub price_decimals: Option<u8>,
+    /// Decimal places of a quantity, 0 to 9. A quantity has at most 2,147,483,647 units.
+    /// Fixed once the instrument has had an order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "N")]
+    pub quantity_decimals: Option<u8>,
+    /// The unit of a quantity if it is above 1: a power of ten up to 1000000000. It replaces `quantity_decimals`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "QUANTITY", conflicts_with = "quantity_decimals")]
+    pub quantity_unit: Option<Decimal>,
+    /// Minimum price increment. With other `price_decimals` than 4, the default is one unit of a price.
+    #[serde(
+        default,
+        deserialize_with = "real::price",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[arg(long, value_name = "PRICE")]
-    pub tick_size: Option<Value<Price>>,
-    /// Quantity of one lot.
+    pub tick_size: Option<Decimal>,
+    /// The lowest valid price: 0, or a negative multiple of the tick size. `none` allows only positive prices. A
+    /// negative one lowers the highest price by the same amount.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PRICE", allow_negative_numbers = true)]
+    pub price_min: Option<OrNone>,
+    /// Quantity of one lot. The default is one unit of a quantity.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY")]
-    pub lot_size: Option<u32>,
+    pub lot_size: Option<Decimal>,
+    /// Maximum quantity of an order, at most 2,147,483,647 units. That is the default, except with 4 price decimals and
+    /// whole quantities, where it is the limit of OUCH.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "QUANTITY")]
+    pub order_quantity_max: Option<Decimal>,
     /// Tick sizes for higher prices: up to 20 bands in ascending order of price. `tick_size` applies below the first
     /// band. An empty list (`none` on the command line) removes all bands.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,7 +84,7 @@ pub struct InstrumentFields {
     /// Minimum quantity of a pro-rata allocation. Valid only together with the allocation `pro-rata`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY", requires = "allocation")]
-    pub allocation_minimum: Option<u32>,
+    pub allocation_minimum: Option<Decimal>,
     /// Percentage of the aggressor's quantity, 1 to 100, that is allocated first to the oldest order at a price. Valid
     /// only together with the allocation `top-share`, which requires it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -166,9 +212,11 @@ impl<T: Stored> PartField for Option<T> {
 #[serde(deny_unknown_fields)]
 pub struct TickBand {
     /// Lowest price of the band.
-    pub from_price: Value<Price>,
+    #[serde(deserialize_with = "real::price")]
+    pub from_price: Decimal,
     /// Tick size in the band; a multiple of the instrument's `tick_size`.
-    pub tick_size: Value<Price>,
+    #[serde(deserialize_with = "real::price")]
+    pub tick_size: Decimal,
 }
 
 impl FromStr for TickBand {
@@ -178,9 +226,10 @@ impl FromStr for TickBand {
         let (from_price, tick_size) = text
             .split_once(':')
             .ok_or("write a tick band as FROM_PRICE:TICK_SIZE, such as 10.00:0.05")?;
+        let price = |text: &str| text.parse().map_err(|why: NotationError| why.to_string());
         Ok(Self {
-            from_price: from_price.parse()?,
-            tick_size: tick_size.parse()?,
+            from_price: price(from_price)?,
+            tick_size: price(tick_size)?,
         })
     }
 }
@@ -262,7 +311,7 @@ mod tests {
                 .unwrap()
                 .fields
         };
-        let fields = options("define --static-collar 2.5% --tick-bands 10:0.05,50:0.1");
+        let fields = options("define --static-collar 2.5% --tick-bands 10.00:0.05,50.00:0.10");
         let json = r#"{"tick_bands":[{"from_price":"10.00","tick_size":"0.05"},{"from_price":"50.00","tick_size":"0.10"}],"static_collar":"2.5%"}"#;
         assert_eq!(serde_json::to_string(&fields).unwrap(), json);
         assert_eq!(serde_json::from_str(json).ok().as_ref(), Some(&fields));

@@ -8,6 +8,7 @@ mod expiry;
 mod instrument;
 mod instrument_fields;
 mod record;
+mod reference_fields;
 mod schedule;
 mod session;
 mod text;

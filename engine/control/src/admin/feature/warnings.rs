@@ -2,9 +2,9 @@
 
 use crate::admin::views;
 use lockstep_core::inspect::InstrumentView;
-use lockstep_core::{Feature, Guard, StateMachine};
+use lockstep_core::{Feature, FeatureLimits, Guard, StateMachine};
 use lockstep_record::InstrumentId;
-use lockstep_runtime::notation::feature_value;
+use lockstep_runtime::notation::{Decimal, feature_value};
 
 /// A price limit that leaves fewer ticks than this suggests a misplaced decimal point.
 const TICKS_MIN: u64 = 100;
@@ -36,31 +36,31 @@ pub(super) fn of_value(
     };
     let effect = match (feature.name, value) {
         ("price_max", _) => first(&|it| {
-            let (market, tick) = (
-                machine
-                    .market_price(it.instrument)
-                    .map_or(0, |price| price.0.max(0).cast_unsigned()),
-                u64::from(it.tick_size),
-            );
-            if market > value {
-                Some(format!(
+            let limits = FeatureLimits {
+                price: value,
+                ..FeatureLimits::NONE
+            };
+            let (most, tick) = (limits.price_max(it.scale), u64::from(it.tick_size));
+            let price = |units: i128| Decimal::price(units, it.scale).short();
+            match machine.market_price(it.instrument) {
+                Some(market) if market.0 > most.cast_signed() => Some(format!(
                     "rejects orders at {}'s market price of {}",
                     symbol(it),
-                    text(market)
-                ))
-            } else {
-                (value / tick < TICKS_MIN).then(|| {
+                    price(market.0.into())
+                )),
+                _ => (most / tick < TICKS_MIN).then(|| {
                     format!(
                         "leaves {} only {} prices, at a tick size of {}",
                         symbol(it),
-                        value / tick,
-                        text(tick)
+                        most / tick,
+                        price(tick.into())
                     )
-                })
+                }),
             }
         })?,
         ("quantity_max", _) => first(&|it| {
-            (value / u64::from(it.lot_size) < 2)
+            let two_lots = Decimal::quantity(2 * u64::from(it.lot_size), it.scale);
+            (value != feature.default && Decimal::from(value) < two_lots)
                 .then(|| format!("rejects every order of more than one lot in {}", symbol(it)))
         })?,
         ("displays_max", 1) => "rejects every iceberg order that has a reserve".to_owned(),

@@ -1,6 +1,6 @@
 //! Shows the price levels of a book, as deep as requested, in pages.
 
-use super::{find_instrument, lower, not_found, timed_out};
+use super::{definition, find_instrument, lower, not_found, timed_out};
 use lockstep_api::admin::protocol::{
     BookView, LEVELS_MAX, LevelView, Problem, ProblemCode, ShowBook,
 };
@@ -8,6 +8,7 @@ use lockstep_core::StateMachine;
 use lockstep_core::inspect::{DepthView, TradingState};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::{InstrumentId, Price, Side};
+use lockstep_runtime::notation::Decimal;
 
 /// Levels per side in one engine query.
 const PAGE_LEVELS: usize = 32;
@@ -76,11 +77,21 @@ pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookVie
         return Err(Problem::new(ProblemCode::Malformed, what));
     }
     let id = find_instrument(queries, &request.symbol).await?;
-    let want = |behind: Option<u64>| Want {
-        behind: behind.map(|price| Price(i64::try_from(price).unwrap_or(i64::MAX))),
-        levels: request.levels as usize,
+    let unknown = || not_found(format!("no instrument {:?}", request.symbol));
+    let scale = definition(queries, id.0)
+        .await
+        .ok_or_else(unknown)?
+        .0
+        .scale();
+    let want = |behind: Option<Decimal>| -> Result<Want, Problem> {
+        let behind = behind.map(|price| price.to_price(scale)).transpose();
+        let behind = behind.map_err(|why| Problem::new(ProblemCode::Malformed, why.to_string()))?;
+        Ok(Want {
+            behind: behind.map(Price),
+            levels: request.levels as usize,
+        })
     };
-    let (mut bids, mut asks) = (want(request.bids_below), want(request.asks_above));
+    let (mut bids, mut asks) = (want(request.bids_below)?, want(request.asks_above)?);
     let mut whole = Page::default();
     loop {
         let page = page_of(queries, id, bids, asks).await?;
@@ -94,12 +105,10 @@ pub async fn book(queries: &EngineQueries, request: &ShowBook) -> Result<BookVie
             break;
         }
     }
-    let state = whole
-        .state
-        .ok_or_else(|| not_found(format!("no instrument {:?}", request.symbol)))?;
+    let state = whole.state.ok_or_else(unknown)?;
     let level = |level: &DepthView| LevelView {
-        price: level.price.0.cast_unsigned(),
-        quantity: level.quantity,
+        price: Decimal::price(level.price.0, scale),
+        quantity: Decimal::quantity(level.quantity, scale),
         orders: level.order_count,
     };
     Ok(BookView {

@@ -9,11 +9,13 @@ use lockstep_api::admin::protocol::{
     StatisticsView,
 };
 use lockstep_api::config::definition::{Expiry, InstrumentDefinition};
-use lockstep_core::StateMachine;
 use lockstep_core::inspect::{self, Schedule, Statistics};
+use lockstep_core::{FeatureLimits, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
+use lockstep_record::Scale;
 use lockstep_record::{InstrumentId, Locate};
 use lockstep_runtime::event_log;
+use lockstep_runtime::notation::Decimal;
 use std::collections::BTreeMap;
 
 pub async fn instruments(
@@ -25,8 +27,9 @@ pub async fn instruments(
     let view = |instrument: &inspect::InstrumentView| InstrumentView {
         id: instrument.instrument.0,
         symbol: text(&instrument.symbol),
-        tick_size: instrument.tick_size,
-        lot_size: instrument.lot_size,
+        name: instrument.name.get().map(str::to_owned),
+        tick_size: Decimal::price(instrument.tick_size, instrument.scale),
+        lot_size: Decimal::quantity(instrument.lot_size, instrument.scale),
         state: lower(instrument.state),
         locate: instrument.locate.0,
         retired: instrument.retired,
@@ -36,9 +39,11 @@ pub async fn instruments(
     Ok(instruments.map(view))
 }
 
-fn settlement_price(instrument: &inspect::InstrumentView) -> Option<String> {
-    let price = instrument.settlement_price?.0;
-    Some(lockstep_runtime::notation::Decimal::price(price, instrument.scale).to_string())
+fn settlement_price(instrument: &inspect::InstrumentView) -> Option<Decimal> {
+    Some(Decimal::price(
+        instrument.settlement_price?.0,
+        instrument.scale,
+    ))
 }
 
 /// Registers the symbols of these instruments in the event log. If the engine does not answer, lines show their ids.
@@ -56,6 +61,18 @@ pub async fn name_in_event_log(queries: &EngineQueries, ids: &[u32]) {
     event_log::name_instruments(found.await.unwrap_or_default());
 }
 
+/// An instrument's definition, and the features that limit its orders. `None` also if the engine does not answer.
+pub async fn definition(
+    queries: &EngineQueries,
+    id: u32,
+) -> Option<(InstrumentDefinition, FeatureLimits)> {
+    let result = queries.ask(None, move |machine: &StateMachine, result| {
+        let limits = machine.feature_limits(InstrumentId(id));
+        *result = InstrumentDefinition::of(machine, id).map(|it| (it, limits));
+    });
+    result.await.flatten()
+}
+
 /// The symbols of these instruments.
 pub async fn symbols(
     queries: &EngineQueries,
@@ -68,6 +85,7 @@ pub async fn symbols(
 #[derive(Clone, Copy)]
 struct Details {
     definition: InstrumentDefinition,
+    limits: FeatureLimits,
     schedule: Schedule,
     listing: inspect::InstrumentView,
     auction: inspect::AuctionView,
@@ -77,6 +95,7 @@ struct Details {
 fn details(machine: &StateMachine, id: InstrumentId) -> Option<Details> {
     Some(Details {
         definition: InstrumentDefinition::of(machine, id.0)?,
+        limits: machine.feature_limits(id),
         schedule: machine.schedule(id)?,
         listing: machine.instrument(id)?,
         auction: machine.auction(id)?,
@@ -124,7 +143,13 @@ pub async fn instrument(
         .await;
     let result = result.ok_or_else(timed_out)?;
     let details = result.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
+    let (scale, (price_max, quantity_max)) = (
+        details.definition.scale(),
+        details.definition.range(details.limits),
+    );
     Ok(InstrumentDetail {
+        price_max,
+        quantity_max,
         definition: DefineInstrument {
             id: Some(id.0),
             rename: false,
@@ -138,22 +163,23 @@ pub async fn instrument(
         reference_price: details
             .auction
             .reference_price
-            .map_or(0, |price| price.0.cast_unsigned()),
+            .map(|price| Decimal::price(price.0, scale)),
         call_ends: details.auction.call_ends.0,
         outcome: details.auction.outcome.map(|outcome| OutcomeView {
-            price: outcome.price.0.cast_unsigned(),
-            quantity: outcome.quantity,
-            imbalance: outcome.imbalance,
+            price: Decimal::price(outcome.price.0, scale),
+            quantity: Decimal::quantity(outcome.quantity, scale),
+            imbalance: Decimal::quantity(outcome.imbalance, scale),
             imbalance_side: letter(outcome.imbalance_side),
         }),
-        statistics: statistics_view(&(details.definition.symbol, details.statistics)),
+        statistics: statistics_view(&(details.definition.symbol, scale, details.statistics)),
     })
 }
 
-type Day = ([u8; 8], Statistics);
+type Day = ([u8; 8], Scale, Statistics);
 
 fn day_of(machine: &StateMachine, id: InstrumentId) -> Option<Day> {
-    Some((machine.instrument(id)?.symbol, machine.statistics(id)?))
+    let instrument = machine.instrument(id)?;
+    Some((instrument.symbol, instrument.scale, machine.statistics(id)?))
 }
 
 pub async fn statistics(
@@ -174,16 +200,17 @@ pub async fn statistics(
     Ok(by_id(queries, locates, read).await?.map(statistics_view))
 }
 
-fn statistics_view((symbol, day): &Day) -> StatisticsView {
+fn statistics_view((symbol, scale, day): &Day) -> StatisticsView {
+    let price = |units: i64| Decimal::price(units, *scale);
     StatisticsView {
         symbol: text(symbol),
-        open_price: day.open_price.get().unwrap_or(0) as u32,
-        high_price: day.high_price.get().unwrap_or(0) as u32,
-        low_price: day.low_price.get().unwrap_or(0) as u32,
-        last_price: day.last_price.get().unwrap_or(0) as u32,
-        closing_price: day.closing_price.get().unwrap_or(0) as u32,
-        previous_close_price: day.previous_close_price.get().unwrap_or(0) as u32,
+        open_price: day.open_price.get().map(price),
+        high_price: day.high_price.get().map(price),
+        low_price: day.low_price.get().map(price),
+        last_price: day.last_price.get().map(price),
+        closing_price: day.closing_price.get().map(price),
+        previous_close_price: day.previous_close_price.get().map(price),
         trade_count: day.trade_count,
-        volume: day.volume,
+        volume: Decimal::quantity(day.volume, *scale),
     }
 }

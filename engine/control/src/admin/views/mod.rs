@@ -9,11 +9,12 @@ mod session;
 use crate::schedule::Schedule;
 pub use book::book;
 pub use instrument::{
-    collar_warning, instrument, instruments, name_in_event_log, statistics, symbols,
+    collar_warning, definition, instrument, instruments, name_in_event_log, statistics, symbols,
 };
 use lockstep_api::admin::protocol::{DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::padded;
+pub use lockstep_api::proposals::instrument_named;
 use lockstep_core::{Bounds, RiskBounds, StateMachine, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::event::Refusal;
@@ -251,6 +252,15 @@ pub async fn open_order_count(queries: &EngineQueries) -> Result<u32, Problem> {
 /// value and the remedy.
 pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
     let text = why.text();
+    if why == Refusal::NoRate {
+        let lacking = queries.ask(None, |machine: &StateMachine, first| {
+            let rates = machine.rates();
+            *first = machine.quote_currencies().find(|it| !rates.covers(*it));
+        });
+        if let Some(currency) = lacking.await.flatten() {
+            return format!("{text} ({currency} has none)");
+        }
+    }
     let value: fn((Bounds, RiskBounds)) -> u32 = match why {
         Refusal::FirmCapacity => |(bounds, _)| bounds.firms_max,
         Refusal::SessionCapacity => |(bounds, _)| bounds.sessions_max,
@@ -316,27 +326,13 @@ pub fn lower(state: impl std::fmt::Debug) -> String {
     name
 }
 
-/// A symbol, padded as in the state.
-pub fn symbol(name: &str) -> Result<[u8; 8], Problem> {
-    let unknown = || not_found(format!("no instrument {name:?}"));
-    let mut symbol = [b' '; 8];
-    let field = symbol.get_mut(..name.len()).ok_or_else(unknown)?;
-    field.copy_from_slice(name.as_bytes());
-    Ok(symbol)
+/// A symbol or a name, padded for [`instrument_named`].
+pub fn symbol(name: &str) -> Result<[u8; 32], Problem> {
+    let fits = (name.len() <= 32).then(|| padded(name));
+    fits.ok_or_else(|| not_found(format!("no instrument {name:?}")))
 }
 
-/// The instrument with this symbol. If there is none, the only one whose symbol differs just in upper and lower case.
-pub fn instrument_named(machine: &StateMachine, symbol: [u8; 8]) -> Option<InstrumentId> {
-    machine.find_instrument(symbol).or_else(|| {
-        let mut alike = machine
-            .instruments_alike(symbol)
-            .filter(|item| !item.retired);
-        let only = alike.next()?;
-        alike.next().is_none().then_some(only.instrument)
-    })
-}
-
-/// The instrument with this symbol.
+/// The instrument with this symbol or name.
 pub async fn find_instrument(queries: &EngineQueries, name: &str) -> Result<InstrumentId, Problem> {
     let symbol = symbol(name)?;
     let found = queries

@@ -7,14 +7,15 @@ use lockstep_api::admin::protocol::{
 use lockstep_core::inspect;
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::event::UserRef;
-use lockstep_record::{OrderReference, SessionId};
+use lockstep_record::{OrderReference, Scale, SessionId};
+use lockstep_runtime::notation::Decimal;
 
 /// Limit of engine queries for one `show_orders`. It bounds the cost for a session that trades
 /// fast.
 const ORDER_PAGES_MAX: u32 = 512;
 
-/// An order and its instrument's symbol.
-type OrderEntry = (inspect::OrderView, [u8; 8]);
+/// An order and its instrument's symbol and scale.
+type OrderEntry = (inspect::OrderView, [u8; 8], Scale);
 
 /// One page of a session's orders with references above a given one. It begins after an order, or at the oldest.
 #[derive(Debug)]
@@ -50,7 +51,8 @@ async fn orders_page(
                 if order.reference > above {
                     let instrument = machine.instrument(order.instrument);
                     let symbol = instrument.map_or([b' '; 8], |instrument| instrument.symbol);
-                    page.orders.push((order, symbol));
+                    let scale = instrument.map_or(Scale::DEFAULT, |instrument| instrument.scale);
+                    page.orders.push((order, symbol, scale));
                 }
                 visited += 1;
                 if visited == PAGE_ENTRIES {
@@ -80,7 +82,7 @@ pub async fn orders(queries: &EngineQueries, request: &ShowOrders) -> Result<Ord
             return Err(not_found(format!("no session {}", session.0)));
         }
         orders.extend(page.orders);
-        above = orders.last().map_or(above, |(order, _)| order.reference);
+        above = orders.last().map_or(above, |(order, ..)| order.reference);
         at = page.at.map(|(user_ref, _)| user_ref).or(at);
         end = page.end;
         if end || orders.len() >= count {
@@ -93,18 +95,22 @@ pub async fn orders(queries: &EngineQueries, request: &ShowOrders) -> Result<Ord
     }
     let more = !end || orders.len() > count;
     orders.truncate(count);
-    let next = orders.last().filter(|_| more).map(|(last, _)| OrderCursor {
-        user_ref: last.user_ref.number,
-        user_ref_index: last.user_ref.index,
-        reference: last.reference.0,
-    });
+    let next = orders
+        .last()
+        .filter(|_| more)
+        .map(|(last, ..)| OrderCursor {
+            user_ref: last.user_ref.number,
+            user_ref_index: last.user_ref.index,
+            reference: last.reference.0,
+        });
     Ok(OrdersView {
         orders: orders.iter().map(order_view).collect(),
         next,
     })
 }
 
-fn order_view((order, symbol): &OrderEntry) -> OrderView {
+fn order_view((order, symbol, scale): &OrderEntry) -> OrderView {
+    let quantity = |units: u32| Decimal::quantity(units, *scale);
     OrderView {
         user_ref: order.user_ref.number,
         user_ref_index: order.user_ref.index,
@@ -112,14 +118,14 @@ fn order_view((order, symbol): &OrderEntry) -> OrderView {
         instrument: order.instrument.0,
         symbol: text(symbol),
         side: letter(order.side),
-        price: order.price.0.cast_unsigned(),
-        open: order.open,
-        shown: order.shown,
-        executed: order.executed,
+        price: (!order.price.is_market()).then(|| Decimal::price(order.price.0, *scale)),
+        open: quantity(order.open),
+        shown: quantity(order.shown),
+        executed: quantity(order.executed),
         time_in_force: letter(order.time_in_force),
         display: letter(order.display),
         cross_type: letter(order.cross_type),
-        trigger: order.trigger.map(|price| price.0.cast_unsigned()),
+        trigger: order.trigger.map(|price| Decimal::price(price.0, *scale)),
         firm: order.firm.0,
         client_order_id: text(&order.client_order_id),
         deadline: order.deadline.0,

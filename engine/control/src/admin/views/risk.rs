@@ -8,31 +8,36 @@ use lockstep_api::admin::protocol::{
     ExposureView, FirmDetail, IdOrName, LimitsView, PositionView, Problem, ProblemCode, ShowFirm,
     ShowPositions, TradeSideView, TradeView,
 };
-use lockstep_core::{Exposure, Limits, StateMachine, inspect};
+use lockstep_api::config::LimitsConfig;
+use lockstep_core::{Exposure, Limits, Notional, Scope, StateMachine, inspect};
 use lockstep_pipeline::queries::EngineQueries;
+use lockstep_record::Scale;
 use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, InstrumentId, Locate, MatchNumber, SessionId};
+use lockstep_runtime::notation::Decimal;
 
 /// Limits of a session or a firm, and the totals that count against them.
 #[derive(Clone, Copy, Default)]
 pub struct Account {
     pub limits: Option<Limits>,
     pub used: Option<Exposure>,
+    pub notional: Option<Notional>,
 }
 
 pub fn limits_view(account: &Account) -> LimitsView {
-    let limits = account.limits.unwrap_or_default();
+    let limits = LimitsConfig::from(account.limits.unwrap_or_default());
+    let amount = |units: u64| Decimal::notional(units, Scale::DEFAULT);
     LimitsView {
         order_quantity_max: limits.order_quantity_max,
-        order_notional_max: limits.order_notional_max,
+        order_notional_max: amount(limits.order_notional_max),
         open_orders_max: limits.open_orders_max,
-        open_notional_max: limits.open_notional_max,
+        open_notional_max: amount(limits.open_notional_max),
         long_max: limits.long_max,
         short_max: limits.short_max,
         gross_max: limits.gross_max,
         used: account.used.map(|used| ExposureView {
             open_orders: used.open_orders,
-            open_notional: used.open_notional.to_string(),
+            open_notional: account.notional.map(|notional| notional.to_string()),
         }),
     }
 }
@@ -60,6 +65,7 @@ pub async fn firm(queries: &EngineQueries, request: &ShowFirm) -> Result<FirmDet
             *firm = machine.firm_of(id);
             account.limits = machine.firm_limits(FirmId(id));
             account.used = machine.tracked_firm_exposure(FirmId(id));
+            account.notional = machine.open_notional(Scope::Firm(FirmId(id)));
         })
         .await;
     let (firm, account) = details.ok_or_else(timed_out)?;
@@ -89,6 +95,7 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
     struct Details {
         trade: inspect::TradeView,
         symbol: [u8; 8],
+        scale: Scale,
         names: [([u8; 6], [u8; 4]); 2],
     }
     let details = queries
@@ -108,6 +115,10 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
                             .instrument(trade.instrument)
                             .map(|instrument| instrument.symbol)
                             .unwrap_or_default(),
+                        scale: machine
+                            .reference_data(trade.instrument)
+                            .unwrap_or_default()
+                            .scale,
                         names: [names(trade.buyer), names(trade.seller)],
                     });
             },
@@ -131,7 +142,7 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
     Ok(TradeView {
         match_number,
         symbol: text(&details.symbol),
-        quantity: details.trade.quantity,
+        quantity: Decimal::quantity(details.trade.quantity, details.scale),
         buyer: side(details.trade.buyer, buyer),
         seller: side(details.trade.seller, seller),
     })
@@ -155,14 +166,14 @@ impl Pairs {
     }
 }
 
-/// A position, its instrument's symbol and its firm's code.
-type Details = (inspect::PositionView, [u8; 8], [u8; 4]);
+/// A position, its instrument and its firm's code.
+type Details = (inspect::PositionView, inspect::InstrumentView, [u8; 4]);
 
 fn position_at(machine: &StateMachine, pairs: Pairs, id: u32) -> Option<Details> {
     let (firm, instrument) = pairs.at(machine, id)?;
     let position = machine.position(firm, instrument)?;
     let code = machine.firm_of(firm.0)?.code;
-    Some((position, machine.instrument(instrument)?.symbol, code))
+    Some((position, machine.instrument(instrument)?, code))
 }
 
 pub async fn positions(
@@ -203,15 +214,16 @@ pub async fn positions(
         .map(position_view))
 }
 
-fn position_view((position, symbol, code): &Details) -> PositionView {
+fn position_view((position, instrument, code): &Details) -> PositionView {
+    let quantity = |units: u64| Decimal::quantity(units, instrument.scale);
     PositionView {
         firm: position.firm.0,
         firm_code: text(code),
-        symbol: text(symbol),
-        net: position.net.to_string(),
-        bought: position.bought,
-        sold: position.sold,
-        open_buy: position.open_buy,
-        open_sell: position.open_sell,
+        symbol: text(&instrument.symbol),
+        net: Decimal::quantity(position.net, instrument.scale),
+        bought: quantity(position.bought),
+        sold: quantity(position.sold),
+        open_buy: quantity(position.open_buy),
+        open_sell: quantity(position.open_sell),
     }
 }

@@ -9,8 +9,10 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_api::config::definition::SelfTradeMode;
 use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine, inspect};
+use lockstep_core::{QUANTITY_DECIMALS, Scope};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_SCAN};
 use lockstep_record::SessionId;
+use lockstep_runtime::notation::Decimal;
 
 use std::collections::BTreeMap;
 
@@ -125,6 +127,7 @@ pub async fn session(
             details.session = session_entry(machine, id);
             details.account.limits = machine.session_limits(session);
             details.account.used = machine.tracked_session_exposure(session);
+            details.account.notional = machine.open_notional(Scope::Session(session));
             details.throttle = machine.throttle(session);
             let mut protections = machine.protections(session);
             details.protections.extend(protections.by_ref().take(most));
@@ -150,13 +153,17 @@ pub async fn session(
 }
 
 fn protection_view(protection: &inspect::ProtectionView) -> ProtectionView {
+    let real = |units: u128| {
+        let units = i128::try_from(units).unwrap_or(i128::MAX);
+        Decimal::new(units, -(QUANTITY_DECIMALS as i8)).trimmed()
+    };
     ProtectionView {
         group_id: protection.group_id,
         window_ns: protection.window,
         executions_max: protection.executions_max,
-        quantity_max: (protection.quantity_max / 1_000_000_000) as u64,
+        quantity_max: real(protection.quantity_max),
         executions: protection.executions,
-        quantity: (protection.quantity / 1_000_000_000) as u64,
+        quantity: real(protection.quantity),
         window_start: protection.start.0,
         tripped: protection.tripped,
     }

@@ -197,6 +197,7 @@ impl Oracle {
             price: Price(price),
             quantity,
             cross_type: cross_type(state),
+            scale: self.instruments[&id].units.scale(),
         }));
     }
 

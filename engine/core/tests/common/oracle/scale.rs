@@ -60,6 +60,10 @@ impl Units {
         is_valid.then_some((units, most.into()))
     }
 
+    pub fn scale(&self) -> Scale {
+        Scale::new(self.price_decimals as u8, self.quantity_exponent as i8).unwrap()
+    }
+
     pub fn quantity_unit(&self) -> i128 {
         power(QUANTITY_DECIMALS + self.quantity_exponent)
     }

@@ -6,7 +6,7 @@
 //! fail: it injects one fault at a time into the oracle and expects a difference.
 
 use crate::common::flow::{Mix, Step, step};
-use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault};
+use crate::common::oracle::fault::{BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, Fault};
 use crate::common::pair::{BOUNDS, Coverage, Pair};
 use crate::common::scaled::{SCALINGS, set_rates};
 use crate::common::signed::FLOORS;
@@ -378,6 +378,68 @@ fn matches_oracle_under_small_work_limits() {
         assert!(
             coverage.limited >= coverage.commands / 500 && coverage.backlogged >= backlogged,
             "{mix:?}: the work limit was reached too rarely"
+        );
+    }
+}
+
+/// Applies the steps with frequent rolls, and slices that remove one expired order. In every fourth stream the work
+/// limit is so low that orders meet more expired ones than they may remove.
+fn run_sliced(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Coverage, String> {
+    let mut pair = pair_for(steps, mix, fault);
+    let work_max = [2, 99, 99, 99][usize::from(steps[2].pick % 4)];
+    pair.send(&activate("work_max", work_max))?;
+    let steps: Vec<Step> = steps.iter().map(|step| step.about_rolls()).collect();
+    play(pair, &steps, sizes, mix)
+}
+
+#[test]
+fn matches_oracle_while_expired_orders_wait() {
+    let total = std::cell::RefCell::new(Coverage::default());
+    for mix in [
+        Mix::All,
+        Mix::Stops,
+        Mix::Auctions,
+        Mix::Allocations,
+        Mix::Pegs,
+    ] {
+        let cases = operations().div_ceil(STREAM_LENGTH * 4) as u32;
+        let mut runner = runner(cases, b"lockstep differential stream 082");
+        let outcome = runner.run(&batched(6), |(steps, sizes)| {
+            let one = run_sliced(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
+            total.borrow_mut().add(&one);
+            Ok(())
+        });
+        if let Err(error) = outcome {
+            panic!("{mix:?}: {error}");
+        }
+    }
+    let total = total.into_inner();
+    println!("with expired orders: {total:?}");
+    let rare = [total.too_many_expired, total.overlapping_rolls];
+    let mut counts = total.expired_met.iter().chain(&rare);
+    assert!(
+        counts.all(|count| count * 20_000 > total.commands),
+        "{total:?}"
+    );
+}
+
+#[test]
+fn detects_each_injected_fault_of_expiry() {
+    for fault in EXPIRY_FAULTS {
+        let config = Config {
+            cases: 100,
+            failure_persistence: None,
+            max_shrink_iters: 0,
+            ..Config::default()
+        };
+        let rng = TestRng::from_seed(RngAlgorithm::ChaCha, b"lockstep differential stream 083");
+        let outcome = TestRunner::new_with_rng(config, rng).run(&batched(6), |(steps, sizes)| {
+            let coverage = run_sliced(&steps, &sizes, Mix::All, fault);
+            coverage.map(|_| ()).map_err(TestCaseError::fail)
+        });
+        assert!(
+            matches!(outcome, Err(TestError::Fail(..))),
+            "{fault:?} was not detected"
         );
     }
 }

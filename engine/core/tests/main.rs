@@ -18,6 +18,7 @@ mod definitions;
 mod differential;
 mod disconnect;
 mod expiry;
+mod expiry_property;
 mod features;
 mod guards;
 mod lifecycle;

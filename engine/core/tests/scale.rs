@@ -3,6 +3,7 @@
 //! Instruments are added, changed and removed meanwhile. The test prints how much memory this needs.
 
 mod common;
+mod roll_time;
 
 use common::*;
 use lockstep_core::StateMachine;

@@ -478,3 +478,75 @@ fn a_new_pegged_order_is_cancelled_at_the_work_limit() {
     let (_, output) = venue.steps(order);
     venue.assert_limited(&output, 2);
 }
+
+fn with_time_in_force(mut order: Command, time_in_force: u8) -> Command {
+    if let Request::EnterOrder(body) = &mut order.request {
+        body.time_in_force = time_in_force;
+    }
+    order
+}
+
+/// Applies empty batches until no work is pending. Returns the most steps and the most events of one.
+fn longest_slice(venue: &mut Venue) -> (u64, usize) {
+    let mut most = (0, 0);
+    while venue.driver.machine.next_deadline() == Some(Timestamp(venue.driver.timestamp)) {
+        let before = work::steps();
+        let events = apply(&mut venue.driver, &[]).len();
+        most = (most.0.max(work::steps() - before), most.1.max(events));
+    }
+    most
+}
+
+#[test]
+fn a_roll_its_slices_and_the_orders_between_them_cost_no_more_with_ten_times_as_many_orders() {
+    let _exclusive = run_exclusively();
+    for count in [11_000, 110_000] {
+        let mut venue = Venue::new(b'F');
+        venue.rest(count, |venue, at| {
+            let order = venue.order(1, b'B', 1, 10_000);
+            with_time_in_force(order, if at % 11 == 0 { b'0' } else { b'1' })
+        });
+        let (steps, _) = venue.steps(roll_day(20_250_102));
+        assert!(steps < 100, "{count}: {steps}");
+        // The first slice has removed the expired orders among the first 500 or so.
+        let sell = venue.order(2, b'S', 1_000, 10_000);
+        let (steps, output) = venue.steps(fill_or_kill(sell, 1_000));
+        let executed = output
+            .iter()
+            .filter(|line| line.contains("executed"))
+            .count();
+        assert!(
+            steps < 4 * STEPS_MAX && executed == 2_000,
+            "{count}: {steps}, {executed}"
+        );
+        let (steps, events) = longest_slice(&mut venue);
+        assert!(
+            steps < STEPS_MAX && (1..=100).contains(&events),
+            "{count}: {steps}, {events}"
+        );
+        assert_eq!(
+            venue.driver.machine.open_order_count(),
+            count / 11 * 10 - 1_000
+        );
+    }
+}
+
+/// Regression: one batch cancelled all orders with the same deadline.
+#[test]
+fn orders_with_one_deadline_are_removed_in_slices() {
+    let _exclusive = run_exclusively();
+    let (mut venue, deadline) = (Venue::new(b'F'), 1_000_000u64);
+    venue.rest(50_000, |venue, _| {
+        let order = with_time_in_force(venue.order(1, b'B', 1, 10_000), b'6');
+        order.option(PartTag::EXPIRE_DATE_TIME, deadline.to_le_bytes())
+    });
+    venue.driver.timestamp = deadline;
+    let sell = venue.order(2, b'S', 1, 10_000);
+    let (_, output) = venue.steps(sell);
+    // One slice, Accepted, `work_max` expired orders, and the order itself.
+    assert_eq!(output.len(), 100 + 1 + 10_000 + 1);
+    assert_eq!(output.last().unwrap(), "2: canceled #1 1 L");
+    let (steps, events) = longest_slice(&mut venue);
+    assert!(steps < 2 * STEPS_MAX && events == 100, "{steps}, {events}");
+    assert_eq!(venue.driver.machine.open_order_count(), 0);
+}

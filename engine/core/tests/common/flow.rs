@@ -59,6 +59,16 @@ impl Step {
         Self { kind, ..self }
     }
 
+    /// Turns about every fortieth step into a day roll.
+    pub fn about_rolls(self) -> Self {
+        let variation = if self.variation_value % 41 == 0 {
+            77
+        } else {
+            self.variation
+        };
+        Self { variation, ..self }
+    }
+
     /// Sets a limit that many orders violate, usually with a guard, or reverts it.
     fn change_limit(&self, oracle: &Oracle) -> Command {
         let few = u64::from(self.price);
@@ -244,6 +254,8 @@ impl Step {
             }
             5 | 6 => body.display = b'N',
             7..=9 => body.time_in_force = b'6',
+            14 => body.time_in_force = b'1',
+            10..=12 if self.price % 4 == 0 => body.time_in_force = b'1',
             _ => {}
         }
         let mut command = with_channel(command(session, epoch, body), channel);
@@ -302,13 +314,14 @@ impl Step {
         }
     }
 
-    /// Usually makes the other fields valid (hidden, day order); one time in eight it leaves them
+    /// Usually makes the other fields valid (hidden, day or GTC); one time in eight it leaves them
     /// unchanged.
     fn peg(&self, mut command: Command, draw: u32) -> Command {
         let tick = match &mut command.request {
             Request::EnterOrder(body) => {
                 if !draw.is_multiple_of(8) {
-                    (body.display, body.time_in_force) = (b'N', b'0');
+                    (body.display, body.time_in_force) =
+                        (b'N', b"0001"[usize::from(self.quantity % 4)]);
                     command
                         .parts
                         .retain(|part| ![3, 5, 12, 15, 204].contains(&part.0));
@@ -374,6 +387,7 @@ impl Step {
             1 => body.price = 2_147_483_647,
             2..=4 => body.time_in_force = b'6',
             5 => body.display = b'N',
+            6 | 7 => body.time_in_force = b'1',
             _ => {}
         }
         let command = with_channel(command(session, epoch, body), target.index);

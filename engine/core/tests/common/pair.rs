@@ -40,6 +40,10 @@ pub struct Coverage {
     pub before_due: usize,
     /// Number of days that opened in the middle of a batch.
     pub opened_inside: usize,
+    /// See `Expiry` of the oracle.
+    pub expired_met: [usize; 5],
+    pub too_many_expired: usize,
+    pub overlapping_rolls: usize,
     /// Number of day rolls.
     pub rolled: usize,
     /// Number of records in batches longer than the machine's prefetch distance.
@@ -81,6 +85,10 @@ impl Coverage {
         self.rolled += one.rolled;
         self.large += one.large;
         self.over_notional += one.over_notional;
+        let met = self.expired_met.iter_mut().zip(one.expired_met);
+        met.for_each(|(all, more)| *all += more);
+        self.too_many_expired += one.too_many_expired;
+        self.overlapping_rolls += one.overlapping_rolls;
         self.in_long_batches += one.in_long_batches;
         self.without_trace += one.without_trace;
         self.in_use += one.in_use;
@@ -256,7 +264,8 @@ impl Pair {
         let command = moved.as_ref().unwrap_or(command);
         let now = self.oracle.now();
         let is_due = self.oracle.next_deadline().is_some_and(|at| at <= now);
-        self.coverage.before_due += usize::from(is_due && !self.oracle.has_backlog());
+        let is_sliced = self.oracle.has_backlog() || self.oracle.is_expiring();
+        self.coverage.before_due += usize::from(is_due && !is_sliced);
         self.wanted.push(self.oracle.apply_next(command));
         self.coverage.backlogged += usize::from(self.oracle.has_backlog());
         self.batch.push(command.clone());
@@ -293,6 +302,9 @@ impl Pair {
             self.coverage.in_long_batches += commands.len();
         }
         (self.coverage.rounds, self.coverage.pegged) = (self.oracle.rounds, self.oracle.pegged);
+        self.coverage.expired_met = self.oracle.expiry.met;
+        self.coverage.too_many_expired = self.oracle.expiry.too_many;
+        self.coverage.overlapping_rolls = self.oracle.expiry.overlaps;
         Ok(())
     }
 

@@ -231,6 +231,7 @@ impl Oracle {
             order.shown = order.floor.min(order.open);
             restated.push(order.clone());
         }
+        restated.retain(|order| !self.is_expired(order));
         restated.sort_by_key(|order| order.terms.order_reference);
         if !self.day_open {
             return;

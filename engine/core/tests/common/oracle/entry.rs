@@ -126,7 +126,7 @@ impl Oracle {
             }
         } else if rests(terms, instrument.state) {
             let full = self.orders.len() >= self.bounds[0] as usize + slack;
-            let extended = options.integer(5) != 0 || terms.time_in_force == b'6';
+            let extended = options.integer(5) != 0;
             let full = full || (extended && self.extended() >= self.bounds[0].div_ceil(4));
             if full || !self.level_free(terms, None) {
                 return Err(RejectReason::Other);
@@ -135,7 +135,7 @@ impl Oracle {
         Ok(firm)
     }
 
-    /// Number of live orders with a display size, a deadline or a trigger.
+    /// Number of live orders with a display size, a trigger or a peg.
     pub(super) fn extended(&self) -> u32 {
         let extended = |order: &&Order| is_extended(order);
         self.orders.iter().filter(extended).count() as u32
@@ -151,7 +151,7 @@ impl Oracle {
     ) -> Option<u64> {
         let (seconds, date) = (options.integer(15), options.integer(204));
         match terms.time_in_force {
-            b'0' | b'3' if seconds == 0 && date == 0 => Some(0),
+            b'0' | b'1' | b'3' if seconds == 0 && date == 0 => Some(0),
             b'6' if inherited.is_some() => inherited,
             b'6' if (1..86_400).contains(&seconds) && date == 0 => {
                 Some(self.now + seconds * 1_000_000_000)
@@ -365,6 +365,9 @@ impl Oracle {
         let Some(at) = self.find(session, user_ref.index, body.original_user_ref_num) else {
             return;
         };
+        if self.cancel_if_expired(at) {
+            return;
+        }
         if !self.is_new(session, user_ref.index, user_ref.number) {
             return;
         }
@@ -430,7 +433,7 @@ impl Oracle {
         let stop = self.stop_of(&terms, &merged);
         let peg = pegs::peg_of(&merged);
         let waits = stop.is_some() || peg.is_some();
-        let extends = merged.integer(5) != 0 || terms.time_in_force == b'6' || waits;
+        let extends = merged.integer(5) != 0 || waits;
         let full =
             extends && !is_extended(&original) && self.extended() >= self.bounds[0].div_ceil(4);
         let no_level = !waits && !self.level_free(&terms, Some(at));
@@ -488,5 +491,5 @@ impl Oracle {
 }
 
 fn is_extended(order: &Order) -> bool {
-    order.floor != 0 || order.deadline != 0 || order.stop.is_some() || order.peg.is_some()
+    order.floor != 0 || order.stop.is_some() || order.peg.is_some()
 }

@@ -54,6 +54,16 @@ pub enum Fault {
     StreamNumbersNotReset,
     /// A day roll enables order entry that the client has disabled.
     RollEnablesEntry,
+    /// A roll expires GTC orders.
+    RollEndsGtc,
+    /// An aggressor trades with expired orders that no slice has removed yet.
+    ExpiredOrderTrades,
+    /// Such orders take part in an auction.
+    ExpiredInAuction,
+    /// Pegged orders follow their prices.
+    PegFollowsExpired,
+    /// They can be replaced, or released as stops.
+    ExpiredOrderRevived,
     /// Trades from before a day roll cannot be broken.
     RollEndsBreaks,
     /// A kill cancels nothing.
@@ -303,6 +313,15 @@ pub const FAULTS: [Fault; 88] = [
 
 /// Faults that are visible only in batches with several records.
 pub const BATCH_FAULTS: [Fault; 2] = [Fault::DueBetweenRecords, Fault::SettledWithTheBatch];
+
+/// Faults that need frequent rolls and small slices.
+pub const EXPIRY_FAULTS: [Fault; 5] = [
+    Fault::RollEndsGtc,
+    Fault::ExpiredOrderTrades,
+    Fault::ExpiredInAuction,
+    Fault::PegFollowsExpired,
+    Fault::ExpiredOrderRevived,
+];
 
 /// Faults that the random streams of a normal run may miss. The days in `tests/released` were
 /// selected to detect them.

@@ -12,7 +12,7 @@ impl Oracle {
                 && hidden(terms) == is_hidden
                 && self.orders[*at].only == Only::Any
                 && !self.orders[*at].waits()
-                && !self.orders[*at].by_date
+                && !self.orders[*at].outlives_day()
         });
         own.min_by_key(|at| {
             let price = self.orders[*at].price();
@@ -210,6 +210,9 @@ impl Oracle {
         if state != b'T' || order.only != Only::Any {
             order.shown = order.open;
             return self.rest_remainder(order);
+        }
+        if !self.clear_for(&order) {
+            return self.cancel_entering(&order, CancelReason::WorkLimit);
         }
         let collar = self.collar(id, is_buy(order.terms.side));
         let collar = collar.filter(|_| self.fault != Fault::CollarIgnored);

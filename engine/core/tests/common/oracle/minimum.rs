@@ -4,9 +4,9 @@ use super::*;
 
 /// Orders that an aggressor matches as a unit: all displayed orders at a price, all hidden ones, or
 /// a single pegged order.
-struct Bucket {
-    orders: Vec<Order>,
-    is_shared: bool,
+pub(super) struct Bucket {
+    pub orders: Vec<Order>,
+    pub is_shared: bool,
 }
 
 impl Oracle {
@@ -44,7 +44,7 @@ impl Oracle {
     }
 
     /// The buckets that the order would match, in priority order.
-    fn buckets(&self, order: &Order, collar: Option<i64>) -> Vec<Bucket> {
+    pub(super) fn buckets(&self, order: &Order, collar: Option<i64>) -> Vec<Bucket> {
         let id = order.terms.instrument;
         let mut copy = Self {
             orders: self.orders.clone(),

@@ -9,6 +9,7 @@ mod auction;
 mod connection;
 mod contracts;
 mod entry;
+mod expiry;
 pub mod fault;
 mod features;
 mod matching;
@@ -194,6 +195,7 @@ pub struct Oracle {
     /// Number of trades with pegged orders.
     pub pegged: usize,
     protection: Protection,
+    pub expiry: expiry::Expiry,
     /// Prices at which the current order has traded.
     prices: Vec<i64>,
     output: Vec<Output>,
@@ -271,6 +273,7 @@ impl Oracle {
             rounds: 0,
             pegged: 0,
             protection: Protection::default(),
+            expiry: Default::default(),
             prices: Vec::new(),
             output: Vec::new(),
         }
@@ -353,58 +356,15 @@ impl Oracle {
         std::mem::take(&mut self.output)
     }
 
-    /// Processes all due events, earliest first. Nothing is due between days.
-    fn expire(&mut self) {
-        if self.fault == Fault::ExpiredByReference && self.day_open {
-            let now = self.now;
-            let due = |order: &Order| order.deadline != 0 && order.deadline <= now;
-            while let Some(at) = (0..self.orders.len())
-                .filter(|at| due(&self.orders[*at]))
-                .min_by_key(|at| self.orders[*at].terms.order_reference)
-            {
-                self.cancel_at(at, CancelReason::Timeout);
-            }
-        }
-        while let Some((time, class, id, kind)) = self.next_due()
-            && time <= self.now
-        {
-            if class == 0 {
-                let is_it = |order: &Order| order.terms.order_reference == id;
-                let at = self.orders.iter().position(is_it).unwrap();
-                self.cancel_at(at, CancelReason::Timeout);
-            } else if class == 1 {
-                self.fire(self.id_at(id as u32).unwrap(), kind);
-            } else {
-                self.end_grace();
-            }
-        }
-    }
-
-    /// Expires the orders and grace periods that fell due between days.
-    fn expire_orders(&mut self) {
-        loop {
-            let grace = self.protection.risk.deadline;
-            let grace = (grace != 0).then_some((grace, 2, 0, 0));
-            let due = self.next_order_due().into_iter().chain(grace).min();
-            match due.filter(|(time, ..)| *time <= self.now) {
-                Some((_, 0, id, _)) => {
-                    let is_it = |order: &Order| order.terms.order_reference == id;
-                    let at = self.orders.iter().position(is_it).unwrap();
-                    self.cancel_at(at, CancelReason::Timeout);
-                }
-                Some(_) => self.end_grace(),
-                None => return,
-            }
-        }
-    }
-
     /// Returns the time of the next timer event.
     pub fn next_deadline(&self) -> Option<u64> {
-        if self.has_backlog() {
+        if self.has_backlog() || self.is_expiring() {
             return Some(self.now);
         }
-        let due = self.next_due().map(|(time, ..)| time);
-        due.into_iter().chain(self.next_change()).min()
+        let timer = self.next_timer().map(|(time, ..)| time);
+        let deadlines = self.orders.iter().map(|order| order.deadline);
+        let deadlines = deadlines.filter(|deadline| *deadline != 0 && self.day_open);
+        deadlines.chain(timer).chain(self.next_change()).min()
     }
 
     pub fn prices(&self, instrument: u32) -> Option<Prices> {

@@ -382,6 +382,7 @@ impl Oracle {
         self.after_outage = self.is_after_outage(parts);
         self.end_instruments_day_by_roll();
         self.after_outage = false;
+        self.end_day_orders();
         self.has_rolled = true;
         self.date = body.date;
         self.midnight = body.midnight;
@@ -446,6 +447,7 @@ impl Oracle {
         if !self.day_open {
             return;
         }
+        self.remove_all_expired();
         self.after_outage = self.is_after_outage(parts);
         self.end_instruments_day();
         self.after_outage = false;

@@ -14,6 +14,12 @@ pub(super) struct Peg {
 }
 
 impl Peg {
+    /// Sorts the pegged orders of one side by kind, then most aggressive offset first.
+    pub(super) fn rank(&self, buy: bool) -> (i64, i64) {
+        let kind = b"RPM".iter().position(|kind| *kind == self.kind).unwrap();
+        (kind as i64, if buy { -self.offset } else { self.offset })
+    }
+
     /// If a replacement has no peg options, the new order keeps those of the original.
     pub(super) fn replacement_options(&self, values: &mut BTreeMap<u16, Vec<u8>>) {
         values.insert(6, vec![self.kind]);
@@ -68,7 +74,7 @@ impl Oracle {
         Some(self.orders[at].terms.price)
     }
 
-    fn first_displayed(&self, instrument: u32, buy: bool) -> Option<usize> {
+    pub(super) fn first_displayed(&self, instrument: u32, buy: bool) -> Option<usize> {
         let own = (0..self.orders.len()).filter(|at| {
             let order = &self.orders[*at];
             order.terms.instrument == instrument
@@ -203,6 +209,11 @@ impl Oracle {
             let of = |order: &Order| order.terms.order_reference == reference;
             let at = self.orders.iter().position(of).unwrap();
             let mut order = self.orders[at].clone();
+            self.unprice_pegs(instrument);
+            if self.clear_for_crossing(at) {
+                continue;
+            }
+            self.price_pegs(instrument);
             self.work += 1;
             self.take_within_cap(&mut order, None, 0);
             let at = self.orders.iter().position(of).unwrap();
@@ -217,6 +228,9 @@ impl Oracle {
 
     /// Matches a new pegged order as far as possible at its price and holds the remainder.
     pub(super) fn place_peg(&mut self, mut order: Order) {
+        if !self.clear_for(&order) {
+            return self.cancel_entering(&order, CancelReason::WorkLimit);
+        }
         if let Some((_, price)) = self.peg_price(&order) {
             order.peg.as_mut().unwrap().at = Some(price);
             self.take_within_cap(&mut order, None, 0);

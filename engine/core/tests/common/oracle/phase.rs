@@ -171,9 +171,12 @@ impl Oracle {
         if from == to {
             return;
         }
-        let mut uncrosses = (to == b'T' || (to == b'C' && is_call(from)))
-            && self.day_open
-            && self.crossed(id, from);
+        let ends_call =
+            (to == b'T' || (to == b'C' && is_call(from))) && !self.instruments[&id].retired;
+        if ends_call {
+            self.clear_auction(id, from, u64::MAX);
+        }
+        let mut uncrosses = ends_call && self.day_open && self.crossed(id, from);
         if uncrosses && self.after_outage {
             if from == b'H' {
                 return;
@@ -249,6 +252,9 @@ impl Oracle {
 
     fn indicate(&mut self, id: u32) {
         let state = self.instruments[&id].state;
+        if !self.clear_auction(id, state, self.feature("work_max")) {
+            return;
+        }
         let outcome = self.outcome(id, state).unwrap_or((0, 0, 0, b'N'));
         let (price, quantity, imbalance, imbalance_side) = outcome;
         self.output.push(Output::Control(Control::Indication {
@@ -260,9 +266,9 @@ impl Oracle {
         }));
     }
 
-    /// Returns the next timer event and its time: an order's expiry (by reference), or an
-    /// instrument's end of call phase, next scheduled state, expiry or next indication (by locate).
-    pub(super) fn next_due(&self) -> Option<(u64, u8, u64, u8)> {
+    /// Returns the next timer event and its time: an instrument's end of call phase, next scheduled state, expiry or
+    /// next indication (by locate), or the end of a grace period.
+    pub(super) fn next_timer(&self) -> Option<(u64, u8, u64, u8)> {
         if !self.day_open {
             return None;
         }
@@ -283,17 +289,7 @@ impl Oracle {
                 });
         let grace = self.protection.risk.deadline;
         let grace = (grace != 0).then_some((grace, 2, 0, 0));
-        let all = self.next_order_due().into_iter().chain(instruments);
-        all.chain(grace).min()
-    }
-
-    pub(super) fn next_order_due(&self) -> Option<(u64, u8, u64, u8)> {
-        let orders = self.orders.iter().filter(|order| order.deadline != 0);
-        let orders = orders.map(|order| {
-            let reference = order.terms.order_reference;
-            (order.deadline, 0, reference, 0)
-        });
-        orders.min()
+        instruments.chain(grace).min()
     }
 
     pub(super) fn fire(&mut self, id: u32, kind: u8) {

@@ -200,7 +200,10 @@ impl Oracle {
         let least = u64::from(order.first) * self.feature("reduced_percent_min");
         let slack = u64::from(self.fault == Fault::ReducedTooFarByOne && least != 0);
         let too_far = u64::from(total) * 100 < least + slack;
-        if open == 0 || (too_far && open < order.open && total.is_multiple_of(lot)) {
+        if open == 0
+            || self.is_expired(order)
+            || (too_far && open < order.open && total.is_multiple_of(lot))
+        {
             Some(0)
         } else if (open < order.open || increases) && total.is_multiple_of(lot) {
             Some(open)
@@ -272,6 +275,7 @@ impl Oracle {
 
     pub(super) fn cancel_at(&mut self, at: usize, reason: CancelReason) {
         let order = self.orders.remove(at);
+        let reason = self.expiry_reason(&order).unwrap_or(reason);
         let (user_ref, quantity) = (order.terms.user_ref, order.open);
         self.emit(
             order.session,

@@ -13,6 +13,11 @@ pub(super) struct Stop {
 }
 
 impl Stop {
+    /// Of the stops on one side, the one with the lowest distance triggers first.
+    pub(super) fn distance(&self, buy: bool) -> i64 {
+        if buy { self.price } else { -self.price }
+    }
+
     fn is_reached(&self, buy: bool, traded: i64) -> bool {
         if buy {
             traded >= self.price
@@ -281,6 +286,9 @@ impl Oracle {
     }
 
     fn activate(&mut self, at: usize) {
+        if self.cancel_if_expired(at) {
+            return;
+        }
         let mut order = self.orders.remove(at);
         order.stop = None;
         if self.fault != Fault::TriggeredKeepsReference {
@@ -299,7 +307,7 @@ impl Oracle {
 
     /// At the end of the day, cancels held orders, by session and oldest reference first.
     pub(super) fn close_waiting(&mut self) {
-        let waits = |order: &&Order| order.waits() && !order.by_date;
+        let waits = |order: &&Order| order.waits() && !order.outlives_day();
         let mut waiting: Vec<(u32, u64)> = self
             .orders
             .iter()

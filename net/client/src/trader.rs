@@ -152,7 +152,7 @@ impl Trader {
     }
 
     /// Begins a trading day: sequence numbers and UserRefNums restart at 1, and the venue restates
-    /// GTD orders. Returns how many orders of the previous day were still open, which should be 0
+    /// GTC and GTD orders. Returns how many orders of the previous day were still open, which should be 0
     /// for day orders.
     pub fn begin_day(&mut self) -> usize {
         let open = self.orders.live_count();

@@ -64,7 +64,7 @@ pub struct OrderTerms<'a> {
     pub symbol: [u8; 8],
     /// The limit price, or a market price ([`Price::is_market`]).
     pub price: Price,
-    /// `0` day, `3` IOC, `6` GTT or GTD.
+    /// `0` day, `1` GTC, `3` IOC, `6` GTT or GTD.
     pub time_in_force: u8,
     /// `Y` or `A` displayed, `N` hidden.
     pub display: u8,

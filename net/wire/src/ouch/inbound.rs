@@ -27,7 +27,7 @@ messages! {
         6 quantity: u32,
         10 symbol: [u8; 8],
         18 price: Price,
-        /// `0` day, `3` IOC, `6` GTT or GTD. OUCH also defines `5` and `E`, which this venue
+        /// `0` day, `1` GTC (as in FIX), `3` IOC, `6` GTT or GTD. OUCH also defines `5` and `E`, which this venue
         /// rejects.
         26 time_in_force: u8,
         27 display: u8,

@@ -23,7 +23,7 @@
 //! | `match_number` | the venue's id of a trade, identical for both sides |
 //! | `side` | `B` buy, `S` sell, `T` sell short, `E` sell short exempt |
 //! | `symbol`, `firm` | the instrument and the firm code |
-//! | `time_in_force` | `0` day, `3` IOC (FOK if MinQty is the quantity), `6` GTT or GTD |
+//! | `time_in_force` | `0` day, `1` GTC (as in FIX), `3` IOC (FOK if MinQty is the quantity), `6` GTT or GTD |
 //! | `display` | `Y` or `A` displayed, `N` hidden |
 //! | `capacity` | `A` agency, `P` principal, `R` riskless principal, `O` other |
 //! | `intermarket_sweep` | must be `N` at this venue |

@@ -368,7 +368,7 @@ const QUERY: AccountQueryResponse = AccountQueryResponse {
 mod tests {
     use super::*;
     use lockstep_client::request::{
-        LimitOrder, encode_account_query, encode_cancel, encode_enter, encode_replace,
+        LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_replace,
     };
     use lockstep_record::Side;
     use lockstep_wire::ouch::Outbound;
@@ -401,7 +401,7 @@ mod tests {
                 quantity: 1,
                 symbol: *b"TEST    ",
                 price: Price(100),
-                is_immediate,
+                time_in_force: TimeInForce::ioc_if(is_immediate),
             };
             encode_enter(&order, out)
         }
@@ -427,7 +427,7 @@ mod tests {
         assert!(
             matches!(Outbound::parse(&got[0]), Ok(Outbound::Canceled(c)) if c.user_ref_num() == 78)
         );
-        let got = responses(|out| encode_replace(78, 79, 1, Price(1), out));
+        let got = responses(|out| encode_replace(78, 79, 1, Price(1), TimeInForce::Day, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [68]);
         assert!(
             matches!(Outbound::parse(&got[0]), Ok(Outbound::Replaced(r)) if r.user_ref_num() == 79)

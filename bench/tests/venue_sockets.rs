@@ -15,6 +15,7 @@ use lockstep_bench::market::rows::LobsterRecording;
 use lockstep_bench::market::run::run;
 use lockstep_bench::market::sockets::{SocketLink, SocketOptions};
 use lockstep_bench::measure::thread::Idle;
+use lockstep_client::request::TimeInForce;
 use lockstep_client::{Change, NewOrder, Phase, RequestError, Trader, TraderLimits, Traders};
 use lockstep_net::{AnyDriver, DriverKind, Limits, probe};
 use lockstep_record::{Price, SessionId, Side};
@@ -98,12 +99,14 @@ fn send_one(traders: &mut Traders<AnyDriver>, random: &mut Random) -> Result<(),
                 quantity: 1 + random.below(100) as u32,
                 symbol: SYMBOL,
                 price,
-                is_immediate: random.chance(200),
+                time_in_force: TimeInForce::ioc_if(random.chance(200)),
             };
             traders.enter(trader, &order).map(drop)
         }
         6..9 => traders.cancel(trader, user_ref, random.below(3) as u32),
-        _ => traders.replace(trader, user_ref, 50, price).map(drop),
+        _ => traders
+            .replace(trader, user_ref, 50, price, TimeInForce::Day)
+            .map(drop),
     }
 }
 
@@ -249,7 +252,7 @@ fn changes_are_observed_in_the_order_of_the_messages() {
         quantity: 10,
         symbol: SYMBOL,
         price: Price(100),
-        is_immediate: false,
+        time_in_force: TimeInForce::Day,
     };
     traders.enter(0, &order(Side::Buy)).expect("sent");
     poll_until(&mut traders, "the response", |traders| {

@@ -10,7 +10,9 @@
 //! Every request gets a response: other resting orders never trade, and a session sends no more
 //! crosses than targets, so each cross finds one.
 
-use lockstep_client::request::{LimitOrder, encode_cancel, encode_enter, encode_replace};
+use lockstep_client::request::{
+    LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace,
+};
 use lockstep_record::{Price, Side};
 use lockstep_testkit::random::Random;
 use serde::Serialize;
@@ -235,7 +237,7 @@ impl RequestStream {
             quantity: self.market.quantity,
             symbol: self.market.symbol,
             price,
-            is_immediate,
+            time_in_force: TimeInForce::ioc_if(is_immediate),
         };
         Written {
             class: Class::Enter,
@@ -261,7 +263,14 @@ impl RequestStream {
         Written {
             class: Class::Replace,
             user_ref,
-            length: encode_replace(original, user_ref, self.market.quantity, price, out),
+            length: encode_replace(
+                original,
+                user_ref,
+                self.market.quantity,
+                price,
+                TimeInForce::Day,
+                out,
+            ),
         }
     }
 

@@ -1,7 +1,7 @@
 //! A replay request in flight, and the rules that match responses to it.
 
 use super::plan::{Action, Comparison, Fill, OrderKey, Request, Role};
-use lockstep_client::request::LimitOrder;
+use lockstep_client::request::{LimitOrder, TimeInForce};
 use lockstep_client::{Cause, Change, Order, OrderId};
 use lockstep_record::{MatchNumber, Price};
 
@@ -159,6 +159,6 @@ fn terms(id: &OrderId, order: &Order) -> LimitOrder {
         quantity: order.open,
         symbol: order.symbol,
         price: order.price,
-        is_immediate: order.is_immediate,
+        time_in_force: TimeInForce::ioc_if(order.is_immediate),
     }
 }

@@ -7,7 +7,7 @@
 
 use super::book::{FileBook, FileOrder};
 use super::levels::Determined;
-use lockstep_client::request::LimitOrder;
+use lockstep_client::request::{LimitOrder, TimeInForce};
 use lockstep_record::Price;
 use serde::Serialize;
 use std::collections::{HashMap, VecDeque};
@@ -214,7 +214,7 @@ impl Planner {
             ..terms
         };
         let order = LimitOrder {
-            is_immediate: true,
+            time_in_force: TimeInForce::Ioc,
             ..Sent { key, ..maker }.order(&terms)
         };
         self.push(event, key, Action::Cross(order, fills));
@@ -313,7 +313,7 @@ impl Sent {
             quantity: terms.open,
             symbol: self.symbol,
             price: Price(terms.price.cast_signed()),
-            is_immediate: false,
+            time_in_force: TimeInForce::Day,
         }
     }
 }

@@ -12,7 +12,9 @@ use super::levels::{Determined, Level};
 use super::link::Conversation;
 use super::plan::{Action, Comparison, OpenOrder, Planner, Request, Role, Step};
 use super::report::{Compared, Mismatch, Shown};
-use lockstep_client::request::{REQUEST_LENGTH_MAX, encode_cancel, encode_enter, encode_replace};
+use lockstep_client::request::{
+    REQUEST_LENGTH_MAX, TimeInForce, encode_cancel, encode_enter, encode_replace,
+};
 use lockstep_client::{Change, OrderId, Orders};
 use lockstep_record::{Price, Side};
 use lockstep_wire::ouch::Outbound;
@@ -340,7 +342,14 @@ fn encode(request: &Request, out: &mut [u8]) -> usize {
             original,
             total,
             order,
-        } => encode_replace(*original, order.user_ref, *total, order.price, out),
+        } => encode_replace(
+            *original,
+            order.user_ref,
+            *total,
+            order.price,
+            TimeInForce::Day,
+            out,
+        ),
     }
 }
 

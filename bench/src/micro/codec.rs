@@ -9,7 +9,9 @@ use crate::measure::thread::{Idle, describe, pin};
 use crate::runner::progress;
 use anyhow::Result;
 use clap::Args;
-use lockstep_client::request::{LimitOrder, encode_cancel, encode_enter, encode_replace};
+use lockstep_client::request::{
+    LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace,
+};
 use lockstep_record::event::{CancelReason, Canceled, Delivery, Event, Executed, UserRef};
 use lockstep_record::{
     ConnectionEpoch, MatchNumber, Price, Record, SessionId, Side, Source, StreamNumber,
@@ -100,7 +102,14 @@ fn packets() -> Vec<Vec<u8>> {
             let price = Price(1_000_000 + i64::from(number) * 100);
             let length = match number % 10 {
                 8 => encode_cancel(number, 0, &mut payload),
-                9 => encode_replace(number, number + 1, 200, price, &mut payload),
+                9 => encode_replace(
+                    number,
+                    number + 1,
+                    200,
+                    price,
+                    TimeInForce::Day,
+                    &mut payload,
+                ),
                 _ => encode_enter(&order(number, price), &mut payload),
             };
             let whole = encode_unsequenced(&payload[..length], &mut out);
@@ -120,7 +129,7 @@ fn order(number: u32, price: Price) -> LimitOrder {
         quantity: 100,
         symbol: *b"LOCK    ",
         price,
-        is_immediate: false,
+        time_in_force: TimeInForce::Day,
     }
 }
 

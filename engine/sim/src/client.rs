@@ -6,7 +6,7 @@ use crate::random::Random;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_client::request::{
-    LimitOrder, REQUEST_LENGTH_MAX, encode_account_query, encode_cancel, encode_enter,
+    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, encode_enter,
     encode_replace, symbol,
 };
 use lockstep_client::{
@@ -53,8 +53,6 @@ const TRADER_LIMITS: TraderLimits = TraderLimits {
 /// The position of ClOrdID in an Enter Order message, and the value that aborts a node
 /// (`lockstep_pipeline::poison::mark`).
 const CLIENT_ORDER_ID: std::ops::Range<usize> = 31..45;
-/// The position of Time In Force in an Enter Order message.
-const TIME_IN_FORCE: usize = 26;
 /// A client cancels a GTC order after it has entered this many later ones, which takes several days.
 const GTC_ORDERS_MAX: usize = 30;
 const POISON: &[u8; 14] = b"poison-planted";
@@ -501,7 +499,14 @@ impl SimClient {
                     "session {} replaces {order} by {user_ref}",
                     self.session
                 ));
-                encode_replace(order, user_ref, quantity, price, &mut message)
+                encode_replace(
+                    order,
+                    user_ref,
+                    quantity,
+                    price,
+                    TimeInForce::Day,
+                    &mut message,
+                )
             }
             Some(order) => {
                 trace.note(format_args!("session {} cancels {order}", self.session));
@@ -543,25 +548,25 @@ impl SimClient {
         let Some(symbol) = symbol(name) else {
             unreachable!("a constant");
         };
-        let order = LimitOrder {
+        let mut order = LimitOrder {
             user_ref: self.trader.next_user_ref(),
             side,
             quantity: 100 * (1 + self.random.below(9) as u32),
             symbol,
             price: self.price(),
-            is_immediate: self.random.happens(15),
+            time_in_force: TimeInForce::ioc_if(self.random.happens(15)),
         };
         trace.note(format_args!(
             "session {} enters {}",
             self.session, order.user_ref
         ));
-        let length = encode_enter(&order, message);
         if let Some(orders) = &mut self.gtc_orders
             && self.random.happens(15)
         {
-            message[TIME_IN_FORCE] = b'1';
+            order.time_in_force = TimeInForce::Gtc;
             orders.push_back(order.user_ref);
         }
+        let length = encode_enter(&order, message);
         if std::mem::take(&mut self.is_poisonous) {
             message[CLIENT_ORDER_ID].copy_from_slice(POISON);
         }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::request::{
-    LimitOrder, encode_account_query, encode_cancel, encode_enter, encode_replace,
+    LimitOrder, TimeInForce, encode_account_query, encode_cancel, encode_enter, encode_replace,
 };
 use lockstep_record::{Price, Side};
 use lockstep_wire::ouch::Appendage;
@@ -22,7 +22,7 @@ fn enter(user_ref: u32) -> impl FnOnce(&mut [u8]) -> usize {
             quantity: 1,
             symbol: *b"TEST    ",
             price: Price(100),
-            is_immediate: false,
+            time_in_force: TimeInForce::Day,
         };
         encode_enter(&order, out)
     }
@@ -63,7 +63,9 @@ fn response_settles_its_request_and_earlier_ones() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
     push(&mut outbox, |out| encode_cancel(9, 0, out));
-    push(&mut outbox, |out| encode_replace(1, 2, 5, Price(7), out));
+    push(&mut outbox, |out| {
+        encode_replace(1, 2, 5, Price(7), TimeInForce::Day, out)
+    });
     push(&mut outbox, enter(3));
     respond(&mut outbox, rejected(1));
     assert_eq!((outbox.len(), outbox.ignored_count()), (3, 0));
@@ -116,7 +118,9 @@ fn rejects_unsupported_requests_and_overflow() {
 fn detects_lost_order() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
-    push(&mut outbox, |out| encode_replace(1, 2, 5, Price(7), out));
+    push(&mut outbox, |out| {
+        encode_replace(1, 2, 5, Price(7), TimeInForce::Day, out)
+    });
     push(&mut outbox, enter(3));
     push(&mut outbox, enter(4));
     respond(&mut outbox, rejected(1));

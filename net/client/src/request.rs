@@ -19,6 +19,25 @@ pub fn symbol(text: &str) -> Option<[u8; 8]> {
     valid.then_some(field)
 }
 
+/// The times in force that need no option. The value is the code on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum TimeInForce {
+    /// Until the day closes or rolls.
+    Day = b'0',
+    /// Good till cancelled.
+    Gtc = b'1',
+    /// Immediate or cancel.
+    Ioc = b'3',
+}
+
+impl TimeInForce {
+    /// IOC if `is_immediate`, else day.
+    pub fn ioc_if(is_immediate: bool) -> Self {
+        if is_immediate { Self::Ioc } else { Self::Day }
+    }
+}
+
 /// A displayed limit order in principal capacity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LimitOrder {
@@ -32,8 +51,8 @@ pub struct LimitOrder {
     pub symbol: [u8; 8],
     /// A multiple of the instrument's tick size.
     pub price: Price,
-    /// Time in force IOC instead of day.
-    pub is_immediate: bool,
+    /// How long the order lives.
+    pub time_in_force: TimeInForce,
 }
 
 /// Writes `O`; returns its length, 47.
@@ -47,7 +66,7 @@ pub fn encode_enter(order: &LimitOrder, out: &mut [u8]) -> usize {
         quantity: order.quantity,
         symbol: order.symbol,
         price: order.price,
-        time_in_force: if order.is_immediate { b'3' } else { b'0' },
+        time_in_force: order.time_in_force as u8,
         display: b'Y',
         capacity: b'P',
         intermarket_sweep: b'N',
@@ -67,13 +86,14 @@ pub fn encode_cancel(user_ref: u32, new_total: u32, out: &mut [u8]) -> usize {
     message.encode(Appendage::ABSENT, out)
 }
 
-/// Writes `U` for a day order and returns its length, 40. `total` is the total of the chain,
+/// Writes `U` and returns its length, 40. `total` is the total of the chain,
 /// including the executed quantity.
 pub fn encode_replace(
     original: u32,
     user_ref: u32,
     total: u32,
     price: Price,
+    time_in_force: TimeInForce,
     out: &mut [u8],
 ) -> usize {
     let message = ReplaceOrder {
@@ -81,7 +101,7 @@ pub fn encode_replace(
         user_ref_num: user_ref,
         quantity: total,
         price,
-        time_in_force: b'0',
+        time_in_force: time_in_force as u8,
         display: b'Y',
         intermarket_sweep: b'N',
         client_order_id: [b' '; 14],

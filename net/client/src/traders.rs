@@ -4,7 +4,7 @@ use crate::client::{Client, Listener, SendError};
 use crate::clock::{Clock, TimeSource};
 use crate::orders::Change;
 use crate::request::{
-    LimitOrder, REQUEST_LENGTH_MAX, encode_account_query, encode_cancel, encode_enter,
+    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, encode_enter,
     encode_replace,
 };
 use crate::session::{CURRENT_SESSION, SessionEnd};
@@ -46,8 +46,8 @@ pub struct NewOrder {
     pub symbol: [u8; 8],
     /// A multiple of the instrument's tick size.
     pub price: Price,
-    /// Time in force IOC instead of day.
-    pub is_immediate: bool,
+    /// How long the order lives.
+    pub time_in_force: TimeInForce,
 }
 
 /// A set of traders on one driver.
@@ -189,7 +189,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
             quantity: order.quantity,
             symbol: order.symbol,
             price: order.price,
-            is_immediate: order.is_immediate,
+            time_in_force: order.time_in_force,
         };
         let length = encode_enter(&order, &mut message);
         self.send(trader, &message[..length])?;
@@ -218,10 +218,18 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         original: u32,
         total: u32,
         price: Price,
+        time_in_force: TimeInForce,
     ) -> Result<u32, RequestError> {
         let user_ref = self.ready(trader)?.next_user_ref();
         let mut message = [0; REQUEST_LENGTH_MAX];
-        let length = encode_replace(original, user_ref, total, price, &mut message);
+        let length = encode_replace(
+            original,
+            user_ref,
+            total,
+            price,
+            time_in_force,
+            &mut message,
+        );
         self.send(trader, &message[..length])?;
         Ok(self.traders[trader].take_user_ref())
     }

@@ -8,6 +8,7 @@
 use crate::model::options::{FlowOptions, SymbolOptions};
 use crate::model::{Flow as Model, FlowAction, FlowEvent};
 use crate::random::Random;
+use lockstep_client::request::TimeInForce;
 use lockstep_client::request::symbol;
 use lockstep_client::{
     Cause, Change, NewOrder, Order, OrderId, RequestError, SendError, TraderError, TraderLimits,
@@ -517,7 +518,7 @@ impl Market {
             quantity,
             symbol: self.symbols[usize::from(symbol)],
             price: Price(price.cast_signed()),
-            is_immediate,
+            time_in_force: TimeInForce::ioc_if(is_immediate),
         };
         match action {
             FlowAction::Enter {
@@ -564,8 +565,13 @@ impl Market {
                     return Ok(0);
                 };
                 let total = order.executed + open;
-                let replaced =
-                    traders.replace(trader, user_ref, total, Price(price.cast_signed()))?;
+                let replaced = traders.replace(
+                    trader,
+                    user_ref,
+                    total,
+                    Price(price.cast_signed()),
+                    TimeInForce::Day,
+                )?;
                 self.user_refs[slot.0 as usize] = replaced;
             }
         }

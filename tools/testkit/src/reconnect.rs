@@ -6,7 +6,7 @@
 //! until it trades again.
 
 use crate::venue::VenueDir;
-use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, encode_enter, symbol};
+use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol};
 use lockstep_client::{Client, Clock, Listener, SessionEnd};
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
 use lockstep_record::{Price, Side, StreamNumber};
@@ -256,7 +256,7 @@ impl ReconnectingClients {
                     quantity: 100,
                     symbol: self.symbol,
                     price: Price(10_000),
-                    is_immediate: true,
+                    time_in_force: TimeInForce::Ioc,
                 };
                 let mut message = [0; REQUEST_LENGTH_MAX];
                 let length = encode_enter(&order, &mut message);

@@ -224,14 +224,16 @@ pub fn bid(user_ref: u32) -> Vec<u8> {
 
 /// Returns a day order for 100 AAPL; the price is in 1/10,000.
 pub fn order(user_ref: u32, side: lockstep_record::Side, price: u64) -> Vec<u8> {
-    use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, encode_enter, symbol};
+    use lockstep_client::request::{
+        LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_enter, symbol,
+    };
     let order = LimitOrder {
         user_ref,
         side,
         quantity: 100,
         symbol: symbol("AAPL").expect("a symbol"),
         price: lockstep_record::Price(price.cast_signed()),
-        is_immediate: false,
+        time_in_force: TimeInForce::Day,
     };
     let mut message = [0; REQUEST_LENGTH_MAX];
     let length = encode_enter(&order, &mut message);

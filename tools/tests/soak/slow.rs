@@ -4,6 +4,7 @@
 //! read them. These orders never trade, so they do not affect the other clients' records.
 
 use crate::venue::VenueDir;
+use lockstep_client::request::TimeInForce;
 use lockstep_client::request::symbol;
 use lockstep_client::{NewOrder, RequestError, SendError, Trader, TraderLimits, Traders};
 use lockstep_net::{AnyDriver, DriverKind, Limits};
@@ -84,7 +85,7 @@ impl SlowReaders {
                     quantity: 1 + random.below(500) as u32,
                     symbol: self.symbol,
                     price: Price(PRICE + 100 * random.below(50).cast_signed()),
-                    is_immediate: false,
+                    time_in_force: TimeInForce::Day,
                 };
                 let entered = self.traders.enter(trader, &order);
                 let cancelled = match entered {

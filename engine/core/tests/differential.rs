@@ -382,11 +382,11 @@ fn matches_oracle_under_small_work_limits() {
     }
 }
 
-/// Applies the steps with frequent rolls, and slices that remove one expired order. In every fourth stream the work
+/// Applies the steps with frequent rolls, and slices that remove one expired order. In every second stream the work
 /// limit is so low that orders meet more expired ones than they may remove.
 fn run_sliced(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Coverage, String> {
     let mut pair = pair_for(steps, mix, fault);
-    let work_max = [2, 99, 99, 99][usize::from(steps[2].pick % 4)];
+    let work_max = [1, 2, 99, 99][usize::from(steps[2].pick % 4)];
     pair.send(&activate("work_max", work_max))?;
     let steps: Vec<Step> = steps.iter().map(|step| step.about_rolls()).collect();
     play(pair, &steps, sizes, mix)
@@ -404,7 +404,7 @@ fn matches_oracle_while_expired_orders_wait() {
     ] {
         let cases = operations().div_ceil(STREAM_LENGTH * 4) as u32;
         let mut runner = runner(cases, b"lockstep differential stream 082");
-        let outcome = runner.run(&batched(6), |(steps, sizes)| {
+        let outcome = runner.run(&batched(40), |(steps, sizes)| {
             let one = run_sliced(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
             total.borrow_mut().add(&one);
             Ok(())
@@ -433,7 +433,7 @@ fn detects_each_injected_fault_of_expiry() {
             ..Config::default()
         };
         let rng = TestRng::from_seed(RngAlgorithm::ChaCha, b"lockstep differential stream 083");
-        let outcome = TestRunner::new_with_rng(config, rng).run(&batched(6), |(steps, sizes)| {
+        let outcome = TestRunner::new_with_rng(config, rng).run(&batched(40), |(steps, sizes)| {
             let coverage = run_sliced(&steps, &sizes, Mix::All, fault);
             coverage.map(|_| ()).map_err(TestCaseError::fail)
         });

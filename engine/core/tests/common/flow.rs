@@ -59,14 +59,22 @@ impl Step {
         Self { kind, ..self }
     }
 
-    /// Turns about every fortieth step into a day roll.
+    /// Turns about every sixtieth step into a day roll, and most steps that could end a connection, the day or many
+    /// orders into new orders, so that a roll finds a deep book.
     pub fn about_rolls(self) -> Self {
-        let variation = if self.variation_value % 41 == 0 {
-            77
-        } else {
-            self.variation
+        let is_roll = self.variation_value % 61 == 0;
+        let is_order = (935..1000).contains(&self.kind) && self.pick % 8 != 7;
+        let variation = match self.variation {
+            _ if is_roll => 77,
+            399 | 383 => 398,
+            other => other,
         };
-        Self { variation, ..self }
+        let kind = if is_order { self.kind - 900 } else { self.kind };
+        Self {
+            kind,
+            variation,
+            ..self
+        }
     }
 
     /// Sets a limit that many orders violate, usually with a guard, or reverts it.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::request::{LimitOrder, encode_cancel, encode_enter};
+use crate::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter};
 use lockstep_net::CloseReason;
 use lockstep_record::{OrderReference, Price, Side};
 use lockstep_wire::ouch::outbound::{
@@ -226,7 +226,7 @@ fn enter(trader: &mut Trader) -> u32 {
         quantity: 1,
         symbol: *b"TEST    ",
         price: Price(1),
-        is_immediate: false,
+        time_in_force: TimeInForce::Day,
     };
     let request = encoded(|out| encode_enter(&order, out));
     trader

@@ -58,11 +58,16 @@ impl Oracle {
             Some(CancelReason::Timeout)
         } else if self.expiry.ended.contains(&order.reference()) {
             Some(CancelReason::Closed)
-        } else if self.instruments[&order.terms.instrument].retired {
-            Some(CancelReason::Supervisory)
+        } else if self.has_lost_orders(order.terms.instrument) {
+            let expires_at = self.instruments[&order.terms.instrument].expires_at;
+            Some(expires_at.map_or(CancelReason::Supervisory, |_| CancelReason::Closed))
         } else {
             None
         }
+    }
+
+    fn has_lost_orders(&self, id: u32) -> bool {
+        self.instruments[&id].retired && self.fault != Fault::RetiredKeepsOrders
     }
 
     pub(super) fn is_expired(&self, order: &Order) -> bool {
@@ -196,7 +201,9 @@ impl Oracle {
     /// Of the first retired instrument with orders: the first order in its books, else a stop, else a pegged order.
     fn first_of_retired(&self) -> Option<usize> {
         let ids = self.orders.iter().map(|order| order.terms.instrument);
-        let id = ids.filter(|id| self.instruments[id].retired).min_by_key(|id| self.instruments[id].locate)?;
+        let id = ids
+            .filter(|id| self.has_lost_orders(*id))
+            .min_by_key(|id| self.instruments[id].locate)?;
         let own = (0..self.orders.len()).filter(|at| self.orders[*at].terms.instrument == id);
         own.min_by_key(|at| {
             let order = &self.orders[*at];

@@ -559,7 +559,7 @@ impl Oracle {
         self.report_settlement(trade.instrument);
     }
 
-    /// Cancels the orders now. The instrument is removed when the next day opens.
+    /// The orders expire now. The instrument is removed when a later day begins.
     fn retire(&mut self, id: u32) {
         let live = self.orders.iter().any(|order| order.terms.instrument == id);
         if self.instruments.get(&id).is_some_and(|it| !it.retired) && (self.day_open || !live) {
@@ -571,19 +571,6 @@ impl Oracle {
         let instrument = self.instruments.get_mut(&id).unwrap();
         instrument.retired = true;
         instrument.schedule.clear();
-        let reason = instrument
-            .expires_at
-            .map_or(CancelReason::Supervisory, |_| CancelReason::Closed);
-        if self.fault == Fault::RetiredKeepsOrders {
-            return;
-        }
-        let key = |order: &Order| (order.session, order.terms.order_reference);
-        while let Some(at) = (0..self.orders.len())
-            .filter(|at| self.orders[*at].terms.instrument == id)
-            .min_by_key(|at| key(&self.orders[*at]))
-        {
-            self.cancel_at(at, reason);
-        }
         self.enter_state(id, b'C');
         self.instruments.get_mut(&id).unwrap().planned.clear();
     }

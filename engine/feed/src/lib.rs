@@ -17,7 +17,6 @@ pub mod ledger;
 mod publisher;
 mod scales;
 
-pub use scales::DefaultData;
 pub use scales::Scales;
 
 use crate::display::Displays;
@@ -27,7 +26,7 @@ use crate::publisher::{Cross, Imbalance, Listed, Publisher, SystemCode, action};
 use lockstep_core::StateMachine;
 use lockstep_record::command::{DefineInstrument, RetireInstrument};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{InstrumentId, Kind, Record, Sequence};
+use lockstep_record::{InstrumentId, Kind, Locate, PartTag, Record, Sequence};
 use std::collections::BTreeMap;
 use thiserror::Error;
 
@@ -46,9 +45,7 @@ pub trait Output {
 /// A value that ITCH cannot represent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FeedError {
-    #[error(
-        "instrument {instrument} has no ITCH locate code: the feed supports only ids up to 65535"
-    )]
+    #[error("instrument {instrument} has no locate code in the day's ITCH directory")]
     Locate { instrument: u32 },
     #[error("price {price} does not fit an ITCH message")]
     Price { price: i64 },
@@ -95,6 +92,8 @@ pub struct Feed<O> {
     listed: BTreeMap<u32, Listed>,
     /// Instruments that the current batch has defined, and that are not published yet.
     defined: BTreeMap<u32, Listed>,
+    /// The locate code of the new instrument that is being defined.
+    new_locate: Locate,
     /// True if the current batch may have changed the instruments.
     redefined: bool,
     /// True if the current record starts a timeline.
@@ -117,6 +116,7 @@ impl<O: Output> Feed<O> {
             incoming: None,
             listed: BTreeMap::new(),
             defined: BTreeMap::new(),
+            new_locate: Locate(0),
             redefined: true,
             starts_timeline: false,
             cross_match: None,
@@ -223,7 +223,8 @@ impl<O: Output> Feed<O> {
         if !self.open {
             return;
         }
-        let same = |b: Listed| (b.symbol, b.lot) == (listed.symbol, listed.lot);
+        let entry = |l: Listed| (l.symbol, l.lot, l.scale, l.is_signed);
+        let same = |b: Listed| entry(b) == entry(listed);
         if !before.is_some_and(same) {
             self.publisher.directory(instrument, &listed);
         }
@@ -342,7 +343,10 @@ impl<O: Output> Feed<O> {
         for instrument in machine.instruments() {
             let listed = Listed {
                 symbol: instrument.symbol,
+                locate: instrument.locate,
                 lot: instrument.lot_size,
+                scale: instrument.scale,
+                is_signed: instrument.price_min.is_some_and(|price| price < 0),
                 state: instrument.state as u8,
                 is_retired: instrument.retired,
             };
@@ -379,16 +383,39 @@ impl<O: Output> EventSink for Feed<O> {
         if let Some(defined) = record.body::<DefineInstrument>() {
             self.redefined = true;
             let id = defined.instrument.to_native();
-            if !self.listed.contains_key(&id) {
-                let listed = Listed {
-                    symbol: defined.symbol,
-                    lot: defined.lot_size.to_native(),
-                    state: b'T',
-                    is_retired: false,
-                };
+            let known = self.listed.get(&id).or(self.defined.get(&id));
+            let price_min = record.parts().find(PartTag::PRICE_MIN);
+            let listed = Listed {
+                symbol: defined.symbol,
+                locate: known.map_or(self.new_locate, |known| known.locate),
+                lot: defined.lot_size.to_native(),
+                scale: self
+                    .ledger
+                    .scales()
+                    .of(InstrumentId(id))
+                    .unwrap_or_default(),
+                is_signed: price_min
+                    .and_then(|part| part.i32())
+                    .is_some_and(|price| price < 0),
+                state: known.map_or(b'T', |known| known.state),
+                is_retired: false,
+            };
+            // A change of scale must precede the orders that use it. Other changes can wait for the end of the batch.
+            let units = |l: &Listed| (l.scale, l.is_signed);
+            if self
+                .listed
+                .get(&id)
+                .is_none_or(|known| units(known) != units(&listed))
+            {
                 self.defined.insert(id, listed);
+            } else {
+                self.defined.remove(&id);
             }
         }
+    }
+
+    fn listed(&mut self, _: InstrumentId, locate: Locate) {
+        self.new_locate = locate;
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
@@ -453,6 +480,7 @@ impl<O: Output> EventSink for Feed<O> {
                 self.end_session(CLOSE);
                 self.day = None;
             }
+            Control::InstrumentExpired { instrument } => self.retire(*instrument),
             Control::InstrumentState { instrument, state } => self.state(instrument.0, *state),
             Control::Uncrossed {
                 instrument,

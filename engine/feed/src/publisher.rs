@@ -7,11 +7,11 @@
 use crate::ledger::{LiveOrder, OrderKey};
 use crate::{FeedError, Output};
 use lockstep_record::event::Executed;
-use lockstep_record::{MatchNumber, OrderReference};
+use lockstep_record::{Locate, MatchNumber, OrderReference, Scale};
 use lockstep_wire::itch::{
     AddOrder, BrokenTrade, CrossTrade, Header, MESSAGE_LENGTH_MAX, NetOrderImbalance, OrderCancel,
     OrderDelete, OrderExecuted, OrderExecutedWithPrice, OrderReplace, StockDirectory, SystemEvent,
-    Trade, TradingAction,
+    Trade, TradingAction, scale_field,
 };
 use std::collections::HashMap;
 
@@ -40,7 +40,11 @@ pub struct Shown {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Listed {
     pub symbol: [u8; 8],
+    pub locate: Locate,
     pub lot: u32,
+    pub scale: Scale,
+    /// True if its prices can be negative.
+    pub is_signed: bool,
     /// The venue's code for its trading state.
     pub state: u8,
     /// True if it was retired or has expired. It is not in the directory of the next day.
@@ -71,6 +75,8 @@ pub struct Imbalance {
 pub struct Publisher<O> {
     output: O,
     shown: HashMap<OrderKey, Shown>,
+    /// The locate codes in the day's directory, by instrument id.
+    locates: HashMap<u32, u16>,
     /// The day's midnight, in ns since the Unix epoch.
     midnight: u64,
     pub timestamp: u64,
@@ -82,6 +88,7 @@ impl<O: Output> Publisher<O> {
         Self {
             output,
             shown: HashMap::new(),
+            locates: HashMap::new(),
             midnight: 0,
             timestamp: 0,
             error: None,
@@ -110,6 +117,7 @@ impl<O: Output> Publisher<O> {
         let is_wanted = self.output.begin(date, session);
         if is_wanted {
             self.midnight = midnight;
+            self.locates.clear();
             self.shown.clear();
         }
         is_wanted
@@ -134,9 +142,8 @@ impl<O: Output> Publisher<O> {
         }
     }
 
-    /// The stock locate code of an instrument is its id.
     fn locate(&mut self, instrument: u32) -> u16 {
-        u16::try_from(instrument).unwrap_or_else(|_| {
+        self.locates.get(&instrument).copied().unwrap_or_else(|| {
             self.error.get_or_insert(FeedError::Locate { instrument });
             0
         })
@@ -160,6 +167,8 @@ impl<O: Output> Publisher<O> {
 
     /// Publishes a Stock Directory message. Fields that this venue lacks are "not available".
     pub fn directory(&mut self, instrument: u32, listed: &Listed) {
+        let code = u16::try_from(listed.locate.0).ok();
+        self.locates.extend(code.map(|code| (instrument, code)));
         let locate = self.locate(instrument);
         let message = StockDirectory {
             header: self.header(locate),
@@ -175,7 +184,7 @@ impl<O: Output> Publisher<O> {
             ipo_flag: b' ',
             luld_tier: b' ',
             etp_flag: b' ',
-            etp_leverage: 1,
+            etp_leverage: scale_field(listed.scale, listed.is_signed),
             inverse: b'N',
         };
         self.emit(|out| message.encode(out));

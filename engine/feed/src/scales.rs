@@ -1,4 +1,4 @@
-//! Tracks the scale of each instrument.
+//! Tracks the scale and the symbol of each instrument.
 
 use lockstep_core::StateMachine;
 use lockstep_record::command::DefineInstrument;
@@ -8,7 +8,7 @@ use std::collections::HashMap;
 /// The scales of the instruments, by id and by symbol.
 #[derive(Debug, Default)]
 pub struct Scales {
-    by_id: HashMap<InstrumentId, Scale>,
+    by_id: HashMap<InstrumentId, ([u8; 8], Scale)>,
     /// Of the last instrument that had the symbol.
     by_symbol: HashMap<[u8; 8], Scale>,
     has_other_than_default: bool,
@@ -16,12 +16,8 @@ pub struct Scales {
 
 impl Scales {
     pub(crate) fn begin(&mut self, machine: &StateMachine) {
-        let mut instruments: Vec<_> = machine.instruments().collect();
-        instruments.sort_by_key(|instrument| !instrument.retired);
-        for instrument in instruments {
-            let id = instrument.instrument;
-            let data = machine.reference_data(id).unwrap_or_default();
-            self.insert(id, instrument.symbol, data.scale);
+        for instrument in machine.instruments() {
+            self.insert(instrument.instrument, instrument.symbol, instrument.scale);
         }
     }
 
@@ -34,13 +30,18 @@ impl Scales {
     }
 
     fn insert(&mut self, id: InstrumentId, symbol: [u8; 8], scale: Scale) {
-        self.by_id.insert(id, scale);
+        self.by_id.insert(id, (symbol, scale));
         self.by_symbol.insert(symbol, scale);
         self.has_other_than_default |= scale != Scale::DEFAULT;
     }
 
     pub fn of(&self, id: InstrumentId) -> Option<Scale> {
-        self.by_id.get(&id).copied()
+        self.by_id.get(&id).map(|(_, scale)| *scale)
+    }
+
+    /// An instrument's symbol, padded right with spaces.
+    pub fn symbol(&self, id: InstrumentId) -> Option<[u8; 8]> {
+        self.by_id.get(&id).map(|(symbol, _)| *symbol)
     }
 
     /// `symbol` is padded right with spaces.
@@ -53,11 +54,3 @@ impl Scales {
         (!self.has_other_than_default).then_some(Scale::DEFAULT)
     }
 }
-
-/// Temporary, until the state stores reference data.
-pub trait DefaultData {
-    fn reference_data(&self, _: InstrumentId) -> Option<ReferenceData> {
-        Some(ReferenceData::DEFAULT)
-    }
-}
-impl DefaultData for StateMachine {}

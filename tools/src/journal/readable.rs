@@ -82,7 +82,7 @@ fn readable(name: &str, number: u64) -> Option<String> {
             u32::MAX => "never".to_owned(),
             ms => clock_time(ms),
         },
-        "midnight" | "expire_date_time" if number != 0 => Utc(number).to_string(),
+        "midnight" | "expire_date_time" | "expires_at" if number != 0 => Utc(number).to_string(),
         _ => InstrumentFields::format_part(name, number)?,
     })
 }

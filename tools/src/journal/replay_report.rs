@@ -8,7 +8,6 @@ use super::replay::{Detail, ReplayArguments, Replayed};
 use super::stream_hash::StreamHashes;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{InstrumentView, LevelView, OrderView, SessionView};
-use lockstep_feed::DefaultData;
 use lockstep_record::Side;
 use lockstep_record::{InstrumentId, Scale};
 use lockstep_runtime::notation::Decimal;

@@ -318,6 +318,8 @@ fn tables_contain_the_messages_to_clients() {
         "logins",
         "sessions",
         "instruments",
+        "settlements",
+        "positions",
         "operator",
     ] {
         compare(&directory.path().join(name));
@@ -336,7 +338,7 @@ pub fn compare(path: &Path) {
             row.get_column_iter().zip(rows[0].iter().zip(expected))
         {
             assert_eq!(name, heading);
-            if name == "time" || (name == "broken_at" && !cell.is_empty()) {
+            if name == "time" || (name.ends_with("_at") && !cell.is_empty()) {
                 // For other types, only the presence of a value is compared. The sequence in the same row is compared
                 // exactly.
                 assert_ne!(field, &Field::Null);

@@ -5,6 +5,7 @@ mod busy;
 #[path = "../../../engine/core/tests/common/mod.rs"]
 mod common;
 mod damage;
+mod decimals;
 mod diff;
 mod export;
 mod feed_book;

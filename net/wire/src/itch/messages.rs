@@ -39,6 +39,7 @@ messages! {
         31 ipo_flag: u8,
         32 luld_tier: u8,
         33 etp_flag: u8,
+        /// In this venue's feed: see [`scale_field`](super::scale_field).
         34 etp_leverage: u32,
         38 inverse: u8,
     }

@@ -3,7 +3,8 @@
 //! ```text
 //! message: u8 type | u16 locate | u16 tracking number | u48 ns since midnight | fixed fields
 //! ```
-//! Integers are big-endian, text is padded right with spaces, and prices are in 1/10,000. In a file
+//! Integers are big-endian, text is padded right with spaces, and prices are in 1/10,000 unless the Stock
+//! Directory states another scale ([`scale_field`]). In a file
 //! (BinaryFILE), each message is prefixed with its length as a big-endian u16, and a length of zero
 //! ends the file.
 //!
@@ -25,7 +26,23 @@ mod messages;
 pub use header::Header;
 pub use messages::*;
 
+use lockstep_record::Scale;
 use thiserror::Error;
+
+/// The value of [`StockDirectory::etp_leverage`], which this venue uses for an instrument's scale. It is 1 for the
+/// default scale without negative prices. Otherwise it has these bytes:
+///
+/// ```text
+/// `S` if prices can be negative (two's complement), else `U` | price decimals | i8 quantity exponent | 0
+/// ```
+pub fn scale_field(scale: Scale, is_signed: bool) -> u32 {
+    if scale == Scale::DEFAULT && !is_signed {
+        return 1;
+    }
+    let [price_decimals, quantity_exponent] = scale.to_bytes();
+    let sign = if is_signed { b'S' } else { b'U' };
+    u32::from_be_bytes([sign, price_decimals, quantity_exponent, 0])
+}
 
 /// Why bytes are not an ITCH message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]

@@ -10,7 +10,7 @@ use lockstep_core::StateMachine;
 use lockstep_feed::{Feed, Output};
 use lockstep_journal::BatchHeader;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{Record, Sequence, SessionName};
+use lockstep_record::{InstrumentId, Locate, Record, Sequence, SessionName};
 use lockstep_runtime::fatal::ExitCode;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -155,6 +155,10 @@ impl EventSink for DayFeed {
 
     fn defined(&mut self, record: &Record<'_>) {
         self.feed.defined(record);
+    }
+
+    fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
+        self.feed.listed(instrument, locate);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {

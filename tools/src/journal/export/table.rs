@@ -25,6 +25,10 @@ pub enum Table {
     Sessions,
     /// One row for each definition of an instrument
     Instruments,
+    /// One row for each settlement of a contract, and for each correction of one
+    Settlements,
+    /// One row for each firm's final position in a settled contract
+    Positions,
     /// One row for each operator command: identity, time, command and outcome
     Operator,
 }
@@ -273,7 +277,24 @@ const INSTRUMENTS: &[Column] = columns![
     column("quantity_unit", Quantity),
     column("tick_size", Price),
     column("lot_size", Quantity),
+    optional("price_min", Price),
+    optional("expires_at", Time),
     column("retired", Text),
+];
+
+const SETTLEMENTS: &[Column] = columns![
+    column("instrument", Unsigned),
+    column("symbol", Text),
+    column("settlement_price", Price),
+];
+
+const POSITIONS: &[Column] = columns![
+    column("instrument", Unsigned),
+    column("symbol", Text),
+    column("settlement_price", Price),
+    column("firm", Text),
+    // Negative for a short position.
+    column("quantity", Quantity),
 ];
 
 const OPERATOR: &[Column] = columns![
@@ -284,7 +305,7 @@ const OPERATOR: &[Column] = columns![
 ];
 
 impl Table {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Orders,
         Self::Executions,
         Self::Trades,
@@ -292,6 +313,8 @@ impl Table {
         Self::Logins,
         Self::Sessions,
         Self::Instruments,
+        Self::Settlements,
+        Self::Positions,
         Self::Operator,
     ];
 
@@ -304,6 +327,8 @@ impl Table {
             Self::Logins => "logins",
             Self::Sessions => "sessions",
             Self::Instruments => "instruments",
+            Self::Settlements => "settlements",
+            Self::Positions => "positions",
             Self::Operator => "operator",
         }
     }
@@ -317,6 +342,8 @@ impl Table {
             Self::Logins => LOGINS,
             Self::Sessions => SESSIONS,
             Self::Instruments => INSTRUMENTS,
+            Self::Settlements => SETTLEMENTS,
+            Self::Positions => POSITIONS,
             Self::Operator => OPERATOR,
         }
     }

@@ -3,7 +3,6 @@
 use super::super::table::{Cell, Table};
 use super::{Location, Out};
 use lockstep_core::StateMachine;
-use lockstep_feed::DefaultData;
 use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession, RetireInstrument};
 use lockstep_record::{FirmId, InstrumentId, Record, SessionId};
 use lockstep_runtime::notation::Decimal;
@@ -42,6 +41,16 @@ pub struct Definitions {
 impl Definitions {
     pub fn owner(&self, session: u32) -> Owner {
         self.owners.get(&session).copied().unwrap_or(UNKNOWN_OWNER)
+    }
+
+    pub fn firm_code(&self, firm: FirmId) -> [u8; 4] {
+        let code = self.firms.get(&firm.0);
+        code.copied().unwrap_or(UNKNOWN_OWNER.firm)
+    }
+
+    /// Gives a contract that has expired another row.
+    pub fn expired(&mut self, id: InstrumentId, location: &Location) {
+        self.defined.push((*location, Defined::Instrument(id)));
     }
 
     /// The firm of an order: the one that it names, otherwise its session's.
@@ -158,6 +167,11 @@ fn row(machine: &StateMachine, location: &Location, defined: Defined, out: &mut 
                 Decimal::quantity(1, data.scale).into(),
                 Decimal::price(instrument.tick_size, data.scale).into(),
                 Decimal::quantity(instrument.lot_size, data.scale).into(),
+                instrument
+                    .price_min
+                    .map(|price| Decimal::price(price, data.scale))
+                    .into(),
+                instrument.expires_at.map(|time| time.0).into(),
                 yes_or_no(instrument.retired),
             ];
             out.row(Table::Instruments, location, &cells);

@@ -16,7 +16,7 @@ use lockstep_core::StateMachine;
 use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder};
 use lockstep_journal::BatchHeader;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed};
-use lockstep_record::{Price, Record, Sequence};
+use lockstep_record::{FirmId, InstrumentId, Price, Record, Sequence};
 use lockstep_runtime::notation::Decimal;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -96,6 +96,8 @@ pub struct Rows {
     pending_sides: HashMap<u64, MatchSide>,
     location: Location,
     broken: Broken,
+    /// Of the last settlement, whose final positions follow it.
+    settlement_price: Price,
     /// True if the replay has reached the selection.
     has_begun: bool,
 }
@@ -118,6 +120,7 @@ impl Rows {
             pending_sides: HashMap::new(),
             location: Location::default(),
             broken,
+            settlement_price: Price(0),
             has_begun: false,
         }
     }
@@ -243,6 +246,26 @@ impl Rows {
         self.out.row(Table::Executions, &self.location, &cells);
     }
 
+    /// Writes the last settlement, or a firm's final position in it.
+    fn settlement_row(&mut self, id: InstrumentId, position: Option<(FirmId, i128)>) {
+        let scales = self.ledger.scales();
+        let (symbol, scale) = (
+            scales.symbol(id).unwrap_or([b' '; 8]),
+            scales.of(id).unwrap_or_default(),
+        );
+        let price = Decimal::price(self.settlement_price.0, scale);
+        let settlement: [Cell<'_>; 3] = [id.0.into(), (&symbol).into(), price.into()];
+        let Some((firm, net)) = position else {
+            return self
+                .out
+                .row(Table::Settlements, &self.location, &settlement);
+        };
+        let firm = self.definitions.firm_code(firm);
+        let position: [Cell<'_>; 2] = [(&firm).into(), Decimal::quantity(net, scale).into()];
+        let cells = [&settlement[..], &position].concat();
+        self.out.row(Table::Positions, &self.location, &cells);
+    }
+
     /// Writes a trade when its second side arrives.
     fn trade(&mut self, to: &Delivery, executed: &Executed, order: &LiveOrder) {
         let this_side = MatchSide {
@@ -356,7 +379,21 @@ impl EventSink for Rows {
         }
     }
 
+    fn final_position(&mut self, instrument: InstrumentId, firm: FirmId, net: i128) {
+        self.settlement_row(instrument, Some((firm, net)));
+    }
+
     fn control(&mut self, control: &Control) {
+        match *control {
+            Control::InstrumentExpired { instrument } => {
+                self.definitions.expired(instrument, &self.location)
+            }
+            Control::InstrumentSettled { instrument, price } => {
+                self.settlement_price = price;
+                self.settlement_row(instrument, None);
+            }
+            _ => {}
+        }
         self.location.day.follow(control);
         self.begin_if_selected();
         self.audit

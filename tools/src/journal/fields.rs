@@ -6,6 +6,7 @@ use lockstep_api::config::definition::InstrumentFields;
 use lockstep_record::command::visit_fields;
 use lockstep_record::field::FieldValue;
 use lockstep_record::{Kind, Part, PartTag, Policy, Record};
+use lockstep_runtime::notation::Decimal;
 use serde_json::{Map, Value};
 use std::fmt::Write;
 use std::net::Ipv6Addr;
@@ -117,6 +118,10 @@ enum PartValue {
     Guard,
     /// A list of u32 values.
     List,
+    /// Price decimals and quantity exponent.
+    Scale,
+    /// A currency and its value in the limit currency.
+    Rate,
     /// Never shown.
     Secret,
     /// An idempotency key. The fields after it are not shown.
@@ -133,7 +138,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::MAX_FLOOR => ("max_floor", Integer),
         PartTag::PRICE_TYPE => ("price_type", Text),
         PartTag::PEG_OFFSET => ("peg_offset", Signed),
-        PartTag::DISCRETION_PRICE => ("discretion_price", Integer),
+        PartTag::DISCRETION_PRICE => ("discretion_price", Signed),
         PartTag::DISCRETION_PRICE_TYPE => ("discretion_price_type", Text),
         PartTag::DISCRETION_PEG_OFFSET => ("discretion_peg_offset", Signed),
         PartTag::POST_ONLY => ("post_only", Text),
@@ -147,7 +152,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::LOCATE_BROKER => ("locate_broker", Text),
         PartTag::SIDE => ("side", Text),
         PartTag::USER_REF_IDX => ("user_ref_idx", Integer),
-        PartTag::STOP_PRICE => ("stop_price", Integer),
+        PartTag::STOP_PRICE => ("stop_price", Signed),
         PartTag::STOP_KIND => ("stop_kind", Text),
         PartTag::TRAIL_OFFSET => ("trail_offset", Signed),
         PartTag::SELF_TRADE_PREVENTION => ("self_trade_prevention", Text),
@@ -185,6 +190,19 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::FEATURE_LAST => ("feature_last", Integer),
         PartTag::FEATURE_LETTERS => ("feature_letters", Text),
         PartTag::FEATURE_VALUE => ("feature_value", Text),
+        PartTag::OPEN_ORDERS => ("open_orders", Text),
+        PartTag::INSTRUMENT => ("instrument", Text),
+        PartTag::SCALE => ("scale", PartValue::Scale),
+        PartTag::INSTRUMENT_NAME => ("instrument_name", Text),
+        PartTag::BASE_CURRENCY => ("base_currency", Text),
+        PartTag::QUOTE_CURRENCY => ("quote_currency", Text),
+        PartTag::ISIN => ("isin", Text),
+        PartTag::ORDER_QUANTITY_MAX => ("order_quantity_max", Integer),
+        PartTag::QUANTITY_EXPONENT => ("quantity_exponent", Signed),
+        PartTag::RATE => ("rate", PartValue::Rate),
+        PartTag::PRICE_MIN => ("price_min", Signed),
+        PartTag::STATIC_COLLAR_TICKS => ("static_collar_ticks", Integer),
+        PartTag::DYNAMIC_COLLAR_TICKS => ("dynamic_collar_ticks", Integer),
         PartTag::FENCING => ("fencing", Text),
         _ => (InstrumentFields::part_key(tag)?, Integer),
     })
@@ -201,7 +219,18 @@ pub fn part_value(part: &Part<'_>) -> Value {
     match part_known(part.tag) {
         Some((_, PartValue::Text)) => trimmed(part.value).into(),
         Some((_, PartValue::Integer)) => integer(part).map_or_else(hex, Value::from),
-        Some((_, PartValue::Signed)) => part.i32().map_or_else(hex, Value::from),
+        Some((_, PartValue::Signed)) => signed(part).map_or_else(hex, Value::from),
+        Some((_, PartValue::Scale)) => match *part.value {
+            [decimals, exponent] => format!("{decimals}:{}", exponent as i8).into(),
+            _ => hex(),
+        },
+        Some((_, PartValue::Rate)) => match part.value.as_chunks::<8>() {
+            ([currency, rate], []) => {
+                let rate = Decimal::new(u64::from_le_bytes(*rate).into(), -9).trimmed();
+                format!("{}:{rate}", trimmed(currency)).into()
+            }
+            _ => hex(),
+        },
         Some((_, PartValue::Key)) => lockstep_record::Idempotency::decode(part.value)
             .map_or_else(hex, |part| part.key.to_string().into()),
         Some((_, PartValue::Band)) => part
@@ -227,6 +256,13 @@ pub fn part_value(part: &Part<'_>) -> Value {
         Some((_, PartValue::Secret)) => lockstep_runtime::notation::WITHHELD.into(),
         None => hex(),
     }
+}
+
+fn signed(part: &Part<'_>) -> Option<i64> {
+    part.u8()
+        .map(|byte| i64::from(byte as i8))
+        .or_else(|| part.i32().map(i64::from))
+        .or_else(|| part.i64())
 }
 
 fn integer(part: &Part<'_>) -> Option<u64> {

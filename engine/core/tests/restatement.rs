@@ -168,11 +168,7 @@ fn trading_terms_precede_the_response_if_the_instrument_exists() {
     let mut driver = venue();
     driver.send(&[activate("quantity_max", 500), activate("price_max", 70_000)]);
     let mut ask = |name: &str| {
-        let query = command(
-            1,
-            1,
-            lockstep_record::command::AccountQuery { _reserved: 0 },
-        );
+        let query = command(1, 1, command::AccountQuery { _reserved: 0 });
         driver.send(&[query.option(PartTag::INSTRUMENT, format!("{name:32}").as_str())])
     };
     let terms = TradingTerms {

@@ -41,7 +41,7 @@ trade 500 BTC-USD 250000.01
 trade 1.5 ETH-BTC 0.03125
 trade 5000000000 SHIB-USDT 0.00001234
 
-lockstep admin define instrument POWER --id 4 --price-decimals 2 --quantity-decimals 1 --tick-size 0.01 --price-min -500
+lockstep admin define instrument --symbol POWER --price-decimals 2 --quantity-decimals 1 --tick-size 0.01 --price-min -500
 trade 0.1 POWER -5.25
 trade 0.2 POWER -0.01
 trade 0.3 POWER 0
@@ -51,11 +51,11 @@ for price in -5.25 -0.01 0; do
     lockstep admin --yes set-state trading POWER
 done
 
-lockstep admin define instrument RAIN --id 5 --price-decimals 2 --tick-size 0.01 --expires-at 2099-01-01T00:00:00Z
+lockstep admin define instrument --symbol RAIN --price-decimals 2 --tick-size 0.01 --expires-at 2099-01-01T00:00:00Z
 trade 40 RAIN 0.62
 alfa buy 5 RAIN 0.10 --time-in-force gtc
 # A loaded machine may take so long that the time has passed, which is refused.
-for i in $(seq 30); do lockstep admin define instrument RAIN --expires-at $(date -u -d "$i seconds" +%FT%TZ) && break; done
+for i in $(seq 30); do lockstep admin define instrument --symbol RAIN --expires-at $(date -u -d "$i seconds" +%FT%TZ) && break; done
 for i in $(seq 600); do lockstep admin show orders ALFA01 | grep -q RAIN || break; sleep 0.1; done
 exits 1 alfa buy 1 RAIN 0.62
 lockstep admin --yes settle RAIN 1
@@ -137,8 +137,8 @@ fn every_scale_and_sign_trades_with_exact_decimals() {
         "{executions:?}"
     );
     let positions = rows(
-        &table("settlements"),
-        &["symbol", "price", "firm", "position"],
+        &table("positions"),
+        &["symbol", "settlement_price", "firm", "quantity"],
     );
     assert_eq!(positions, ["RAIN 1 ALFA 40", "RAIN 1 BETA -40"]);
 }

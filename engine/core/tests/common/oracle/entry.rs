@@ -190,7 +190,7 @@ impl Oracle {
             .iter()
             .enumerate()
             .filter(|(at, order)| Some(*at) != without && !order.waits());
-        let levels: std::collections::BTreeSet<_> = others
+        let levels: BTreeSet<_> = others
             .map(|(_, order)| {
                 let (instrument, buy, _, hidden, _) = place(&order.terms);
                 (

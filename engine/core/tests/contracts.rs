@@ -237,6 +237,25 @@ fn a_locate_is_reused_on_a_later_day_but_an_id_never() {
     assert_eq!(state(new), state(fresh));
 }
 
+#[test]
+fn a_roll_deletes_a_contract_only_when_its_orders_are_gone() {
+    let mut driver = traded();
+    let named = |command: Command| command.option(PartTag::INSTRUMENT_NAME, *b"WHO-WINS-2027");
+    driver.send(&[named(define_contract(70_000, WINS, EXPIRY))]);
+    let retire = crate::risk::retire(70_000);
+    driver.send(&[retire, settle_instrument(70_000, 0), roll_day(20_250_102)]);
+    assert_eq!(locate(&driver, 70_000), Some(3));
+    let successor = named(define_instrument(70_002, WINS, 100, 1));
+    let first = define_instrument(70_001, b"OTHER   ", 100, 1);
+    driver.send(&[roll_day(20_250_103), first]);
+    assert_eq!(refusal(&mut driver, successor), None);
+    let locates = [70_000, 70_001, 70_002].map(|id| locate(&driver, id));
+    assert_eq!(locates, [None, Some(3), Some(4)]);
+    assert_eq!(driver.machine.positions().count(), 0);
+    assert_eq!(driver.machine.breakable_trades().count(), 0);
+    driver.reload().unwrap();
+}
+
 /// Regression: an unknown id resolved to locate 0, which a mass cancel reads as "all instruments".
 #[test]
 fn a_mass_cancel_in_an_unknown_instrument_cancels_nothing() {

@@ -184,3 +184,40 @@ fn longest_batch_of_a_roll() {
         );
     }
 }
+
+/// The time of a roll that deletes 5,000 settled contracts of 10,000.
+fn roll_with_deletions() -> Duration {
+    let bounds = SetBounds {
+        open_orders_max: 64,
+        instruments_max: 10_000,
+        sessions_max: 1,
+        firms_max: 1,
+        price_levels_max: 64,
+        _reserved: [0; 12],
+    };
+    let mut driver = Driver::default();
+    driver.send(&[
+        operator(bounds),
+        risk_bounds(10_000, 0, 0),
+        open_day(20_250_101),
+    ]);
+    let list = |id| define_contract(id, &crate::symbol(id), DEADLINE << (id % 2));
+    driver.send(&(1..=10_000).map(list).collect::<Vec<_>>());
+    driver.timestamp = DEADLINE;
+    driver.send(
+        &(1..=5_000)
+            .map(|at| settle_instrument(2 * at, 0))
+            .collect::<Vec<_>>(),
+    );
+    let roll = [roll_day(20_250_102)].into_iter();
+    let time = timed(&mut driver, roll, &mut Counts::default());
+    assert_eq!(driver.machine.instruments().count(), 5_000);
+    time
+}
+
+#[test]
+#[ignore = "a measurement for a release build"]
+fn roll_that_deletes_contracts() {
+    let time = (0..3).map(|_| roll_with_deletions()).min();
+    println!("a roll that deletes 5,000 of 10,000 contracts: {time:?}");
+}

@@ -132,6 +132,21 @@ fn a_retired_id_is_refused_as_retired() {
     }
 }
 
+#[test]
+fn a_commit_counts_its_own_listings_against_the_capacity() {
+    let mut driver = venue();
+    let list = |at: u8| define_instrument(70_000 + u32::from(at), &[b'C' + at; 8], 100, 1);
+    // The first is defined twice, and needs only one of the six free locates.
+    let listings: Vec<_> = [0].into_iter().chain(0..7).map(list).collect();
+    let revision = driver.machine.definition_revision();
+    driver.send(&staged(&listings));
+    assert_eq!(
+        commit(&mut driver, revision, 8),
+        Some(Refusal::InstrumentCapacity)
+    );
+    assert_eq!(driver.machine.refused_definition(), Some(7));
+}
+
 /// A definition of one of few ids and names, so that records often depend on or contradict each other.
 fn random_definition(random: &mut Random) -> Command {
     let mut below = |end: u64| random.below(end) as u32;

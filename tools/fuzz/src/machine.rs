@@ -558,6 +558,14 @@ pub mod apply_orders {
                     operator,
                 )
             }
+            _ if choice < 20 => record(
+                &SettleInstrument {
+                    price: amount(script).cast_signed(),
+                    instrument,
+                    _reserved: 0,
+                },
+                operator,
+            ),
             _ if choice < 40 => record(
                 &RetireInstrument {
                     instrument,

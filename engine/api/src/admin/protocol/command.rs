@@ -213,7 +213,7 @@ commands! {
         #[command(name = "sessions")]
         ShowSessions -> Vec<SessionView>, VIEW;
 
-        /// All instruments, by id.
+        /// All instruments, by locate.
         #[command(name = "instruments")]
         ShowInstruments -> Vec<InstrumentView>, VIEW;
 

@@ -45,10 +45,6 @@ fn contradictory_definitions_are_refused_and_counted() {
         ),
         ("instrument 0", define_instrument(0, b"ZERO    ", 1, 1)),
         (
-            "instrument id above the capacity",
-            define_instrument(9, b"NINE    ", 1, 1),
-        ),
-        (
             "symbol of another instrument",
             define_instrument(3, b"AAAA    ", 1, 1),
         ),

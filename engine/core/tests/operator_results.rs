@@ -145,9 +145,9 @@ fn result_requires_request_number_and_changes_digest() {
 
 #[test]
 fn refusals_keep_their_numbers() {
-    // The numbers 37 to 39 and 47 to 49 are unassigned.
-    let numbers = (1..=36_usize).chain(40..=46).chain(50..);
-    for (number, refusal) in numbers.zip(Refusal::ALL) {
+    // The numbers in between are unassigned.
+    let ranges = [1..=36, 40..=46, 50..=55, 57..=59, 63..=usize::MAX];
+    for (number, refusal) in ranges.into_iter().flatten().zip(Refusal::ALL) {
         assert_eq!(*refusal as usize, number);
         assert_eq!(Refusal::from_u16(*refusal as u16), Some(*refusal));
     }

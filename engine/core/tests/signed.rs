@@ -160,3 +160,41 @@ fn invalid_definitions_are_refused() {
     driver.send(&[order(1, 1, b'B', 1, 100)]);
     assert_eq!(refusal(&mut driver, define(0)), Some(Refusal::LiveOrders));
 }
+
+/// With eight decimals, OUCH's market value 200,000.0000 reads 20.00000000.
+#[test]
+fn only_one_value_means_market_with_other_price_decimals() {
+    let mut driver = venue();
+    let define = define_instrument(1, b"AAAA    ", 100, 1).option(PartTag::SCALE, [8, 0]);
+    driver.send(&[set_reference(1, 10_000), define]);
+    let reference = driver.machine.auction(POWER).unwrap().reference_price;
+    assert_eq!(reference, None, "1.0000 must not become 0.00010000");
+    driver.send(&[order(2, 1, b'B', 5, 10_000), order(1, 1, b'S', 1, 20_000)]);
+    let twenty = 2_000_000_000;
+    let stop = order(1, 3, b'S', 1, twenty).option(PartTag::STOP_PRICE, 100i64.to_le_bytes());
+    let replacement = command(1, 1, replace(1, 4, 1, twenty));
+    let requests = [
+        order(1, 2, b'S', 1, twenty),
+        stop,
+        replacement,
+        order(1, 5, b'S', 1, MARKET),
+    ];
+    let wanted = [
+        "rejected #2 0x1D",
+        "rejected #3 0x1D",
+        "canceled #1 1 U",
+        "executed #5 1 @10000 R",
+    ];
+    assert_eq!(messages(&mut driver, &requests), wanted);
+    driver.send(&[
+        set_state(1, b'C'),
+        set_state(1, b'P'),
+        order(1, 6, b'S', 1, MARKET),
+    ]);
+    let waiting = driver
+        .machine
+        .book_orders(POWER, Side::Sell)
+        .next()
+        .unwrap();
+    assert_eq!(waiting.price, Price(MARKET));
+}

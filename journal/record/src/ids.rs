@@ -62,14 +62,33 @@ impl SessionId {
 impl Price {
     /// "No price" in a record's field. It is below every valid price.
     pub const NONE: Self = Self(i64::MIN);
-    /// 200,000.0000: the price reported for a market order that is waiting for an auction.
-    pub const MARKET: Self = Self(2_000_000_000);
+    /// Means "market" on every instrument.
+    pub const MARKET: Self = Self(0x7FFF_FFFF);
+    /// OUCH's other market value, 200,000.0000. It means "market" only with four price decimals: with eight it reads
+    /// 20.00000000, which is a plausible limit.
+    const MARKET_FOUR_DECIMALS: Self = Self(2_000_000_000);
 
-    /// Returns whether this price means "market". Only two values do. Any other price above the highest limit price is
-    /// invalid: treating it as "market" would let a mistyped limit order trade through its limit.
+    /// The price that the venue reports for a market order that is waiting for an auction.
+    pub const fn market(scale: crate::Scale) -> Self {
+        if scale.price_decimals() == crate::Scale::DEFAULT.price_decimals() {
+            Self::MARKET_FOUR_DECIMALS
+        } else {
+            Self::MARKET
+        }
+    }
+
+    /// Returns whether the price of a request means "market" on an instrument with this scale. Any other price above
+    /// the highest limit price is invalid: treating it as "market" would let a mistyped limit order trade through its
+    /// limit.
+    pub const fn means_market(self, scale: crate::Scale) -> bool {
+        self.0 == Self::MARKET.0 || self.0 == Self::market(scale).0
+    }
+
+    /// Returns whether an *accepted* order with this price is a market order. Neither value is a valid limit in any
+    /// scale. For a request, use [`Self::means_market`].
     #[inline(always)]
     pub const fn is_market(self) -> bool {
-        self.0 == Self::MARKET.0 || self.0 == 0x7FFF_FFFF
+        self.0 == Self::MARKET.0 || self.0 == Self::MARKET_FOUR_DECIMALS.0
     }
 }
 

@@ -248,7 +248,8 @@ impl StateMachine {
         // The origin is not positive, so a price is never above its height.
         let height = instrument.grid().height(request.price);
         if height > self.features.fast_price_max {
-            if Price(request.price).is_market() && options.post_only != b'P' {
+            let scale = self.directory.get(Locate(instrument.book.id)).data.scale;
+            if Price(request.price).means_market(scale) && options.post_only != b'P' {
                 return Ok((Limit::Market, None));
             }
             if !self.is_valid_price(instrument, request.price) {

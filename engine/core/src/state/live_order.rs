@@ -39,7 +39,7 @@ impl StateMachine {
             return self.limit_of(slot);
         }
         if order.book_kind() != BookKind::Continuous && self.pool.is_at_market(order) {
-            return Price::MARKET.0;
+            return Price::market(self.directory.get(order.instrument()).data.scale).0;
         }
         self.instruments
             .get(order.instrument())

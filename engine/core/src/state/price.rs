@@ -6,6 +6,10 @@
 use crate::book::TICK_MAX;
 use crate::state::features::PRICE_CEILING;
 use core::fmt;
+use lockstep_record::{Price, Scale};
+
+// No limit price is a market value.
+const _: () = assert!(PRICE_CEILING.cast_signed() < Price::market(Scale::DEFAULT).0);
 
 /// An `Option` of a price in 4 bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -14,6 +14,7 @@ const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::OPERATOR_REQUEST,
     PartTag::PERMITTED_FIRM,
     PartTag::TICK_BAND,
+    PartTag::PRICE_MIN,
     PartTag::SCALE,
     PartTag::INSTRUMENT_NAME,
     PartTag::BASE_CURRENCY,

@@ -237,3 +237,13 @@ fn account_query_is_1_byte_or_3_or_6() {
     });
     assert_eq!(message.appendage().user_ref_idx(), 9);
 }
+
+#[test]
+fn a_negative_price_is_twos_complement() {
+    let mut bytes = concat(&[&order_fields(), &[0, 0]]);
+    bytes[18..26].copy_from_slice(&[0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0x32, 0xEC]);
+    match Inbound::parse(&bytes) {
+        Ok(Inbound::EnterOrder(order)) => assert_eq!(order.price(), Price(-52_500)),
+        other => panic!("{other:?}"),
+    }
+}

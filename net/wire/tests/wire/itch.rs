@@ -38,6 +38,9 @@ fn an_added_order_is_36_bytes() {
         Ok(Message::AddOrder(view)) => assert_eq!(view.values(), order),
         other => panic!("{other:?}"),
     }
+    let price = -52_500;
+    AddOrder { price, ..order }.encode(&mut out);
+    assert_eq!(out[32..36], [0xFF, 0xFF, 0x32, 0xEC], "two's complement");
 }
 
 #[test]

@@ -244,7 +244,7 @@ impl Oracle {
             !b"YAN".contains(&terms.display),
             RejectReason::InvalidDisplay,
         )?;
-        let is_market = [MARKET, 0x7FFF_FFFF].contains(&terms.price);
+        let is_market = [instrument.market(), 0x7FFF_FFFF].contains(&terms.price);
         let (floor, random) = (options.integer(5), options.integer(13));
         let bad = terms.time_in_force == b'3'
             || hidden(terms)

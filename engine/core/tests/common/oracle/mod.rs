@@ -204,6 +204,18 @@ pub struct Oracle {
 const MARKET: i64 = 2_000_000_000;
 
 impl Instrument {
+    /// The value that is reported for a market order in an auction.
+    fn market(&self) -> i64 {
+        match self.units.scale().price_decimals() {
+            4 => MARKET,
+            _ => 0x7FFF_FFFF,
+        }
+    }
+
+    fn reported(&self, price: i64) -> i64 {
+        if price < MARKET { price } else { self.market() }
+    }
+
     fn lowest(&self) -> i64 {
         self.price_min.unwrap_or(self.tick_size)
     }
@@ -441,7 +453,7 @@ impl Oracle {
                 o.session,
                 number,
                 index,
-                o.price().min(MARKET),
+                self.instruments[&instrument].reported(o.price()),
                 (o.open, o.shown()),
                 o.executed,
                 reference,

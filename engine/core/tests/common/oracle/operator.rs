@@ -12,6 +12,7 @@ impl Oracle {
             (256..=264).contains(&tag)
                 || tag == PartTag::TIME_ZONE.0
                 || (270..=275).contains(&tag)
+                || (330..=332).contains(&tag)
                 || (335..=342).contains(&tag)
                 || [280, 290, 291, 292, 293, 294, 300, 310].contains(&tag)
         };

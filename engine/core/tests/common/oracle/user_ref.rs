@@ -81,7 +81,7 @@ impl Oracle {
             (terms.quantity, terms.options) = (order.open, options.into_iter().collect());
             // A market order that waits for an auction does not keep the value that it was entered with.
             if order.stop.is_none() && order.peg.is_none() {
-                terms.price = order.price().min(MARKET);
+                terms.price = self.instruments[&terms.instrument].reported(order.price());
             }
             self.emit(session, Message::OpenOrder(order.executed, terms));
         }

@@ -5,7 +5,7 @@
 //! offsets are checked at compile time, and `_reserved` fields are written as zeros.
 //!
 //! Client requests use the field names, letters and units of OUCH 5.0, documented in
-//! `lockstep_wire::ouch`; prices are in 1/10,000. In operator records, `session`, `firm` and
+//! `lockstep_wire::ouch`; prices and quantities are in their instrument's units. In operator records, `session`, `firm` and
 //! `instrument` are the ids assigned by [`DefineSession`], [`DefineFirm`] and [`DefineInstrument`].
 //! `docs/matching.md` specifies the effect of each command.
 

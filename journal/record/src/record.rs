@@ -94,7 +94,7 @@ impl PartTag {
     pub const MAX_FLOOR: Self = Self(5);
     /// A letter: `L` limit, `R` primary peg, `P` market peg, `M` or `m` midpoint peg.
     pub const PRICE_TYPE: Self = Self(6);
-    /// i32: added to the peg's reference price, in 1/10,000.
+    /// i32: added to the peg's reference price.
     pub const PEG_OFFSET: Self = Self(7);
     /// i64. Discretion is not supported; only the default value is accepted.
     pub const DISCRETION_PRICE: Self = Self(9);
@@ -125,11 +125,11 @@ impl PartTag {
     /// u8: the channel; each channel of a session has its own UserRefNums.
     pub const USER_REF_IDX: Self = Self(28);
     // The venue's own options.
-    /// i64: the trigger price of a stop order, in 1/10,000.
+    /// i64: the trigger price of a stop order.
     pub const STOP_PRICE: Self = Self(200);
     /// A letter: `N` none, `S` stop, `T` trailing stop.
     pub const STOP_KIND: Self = Self(201);
-    /// i32: the distance of a trailing stop's trigger from the best trade price, in 1/10,000.
+    /// i32: the distance of a trailing stop's trigger from the best trade price.
     pub const TRAIL_OFFSET: Self = Self(202);
     /// A letter: `N` cancel newest, `O` cancel oldest, `B` cancel both, `D` decrement.
     pub const SELF_TRADE_PREVENTION: Self = Self(203);
@@ -169,7 +169,7 @@ impl PartTag {
     /// u32: time between two indications during an auction, in ms; 0 or absent = only one, at the beginning.
     pub const INDICATION_INTERVAL: Self = Self(275);
     /// A tick table band in an instrument's definition: u32 lowest price, u32 tick size, both in
-    /// 1/10,000. Repeatable, in ascending order of price.
+    /// price units. Repeatable, in ascending order of price.
     pub const TICK_BAND: Self = Self(280);
     /// u8 price decimals, i8 quantity exponent; absent = 4 and 0. See [`crate::Scale`].
     pub const SCALE: Self = Self(335);

@@ -112,7 +112,8 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
         let mut out = vec![0; RECORD_LENGTH_MAX];
         let mut writer = RecordWriter::new(&mut out, operator, &body);
         if instrument == 2 {
-            // This instrument uses pro-rata allocation.
+            // This instrument has a quantity decimal, so it takes the largest quantities, and uses pro-rata allocation.
+            writer.part(PartTag::SCALE, Policy::Halt, &[4, 0xFF]);
             writer.part(PartTag::ALLOCATION, Policy::Halt, b"P");
             writer.part(
                 PartTag::ALLOCATION_MINIMUM,
@@ -256,7 +257,7 @@ pub mod apply_raw {
 
     const KINDS: &[u16] = &[
         1, 2, 3, 16, 17, 18, 19, 20, 21, 22, 23, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 79, 80,
-        81, 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 99, 102,
+        81, 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 99, 102, 104,
     ];
 
     fn body_length(kind: u16) -> usize {
@@ -289,7 +290,7 @@ pub mod apply_raw {
         for _ in 0..shape >> 6 {
             // Logins and operators' records have tags from 256 on.
             let first_tag = if kind == 1 || kind >= 64 { 256 } else { 0 };
-            let (tag, value) = (first_tag + u16::from(script.u8()), script.u8() % 10);
+            let (tag, value) = (first_tag + u16::from(script.u8()), script.u8() % 17);
             let mut part = [0; 32];
             let policy = script.pick(&[Policy::Ignore, Policy::Reject, Policy::Halt]);
             let value = script.take(usize::from(value));
@@ -374,7 +375,19 @@ pub mod apply_orders {
     use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
 
     const SIDES: &[u8] = b"BSBSBSTEQ";
-    const QUANTITIES: &[u32] = &[1, 10, 10, 20, 50, 100, 999_990, 0, 1_000_000, u32::MAX];
+    const QUANTITIES: &[u32] = &[
+        1,
+        10,
+        10,
+        20,
+        50,
+        100,
+        999_990,
+        0,
+        1_000_000,
+        2_147_483_640,
+        u32::MAX,
+    ];
     const MARKET: i64 = 2_000_000_000;
 
     fn price(script: &mut Script<'_>) -> i64 {

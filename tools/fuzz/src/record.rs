@@ -45,7 +45,7 @@ pub mod record {
         Login Logout Disconnect EnterOrder ReplaceOrder CancelOrder ModifyOrder MassCancel
         DisableEntry EnableEntry AccountQuery SetBounds DefineFirm DefineSession DefineInstrument
         DayOpen DayRoll DayClose SetInstrumentState StartAuction SetSchedule SetReferencePrice SetDayTimes
-        SetEntryState OperatorMassCancel OperatorCancel BreakTrade SetLimits SetThrottle SetProtection
+        SetEntryState OperatorMassCancel OperatorCancel BreakTrade SetLimits SetRates SetThrottle SetProtection
         ResetProtection SetPosition RetireInstrument SettleInstrument SetRiskBounds SetGrace Handover SetCalendar
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand
         ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect

@@ -4,7 +4,7 @@
 
 use super::fields::word;
 use lockstep_api::config::definition::InstrumentFields;
-use lockstep_record::{Price, Scale};
+use lockstep_record::{Kind, PartTag, Price, Record, ReferenceData, Scale};
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{Decimal, clock_time, duration, escaped, short_price};
 use serde_json::Value;
@@ -28,6 +28,19 @@ pub fn decimals<'a>(
         Some((name.to_owned(), Value::from(scaled(name, value, scale)?)))
     });
     scale.map_or(Value::Null, |_| decimals.collect())
+}
+
+/// The scale that a record states itself: that of a definition, or the unit of the quantities in a limit.
+pub fn own_scale(record: &Record<'_>) -> Option<Scale> {
+    match record.header().kind {
+        Kind::DEFINE_INSTRUMENT => ReferenceData::read(record.parts()).map(|data| data.scale),
+        Kind::SET_LIMITS | Kind::SET_PROTECTION => {
+            let part = record.parts().find(PartTag::QUANTITY_EXPONENT);
+            let exponent = part.map_or(Some(0), |part| part.u8())?;
+            Scale::from_bytes([Scale::DEFAULT.price_decimals(), exponent])
+        }
+        _ => None,
+    }
 }
 
 /// A price or quantity whose scale is unknown, marked so that it is not taken for a decimal.
@@ -63,7 +76,8 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
         | "discretion_peg_offset" => price(units),
         "quantity" | "open" | "executed" | "lot_size" | "min_quantity" | "max_floor"
         | "random_reserves" | "decrement" | "quantity_prevented" | "display_quantity"
-        | "open_quantity" | "allocation_minimum" | "position" => match scale {
+        | "open_quantity" | "allocation_minimum" | "position" | "order_quantity_max"
+        | "quantity_max" | "long_max" | "short_max" | "gross_max" => match scale {
             Some(scale) => Decimal::quantity(units, scale).trimmed().to_string(),
             None => unscaled(units),
         },

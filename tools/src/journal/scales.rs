@@ -8,11 +8,9 @@ use super::replay::Extent;
 use super::start::{self, newest_snapshot};
 use lockstep_feed::ledger::Ledger;
 use lockstep_journal::BatchHeader;
-use lockstep_record::command::{
-    CancelOrder, DefineInstrument, EnterOrder, ModifyOrder, ReplaceOrder,
-};
+use lockstep_record::command::{CancelOrder, EnterOrder, ModifyOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{InstrumentId, Record, ReferenceData, Scale, Sequence};
+use lockstep_record::{InstrumentId, Record, Scale, Sequence};
 use lockstep_storage::replay::Replayer;
 
 /// `ledger` must be in the state before the record. `None` if the record names no known instrument or live order, and
@@ -28,8 +26,8 @@ pub fn scale_of_record(record: &Record<'_>, ledger: &Ledger) -> Option<Scale> {
         of_order(cancel.user_ref_num.to_native())
     } else if let Some(modify) = record.body::<ModifyOrder>() {
         of_order(modify.user_ref_num.to_native())
-    } else if record.body::<DefineInstrument>().is_some() {
-        return ReferenceData::read(record.parts()).map(|data| data.scale);
+    } else if let Some(scale) = super::readable::own_scale(record) {
+        Some(scale)
     } else {
         instrument_of(record).and_then(|id| scales.of(InstrumentId(id)))
     };

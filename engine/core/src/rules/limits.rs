@@ -127,7 +127,7 @@ pub(crate) struct IncomingOrder {
     pub firm: FirmId,
     pub instrument: Locate,
     pub side: Side,
-    /// In 1/10,000. See [`StateMachine::valuation`].
+    /// See [`StateMachine::valuation`].
     pub price: u64,
     /// Total quantity of the replace chain.
     pub total: u32,

@@ -21,7 +21,7 @@ pub(crate) struct Extension {
     pub refreshed: u32,
     /// Open quantity that is not displayed.
     pub reserve: u32,
-    /// The price at which a waiting stop or a pegged order counts against limits, in 1/10,000; 0 for other orders.
+    /// The price at which a waiting stop or a pegged order counts against limits; 0 for other orders.
     pub valuation: u32,
     /// Slot of its order.
     pub slot: u32,

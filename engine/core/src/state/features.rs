@@ -6,7 +6,7 @@
 //!
 //! These values apply to new requests. Existing orders are checked against `PRICE_CEILING` and
 //! `QUANTITY_CEILING`.
-/// Hard maximum of a limit price, in 1/10,000. It comes from OUCH, and no feature raises it.
+/// Hard maximum of a limit price, in its instrument's units. It comes from OUCH, and no feature raises it.
 pub const PRICE_CEILING: u64 = 1_999_999_900;
 /// Hard maximum of an order's quantity over its replace chain, in its instrument's units. Rankings store it as an `i32`.
 pub const QUANTITY_CEILING: u32 = i32::MAX as u32;

@@ -19,7 +19,7 @@ use lockstep_record::{InstrumentId, Locate};
 #[repr(C, align(64))]
 pub(crate) struct Instrument {
     pub book: Book,
-    /// In 1/10,000; 0 = the instrument is not defined.
+    /// 0 = the instrument is not defined.
     pub tick_size: u32,
     /// The price of tick 0; see [`Grid`].
     pub origin: i32,

@@ -16,7 +16,7 @@ pub enum FeatureType {
     Flag = b'F',
     /// A whole number.
     Number = b'N',
-    /// A price in 1/10,000, displayed and entered as a decimal.
+    /// A real price in 1/10,000, displayed and entered as a decimal.
     Price = b'P',
 }
 

@@ -15,7 +15,6 @@ pub const TICK_BANDS_MAX: usize = 20;
 /// The tick size from a price up to the next band.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TickBand {
-    /// In 1/10,000.
     pub from_price: u32,
     pub tick_size: u32,
 }

@@ -12,7 +12,7 @@ use lockstep_api::admin::protocol::{
     LevelView, OrderView, RecordOutcome, Reply, SessionView, StatusView, TransferView,
 };
 use lockstep_record::command::SetInstrumentState;
-use lockstep_record::{Kind, Record, ReferenceData, Scale};
+use lockstep_record::{Record, Scale};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
@@ -349,9 +349,7 @@ fn record_fields(applied: &Applied) -> String {
     }
     let scale = match applied.scale.as_deref() {
         Some(&[decimals, exponent]) => Scale::new(decimals.cast_unsigned(), exponent),
-        _ => ReferenceData::read(record.parts())
-            .filter(|_| record.header().kind == Kind::DEFINE_INSTRUMENT)
-            .map(|data| data.scale),
+        _ => readable::own_scale(&record),
     };
     let mut words: Vec<String> = fields::body(&record)
         .unwrap_or_default()

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::state::order::PackedOptions;
+use crate::{DirectoryEntry, Rates};
+use lockstep_record::{Currency, InstrumentName, Isin, Scale};
 
 fn peg(machine: &mut StateMachine) -> &mut Peg {
     let slot = machine.pool.find(1 << 8, 7);
@@ -40,6 +42,16 @@ fn position(machine: &mut StateMachine) -> &mut Position {
     positions.find_mut(FirmId(1), Locate(1)).unwrap()
 }
 
+fn with_entry(machine: &mut StateMachine, change: fn(&mut DirectoryEntry)) {
+    let mut entry = *machine.directory.get(Locate(1));
+    change(&mut entry);
+    machine.directory.set(Locate(1), entry);
+}
+
+fn usd() -> Currency {
+    Currency::new(b"USD").unwrap()
+}
+
 /// Changes the only trade in the state.
 fn with_trade(machine: &mut StateMachine, change: fn(&mut Trade)) {
     let mut trade = *machine.risk.trades.get(1).unwrap();
@@ -55,6 +67,24 @@ fn every_field_changes_the_hash() {
         |m| m.bounds.sessions_max += 1,
         |m| m.bounds.firms_max += 1,
         |m| m.bounds.price_levels_max += 1,
+        |m| m.directory.set_used(Locate(1), false),
+        |m| with_entry(m, |entry| entry.quantity_max += 1),
+        |m| with_entry(m, |entry| entry.data.scale = Scale::new(4, 1).unwrap()),
+        |m| {
+            with_entry(m, |entry| {
+                entry.data.name = InstrumentName::new(b"A").unwrap()
+            })
+        },
+        |m| with_entry(m, |entry| entry.data.base_currency = usd()),
+        |m| with_entry(m, |entry| entry.data.quote_currency = usd()),
+        |m| {
+            with_entry(m, |entry| {
+                entry.data.isin = Isin::new(b"US0378331005").unwrap()
+            })
+        },
+        |m| m.store_rates(Rates::new(usd(), []).unwrap()),
+        |m| m.store_rates(Rates::new(usd(), [(Currency::new(b"EUR").unwrap(), 1)]).unwrap()),
+        |m| m.risk.session_mut(SessionId(1)).limits.quantity_exponent += 1,
         |m| m.features.set_version += 1,
         |m| m.features.price_max += 1,
         |m| m.features.quantity_max += 1,

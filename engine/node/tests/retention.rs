@@ -80,7 +80,8 @@ fn drain(cluster: &mut Cluster, client: &mut Client) {
 }
 
 fn replay(cluster: &mut Cluster, user: &str, requested: ([u8; 10], u64)) -> Client {
-    let leader = cluster.await_leader();
+    let is_single = cluster.nodes.len() == 1;
+    let leader = if is_single { 0 } else { cluster.await_leader() };
     let mut client = log_in(cluster, leader, user, requested);
     drain(cluster, &mut client);
     client

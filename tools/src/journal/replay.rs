@@ -105,11 +105,7 @@ pub trait LogSink: EventSink {
 impl LogSink for NullSink {}
 impl LogSink for StreamHashes {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        if machine.day().open {
-            let message = "`--show streams` needs the log from the start of the day, but the replay starts later: \
-                        restore earlier segments, or omit --from-snapshot";
-            return Err(Failure::new(ExitCode::Usage, message));
-        }
+        self.is_partial = machine.day().open;
         Ok(())
     }
 }
@@ -118,6 +114,11 @@ pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Fail
     let opened = open(arguments)?;
     let (replayed, streams) = if arguments.shows(Detail::Streams) {
         let (replayed, streams) = replay(&opened, &arguments.extent, StreamHashes::default())?;
+        if streams.is_partial {
+            let message = "`--show streams` needs the log from the start of the day, but the replay starts later: \
+                        restore earlier segments, or omit --from-snapshot";
+            return Err(Failure::new(ExitCode::Usage, message));
+        }
         (replayed, Some(streams))
     } else {
         (replay(&opened, &arguments.extent, NullSink)?.0, None)

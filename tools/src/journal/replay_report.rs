@@ -238,7 +238,7 @@ impl Report<'_> {
         for (session, stream) in &streams.sessions {
             table.row([
                 session.to_string(),
-                stream.last_number.to_string(),
+                (stream.last_number + 1 - stream.first_number).to_string(),
                 stream.bytes.to_string(),
                 hex::encode(stream.sha256()),
             ]);
@@ -304,6 +304,7 @@ impl Report<'_> {
             let rows = streams.sessions.iter().map(|(session, stream)| {
                 json!({
                     "session": session,
+                    "first_number": stream.first_number,
                     "last_number": stream.last_number,
                     "bytes": stream.bytes,
                     "sha256": hex::encode(stream.sha256()),

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 /// One session's stream of the trading day.
 #[derive(Clone, Default, Debug)]
 pub struct StreamOfDay {
+    /// Number of the day's first message.
+    pub first_number: u64,
     /// Number of the last message.
     pub last_number: u64,
     pub bytes: u64,
@@ -27,6 +29,8 @@ impl StreamOfDay {
 pub struct StreamHashes {
     pub sessions: BTreeMap<u32, StreamOfDay>,
     pub session_name: Option<[u8; 10]>,
+    /// Whether the replay began within the day, so that its first messages are missing.
+    pub is_partial: bool,
 }
 
 impl EventSink for StreamHashes {
@@ -34,14 +38,19 @@ impl EventSink for StreamHashes {
         let mut packet = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut packet);
         let stream = self.sessions.entry(to.session.0).or_default();
+        if stream.bytes == 0 {
+            stream.first_number = to.number.0;
+        }
         stream.last_number = to.number.0;
         stream.bytes += length as u64;
         stream.hash.update(&packet[..length]);
     }
 
     fn control(&mut self, control: &Control) {
-        // New streams begin at number 1.
-        if let Control::DayOpened { session_name, .. } = control {
+        if let Control::DayOpened { session_name, .. } | Control::DayRolled { session_name, .. } =
+            control
+        {
+            self.is_partial = false;
             self.sessions.clear();
             self.session_name = Some(*session_name);
         }

@@ -256,12 +256,12 @@ impl<S: Storage> Worker for HistoryWorker<S> {
             self.next_scan_ns = now.monotonic_ns + SCAN_PERIOD.as_nanos() as u64;
             return Wake::AtOnce;
         }
-        Wake::After(Duration::from_nanos(self.next_scan_ns - now.monotonic_ns))
+        Wake::WhenWoken
     }
 
-    /// A query ends the sleep.
+    /// A query ends the sleep. Otherwise it lasts until the next scan is due.
     fn sleep(&mut self, timeout: Duration) {
-        self.next = self.queries.recv_timeout(timeout).ok();
+        self.next = self.queries.recv_timeout(timeout.min(SCAN_PERIOD)).ok();
     }
 }
 

@@ -97,12 +97,14 @@ fn a_reader_sees_whole_packets_only_while_the_writer_writes() {
     let directory = tempfile::tempdir().unwrap();
     let directory = DirectStorage::open(directory.path()).unwrap();
     let mut writer = writer(&directory, Begin::Fresh);
-    writer.add_session(3).unwrap();
+    // The first flush creates the files.
+    append(&mut writer, 3, 1);
+    writer.flush_all().unwrap();
     let mut reader = live(&writer, &directory, 3);
     const COUNT: u64 = 20_000;
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            append(&mut writer, 3, COUNT);
+            append(&mut writer, 3, COUNT - 1);
             writer.flush_all().unwrap();
         });
         let mut next = 1;
@@ -146,9 +148,12 @@ fn flush_retries_after_full_disk() {
 fn unflushed_packets_are_invisible_and_bounded() {
     let directory = MemoryStorage::new();
     let mut writer = writer(&directory, Begin::Fresh);
-    append(&mut writer, 5, 10);
+    append(&mut writer, 5, 1);
+    assert!(directory.list().unwrap().is_empty());
+    writer.flush_all().unwrap();
+    append(&mut writer, 5, 9);
     let mut reader = live(&writer, &directory, 5);
-    assert_eq!(read_all(&mut reader, 5, 1), 0);
+    assert_eq!(read_all(&mut reader, 5, 1), 1);
     assert_eq!(writer.do_work().unwrap(), 1);
     assert_eq!(read_all(&mut reader, 5, 1), 10);
     let slot = writer.slot(5).unwrap();

@@ -78,7 +78,8 @@ fn venue(case: Case, instruments: u32, sessions: u32) -> Driver {
     };
     let mut commands = vec![
         operator(bounds),
-        risk_bounds(10_000, 100_000, 1),
+        // The defaults of a node.
+        risk_bounds(1 << 18, 1 << 18, 4_096),
         define_firm(1, b"ACME"),
     ];
     commands.extend((1..=sessions + 1).map(|id| define_session(id, 1, &crate::user(id))));

@@ -52,7 +52,7 @@ pub(super) struct Rolls {
     due_ns: u64,
     aim: Option<(FaultKind, RollStep)>,
     heal_ns: Option<u64>,
-    state_sync: Option<StateSync>,
+    state_sync: Option<Box<StateSync>>,
     /// One entry for each day of a run without faults.
     usage: Vec<Usage>,
 }

@@ -58,7 +58,7 @@ pub(crate) struct Trades {
     pub first_breakable: u64,
     /// Bitmap of the locates that were free when the day began. The instrument of an earlier trade with such a locate no
     /// longer exists. An image omits those trades, so it does not store the bitmap.
-    freed: [u64; LOCATE_WORDS],
+    freed: Vec<u64>,
 }
 
 const LOCATE_WORDS: usize = (u16::MAX as usize + 1) / 64;
@@ -69,7 +69,7 @@ impl Trades {
             ring: Vec::new(),
             today: 0,
             first_breakable: 0,
-            freed: [0; LOCATE_WORDS],
+            freed: Vec::new(),
         }
     }
 
@@ -83,6 +83,7 @@ impl Trades {
         if trades_max as usize == self.ring.len() {
             return;
         }
+        self.freed.resize(LOCATE_WORDS, 0);
         let before = core::mem::take(&mut self.ring);
         grow_in_steps(&mut self.ring, trades_max as usize, NO_TRADE, progress);
         // Match numbers jump when a timeline starts, so two trades may map to the same slot. The
@@ -128,6 +129,9 @@ impl Trades {
     ) {
         let previous = core::mem::replace(&mut self.today, last_match.saturating_add(1));
         self.first_breakable = if is_roll { previous } else { self.today };
+        if !self.are_kept() {
+            return;
+        }
         self.freed.fill(0);
         for Locate(locate) in free {
             self.freed[locate as usize / 64] |= 1 << (locate % 64);

@@ -29,8 +29,13 @@ fn failed(why: impl std::fmt::Display) -> Violation {
 }
 
 impl World {
-    pub(super) fn begin_state_sync(&self, from: usize, seed: u64) -> Result<StateSync, Violation> {
+    pub(super) fn begin_state_sync(
+        &self,
+        from: usize,
+        seed: u64,
+    ) -> Result<Box<StateSync>, Violation> {
         self.connect_spare(&self.machines[from], seed)
+            .map(Box::new)
             .map_err(failed)
     }
 
@@ -62,8 +67,8 @@ impl World {
     /// Copies one chunk. After the last one, compares the recovered state with the log. Returns the transfer if it continues.
     pub(super) fn continue_state_sync(
         &mut self,
-        mut sync: StateSync,
-    ) -> Result<Option<StateSync>, Violation> {
+        mut sync: Box<StateSync>,
+    ) -> Result<Option<Box<StateSync>>, Violation> {
         if let Some(wanted) = sync.receiver.wanted() {
             let Some(chunk) = sync.sender.read(0, wanted, self.now_ns).map_err(failed)? else {
                 self.trace

@@ -269,6 +269,11 @@ impl InstrumentDefinition {
                     "price_min = {value}: must be {lowest} to 0, in multiples of {step}"
                 ));
             }
+            if self.rules.has_percent_collar() {
+                return Err("price_min: collars in percent need positive prices. Set static_collar and dynamic_collar \
+                            to \"0%\", and use static_collar_ticks and dynamic_collar_ticks"
+                    .to_owned());
+            }
         }
         let bands = self.tick_bands.iter().flatten();
         let is_legal = |band: &lockstep_core::TickBand| {
@@ -476,6 +481,10 @@ mod tests {
             (
                 "price_min = -0.001",
                 "price_min = -0.001: must be -199999.985 to 0",
+            ),
+            (
+                "price_min = 0.0\ndynamic_collar = '5%'",
+                "use static_collar_ticks",
             ),
             ("isin = 'US0378331006'", "check digit"),
             ("name = 'shib'", "upper-case"),

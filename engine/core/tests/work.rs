@@ -550,3 +550,22 @@ fn orders_with_one_deadline_are_removed_in_slices() {
     assert!(steps < 2 * STEPS_MAX && events == 100, "{steps}, {events}");
     assert_eq!(venue.driver.machine.open_order_count(), 0);
 }
+
+/// An allocation needs a price without expired orders, but only the first order has to search it.
+#[test]
+fn a_pro_rata_price_is_searched_for_expired_orders_once() {
+    let _exclusive = run_exclusively();
+    let mut venue = Venue::new(b'P');
+    venue.rest(50_000, |venue, at| {
+        let order = venue.order(1, b'B', 1, 10_000);
+        with_time_in_force(order, if at % 11 == 0 { b'0' } else { b'1' })
+    });
+    venue.steps(roll_day(20_250_102));
+    let [first, second] = [(); 2].map(|()| {
+        let sell = venue.order(2, b'S', 1, 10_000);
+        let (steps, output) = venue.steps(sell);
+        assert!(output.last().unwrap().contains("executed"), "{output:?}");
+        steps
+    });
+    assert!(first > 45_000 && second < STEPS_MAX, "{first}, {second}");
+}

@@ -7,7 +7,7 @@
 
 use crate::book::Limit;
 use crate::book::allocation::Allocation;
-use crate::book::pool::{LANES, lane, side_of};
+use crate::book::pool::{LANES, Order, lane, side_of};
 use crate::rules::execution::Aggressor;
 use crate::rules::minimum::{Liquidity, Next};
 use crate::rules::outbox::Outbox;
@@ -119,30 +119,49 @@ impl StateMachine {
         let mut liquidity = Liquidity::new(self, order);
         while let Some(next) = liquidity.next(self) {
             // An allocation depends on all displayed orders at the price.
-            let (mut slot, is_whole) = match next {
-                Next::Level(level, displayed) => {
-                    (self.pool.level(level).head, displayed && is_allocated)
-                }
-                Next::Pegged(priced) => (priced.slot, false),
+            let (mut slot, whole) = match next {
+                Next::Level(level, displayed) => (
+                    self.pool.level(level).head,
+                    (displayed && is_allocated).then_some(level),
+                ),
+                Next::Pegged(priced) => (priced.slot, None),
             };
-            while slot != NONE && (is_whole || (wanted != 0 && visits != 0)) {
+            let fills = |level| {
+                order.self_trade != b'O' && self.pool.level(level).quantity >= u64::from(wanted)
+            };
+            if whole.is_some_and(|level| self.is_clean(level) && fills(level)) {
+                break;
+            }
+            while slot != NONE && (whole.is_some() || (wanted != 0 && visits != 0)) {
                 let resting = *self.pool.order(slot);
                 if !self.is_expired(slot) {
-                    let is_canceled = matches!(&next, Next::Pegged(priced) if self.exceeds_notional(priced))
-                        || (order.self_trade == b'O'
-                            && self.sessions.same_party(order.owner, resting.owner));
-                    wanted = wanted.saturating_sub(if is_canceled { 0 } else { resting.open });
+                    wanted = wanted.saturating_sub(self.absorbed(order, &resting, &next));
                     visits = visits.saturating_sub(1);
                 } else if !self.clear_one(slot, budget, out) {
                     return false;
                 }
                 slot = resting.next;
             }
+            if let Some(level) = whole {
+                self.set_clean(level);
+            }
             if wanted == 0 || visits == 0 {
                 break;
             }
         }
         true
+    }
+
+    /// The quantity that an aggressor is certain to lose before it can pass a live order.
+    fn absorbed(&self, order: &Aggressor, resting: &Order, at: &Next) -> u32 {
+        let is_over_notional = matches!(at, Next::Pegged(priced) if self.exceeds_notional(priced));
+        let is_prevented =
+            order.self_trade == b'O' && self.sessions.same_party(order.owner, resting.owner);
+        if is_over_notional || is_prevented {
+            0
+        } else {
+            resting.open
+        }
     }
 
     /// Removes the expired orders that cross in the auction that ends `state`. No other order influences its result.

@@ -3,10 +3,15 @@
 //! Nothing here is in the image: it follows from the batch's time, the sweeps and the instruments.
 
 use crate::state::machine::StateMachine;
-use crate::table::grow_table;
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use lockstep_record::event::CancelReason;
 use lockstep_record::{Locate, Timestamp};
+
+const CLEAN_LEVELS: usize = 64;
+
+/// A price level, and values that stay equal until more orders expire.
+type CleanLevel = (u32, u64, Option<Timestamp>);
 
 #[derive(Debug)]
 pub(crate) struct Expiry {
@@ -20,6 +25,8 @@ pub(crate) struct Expiry {
     /// A bit for each retired instrument that may still have orders, by locate.
     retired: Vec<u64>,
     retired_count: u32,
+    /// A direct-mapped cache of price levels without expired orders. It only saves visits, and never changes an outcome.
+    clean_levels: [CleanLevel; CLEAN_LEVELS],
 }
 
 impl Expiry {
@@ -30,6 +37,7 @@ impl Expiry {
             day_reference: 0,
             retired: Vec::new(),
             retired_count: 0,
+            clean_levels: [(NONE, 0, None); CLEAN_LEVELS],
         }
     }
 
@@ -92,6 +100,21 @@ impl StateMachine {
     pub(crate) fn first_timed_out(&self) -> Option<u32> {
         let (deadline, slot) = self.extensions.deadlines.first()?;
         (deadline <= self.expiry.horizon).then_some(slot)
+    }
+
+    fn clean_level(&self, level: u32) -> CleanLevel {
+        let horizon = self.first_timed_out().map(|_| self.expiry.horizon);
+        (level, self.expiry.day_reference, horizon)
+    }
+
+    /// Records that a price level has no expired order. Orders that join it later have not expired either.
+    pub(crate) fn set_clean(&mut self, level: u32) {
+        self.expiry.clean_levels[level as usize % CLEAN_LEVELS] = self.clean_level(level);
+    }
+
+    /// Returns whether a price level is known to have no expired order.
+    pub(crate) fn is_clean(&self, level: u32) -> bool {
+        self.expiry.clean_levels[level as usize % CLEAN_LEVELS] == self.clean_level(level)
     }
 
     /// Returns whether an instrument has orders, including expired ones that are not removed yet.

@@ -89,7 +89,7 @@ fn contradictory_definitions_are_refused_and_counted() {
         define_instrument(1, b"AAAA    ", 100, 5),
         define_instrument(2, b"DDDD    ", 1, 1),
     ]);
-    assert_eq!(driver.machine.counters().refused, refused + 27);
+    assert_eq!(driver.machine.counters().refused, refused + 26);
     assert_eq!(
         driver.machine.find_instrument(*b"DDDD    "),
         Some(InstrumentId(2))

@@ -217,7 +217,7 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
         |directory| json(directory, &["show", "instrument", "AAPL"])["definition"].clone();
     let mut wanted = definition(directory);
     assert_eq!(wanted["tick_bands"][1]["tick_size"], "0.10");
-    assert_eq!(wanted["allocation_minimum"], 20);
+    assert_eq!(wanted["allocation_minimum"], "20");
     good(
         directory,
         &[

@@ -288,7 +288,7 @@ impl Planner {
 
     fn next_key(&mut self, role: Role) -> OrderKey {
         let last = &mut self.user_refs[role.session()];
-        *last += 1;
+        *last = lockstep_client::request::user_ref_after(*last);
         let user_ref = *last;
         OrderKey { role, user_ref }
     }

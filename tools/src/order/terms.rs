@@ -50,7 +50,7 @@ impl Terms {
         let units = price.to_price(self.scale).ok().map(Price).filter(|units| {
             (price_min..=price_max).contains(units)
                 && units.0.checked_rem(tick_size.into()) == Some(0)
-                && !units.is_market()
+                && !units.means_market(self.scale)
         });
         let limits = [Price(tick_size.into()), price_min, price_max].map(|it| self.price(it));
         units.ok_or_else(|| self.invalid("price", price, limits))

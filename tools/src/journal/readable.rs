@@ -60,11 +60,13 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
         return Some(format!("{}:{}", price(from_price), price(tick_size)));
     }
     let units = value.as_number()?.as_i128()?;
+    let is_market = |units| {
+        let price = i64::try_from(units).map(Price);
+        price.is_ok_and(|price| scale.map_or(price == Price::MARKET, |s| price.means_market(s)))
+    };
     Some(match name {
         "price" if units == i128::from(Price::NONE.0) => "none".to_owned(),
-        "price" | "display_price" if i64::try_from(units).is_ok_and(|p| Price(p).is_market()) => {
-            "market".to_owned()
-        }
+        "price" | "display_price" if is_market(units) => "market".to_owned(),
         "price"
         | "display_price"
         | "stop_price"
@@ -135,7 +137,8 @@ mod tests {
         for (name, units, scale, wanted) in [
             ("price", 25_000_001, coin, "price=250000.01"),
             ("price", -525, coin, "price=-5.25"),
-            ("price", 2_000_000_000, coin, "price=market"),
+            ("price", 0x7FFF_FFFF, coin, "price=market"),
+            ("price", 2_000_000_000, shib, "price=20.00"),
             ("quantity", 1, coin, "quantity=0.00001"),
             ("price", 1234, shib, "price=0.00001234"),
             ("quantity", 5_000_000, shib, "quantity=5000000000"),

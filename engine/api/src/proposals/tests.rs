@@ -269,9 +269,9 @@ fn rates_precede_the_limits_that_need_them() {
         "{export}"
     );
     assert_eq!(venue.apply(&export, true), [""; 0]);
-    let error = venue
-        .plan("[notional]\ncurrency = \"USD\"", false)
-        .unwrap_err();
+    let plan = venue.plan("[notional]\ncurrency = \"USD\"", false).unwrap();
+    let (position, refusal) = venue.0.check_definition(plan.records()).unwrap_err();
+    let error = plan.refused(position, refusal.text()).to_string();
     assert!(
         error.contains("notional: rates.BTC 97000.5 -> none") && error.contains("no rate"),
         "{error}"
@@ -400,7 +400,11 @@ fn a_file_never_lists_an_expired_contract_again() {
     assert_eq!(venue.apply(&old, false), ["Add instrument WINS (id 4)"]);
     let is_ignored = |venue: &Venue| {
         let plan = venue.plan(&old, false).unwrap();
-        plan.is_empty() && plan.notes[0].contains("have ended are ignored: 1, first WINS")
+        plan.is_empty()
+            && plan
+                .notes
+                .concat()
+                .contains("have ended are ignored: 1, first WINS")
     };
     let settle = SettleInstrument {
         price: 0,

@@ -608,6 +608,7 @@ fn every_operators_kind_has_a_command() {
         r#"{"reset_protection":{"session":1}}"#,
         r#"{"set_position":{"firm":1,"symbol":"AAPL","position":1}}"#,
         r#"{"retire_instrument":{"symbol":"AAPL"}}"#,
+        r#"{"settle_instrument":{"symbol":"AAPL","price":"1.00"}}"#,
         r#"{"set_grace":{"grace_ns":1}}"#,
         r#"{"set_protocol_level":{"session":1,"level":1}}"#,
         r#"{"activate_feature":{"name":"price_max","value":"100.50"}}"#,
@@ -627,7 +628,7 @@ fn every_operators_kind_has_a_command() {
     }
     // Capacities, definition files, days, membership and skips have their own handlers; capability
     // reports and timelines are written by the nodes.
-    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 102, 103, 110]);
+    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 102, 103, 107, 110]);
     given.sort_unstable();
     let known = (64..=u16::MAX).filter(|kind| lockstep_record::Kind(*kind).name().is_some());
     assert_eq!(given, known.collect::<Vec<u16>>());

@@ -114,9 +114,10 @@ impl Link {
 
     fn failure(&self) -> Fatal {
         let (code, what) = match self.inbox.end {
-            Some(SessionEnd::LoginRejected(b'A')) => {
-                (ExitCode::NotPermitted, "wrong user or password".into())
-            }
+            Some(SessionEnd::LoginRejected(b'A')) => (
+                ExitCode::NotPermitted,
+                "wrong user or password, or too many logins".into(),
+            ),
             Some(SessionEnd::LoginRejected(_)) => (
                 ExitCode::CheckFailed,
                 "login rejected: no trading day is open, or no node leads".into(),

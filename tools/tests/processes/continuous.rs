@@ -125,6 +125,8 @@ fn a_trader_whose_messages_were_trimmed_has_its_orders_restated() {
     client.hang_up();
     (0..3).for_each(|_| roll(directory));
     wait_until("the first day is trimmed", || {
+        // Faster logins would exhaust the user's limit (`logins.login_period`).
+        std::thread::sleep(std::time::Duration::from_millis(500));
         let mut client = Raw::connect(venue.address);
         client.send(&login_packet(&directory.login(1, 1).expect("login")));
         matches!(client.next_packet(), Packet::Debug(text) if text.starts_with("first available"))

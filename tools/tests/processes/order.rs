@@ -46,7 +46,7 @@ trade 0.1 POWER -5.25
 trade 0.2 POWER -0.01
 trade 0.3 POWER 0
 for price in -5.25 -0.01 0; do
-    lockstep admin --yes set-state opening-auction POWER
+    lockstep admin --yes set-state volatility-auction POWER
     trade 7 POWER $price
     lockstep admin --yes set-state trading POWER
 done

@@ -458,7 +458,7 @@ fn longest_message_equals_outbound_limit() {
             writer.part(
                 spec.tag.into(),
                 Policy::Reject,
-                &[1; 8][..usize::from(spec.width)],
+                &[1; 32][..usize::from(spec.width)],
             );
         }
     }

@@ -52,7 +52,7 @@ const OUTBOUND_SIZES: &[(u8, usize)] = &[
 fn elements() -> impl Strategy<Value = AppendageBuffer> {
     let element = (any::<u8>(), prop::collection::vec(any::<u8>(), 0..24));
     let known =
-        (0..OPTIONS.len(), prop::collection::vec(any::<u8>(), 8)).prop_map(|(row, value)| {
+        (0..OPTIONS.len(), prop::collection::vec(any::<u8>(), 32)).prop_map(|(row, value)| {
             let spec = &OPTIONS[row];
             (spec.tag.0, value[..usize::from(spec.width)].to_vec())
         });

@@ -170,9 +170,13 @@ fn a_slow_consumer_reads_across_a_roll_or_learns_what_was_trimmed() {
         let mut cluster = single_node(|config| config.streams.keep_days = keep_days);
         let mut alice = replay(&mut cluster, "ALICE", (BLANK, 1));
         flood(&mut cluster, &mut alice, 1..=ORDERS);
-        let mut slow = log_in(&mut cluster, 0, "ALICE", (BLANK, 1));
+        let address = cluster.nodes[0].address();
+        let mut slow = Client::connect(&cluster.network, address, "ALICE", Vec::new());
+        cluster.run("its first message", |_| !slow.poll().is_empty());
         roll(&mut cluster);
-        assert_eq!(cluster.nodes[0].counter(CounterId::SessionsReplaying), 1);
+        let replayed = cluster.nodes[0].counter(CounterId::MessagesReplayed);
+        let first_day = alice.messages.iter().map(|m| m.len() as u64 + 3).sum();
+        assert!(replayed < first_day, "it has not left the first day");
         drain(&mut cluster, &mut slow);
         let sent = &alice.messages;
         if keep_days == 1 {
@@ -262,6 +266,10 @@ fn every_node_trims_by_default_and_a_new_one_serves_the_retained_days() {
         let archive = Archive::open(directory(node, ARCHIVE_DIRECTORY)).unwrap();
         assert!(archive.entry(ArchiveKind::Segment, 0).is_some());
         assert_eq!(stream_days(node).len(), 8);
+    }
+    for node in &mut cluster.nodes {
+        node.running = None;
+        node.start();
     }
     let text = replay(&mut cluster, "ALICE", (BLANK, 1)).text;
     let first: u64 = text.split(' ').nth(4).unwrap().parse().unwrap();

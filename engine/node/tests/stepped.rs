@@ -97,7 +97,12 @@ impl Environment<'_> {
         recovered.machine = change(recovered.machine);
         let mut workers = WorkerParts::none();
         workers.archiver.archive.clone_from(&self.archive);
-        workers.archiver.default_parent = self.archive.is_none().then(|| self.disk.clone());
+        if self.archive.is_none() {
+            // A directory in memory has no handle before it exists, so peers are served from it only after a restart.
+            let default = lockstep_api::config::ARCHIVE_DIRECTORY;
+            workers.archiver.archive = self.disk.open_directory(default).ok();
+            workers.archiver.default_parent = Some(self.disk.clone());
+        }
         let pipeline = Pipeline::new(self.config, recovered, parts, workers, &counters).unwrap();
         SteppedNode::new(pipeline).unwrap()
     }

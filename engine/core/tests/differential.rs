@@ -6,11 +6,11 @@
 //! fail: it injects one fault at a time into the oracle and expects a difference.
 
 use crate::common::flow::{Mix, Step, step};
-use crate::common::oracle::fault::{BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, Fault};
+use crate::common::oracle::fault::{BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, Fault, SIGNED_FAULTS};
 use crate::common::pair::{BOUNDS, Coverage, Pair};
 use crate::common::scaled::{SCALINGS, set_rates};
 use crate::common::signed::FLOORS;
-use crate::common::{activate, continuous_calendar};
+use crate::common::{Driver, activate, continuous_calendar};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
@@ -28,9 +28,14 @@ fn operations() -> usize {
     })
 }
 
-/// Applies the steps in batches, cycling through these sizes.
+/// Applies the steps in batches, cycling through these sizes. Rolls, expiring contracts and cancels keep the books thin,
+/// so every fourth stream has few of them.
 fn run(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Coverage, String> {
-    play(pair_for(steps, mix, fault), steps, sizes, mix)
+    let mut steps = steps.to_vec();
+    if steps[6].pick.is_multiple_of(4) {
+        steps = steps.into_iter().map(Step::about_depth).collect();
+    }
+    play(pair_for(&steps, mix, fault), &steps, sizes, mix)
 }
 
 /// Applies the steps with a work limit of 1 to 4. No order of a small venue reaches the default.
@@ -48,7 +53,8 @@ fn run_limited(
 /// Applies the steps at prices around zero.
 fn run_signed(steps: &[Step], mix: Mix, fault: Fault) -> Result<Coverage, String> {
     let floor = FLOORS[usize::from(steps[2].pick % 4)];
-    let new = |bounds, allocation| Pair::signed(fault, bounds, allocation, floor);
+    let new =
+        |bounds, allocation| Pair::signed(Driver::default(), fault, bounds, allocation, floor);
     play(venue_for(steps, mix, new), steps, &[1], mix)
 }
 
@@ -239,11 +245,7 @@ fn matches_oracle_across_scales() {
 
 #[test]
 fn detects_each_injected_fault_around_zero() {
-    for (fault, mix) in [
-        (Fault::ZeroIsNoPrice, Mix::Stops),
-        (Fault::MidpointTowardsZero, Mix::Pegs),
-        (Fault::CollarTicksOffByOne, Mix::Auctions),
-    ] {
+    for (fault, mix) in SIGNED_FAULTS {
         let mut runner = runner(1, b"lockstep differential stream 079");
         let streams = proptest::collection::vec(step(), STREAM_LENGTH);
         let mut streams = (0..100).map(|_| streams.new_tree(&mut runner).unwrap().current());

@@ -266,7 +266,10 @@ fn play(
 ) -> Result<usize, String> {
     let (bounds, allocation) = ((BOUNDS[1].0, 60), steps[0].pick % 14);
     let (mut pair, (order_max, open_max)) = if signed {
-        (Pair::signed(fault, bounds, allocation, -2_000), SIGNED_MAX)
+        (
+            Pair::signed(Driver::default(), fault, bounds, allocation, -2_000),
+            SIGNED_MAX,
+        )
     } else {
         (Pair::new(fault, bounds, allocation), (ORDER_MAX, OPEN_MAX))
     };

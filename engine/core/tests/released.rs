@@ -4,7 +4,7 @@
 //! `released/*.log` has the records of short days, and the digest of all events after each batch:
 //!
 //! - random days of the differential test. Each oracle fault changes one rule, and at least one day detects it;
-//! - in `*-written.log` all scenarios of `scenarios/*.txt`, and a day with the kinds of records that random days lack.
+//! - in `*-written.log` all scenarios of `scenarios/*.txt`, and days with the kinds of records that random days lack.
 //!
 //! **These files never change.** After the oracle gains a feature, or a fault that no day detects,
 //! this command adds a file with the missing days:
@@ -13,24 +13,27 @@
 //! cargo test -p lockstep-core --test machine -- --ignored generate_release_days
 //! ```
 
-use crate::common::flow::{Mix, Step, step};
-use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault, RARE_FAULTS};
+use crate::common::flow::{Mix, step};
+use crate::common::oracle::fault::{
+    BATCH_FAULTS, EXPIRY_FAULTS, FAULTS, Fault, RARE_FAULTS, SIGNED_FAULTS,
+};
 use crate::common::pair::{BOUNDS, Pair};
 use crate::common::released::{Stream, all, directory, encode};
+use crate::common::scaled::{set_rates, with_scale};
 use crate::common::scenario;
+use crate::common::signed::FLOORS;
 use crate::common::*;
 use crate::scenarios;
 use lockstep_core::{Capacity, StateMachine, supported_features};
 use lockstep_record::command::{
-    ClusterCommand, CommitDefinition, ConfirmFeature, Handover, ReportMember, SetFeatureOperators,
-    SkipRecord,
+    ClusterCommand, CommitDefinition, ConfirmFeature, EnterOrder, Handover, ReportMember,
+    SetFeatureOperators, SetLimits, SkipRecord,
 };
 use lockstep_record::event::NullSink;
-use lockstep_record::{BatchInfo, Kind, PartTag, Record};
+use lockstep_record::{BatchInfo, InstrumentId, Kind, PartTag, Record};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
-use std::collections::BTreeSet;
-use std::convert::identity;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// File name suffix for hand-written days.
 const WRITTEN: &str = "-written";
@@ -111,7 +114,16 @@ fn shows(stream: &[(BatchInfo, Records)], fault: Fault) -> bool {
 const DAYS_DRAWN_MAX: usize = 3_000;
 
 fn faults() -> impl Iterator<Item = Fault> {
-    FAULTS.into_iter().chain(BATCH_FAULTS).chain(RARE_FAULTS)
+    let signed = SIGNED_FAULTS.map(|(fault, _)| fault);
+    [
+        &FAULTS[..],
+        &BATCH_FAULTS,
+        &RARE_FAULTS,
+        &EXPIRY_FAULTS,
+        &signed,
+    ]
+    .concat()
+    .into_iter()
 }
 
 type Log = Vec<(BatchInfo, Records)>;
@@ -143,9 +155,27 @@ fn released_days_detect_every_fault() {
     }
 }
 
+/// What a random day concentrates on.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Any,
+    Limits,
+    /// Frequent rolls, and slices that remove one expired order.
+    Rolls,
+    /// Prices around zero.
+    Signs,
+}
+
 /// A random day as a log, with at most `longest` records per batch.
-fn day(runner: &mut TestRunner, mix: Mix, longest: u16, shape: fn(Step) -> Step) -> Log {
-    let mut draw = || shape(step().new_tree(runner).unwrap().current());
+fn day(runner: &mut TestRunner, mix: Mix, longest: u16, subject: Subject) -> Log {
+    let mut draw = || {
+        let step = step().new_tree(runner).unwrap().current();
+        match subject {
+            Subject::Any | Subject::Signs => step,
+            Subject::Limits => step.about_limits(),
+            Subject::Rolls => step.about_rolls(),
+        }
+    };
     let first = draw();
     let bounds = BOUNDS[usize::from(first.pick % 2)];
     let allocation = match mix {
@@ -153,7 +183,20 @@ fn day(runner: &mut TestRunner, mix: Mix, longest: u16, shape: fn(Step) -> Step)
         Mix::Allocations => first.quantity % 5,
         Mix::Stops | Mix::Auctions | Mix::Pegs => 7,
     };
-    let mut pair = Pair::with(Driver::logging(), Fault::None, bounds, allocation);
+    let mut pair = match subject {
+        Subject::Signs => Pair::signed(
+            Driver::logging(),
+            Fault::None,
+            bounds,
+            allocation,
+            FLOORS[0],
+        ),
+        _ => Pair::with(Driver::logging(), Fault::None, bounds, allocation),
+    };
+    if subject == Subject::Rolls {
+        pair.send(&continuous_calendar()).unwrap();
+        pair.send(&activate("work_max", 99)).unwrap();
+    }
     for _ in 0..300 {
         let one = draw();
         pair.pass_time(&one).unwrap();
@@ -299,6 +342,86 @@ fn access() -> Log {
     driver.log.take().unwrap()
 }
 
+/// Days of a venue that never closes: scales and rates, a negative price, a GTC order whose number is reached again, and a
+/// contract from its listing to the reuse of its locate.
+fn continuous() -> Log {
+    const CONTRACT: u32 = 70_000;
+    const EXPIRY: u64 = 1_000;
+    let order = |session, number, symbol: &[u8; 8], side, quantity, price| {
+        let body = EnterOrder {
+            symbol: *symbol,
+            time_in_force: b'1',
+            ..enter(number, side, quantity, price)
+        };
+        command(session, 1, body)
+    };
+    let mut driver = venue_of(Driver::logging());
+    let coin = with_scale(define_instrument(3, b"COIN    ", 1, 1), (2, -5));
+    let power = define_contract(CONTRACT, b"POWER   ", EXPIRY);
+    let limits = SetLimits {
+        order_notional_max: 0,
+        open_notional_max: 300_000 * 10_000,
+        long_max: 0,
+        short_max: 0,
+        gross_max: 0,
+        order_quantity_max: 0,
+        open_orders_max: 0,
+        id: 1,
+        scope: b'S',
+        _reserved: [0; 3],
+    };
+    driver.send(&[
+        continuous_calendar(),
+        risk_bounds(16, 16, 0),
+        set_rates("USD", &[("EUR", 1_080_000_000)]),
+        coin.option(PartTag::QUOTE_CURRENCY, "EUR"),
+        power.option(PartTag::PRICE_MIN, (-100_000i32).to_le_bytes()),
+        operator(limits),
+    ]);
+    let mut send = |commands: &[Command], wanted: &str| {
+        let output = lines(&driver.send(commands)).join("\n");
+        assert!(output.contains(wanted), "no {wanted:?} in\n{output}");
+    };
+    // 1 at EUR 250,000.01 is within the limit. Another 0.15 exceeds it only because of the rate.
+    send(
+        &[order(1, 1, b"COIN    ", b'B', 100_000, 25_000_001)],
+        "1: accepted",
+    );
+    send(
+        &[order(1, 2, b"COIN    ", b'B', 15_000, 25_000_001)],
+        "1: rejected",
+    );
+    send(&[order(2, 1, b"POWER   ", b'S', 9, -52_500)], "2: accepted");
+    send(&[order(1, 3, b"POWER   ", b'B', 5, 0)], "1: executed");
+    send(
+        &[
+            command(1, 1, enter(4, b'B', 5, 10_000)),
+            roll_day(20_250_102),
+        ],
+        "rolled",
+    );
+    send(&[query_open_orders(1, 1)], "1: canceled #4");
+    send(
+        &[order(2, 2, b"COIN    ", b'S', 1, 25_000_001)],
+        "1: executed",
+    );
+    for number in [1 << 31, u32::MAX] {
+        send(
+            &[command(1, 1, enter(number, b'B', 1, 10_000))],
+            "1: accepted",
+        );
+    }
+    send(&[command(1, 1, enter(1, b'B', 1, 10_000))], "1: rejected");
+    driver.timestamp = EXPIRY;
+    driver.send(&[settle_instrument(CONTRACT, -100)]);
+    driver.send(&[roll_day(20_250_103)]);
+    driver.send(&[define_contract(CONTRACT + 1, b"POWER   ", 2 * EXPIRY)]);
+    let listed = driver.machine.instrument(InstrumentId(CONTRACT + 1));
+    assert_eq!(listed.map(|view| view.locate.0), Some(4));
+    driver.send(&[order(2, 3, b"POWER   ", b'S', 1, 100)]);
+    driver.log.take().unwrap()
+}
+
 /// Writes a new file, unless there are no days for it.
 fn write(days: &[Log], name: &str) {
     if days.is_empty() {
@@ -324,14 +447,16 @@ fn generate_release_days() {
     let known: BTreeSet<_> = logs(true).iter().map(bytes).collect();
     let written = scenarios::all();
     let written = written.iter().map(|(_, one)| scenario::log_of(one));
-    let written: Result<Vec<_>, _> = written.chain([Ok(rare()), Ok(access())]).collect();
+    let written: Result<Vec<_>, _> = written
+        .chain([rare(), access(), continuous()].map(Ok))
+        .collect();
     let mut written = written.unwrap();
     written.retain(|log| !known.contains(&bytes(log)));
     write(&written, WRITTEN);
 
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, b"lockstep differential stream 006");
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
-    let mut drawn: Vec<Log> = Vec::new();
+    let mut drawn: BTreeMap<Subject, Vec<Log>> = BTreeMap::new();
     let known = logs(false);
     // Whole days, also for rules that no fault changes.
     let mixes = [
@@ -342,7 +467,7 @@ fn generate_release_days() {
         Mix::Pegs,
     ];
     let whole = mixes.into_iter().zip([2, 8].into_iter().cycle());
-    let whole = whole.map(|(mix, longest)| day(&mut runner, mix, longest, identity));
+    let whole = whole.map(|(mix, longest)| day(&mut runner, mix, longest, Subject::Any));
     let mut days: Vec<Log> = whole.collect();
     days.retain(|day| !known.iter().map(bytes).any(|known| known == bytes(day)));
     let mut undetected = Vec::new();
@@ -350,14 +475,19 @@ fn generate_release_days() {
         if known.iter().chain(&days).any(|day| shows(day, fault)) {
             continue;
         }
+        let (subject, mix) = match SIGNED_FAULTS.iter().find(|(signed, _)| *signed == fault) {
+            Some((_, mix)) => (Subject::Signs, *mix),
+            None if EXPIRY_FAULTS.contains(&fault) => (Subject::Rolls, Mix::All),
+            None => (Subject::Any, Mix::All),
+        };
+        let drawn = drawn.entry(subject).or_default();
         let found = (0..DAYS_DRAWN_MAX).find(|&at| {
             if at == drawn.len() {
-                let shape = if at % 7 == 6 {
-                    Step::about_limits
-                } else {
-                    identity
+                let subject = match subject {
+                    Subject::Any if at % 7 == 6 => Subject::Limits,
+                    other => other,
                 };
-                drawn.push(day(&mut runner, Mix::All, [2, 8][at % 2], shape));
+                drawn.push(day(&mut runner, mix, [2, 8][at % 2], subject));
             }
             shows(&drawn[at], fault)
         });

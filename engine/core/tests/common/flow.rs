@@ -77,6 +77,22 @@ impl Step {
         }
     }
 
+    /// Turns day rolls, and most steps that could remove orders or end an instrument, into new orders, so that the books
+    /// fill up. Logins and changes of trading states and features stay.
+    pub fn about_depth(self) -> Self {
+        let kind = match self.kind {
+            kind if self.variation_value % 7 == 0 => kind,
+            kind @ (720..=839 | 935..=950 | 975..=999) => kind - 720,
+            kind => kind,
+        };
+        let variation = self.variation + u16::from(self.variation == 77);
+        Self {
+            kind,
+            variation,
+            ..self
+        }
+    }
+
     /// Sets a limit that many orders violate, usually with a guard, or reverts it.
     fn change_limit(&self, oracle: &Oracle) -> Command {
         let few = u64::from(self.price);

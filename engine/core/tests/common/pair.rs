@@ -180,9 +180,15 @@ impl Pair {
         Self::with(Driver::default(), fault, bounds, allocation)
     }
 
-    /// Like `new`, but every command is moved to prices around zero (`signed.rs`).
-    pub fn signed(fault: Fault, bounds: (u32, u32), allocation: u16, floor: i32) -> Self {
-        let mut pair = Self::before_all(Driver::default(), fault);
+    /// Like `with`, but every command is moved to prices around zero (`signed.rs`).
+    pub fn signed(
+        driver: Driver,
+        fault: Fault,
+        bounds: (u32, u32),
+        allocation: u16,
+        floor: i32,
+    ) -> Self {
+        let mut pair = Self::before_all(driver, fault);
         pair.floor = Some(floor);
         Self::set_up(pair, bounds, allocation)
     }

@@ -1,5 +1,7 @@
 //! Faults that a test can inject into the oracle.
 
+use super::super::flow::Mix;
+
 /// Single-rule faults. The comparison with the state machine must detect each of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
@@ -321,6 +323,13 @@ pub const EXPIRY_FAULTS: [Fault; 5] = [
     Fault::ExpiredInAuction,
     Fault::PegFollowsExpired,
     Fault::ExpiredOrderRevived,
+];
+
+/// Faults that need prices around zero, each with the mix that detects it soonest.
+pub const SIGNED_FAULTS: [(Fault, Mix); 3] = [
+    (Fault::ZeroIsNoPrice, Mix::Stops),
+    (Fault::MidpointTowardsZero, Mix::Pegs),
+    (Fault::CollarTicksOffByOne, Mix::Auctions),
 ];
 
 /// Faults that the random streams of a normal run may miss. The days in `tests/released` were

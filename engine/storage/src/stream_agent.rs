@@ -156,6 +156,7 @@ impl<T: StreamStore> StreamAgent<T> {
 /// each once, and is not on the order path.
 fn log_market_event(control: &Control) {
     if let Control::DayOpened { .. }
+    | Control::DayRolled { .. }
     | Control::DayClosed { .. }
     | Control::InstrumentState { .. }
     | Control::InstrumentExpired { .. }

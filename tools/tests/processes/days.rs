@@ -367,5 +367,6 @@ fn a_running_venue_stops_closing_and_rolls_on_command() {
     good(directory, &["reopen-day"]);
     let reopened = json(directory, &["show", "day"]);
     assert_eq!(reopened["session_name"], format!("{next}B"));
-    stop_cleanly(venue);
+    let log = stop_cleanly(venue).log;
+    assert!(log.contains("day rolled"), "{log}");
 }

@@ -261,7 +261,9 @@ fn every_node_trims_by_default_and_a_new_one_serves_the_retained_days() {
     (0..9).for_each(|_| roll(&mut cluster));
     for node in &cluster.nodes {
         let journal = directory(node, JOURNAL_DIRECTORY);
-        assert_eq!(snapshot::list(&journal).unwrap().len(), 3);
+        let snapshots = snapshot::list(&journal).unwrap();
+        assert_eq!(snapshots.len(), 3);
+        assert_eq!(node.counter(CounterId::SnapshotIndex), snapshots[2]);
         assert!(journal.get(&segment_name(0)).is_none());
         let archive = Archive::open(directory(node, ARCHIVE_DIRECTORY)).unwrap();
         assert!(archive.entry(ArchiveKind::Segment, 0).is_some());

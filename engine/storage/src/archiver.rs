@@ -9,7 +9,7 @@ use super::drill::Drill;
 use crate::snapshot::{Backoff, RollSnapshots};
 use crate::streams::{StreamDay, awaits_seal, day_directories};
 use lockstep_api::config::{
-    ARCHIVE_DIRECTORY, AgentName, Config, default_archive_directory, journal_directory,
+    ARCHIVE_DIRECTORY, Config, default_archive_directory, journal_directory,
 };
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{
@@ -21,6 +21,7 @@ use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_journal::{BootId, LogBuffer, LogPosition};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_runtime::agent::Now;
+use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::worker::{Wake, Worker};
@@ -126,17 +127,13 @@ impl<S: Storage> ArchiverWorker<S> {
         } else {
             None
         };
-        let mut agents = config.threads.iter().flat_map(|thread| &thread.agents);
-        let has_agent = agents.any(|agent| *agent == AgentName::Snapshot);
-        let (capacity, is_clustered) = (platform.capacity(), config.cluster.is_enabled());
         let archive = parts.archive.filter(|_| parts.default_parent.is_none());
         Ok(Self {
             sealer,
             archiver: archiver(config, archive, storage, meta)?,
             journal: storage.clone(),
             default_parent: parts.default_parent,
-            roll_snapshots: (!has_agent)
-                .then(|| RollSnapshots::new(storage, meta, capacity, is_clustered)),
+            roll_snapshots: None,
             keep_days: config.archive.keep_days,
             must_expire: true,
             seal_backoff: Backoff::default(),
@@ -148,6 +145,18 @@ impl<S: Storage> ArchiverWorker<S> {
             platform,
             next_trim_ns: 0,
         })
+    }
+
+    /// Makes the worker take the snapshot after each day roll. Call it if the node has no snapshot agent.
+    pub fn take_roll_snapshots(
+        &mut self,
+        meta: &JournalMeta,
+        is_clustered: bool,
+        counters: &Counters,
+    ) {
+        let capacity = self.platform.capacity();
+        let snapshots = RollSnapshots::new(&self.journal, meta, capacity, is_clustered, counters);
+        self.roll_snapshots = Some(snapshots);
     }
 
     /// Seals one chunk. Returns false if there was nothing to do.

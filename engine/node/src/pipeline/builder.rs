@@ -187,7 +187,7 @@ impl<'a> Builder<'a> {
         streams: S,
     ) -> Result<(), Fatal> {
         let boot_id = self.platform.boot_id().map_err(setup_fatal("boot id"))?;
-        self.add_worker(ArchiverWorker::new(
+        let mut archiver = ArchiverWorker::new(
             self.config,
             parts,
             &log.storage,
@@ -195,7 +195,15 @@ impl<'a> Builder<'a> {
             Arc::clone(&log.buffer),
             Arc::clone(&self.platform),
             (streams, boot_id),
-        )?);
+        )?;
+        if !self.has_snapshots() {
+            archiver.take_roll_snapshots(
+                &log.meta,
+                self.config.cluster.is_enabled(),
+                self.counters,
+            );
+        }
+        self.add_worker(archiver);
         Ok(())
     }
 

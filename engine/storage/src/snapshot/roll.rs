@@ -8,6 +8,7 @@ use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::{StreamDay, StreamMarks};
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::Fatal;
 
 /// Most batches applied in one step.
@@ -22,10 +23,25 @@ pub(crate) struct RollSnapshots<S: Storage> {
     /// The shadow, and the day for whose snapshot it follows the log.
     shadow: Option<(Shadow<S>, StreamDay)>,
     backoff: Backoff,
+    index: Counter,
+    failures: Counter,
 }
 
 impl<S: Storage> RollSnapshots<S> {
-    pub fn new(storage: &S, meta: &JournalMeta, capacity: Capacity, is_clustered: bool) -> Self {
+    pub fn new(
+        storage: &S,
+        meta: &JournalMeta,
+        capacity: Capacity,
+        is_clustered: bool,
+        counters: &Counters,
+    ) -> Self {
+        let index = counters.counter(CounterId::SnapshotIndex);
+        index.set(
+            snapshot::list(storage)
+                .unwrap_or_default()
+                .pop()
+                .unwrap_or(0),
+        );
         Self {
             storage: storage.clone(),
             meta: *meta,
@@ -33,6 +49,8 @@ impl<S: Storage> RollSnapshots<S> {
             is_clustered,
             shadow: None,
             backoff: Backoff::default(),
+            index,
+            failures: counters.counter(CounterId::SnapshotFailures),
         }
     }
 
@@ -68,6 +86,7 @@ impl<S: Storage> RollSnapshots<S> {
         }
         let header = shadow.save()?;
         let (index, bytes) = (header.info.tail.index, header.file_length);
+        self.index.set(index);
         tracing::info!(index, bytes, "snapshot taken");
         self.shadow = None;
         self.backoff.on_success();
@@ -76,6 +95,7 @@ impl<S: Storage> RollSnapshots<S> {
 
     fn fail(&mut self, fatal: &Fatal, now_ns: u64) {
         self.shadow = None;
+        self.failures.add(1);
         let again_in_seconds = self.backoff.on_failure(now_ns);
         tracing::error!(
             again_in_seconds,

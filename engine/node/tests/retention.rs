@@ -308,10 +308,20 @@ fn every_node_trims_by_default_and_a_new_one_serves_the_retained_days() {
 #[test]
 fn archived_files_are_deleted_only_under_a_retention() {
     for keep_days in [0, 1] {
-        let mut cluster = single_node(|config| config.archive.keep_days = keep_days);
+        let mut cluster = single_node(|config| {
+            config.archive.keep_days = keep_days;
+            // Regression: the only archived segment expired between two passes of the scrub, and was reported as missing.
+            config.journal.scrub_every_seconds = 6 * DAY.as_secs();
+        });
         let mut alice = replay(&mut cluster, "ALICE", (BLANK, 1));
         flood(&mut cluster, &mut alice, 1..=ORDERS);
         (0..7).for_each(|_| roll(&mut cluster));
+        let has_scrubbed = |cluster: &mut Cluster| {
+            cluster.advance(Duration::from_secs(1));
+            cluster.step();
+            cluster.nodes[0].counter(CounterId::DiskScrubPasses) >= 2
+        };
+        assert!((0..500).any(|_| has_scrubbed(&mut cluster)));
         let node = &cluster.nodes[0];
         let archive = Archive::open(directory(node, ARCHIVE_DIRECTORY)).unwrap();
         assert_eq!(

@@ -55,8 +55,8 @@ impl<S: Storage> RepairParts<S> {
     /// Whether this segment was deleted from the archive on purpose.
     fn has_expired(&self, archive: &Archive<S>, number: u64) -> bool {
         let entries = archive.entries().iter();
-        let segments = entries.filter(|entry| entry.kind == ArchiveKind::Segment);
-        self.expires_archive && segments.map(|entry| entry.number).min() > Some(number)
+        let mut segments = entries.filter(|entry| entry.kind == ArchiveKind::Segment);
+        self.expires_archive && segments.all(|entry| entry.number > number)
     }
 
     fn with_archive(&self) -> LayeredStorage<S> {

@@ -97,7 +97,9 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         };
         let segments = numbers(ArchiveKind::Segment);
         let indices = numbers(ArchiveKind::Snapshot).into_iter();
-        let snapshots: Vec<_> = indices.filter_map(|i| archive.snapshot_info(i)).collect();
+        let snapshots = indices.filter_map(|i| archive.snapshot_info(i));
+        let is_own = |info: &SnapshotInfo| info.cluster_id == self.meta.cluster_id;
+        let snapshots: Vec<_> = snapshots.filter(is_own).collect();
         let Some(point) = expiry_point(&snapshots, keep_days) else {
             return Ok(0);
         };

@@ -365,6 +365,14 @@ fn expiry_survives_a_power_cut_at_every_step() {
     }
 }
 
+/// Regression: a node whose `archive.directory` named another venue's archive applied its retention there.
+#[test]
+fn the_archive_of_another_cluster_never_expires() {
+    let (mut harness, archive) = archived_week();
+    harness.meta.cluster_id = crate::ClusterId([2; 16]);
+    assert_eq!(expire(&harness, archive).unwrap(), 0);
+}
+
 #[test]
 fn nothing_expires_if_the_first_remaining_snapshot_is_damaged() {
     let (harness, archive) = archived_week();

@@ -46,10 +46,11 @@ impl<D: Driver> Replica<D> {
         if log_version != self.repairs.log_version && self.log.forget_archived_terms() {
             self.repairs.log_version = log_version;
         }
-        if !self.log.raft.needs_archived_terms() {
+        let needed = self.log.raft.needed_archived_index();
+        if needed.is_none() {
             repairs.set_history_missing(false);
         } else if now_ns >= self.repairs.retry_ns
-            && self.log.knows_archived_terms()
+            && needed.is_some_and(|needed| self.log.knows_archived_terms(needed))
             && let Some(index) = self.oldest_needed()
         {
             self.repairs.retry_ns = now_ns + RETRY_NS;

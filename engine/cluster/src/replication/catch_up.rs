@@ -59,8 +59,12 @@ impl ReadBatches {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadRequest {
     Batches(BatchRange),
-    /// The terms of all batches before this one, also of those in the archive. It is given by index and term.
-    Terms(TermAt),
+    /// The terms of the batches from `needed` to `known`, also of those in the archive. The archive may hold years, and no
+    /// other peer is served while it is read.
+    Terms {
+        needed: u64,
+        known: TermAt,
+    },
     /// A chunk of a file, for a peer.
     Chunk(usize, ChunkPosition),
 }
@@ -284,8 +288,8 @@ impl<S: Storage> CatchUpReader<S> {
                 });
                 ReadResponse::Chunk(ReadChunk::new(*peer, *at, chunk.unwrap_or_default()))
             }
-            ReadRequest::Terms(known) => {
-                let terms = terms_before(&self.with_archive(now_ns), &self.meta, *known);
+            ReadRequest::Terms { needed, known } => {
+                let terms = terms_before(&self.with_archive(now_ns), &self.meta, *known, *needed);
                 ReadResponse::Terms(terms.unwrap_or_else(|error| {
                     tracing::warn!(%error, "cluster: the terms of old batches cannot be read");
                     Vec::new()

@@ -101,8 +101,9 @@ pub struct ReplicatedLog {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ArchivedTerms {
     Unknown,
-    Requested,
-    Known,
+    /// Both hold the oldest batch that the search was for.
+    Requested(LogIndex),
+    Known(LogIndex),
 }
 
 /// The replication lag of a node.
@@ -477,7 +478,9 @@ impl ReplicatedLog {
                 let terms = terms.iter();
                 let terms: Vec<_> = terms.map(|(i, t)| (LogIndex(*i), Term(*t))).collect();
                 self.raft.handle_archived_terms(&terms);
-                self.archived_terms = ArchivedTerms::Known;
+                if let ArchivedTerms::Requested(needed) = self.archived_terms {
+                    self.archived_terms = ArchivedTerms::Known(needed);
+                }
                 None
             }
             found => Some(found),
@@ -486,30 +489,32 @@ impl ReplicatedLog {
 
     /// Requests the terms of archived batches if a peer needs them.
     pub fn request_archived_terms(&mut self) {
-        let is_due =
-            self.archived_terms == ArchivedTerms::Unknown && self.raft.needs_archived_terms();
-        if is_due && !self.catch_up.is_waiting() {
+        if let Some(needed) = self.raft.needed_archived_index()
+            && !self.knows_archived_terms(needed)
+            && !self.catch_up.is_waiting()
+        {
             let known = self
                 .tails
                 .front()
                 .map_or((0, 0), |tail| (tail.index, tail.term));
-            self.catch_up.send(ReadRequest::Terms(known));
-            self.archived_terms = ArchivedTerms::Requested;
+            self.archived_terms = ArchivedTerms::Requested(needed);
+            let needed = needed.0;
+            self.catch_up.send(ReadRequest::Terms { needed, known });
         }
     }
 
     /// Has the terms read again when a peer needs them, because the journal has gained batches. Returns false while they are being read.
     pub fn forget_archived_terms(&mut self) -> bool {
-        let is_idle = self.archived_terms != ArchivedTerms::Requested;
+        let is_idle = !matches!(self.archived_terms, ArchivedTerms::Requested(_));
         if is_idle {
             self.archived_terms = ArchivedTerms::Unknown;
         }
         is_idle
     }
 
-    /// Whether this leader has searched the archive for older batches.
-    pub fn knows_archived_terms(&self) -> bool {
-        self.archived_terms == ArchivedTerms::Known
+    /// Whether this leader has searched the archive for the batches from `needed` on.
+    pub fn knows_archived_terms(&self, needed: LogIndex) -> bool {
+        matches!(self.archived_terms, ArchivedTerms::Known(oldest) if oldest <= needed)
     }
 
     /// Writes a batch of the leader to the log buffer.

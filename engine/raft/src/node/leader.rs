@@ -612,9 +612,14 @@ impl RaftNode {
         self.send_due = true;
     }
 
-    /// Whether a follower needs batches that this leader cannot send.
-    pub fn needs_archived_terms(&self) -> bool {
-        self.is_leader() && self.peers.iter().any(|peer| peer.needs_state_sync)
+    /// If followers need batches that this leader cannot send: the oldest batch whose term it must know to send them.
+    pub fn needed_archived_index(&self) -> Option<LogIndex> {
+        if !self.is_leader() {
+            return None;
+        }
+        let behind = self.peers.iter().filter(|peer| peer.needs_state_sync);
+        let next = behind.filter_map(|peer| Some(self.raft.prs().get(peer.node.0)?.next_idx));
+        next.min().map(|next| LogIndex(next.saturating_sub(1)))
     }
 
     /// Returns a voter whose storage is volatile.

@@ -456,8 +456,8 @@ fn whole_history<S: Storage>(
         return Ok(terms);
     };
     let directory = &journal.directory;
-    let mut all =
-        terms_before(directory.storage(), directory.meta(), first).map_err(|e| read_fatal(&e))?;
+    let mut all = terms_before(directory.storage(), directory.meta(), first, 0)
+        .map_err(|e| read_fatal(&e))?;
     if all.last().is_some_and(|last| last.1 == first.1) {
         terms.remove(0);
     }

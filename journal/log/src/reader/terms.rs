@@ -10,8 +10,12 @@ use crate::{LogPosition, LogTail};
 pub type TermAt = (u64, u64);
 
 /// The first batch of each segment, oldest first, in the contiguous run of segments that ends with
-/// the newest.
-fn first_batches<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Vec<TermAt>, ReadError> {
+/// the newest. Segments before the one with batch `needed` are not read.
+fn first_batches<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    needed: u64,
+) -> Result<Vec<TermAt>, ReadError> {
     let mut source = SegmentSource::new(storage.clone(), meta.segment_data_length);
     let mut found = Vec::new();
     let mut later = None;
@@ -24,6 +28,9 @@ fn first_batches<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Vec<Term
         match check(source.log(begin)?, begin, true) {
             Ok(header) if header.cluster_id == meta.cluster_id => {
                 found.push((header.index, header.term));
+                if header.index <= needed {
+                    break;
+                }
             }
             // The newest segments are prepared, and have no batch yet.
             _ if found.is_empty() => {}
@@ -36,19 +43,20 @@ fn first_batches<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Vec<Term
 
 /// Index of the oldest batch in the journal; `None` if it has no batch.
 pub fn oldest_index<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Option<u64>, ReadError> {
-    let first = first_batches(storage, meta)?.first().copied();
+    let first = first_batches(storage, meta, 0)?.first().copied();
     Ok(first.map(|(index, _)| index))
 }
 
-/// The first batch of each term before the batch `known`. The first entry is the journal's oldest
-/// batch, even in the middle of a term. It reads one batch per segment, and more only where the
-/// term changes.
+/// The first batch of each term before the batch `known`. The first entry begins the segment with
+/// batch `needed`, or else the oldest one, even in the middle of a term. It reads one batch per segment,
+/// and more only where the term changes.
 pub fn terms_before<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
     known: TermAt,
+    needed: u64,
 ) -> Result<Vec<TermAt>, ReadError> {
-    let mut begins = first_batches(storage, meta)?;
+    let mut begins = first_batches(storage, meta, needed)?;
     begins.retain(|(index, _)| *index < known.0);
     begins.push(known);
     let mut terms = vec![begins[0]];

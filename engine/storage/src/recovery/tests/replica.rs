@@ -157,10 +157,15 @@ fn replica_recovers_terms_of_whole_journal() {
     }
     let journal = machine.disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
-    let all = terms_before(&journal, &meta, (u64::MAX, u64::MAX)).unwrap();
+    let all = terms_before(&journal, &meta, (u64::MAX, u64::MAX), 0).unwrap();
     assert_eq!(all[all.len() - 6..], expected);
     assert_eq!(all[0].0, 1);
     let (index, term) = expected[3];
-    let before = terms_before(&journal, &meta, (index + 2, term)).unwrap();
+    let before = terms_before(&journal, &meta, (index + 2, term), 0).unwrap();
     assert_eq!(before, all[..=all.len() - 3]);
+    // Regression: for a peer that lagged by a few days, the leader decompressed its whole archive.
+    let (needed, _) = expected[5];
+    let recent = terms_before(&journal, &meta, (u64::MAX, u64::MAX), needed).unwrap();
+    assert!((2..=needed).contains(&recent[0].0), "{recent:?}");
+    assert!(all.ends_with(&recent[1..]) && recent.last().unwrap().1 == expected[5].1);
 }

@@ -19,7 +19,6 @@ use lockstep_record::{FirmId, Locate, SessionId, Side, Timestamp};
 /// Largest carried position that an image may contain. Trading cannot reach it, and it is far from
 /// overflowing.
 const CARRIED_MAX: i128 = 1 << 100;
-const TRADED_MAX: u64 = 1 << 62;
 
 impl StateMachine {
     pub(super) fn write_risk(&self, writer: &mut Writer<'_>) {
@@ -165,9 +164,7 @@ impl StateMachine {
             let known = self.firms.is_defined(firm)
                 && (1..self.instruments.id_end()).contains(&instrument.0);
             needs_purge |= !self.instruments.is_defined(instrument);
-            let sane = (-CARRIED_MAX..=CARRIED_MAX).contains(&read.carried)
-                && read.bought <= TRADED_MAX
-                && read.sold <= TRADED_MAX;
+            let sane = (-CARRIED_MAX..=CARRIED_MAX).contains(&read.carried);
             if pair <= last || !known || !sane {
                 return Err(reader.invalid("a position is out of order or out of range"));
             }

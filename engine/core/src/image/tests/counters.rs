@@ -51,3 +51,27 @@ fn ids_continue_and_daily_statistics_saturate() {
         (u32::MAX, u64::MAX)
     );
 }
+
+/// Regression: an image with more than 2^62 units traded in a position did not load, and 2^64 units were lost from the
+/// net position.
+#[test]
+fn daily_quantities_of_a_position_wrap_and_its_net_stays_exact() {
+    let mut machine = empty();
+    guard(&mut machine);
+    apply(&mut machine, 1, &order(1, b'B', 5, 100), &[]);
+    let positions = &mut machine.risk.positions;
+    let position = positions.find_mut(FirmId(1), Locate(1)).unwrap();
+    (position.bought, position.sold) = (u64::MAX, u64::MAX);
+    let mut position = *position;
+    let loaded = Captured::of(&machine).load().unwrap();
+    assert_eq!(loaded.risk.positions.sorted(), [position]);
+    for (side, net) in [(Side::Buy, 3), (Side::Sell, -3)] {
+        position.traded(side, 3);
+        assert_eq!(
+            (position.net(), position.bought.min(position.sold)),
+            (net, 2)
+        );
+        position.broken(side, 3);
+        assert_eq!((position.net(), position.carried), (0, 0));
+    }
+}

@@ -33,6 +33,9 @@ pub(crate) struct Position {
 
 const _: () = assert!(size_of::<Position>() == 64);
 
+/// `bought` and `sold` wrap around here, which 2^33 trades of the largest quantity reach.
+const DAILY_RANGE: i128 = 1 << u64::BITS;
+
 pub(crate) const FREE_POSITION: Position = Position {
     carried: 0,
     bought: 0,
@@ -84,15 +87,39 @@ impl Position {
     #[inline(always)]
     pub fn traded(&mut self, side: Side, quantity: u32) {
         let [buy, sell] = by_side(side, quantity);
-        self.bought += buy;
-        self.sold += sell;
+        self.update_daily(
+            self.bought.overflowing_add(buy),
+            self.sold.overflowing_add(sell),
+            DAILY_RANGE,
+        );
     }
 
     /// Subtracts the quantity of a broken trade of today.
     pub fn broken(&mut self, side: Side, quantity: u32) {
         let [buy, sell] = by_side(side, quantity);
-        self.bought -= buy;
-        self.sold -= sell;
+        self.update_daily(
+            self.bought.overflowing_sub(buy),
+            self.sold.overflowing_sub(sell),
+            -DAILY_RANGE,
+        );
+    }
+
+    /// Stores the daily quantities, each given with whether it has wrapped around. What it has then `lost` moves into
+    /// `carried`, so that the net position stays exact.
+    #[inline(always)]
+    fn update_daily(&mut self, bought: (u64, bool), sold: (u64, bool), lost: i128) {
+        (self.bought, self.sold) = (bought.0, sold.0);
+        if bought.1 {
+            self.add_carried(lost);
+        }
+        if sold.1 {
+            self.add_carried(-lost);
+        }
+    }
+
+    #[cold]
+    fn add_carried(&mut self, quantity: i128) {
+        self.carried += quantity;
     }
 
     /// Subtracts the quantity of a broken trade of the previous day.

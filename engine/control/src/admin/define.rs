@@ -10,7 +10,7 @@ use lockstep_api::config::definition::{
 };
 use lockstep_api::config::{Secret, parse_hash};
 use lockstep_api::proposals::{InstrumentIds, Table, VenueState};
-use lockstep_core::{PERMITTED_FIRMS_MAX, PasswordHash};
+use lockstep_core::{FeatureLimits, PERMITTED_FIRMS_MAX, PasswordHash};
 use lockstep_record::command as body;
 
 pub(super) async fn firm(define: &DefineFirm, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
@@ -147,5 +147,8 @@ pub(super) async fn instrument(
     )?;
     let current = current.unwrap_or(InstrumentDefinition::new(id, symbol));
     let definition = InstrumentDefinition { symbol, ..current }.with(&define.fields);
-    Ok(definition.map_err(malformed)?.record(""))
+    let definition = definition.map_err(malformed)?;
+    // The state machine's refusal would name neither the field nor its limit in this scale.
+    definition.check(FeatureLimits::NONE).map_err(malformed)?;
+    Ok(definition.record(""))
 }

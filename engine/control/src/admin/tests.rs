@@ -479,6 +479,19 @@ fn commands_take_names_and_real_decimals() {
         malformed,
         "more than 8 decimal places",
     );
+    for (field, limit) in [
+        (
+            r#""order_quantity_max":"3000000000000""#,
+            "must be 1000 to 2147483647000",
+        ),
+        (
+            r#""order_quantity_max":"4000""#,
+            "lot_size = 5000: must be 1000 to 4000",
+        ),
+    ] {
+        let define = format!(r#"{{"define_instrument":{{"name":"SHIB-USDT",{field}}}}}"#);
+        venue.rejects(&define, malformed, limit);
+    }
     let position = r#"{"set_position":{"firm":1,"symbol":"SHIB-USDT","position":"-1500"}}"#;
     venue.rejects(position, malformed, "-1500 is not a multiple of 1000");
     let limits =

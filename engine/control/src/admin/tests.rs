@@ -508,6 +508,18 @@ fn commands_take_names_and_real_decimals() {
     );
 }
 
+/// A definition that has timed out may still change the scale in which these were converted.
+#[test]
+fn commands_in_an_instruments_units_wait_for_records_in_flight() {
+    for command in [
+        r#"{"set_reference_price":{"symbol":"A","price":"1.00"}}"#,
+        r#"{"set_position":{"firm":1,"symbol":"A","position":1}}"#,
+    ] {
+        let command = serde_json::from_str(command).unwrap();
+        assert!(translate::merges_with_state(&command));
+    }
+}
+
 /// JSON commands with arbitrary numbers and words, as an operator's tool could send them.
 fn commands() -> impl Strategy<Value = String> {
     let number = prop_oneof![

@@ -19,8 +19,8 @@ use lockstep_record::command as body;
 use lockstep_record::{Price, Scale};
 use lockstep_runtime::notation::Decimal;
 
-/// Whether the command's record takes a free id or omitted fields from the state. It would overwrite the effect of an
-/// earlier record that is not applied yet.
+/// Whether the command's record takes a free id, omitted fields or a scale from the state. It would overwrite the effect
+/// of an earlier record that is not applied yet, or be read in the scale that such a record sets.
 pub(super) fn merges_with_state(command: &Command) -> bool {
     matches!(
         command,
@@ -28,7 +28,9 @@ pub(super) fn merges_with_state(command: &Command) -> bool {
             | Command::DefineSession(_)
             | Command::DefineInstrument(_)
             | Command::SetLimits(_)
+            | Command::SetPosition(_)
             | Command::SetRate(_)
+            | Command::SetReferencePrice(_)
     )
 }
 

@@ -48,6 +48,11 @@ pub fn unscaled(units: i128) -> String {
     format!("{units}units")
 }
 
+/// Whether a request's price means "market". `scale` is that of its instrument, if it is known.
+pub fn is_market(price: Price, scale: Option<Scale>) -> bool {
+    scale.map_or(price == Price::MARKET, |scale| price.means_market(scale))
+}
+
 /// `None` unless the field is a price or a quantity of an instrument.
 fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
     let price = |units: i128| match scale {
@@ -60,10 +65,7 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
         return Some(format!("{}:{}", price(from_price), price(tick_size)));
     }
     let units = value.as_number()?.as_i128()?;
-    let is_market = |units| {
-        let price = i64::try_from(units).map(Price);
-        price.is_ok_and(|price| scale.map_or(price == Price::MARKET, |s| price.means_market(s)))
-    };
+    let is_market = |units| i64::try_from(units).is_ok_and(|units| is_market(Price(units), scale));
     Some(match name {
         "price" if units == i128::from(Price::NONE.0) => "none".to_owned(),
         "price" | "display_price" if is_market(units) => "market".to_owned(),

@@ -9,8 +9,8 @@ use crate::export::{compare, export, printed};
 use crate::fixture::ClosedJournal;
 use crate::itch_reader::{Message, messages};
 use lockstep_bench::replay::builder::{BATCH_STEP_NS, BEGIN_NS};
-use lockstep_record::PartTag;
 use lockstep_record::command::{EnterOrder, SettleInstrument};
+use lockstep_record::{PartTag, Price};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use std::fs::File;
 use std::path::Path;
@@ -74,6 +74,7 @@ fn many_scales() -> ClosedJournal {
         vec![order(1, 9, BTC, i32::MAX as u32, 100)],
         vec![command(1, 1, replace(9, 10, 7, 199))],
         vec![order(1, 11, ETH, 1, -1), order(1, 12, b"NONE    ", 1, 5)],
+        vec![order(1, 13, BTC, 0, Price::MARKET.0)],
     ];
     venue(instruments, &batches)
 }
@@ -122,9 +123,10 @@ fn tables_have_exact_decimals_in_every_scale() {
         "SHIB-USDT SHIB USDT US0378331005 0.00000001 1000"
     );
     assert_eq!(
-        parquet(out, "rejects", &["price", "quantity"]),
+        parquet(out, "rejects", &["price", "quantity"])[..2],
         ["-0.00001 0.0001", "5units 1units"]
     );
+    assert_eq!(rows(out, "rejects")[2]["price"], "", "a market order");
     for table in ["orders", "executions", "trades", "instruments"] {
         compare(&out.join(table));
     }

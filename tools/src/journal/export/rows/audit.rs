@@ -1,7 +1,7 @@
 //! The audit tables: logins, operator commands and rejected requests.
 
 use super::super::super::fields::{address, kind_name, trimmed};
-use super::super::super::readable::unscaled;
+use super::super::super::readable::{is_market, unscaled};
 use super::super::super::record_line::fields_text;
 use super::super::table::{Cell, Table};
 use super::definitions::Definitions;
@@ -11,7 +11,7 @@ use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder};
 use lockstep_record::event::{
     ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected,
 };
-use lockstep_record::{Kind, PartTag, Record, Scale};
+use lockstep_record::{Kind, PartTag, Price, Record, Scale};
 use lockstep_runtime::notation::Decimal;
 
 /// The current record's request, with the fields that a reject or login row needs.
@@ -233,7 +233,7 @@ impl AuditTrail {
             }) => (
                 symbol.as_ref(),
                 side.as_ref(),
-                Some(text(*price, Decimal::price)),
+                (!is_market(Price(*price), self.scale)).then(|| text(*price, Decimal::price)),
                 Some(text(i64::from(*quantity), Decimal::quantity)),
             ),
             _ => (None, None, None, None),

@@ -63,7 +63,7 @@ pub fn action(state: u8) -> u8 {
 /// What an auction would do if it traded now.
 #[derive(Clone, Copy, Debug)]
 pub struct Imbalance {
-    /// 0 = nothing would trade.
+    /// Valid only if `paired` is not 0.
     pub price: i64,
     pub paired: u64,
     pub shares: u64,

@@ -45,7 +45,7 @@ pub struct LimitOrder {
     pub user_ref: u32,
     /// A sell is sent as `S`, never as a short sale.
     pub side: Side,
-    /// A multiple of the instrument's lot size, at most 999,999.
+    /// In the instrument's units: a multiple of its lot size, up to its largest quantity.
     pub quantity: u32,
     /// Padded right with spaces; see [`symbol`].
     pub symbol: [u8; 8],

@@ -58,7 +58,7 @@ pub struct OrderTerms<'a> {
     pub user_ref: UserRef,
     /// The letter in OUCH: `B`, `S`, `T` or `E`.
     pub side: u8,
-    /// 1 to 999,999.
+    /// In the instrument's units, 1 to 2^31 - 1.
     pub quantity: u32,
     /// Padded right with spaces.
     pub symbol: [u8; 8],

@@ -332,3 +332,27 @@ fn archived_files_are_deleted_only_under_a_retention() {
         assert_eq!(node.counter(CounterId::DamagedFiles), 0);
     }
 }
+
+/// The other nodes are restarted, so they know the terms only of their trimmed journals.
+#[test]
+fn a_node_that_was_down_for_days_catches_up_from_the_default_archive() {
+    let mut cluster = Cluster::with(never_close);
+    let mut alice = replay(&mut cluster, "ALICE", (BLANK, 1));
+    flood(&mut cluster, &mut alice, 1..=ORDERS);
+    cluster.await_convergence();
+    let down = (cluster.await_leader() + 1) % 3;
+    cluster.nodes[down].running = None;
+    flood(&mut cluster, &mut alice, ORDERS + 1..=2 * ORDERS);
+    (0..2).for_each(|_| roll(&mut cluster));
+    for other in [1, 2].map(|step| (down + step) % 3) {
+        let node = &mut cluster.nodes[other];
+        let journal = directory(node, JOURNAL_DIRECTORY);
+        assert!(journal.get(&segment_name(1)).is_none());
+        node.running = None;
+        node.start();
+    }
+    cluster.await_leader();
+    cluster.nodes[down].start();
+    cluster.await_convergence();
+    assert_eq!(stream_days(&cluster.nodes[down]).len(), 3);
+}

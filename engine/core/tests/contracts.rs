@@ -337,3 +337,28 @@ fn a_venue_lists_more_contracts_than_it_has_locates() {
     );
     assert!(sizes.iter().all(|size| *size == sizes[0]), "{sizes:?}");
 }
+
+/// Regression: trailing stops whose trigger is beyond every price were ordered by the shape of their tree.
+#[test]
+fn a_node_that_loaded_a_snapshot_cancels_the_stops_of_a_contract_in_the_same_order() {
+    let trailing = |number, offset: i32| {
+        order(2, number, b'S', 1)
+            .option(PartTag::STOP_KIND, *b"T")
+            .option(PartTag::TRAIL_OFFSET, offset.to_le_bytes())
+    };
+    let higher = |session, number, side| {
+        let body = EnterOrder {
+            symbol: *WINS,
+            ..enter(number, side, 1, 6_100)
+        };
+        command(session, 1, body)
+    };
+    let mut running = traded();
+    running.send(&[trailing(2, 20_000), trailing(3, 10_000)]);
+    running.send(&[higher(2, 4, b'S'), higher(1, 2, b'B')]);
+    for mut driver in [running.copy(), running] {
+        driver.timestamp = EXPIRY;
+        let output = lines(&driver.send(&[]));
+        assert_eq!(output[3..], ["2: canceled #3 1 E", "2: canceled #2 1 E"]);
+    }
+}

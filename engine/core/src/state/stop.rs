@@ -76,6 +76,16 @@ impl Trigger {
         }
     }
 
+    /// Like [`Self::level`], but negative for a trigger beyond every price. Trees are ordered by this, because a lazy
+    /// update orders trailing stops by their offsets even then. The trigger must be legal.
+    fn signed_level(&self) -> i32 {
+        if self.is_trailing() {
+            self.extreme.wrapping_sub(self.offset).cast_signed()
+        } else {
+            self.fixed.cast_signed()
+        }
+    }
+
     /// The height of the trigger price; 0 if no legal price is so far away.
     pub fn price(&self, side: Side) -> u32 {
         let level = self.level();
@@ -127,7 +137,7 @@ struct Node {
     /// In this subtree: the node that triggers next, and the reach at which it does. `NONE` once the stop is
     /// triggered: it is then in the activation queue and not in the tree.
     next: u32,
-    next_level: u32,
+    next_level: i32,
     /// In this subtree: the trailing node that would be next if all had the same extreme.
     closest: u32,
     waiting: Waiting,
@@ -177,7 +187,7 @@ struct Trees {
 pub(crate) struct Stops {
     /// By index of the order's extension.
     nodes: Vec<Node>,
-    /// By instrument id.
+    /// By locate.
     trees: Vec<Trees>,
     waiting: u32,
     triggered: u32,
@@ -354,7 +364,7 @@ impl Stops {
 
     fn next_reached(&self, instrument: u32, side: Side, price: u32) -> Option<u32> {
         let root = self.nodes.get(self.root(instrument, side) as usize)?;
-        (root.next_level >= reach(side, price)).then_some(root.next)
+        (root.next_level >= reach(side, price).cast_signed()).then_some(root.next)
     }
 
     /// Triggers one waiting stop.
@@ -491,10 +501,16 @@ impl Stops {
         reference(one) < reference(other)
     }
 
+    /// The signed level of a trailing stop once its extreme is raised to `extreme`.
+    fn level_at(&self, index: u32, extreme: u32) -> i32 {
+        let trigger = self.nodes[index as usize].trigger;
+        Trigger { extreme, ..trigger }.signed_level()
+    }
+
     /// Recomputes a node's subtree aggregates.
     fn pull_up(&mut self, index: u32) {
         let node = self.nodes[index as usize];
-        let (mut next, mut next_level) = (index, node.trigger.level());
+        let (mut next, mut next_level) = (index, node.trigger.signed_level());
         let mut closest = index;
         for child in [node.left, node.right] {
             if child == NONE {
@@ -514,8 +530,7 @@ impl Stops {
         if node.lazy_extreme != 0 {
             // The children do not have the new extreme yet.
             next = closest;
-            let offset = self.nodes[closest as usize].trigger.offset;
-            next_level = node.lazy_extreme.saturating_sub(offset);
+            next_level = self.level_at(closest, node.lazy_extreme);
         }
         let node = &mut self.nodes[index as usize];
         (node.next, node.next_level, node.closest) = (next, next_level, closest);
@@ -630,7 +645,7 @@ impl Stops {
             }
             let level = match pending {
                 0 => below.next_level,
-                _ => pending.saturating_sub(self.nodes[below.closest as usize].trigger.offset),
+                _ => self.level_at(below.closest, pending),
             };
             if lazy_extreme == 0 && level > node.next_level {
                 return Err("a waiting stop would trigger too late");

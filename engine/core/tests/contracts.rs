@@ -362,3 +362,24 @@ fn a_node_that_loaded_a_snapshot_cancels_the_stops_of_a_contract_in_the_same_ord
         assert_eq!(output[3..], ["2: canceled #3 1 E", "2: canceled #2 1 E"]);
     }
 }
+
+/// Regression: when the ring grew, a trade of a deleted contract, which no snapshot has, displaced an earlier trade.
+#[test]
+fn a_trade_of_a_deleted_contract_displaces_no_other() {
+    let mut running = venue();
+    let first = |session, side| command(session, 1, enter(1, side, 5, 10_000));
+    running.send(&[first(1, b'B'), first(2, b'S')]);
+    // Matches 1 and 18 share a slot in a ring of 17.
+    running.start_timeline(7, 18);
+    running.send(&[login(1, &USERS[0], 0), login(2, &USERS[1], 0)]);
+    let mut second = [order(1, 2, b'B', 5), order(2, 2, b'S', 5)];
+    second.iter_mut().for_each(|order| order.epoch = 2);
+    let output = lines(&running.send(&second));
+    assert!(output.last().unwrap().ends_with("match 18"), "{output:?}");
+    let retire = crate::risk::retire(70_000);
+    running.send(&[retire, settle_instrument(70_000, 0), roll_day(20_250_102)]);
+    for mut driver in [running.copy(), running] {
+        driver.send(&[risk_bounds(16, 17, 0)]);
+        assert_eq!(driver.machine.breakable_trades().count(), 1);
+    }
+}

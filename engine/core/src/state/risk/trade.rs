@@ -87,9 +87,9 @@ impl Trades {
         let before = core::mem::take(&mut self.ring);
         grow_in_steps(&mut self.ring, trades_max as usize, NO_TRADE, progress);
         // Match numbers jump when a timeline starts, so two trades may map to the same slot. The
-        // later one wins.
-        for trade in in_steps(before.iter(), progress).filter(|trade| trade.match_number != 0) {
-            if self.overwritten_by(trade.match_number) < trade.match_number {
+        // later one wins. Only known trades compete, because an image has no others.
+        for trade in in_steps(before.iter(), progress) {
+            if self.is_known(trade) && self.overwritten_by(trade.match_number) < trade.match_number {
                 self.keep(trade);
             }
         }

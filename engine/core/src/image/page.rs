@@ -22,7 +22,7 @@ const SKIPPED_MAX: u32 = 64;
 /// Where the next page begins. The default is the beginning of a pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PageCursor {
-    /// The next instrument id. The sessions follow the last instrument.
+    /// The next locate. The sessions follow the last instrument.
     instrument: u32,
     session: u32,
     /// The session's last checksummed order, by reference and by (owner, number); 0 = none.
@@ -78,7 +78,7 @@ impl StateMachine {
         StatePage { sum: sum.0, next }
     }
 
-    /// Instrument id 0 does not exist; its page covers the venue-wide values.
+    /// Locate 0 does not exist; its page covers the venue-wide values.
     fn sum_instrument(&self, from: u32, writer: &mut Writer<'_>) -> PageCursor {
         if from == 0 {
             walk_bounds(writer, &mut self.bounds.clone());

@@ -58,7 +58,7 @@ impl StateMachine {
     }
 
     /// Fires all due timers, earliest first, and removes up to `budget` expired orders. On a tie, orders expire first;
-    /// then instruments change state, by id; then the grace period ends.
+    /// then instruments change state, by locate; then the grace period ends.
     fn fire_due<S: EventSink>(&mut self, mut budget: u32, out: &mut Outbox<'_, S>) {
         if !self.day.open {
             return;
@@ -171,7 +171,7 @@ impl StateMachine {
         order.into_iter().chain(self.next_timer()).min()
     }
 
-    /// Cancels day orders by instrument id: displayed bids, displayed asks, hidden bids, hidden
+    /// Cancels day orders by locate: displayed bids, displayed asks, hidden bids, hidden
     /// asks, each in price-time order; then auction-only orders. GTC and GTD orders stay.
     pub(crate) fn expire_day_orders<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         for id in (1..self.instruments.id_end()).map(Locate) {

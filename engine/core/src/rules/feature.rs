@@ -445,8 +445,7 @@ impl StateMachine {
         }
     }
 
-    /// Drops the overrides and the pending change of instruments that were retired before this day,
-    /// because their ids may be reused.
+    /// Drops the overrides and the pending change of the instruments that this day has deleted.
     pub(crate) fn end_retired_values<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         let (instruments, features) = (&self.instruments, &self.features);
         let count = self.active.overrides().len();

@@ -4,7 +4,7 @@ use crate::book::pool::Order;
 use lockstep_record::Locate;
 
 /// Which of an instrument's books an order is in. Auction-only orders have separate books, whose
-/// ids are the instrument id plus this value.
+/// ids are the locate plus this value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
 pub(crate) enum BookKind {

@@ -7,7 +7,7 @@ use crate::state::registry::{Feature, REGISTRY};
 use crate::state::risk::RiskBounds;
 use lockstep_record::command::ArchivedSetBounds;
 
-/// Highest instrument id: the ITCH stock locate is a u16.
+/// Highest locate: the ITCH stock locate is a u16.
 pub const INSTRUMENTS_MAX: u32 = 65_535;
 
 /// Highest session id: an order stores its owner in 32 bits, of which 8 are the channel.

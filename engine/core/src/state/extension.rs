@@ -92,7 +92,7 @@ pub(crate) struct Extensions {
     /// Expiry times, which need no extension.
     pub deadlines: Deadlines,
     live: u32,
-    /// First and last reserve order of each instrument, by instrument id.
+    /// First and last reserve order of each instrument, by locate.
     reserves: Vec<(u32, u32)>,
     /// A field that all live orders have while a feature is active.
     pub first: InitialQuantities,

@@ -11,7 +11,7 @@ use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use lockstep_record::{FirmId, Locate, SessionId};
 
-/// Instrument ids begin at 1.
+/// Locates begin at 1.
 const ANY_INSTRUMENT: Locate = Locate(0);
 
 /// Stands for orders of any group, but not for orders without a group.

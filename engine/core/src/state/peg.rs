@@ -218,7 +218,7 @@ pub(crate) struct Pegs {
     by_offset: Rankings,
     /// The value of a node is the complement of the value in `by_offset`.
     by_limit: Rankings,
-    /// By instrument id.
+    /// By locate.
     trees: Vec<Roots>,
     live: u32,
 }

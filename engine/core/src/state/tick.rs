@@ -97,7 +97,7 @@ impl TickTable {
     }
 }
 
-/// By instrument id.
+/// By locate.
 #[derive(Debug)]
 pub(crate) struct TickTables {
     tables: Vec<TickTable>,

@@ -4,11 +4,11 @@ use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use lockstep_record::{Locate, Timestamp};
 
-/// An indexed min-heap of each instrument's next timer, ordered by time and then by id.
+/// An indexed min-heap of each instrument's next timer, ordered by time and then by locate.
 #[derive(Debug)]
 pub(crate) struct Timers {
     heap: Vec<(Timestamp, u32)>,
-    /// By instrument id: its index in the heap, or `NONE`.
+    /// By locate: its index in the heap, or `NONE`.
     heap_index: Vec<u32>,
 }
 

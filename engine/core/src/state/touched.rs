@@ -4,7 +4,7 @@
 use crate::table::grow_table;
 use alloc::vec::Vec;
 
-/// Instruments whose orders have changed, each once, by id.
+/// Instruments whose orders have changed, each once, by locate.
 #[derive(Debug)]
 pub(crate) struct Touched {
     ids: Vec<u32>,
@@ -46,7 +46,7 @@ impl Touched {
         }
     }
 
-    /// Removes and returns the lowest id.
+    /// Removes and returns the lowest locate.
     pub fn take(&mut self) -> Option<u32> {
         let (at, &id) = self.ids.iter().enumerate().min_by_key(|(_, id)| **id)?;
         self.ids.swap_remove(at);

@@ -89,7 +89,8 @@ impl Trades {
         // Match numbers jump when a timeline starts, so two trades may map to the same slot. The
         // later one wins. Only known trades compete, because an image has no others.
         for trade in in_steps(before.iter(), progress) {
-            if self.is_known(trade) && self.overwritten_by(trade.match_number) < trade.match_number {
+            if self.is_known(trade) && self.overwritten_by(trade.match_number) < trade.match_number
+            {
                 self.keep(trade);
             }
         }

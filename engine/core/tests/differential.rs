@@ -159,7 +159,7 @@ fn matches_oracle_around_zero() {
         Mix::Allocations,
         Mix::Pegs,
     ] {
-        let cases = operations().div_ceil(STREAM_LENGTH * 3) as u32;
+        let cases = operations().div_ceil(STREAM_LENGTH * 6) as u32;
         let steps = proptest::collection::vec(step(), STREAM_LENGTH);
         let coverage = std::cell::RefCell::new(Coverage::default());
         let outcome = runner(cases, b"lockstep differential stream 078").run(&steps, |steps| {
@@ -216,7 +216,7 @@ fn matches_oracle_across_scales() {
         Mix::Allocations,
         Mix::Pegs,
     ] {
-        let cases = operations().div_ceil(STREAM_LENGTH * 4) as u32;
+        let cases = operations().div_ceil(STREAM_LENGTH * 8) as u32;
         let steps = proptest::collection::vec(step(), STREAM_LENGTH);
         let coverage = std::cell::RefCell::new(Coverage::default());
         let outcome = runner(cases, b"lockstep differential stream 179").run(&steps, |steps| {
@@ -404,7 +404,7 @@ fn matches_oracle_while_expired_orders_wait() {
         Mix::Allocations,
         Mix::Pegs,
     ] {
-        let cases = operations().div_ceil(STREAM_LENGTH * 4) as u32;
+        let cases = operations().div_ceil(STREAM_LENGTH * 8) as u32;
         let mut runner = runner(cases, b"lockstep differential stream 082");
         let outcome = runner.run(&batched(40), |(steps, sizes)| {
             let one = run_sliced(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;

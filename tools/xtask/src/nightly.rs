@@ -25,6 +25,11 @@ const PARTS: &[Step] = &[
         run: operations,
     },
     Step {
+        name: "differential",
+        about: "the state machine against its oracle, with ten times as many commands",
+        run: differential,
+    },
+    Step {
         name: "soak",
         about: "the soak test and the crash loops, for longer",
         run: soak,
@@ -43,6 +48,15 @@ pub fn fresh_seed() -> Result<u64> {
 fn operations(sh: &Shell) -> Result<()> {
     let names = ["operator_commands", "operator_commands_replicated"];
     (0..8).try_for_each(|_| run_trials(sh, &names, fresh_seed()?))
+}
+
+fn differential(sh: &Shell) -> Result<()> {
+    let command = cmd!(
+        sh,
+        "cargo test --profile sim --locked --test machine -- --show-output differential::matches"
+    )
+    .env("LOCKSTEP_OPERATIONS", "1000000");
+    Transcript::of(command)?.check_tests(&expected_skips(sh)?)
 }
 
 fn soak(sh: &Shell) -> Result<()> {

@@ -186,6 +186,8 @@ pub struct Oracle {
     work: u64,
     /// Stops that the current record has triggered.
     triggers: u64,
+    /// The open batch has had a record.
+    has_record: bool,
     /// Remaining execution budget of the current order.
     executions_left: u64,
     /// The work limit kept the last order from trading.
@@ -280,6 +282,7 @@ impl Oracle {
             triggered: Default::default(),
             work: 0,
             triggers: 0,
+            has_record: false,
             executions_left: 0,
             limited: false,
             rounds: 0,
@@ -301,7 +304,7 @@ impl Oracle {
 
     /// Begins a batch. Everything that is due by the batch's time happens before its first record.
     pub fn begin_batch(&mut self, now: u64) -> Vec<Output> {
-        self.now = now;
+        (self.now, self.has_record) = (now, false);
         (self.work, self.triggers) = (0, 0);
         self.change_due_features(false);
         self.expire();
@@ -311,7 +314,7 @@ impl Oracle {
 
     /// Handles the batch's next record.
     pub fn apply_next(&mut self, command: &Command) -> Vec<Output> {
-        if self.fault == Fault::DueBetweenRecords {
+        if std::mem::replace(&mut self.has_record, true) && self.fault == Fault::DueBetweenRecords {
             self.expire();
             self.finish();
         }

@@ -135,8 +135,12 @@ fn a_new_instrument_inherits_no_position_and_no_trade() {
     assert_eq!(batches, Some(31));
     idle.machine.check_invariants().unwrap();
 
-    driver.send(&[define_instrument(3, b"AAAA    ", 100, 1)]);
-    assert_eq!(driver.machine.counters().refused, 0);
+    driver.send(&[define_instrument(100, b"AAAA    ", 100, 1)]);
+    let listed = driver.machine.instrument(InstrumentId(100)).unwrap();
+    assert_eq!(listed.locate, Locate(1), "the locate is reused");
+    // Regression: the listing finished the purge, and so scanned the whole table in one record.
+    assert!(driver.machine.next_deadline().is_some());
+    driver.reload().unwrap();
     assert_eq!(driver.machine.positions().count(), 0);
     assert!(driver.send(&[break_trade(1)]).is_empty());
     driver.machine.check_invariants().unwrap();

@@ -115,4 +115,14 @@ impl StateMachine {
         let is_defined = |locate| self.instruments.is_defined(locate);
         self.risk.positions.purge(slots, is_defined);
     }
+
+    /// Removes the positions that a deleted instrument left at a free locate, if the purge may not have reached them.
+    /// It takes one lookup per firm, whatever the size of the table.
+    pub(crate) fn purge_positions_at(&mut self, locate: Locate) {
+        if self.is_purging_positions() {
+            for (firm, _) in self.firms.defined() {
+                self.risk.positions.remove(firm, locate);
+            }
+        }
+    }
 }

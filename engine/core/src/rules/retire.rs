@@ -23,8 +23,7 @@ impl StateMachine {
         self.set_allocation(locate, Allocation::PriceTime);
         self.pegs.unsettle(locate.0);
         self.expiry.set_retired(locate, false);
-        // The locate may still have positions of the instrument that the last roll deleted.
-        self.purge_positions(usize::MAX);
+        self.purge_positions_at(locate);
         self.remove_directory_entry(locate);
         self.instruments.list(id, locate);
         out.sink.listed(id, locate);

@@ -364,6 +364,13 @@ impl Positions {
         self.purge_from = (homes.end < length).then_some(homes.end as u32);
     }
 
+    /// Removes a pair's position, if it has one. Positions must be kept.
+    pub fn remove(&mut self, firm: FirmId, instrument: Locate) {
+        if let Some(at) = self.slot_of(firm.0, instrument.0) {
+            self.remove_at(at);
+        }
+    }
+
     /// Removes an entry by backward-shift deletion, so that no probe sequence ends early.
     fn remove_at(&mut self, mut hole: usize) {
         let mask = self.table.len() - 1;

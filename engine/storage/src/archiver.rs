@@ -207,7 +207,7 @@ impl<S: Storage> ArchiverWorker<S> {
             snapshots.request(day, now_ns);
         }
         self.open_default_archive(rolled.is_some())?;
-        if self.waits_for_streams(now_ns)? {
+        if self.waits_for_streams(days, now_ns)? {
             return Ok(SEAL_PERIOD);
         }
         // If seals are on, only sealed files may be moved.
@@ -271,8 +271,8 @@ impl<S: Storage> ArchiverWorker<S> {
 
     /// Whether the stream files of a past day are still unsynced. After a power loss, rebuilding
     /// them would need that day's log and snapshots.
-    fn waits_for_streams(&mut self, now_ns: u64) -> Result<bool, StorageError> {
-        let Some(day) = awaits_seal(&self.streams, self.boot_id)? else {
+    fn waits_for_streams(&mut self, days: Vec<String>, now_ns: u64) -> Result<bool, StorageError> {
+        let Some(day) = awaits_seal(&self.streams, days, self.boot_id)? else {
             return Ok(false);
         };
         self.unsealed.take_if(|(known, _)| *known != day);

@@ -465,7 +465,7 @@ impl VenueProcess {
         Ok(Ended {
             status,
             lines: self.lines(),
-            log: self.log_tail(),
+            log: self.last_log_bytes(usize::MAX),
         })
     }
 
@@ -479,9 +479,13 @@ impl VenueProcess {
 
     /// The end of this run's standard error.
     pub fn log_tail(&self) -> String {
+        self.last_log_bytes(LOG_TAIL_MAX)
+    }
+
+    fn last_log_bytes(&self, length_max: usize) -> String {
         let bytes = fs::read(&self.log).unwrap_or_default();
         let from = usize::try_from(self.log_from).unwrap_or(0).min(bytes.len());
-        let from = from.max(bytes.len().saturating_sub(LOG_TAIL_MAX));
+        let from = from.max(bytes.len().saturating_sub(length_max));
         String::from_utf8_lossy(&bytes[from..]).into_owned()
     }
 }

@@ -321,7 +321,8 @@ fn apply_shows_the_difference_then_applies_it() {
     let config = config.to_str().expect("UTF-8");
     std::fs::write(config, more_definitions(directory)).expect("write");
     let shown = apply(directory, &["--dry-run"]);
-    let added = "add firm NEWF (id 2)\nadd session T9 (id 9)\nadd instrument NEWI (id 9)\n3 to add";
+    let added = "add firm NEWF (id 2)\nadd session T9 (id 9)\nadd instrument NEWI (id 9)\n\
+        note: NEWI can carry prices from 0.01 to 199999.99 and quantities from 1 to 999999\n3 to add";
     assert!(shown.starts_with(added), "{shown}");
     bad(directory, &["apply", config], 2, "--yes");
     assert_eq!(

@@ -40,7 +40,9 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
         .arg(&directory)
         .start()
         .expect("the binary runs");
-    wait_until("it stays", || demo.stdout().contains("show book AAPL\n"));
+    let binary = crate::common::binary().canonicalize().expect("a path");
+    let prefix = format!("  {} admin ", binary.display());
+    demo.wait_for_line(&prefix).expect("a command");
     let text = demo.stdout();
     let line = text.lines().find(|line| line.contains("show book AAPL"));
     let words: Vec<_> = line.expect("a command").split_whitespace().collect();

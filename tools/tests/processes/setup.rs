@@ -114,8 +114,10 @@ impl Machines {
     }
 
     fn status(&self, name: &str) -> ClusterView {
-        let text = self.output(name, "lockstep cluster status --json");
-        serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}\n{}", self.log(name)))
+        let mut command = shell("lockstep cluster status --json", &self.at(name));
+        let output = command.output_in_time().expect("bash");
+        serde_json::from_slice(&output.stdout)
+            .unwrap_or_else(|_| panic!("{name}: {output:?}\n{}", self.log(name)))
     }
 
     /// The voters and the standbys, once the node has applied a membership with `newest`.

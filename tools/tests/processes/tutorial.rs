@@ -93,7 +93,7 @@ fn every_command_of_the_tutorial_works_as_written() {
     let printed = run_as_written(&shell, directory.path(), &port);
     for expected in [
         "buyer: trade E",
-        "AAPL    0.0100    1  halted",
+        "AAPL          0.0100    1  halted",
         "stopped cleanly",
         "101.2500",
     ] {

@@ -171,7 +171,7 @@ impl Plan {
             }
             let range = |it: &Instrument| it.definition.range_text(it.feature_limits);
             if !records.is_empty() && before.map(range) != Some(range(&after)) {
-                self.ranges.push(range(&after));
+                self.ranges.insert(id, range(&after));
             }
             let fields = |before: &Instrument| differences(&before.config(), &after.config());
             self.define(entry, id, records, || before.map(fields));

@@ -20,6 +20,7 @@ use lockstep_core::{Bounds, RiskBounds};
 use lockstep_record::Sequence;
 use lockstep_record::command::{CommitDefinition, SetBounds, SetRiskBounds};
 use serde::Serialize;
+use std::collections::BTreeMap;
 pub use venue_state::{Table, VenueState, instrument_named, set_schedule};
 
 /// The operator identity in records that a node proposes by itself.
@@ -35,8 +36,8 @@ pub struct Plan {
     pub risk_bounds: RiskBounds,
     /// What the file does not change although the operator may expect it.
     pub notes: Vec<String>,
-    /// For each instrument that is new or gets another range: the prices and quantities that it can carry.
-    pub ranges: Vec<String>,
+    /// By id, for each instrument that is new or gets another range: the prices and quantities that it can carry.
+    pub ranges: BTreeMap<u32, String>,
     /// In dependency order.
     steps: Vec<Step>,
     /// New times for the open day, if the calendar changes them. Other days get their times when they open.
@@ -61,7 +62,7 @@ pub fn plan(file: &DefinitionFile, venue: &VenueDefinition, prune: bool) -> Resu
         bounds: settings.bounds,
         risk_bounds: settings.risk_bounds,
         notes: Vec::new(),
-        ranges: Vec::new(),
+        ranges: BTreeMap::new(),
         steps: Vec::new(),
         day_times: None,
     };

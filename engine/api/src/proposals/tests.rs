@@ -261,7 +261,7 @@ fn rates_precede_the_limits_that_need_them() {
         [[instrument]]\nsymbol = \"ETHBTC\"\nquote_currency = \"BTC\"\nprice_decimals = 5\nquantity_decimals = 4";
     let ranges = venue.plan(file, false).unwrap().ranges;
     let range = "ETHBTC can carry prices from 0.00001 to 19999.999 and quantities from 0.0001 to 214748.3647";
-    assert_eq!(ranges, [range]);
+    assert_eq!(Vec::from_iter(ranges.into_values()), [range]);
     assert_eq!(venue.apply(file, false).len(), 3);
     let export = venue.definition().export();
     assert!(

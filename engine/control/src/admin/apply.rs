@@ -55,7 +55,7 @@ impl CommandContext {
         };
         result
             .notes
-            .extend(plan.ranges.iter().take(LOGGED_MAX).cloned());
+            .extend(plan.ranges.values().take(LOGGED_MAX).cloned());
         if plan.ranges.len() > LOGGED_MAX {
             let more = plan.ranges.len() - LOGGED_MAX;
             result.notes.push(format!(
@@ -131,16 +131,16 @@ pub(super) async fn log_changes(queries: &EngineQueries, plan: &Plan, sequence: 
     views::name_in_event_log(queries, &changed_instruments(plan)).await;
     for change in plan.changes().take(LOGGED_MAX) {
         let (kind, fields) = (views::lower(change.kind), change.fields.join(", "));
+        let instrument = change.id.filter(|_| change.section == "instrument");
+        let range = instrument.and_then(|id| plan.ranges.get(&id));
         tracing::info!(
             sequence,
             kind,
             entry = change.title(),
             fields,
+            range = range.map(String::as_str),
             "definition changed"
         );
-    }
-    for range in plan.ranges.iter().take(LOGGED_MAX) {
-        tracing::info!(sequence, range, "instrument defined");
     }
 }
 

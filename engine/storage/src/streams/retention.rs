@@ -6,9 +6,13 @@ use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamDay};
 use lockstep_record::SessionName;
 
-/// The latest day that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
-pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<String>, StorageError> {
-    for day in days(root)? {
+/// The first of `days` that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
+pub fn awaits_seal<S: Storage>(
+    root: &S,
+    days: Vec<String>,
+    boot_id: BootId,
+) -> Result<Option<String>, StorageError> {
+    for day in days {
         let end = match root.open_directory(&day) {
             Err(StorageError::NotFound { .. }) => None,
             opened => DayEnd::read(&opened?)?,

@@ -51,12 +51,14 @@ impl StreamDay {
     }
 
     /// The inverse of [`Self::directory`]. `None` unless the session name is a date, with a letter if the date was reopened,
-    /// or ten digits and capital letters of a later timeline.
+    /// or ten digits and capital letters of a later timeline. It does not allocate, because workers call it periodically.
     pub fn parse(directory: &str) -> Option<Self> {
-        let (name, date) = directory.split_once('.').unwrap_or((directory, "0"));
-        let day = Self {
-            session_name: format!("{name:>10}").as_bytes().try_into().ok()?,
-            roll_date: date.parse().ok().filter(|date| *date < 100_000_000)?,
+        let (name, roll_date) = match directory.split_once('.') {
+            None => (directory, 0),
+            Some((name, date)) if date.len() == 8 && date.bytes().all(|b| b.is_ascii_digit()) => {
+                (name, date.parse().ok().filter(|date| *date != 0)?)
+            }
+            Some(_) => return None,
         };
         let name = name.as_bytes();
         let has_form = match name.len() {
@@ -64,10 +66,17 @@ impl StreamDay {
                 name[..8].iter().all(u8::is_ascii_digit)
                     && name[8..].iter().all(u8::is_ascii_uppercase)
             }
-            10 => name[0].is_ascii_uppercase() && !name.iter().any(u8::is_ascii_lowercase),
+            10 => {
+                let is_base36 = |b: &u8| b.is_ascii_uppercase() || b.is_ascii_digit();
+                name[0].is_ascii_uppercase() && name.iter().all(is_base36)
+            }
             _ => false,
         };
-        (has_form && day.directory() == directory).then_some(day)
+        has_form.then(|| {
+            let mut session_name = [b' '; 10];
+            session_name[10 - name.len()..].copy_from_slice(name);
+            Self::first(&session_name).rolled(roll_date)
+        })
     }
 
     fn key(&self) -> (&[u8], u32) {
@@ -120,6 +129,7 @@ mod tests {
             "20261217.",
             "20261217.1",
             "20261217.00000000",
+            "20261217.+2026121",
             "../2026121",
             "A/../../..",
         ] {

@@ -2,7 +2,7 @@
 //! Only the addresses differ: each test has loopback addresses of its own.
 
 use crate::cluster::free_addresses;
-use crate::common::{Page, assert_succeeds, shell, succeed, wait_until};
+use crate::common::{Page, TIMEOUT, assert_succeeds, shell, succeed, wait_until};
 use crate::raw::{Packet, Raw, bid, login_packet};
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_testkit::child::{Running, WithDeadline};
@@ -114,7 +114,12 @@ impl Machines {
     }
 
     fn status(&self, name: &str) -> ClusterView {
-        let mut command = shell("lockstep cluster status --json", &self.at(name));
+        // A new leader responds only after it has seeded the venue, which is slow in a debug build with default capacities.
+        let line = format!(
+            "lockstep cluster status --json --timeout {}s",
+            TIMEOUT.as_secs()
+        );
+        let mut command = shell(&line, &self.at(name));
         let output = command.output_in_time().expect("bash");
         serde_json::from_slice(&output.stdout)
             .unwrap_or_else(|_| panic!("{name}: {output:?}\n{}", self.log(name)))

@@ -258,7 +258,7 @@ impl Operator {
         let due = context.schedule.due(context.venue_now_ns());
         clock.check(context.clock_ahead_ns());
         let now = self.now();
-        if !context.submitter.push(&due).await {
+        if !context.push_due(&due).await {
             return false;
         }
         match context.space.check(now, context.platform.wall_ns()) {

@@ -8,7 +8,7 @@ use lockstep_record::command::DayClose;
 use lockstep_runtime::platform::SharedPlatform;
 
 /// The identity in records that follow from the calendar.
-const IDENTITY: &str = "schedule";
+pub(crate) const IDENTITY: &str = "schedule";
 /// The identity in a close that an operator announced in an earlier record.
 const ANNOUNCED_BEFORE: &str = "schedule: announced before";
 /// Unless the venue stops, a close that is due is in the log much sooner than this.
@@ -278,6 +278,19 @@ impl Schedule {
     /// Returns whether the day of this date is over by the calendar.
     pub fn is_over(&self, date: u32, now_ns: u64) -> bool {
         self.calendar_end_of(date).is_some_and(|at| now_ns >= at)
+    }
+
+    /// In a venue that never closes, refuses a date more than one day after the calendar's. Such a day would last for
+    /// days without a roll, and its ITCH timestamps could wrap.
+    pub fn check_not_far_ahead(&self, date: u32, now_ns: u64) -> Result<(), String> {
+        let today = day::day_at(&self.config, now_ns).filter(|_| self.config.never_closes());
+        match today.and_then(|today| day::dates_from(today.date).nth(1)) {
+            Some(latest) if date > latest => Err(format!(
+                "date {date} is more than one day ahead of the calendar: the latest is {latest}. Day orders and daily limits \
+                 would last until it ends. In a test venue, add --far-ahead"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// The records that open a day. Its times come first, because schedules begin with the opening.

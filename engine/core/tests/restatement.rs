@@ -191,3 +191,17 @@ fn trading_terms_precede_the_response_if_the_instrument_exists() {
         assert_eq!(lines(&ask(unknown)), ["1: next #1"]);
     }
 }
+
+/// Regression: the text had to be a valid name, so a symbol with lower-case letters was never found.
+#[test]
+fn trading_terms_are_found_by_any_symbol() {
+    let mut driver = venue();
+    driver.send(&[define_instrument(3, b"brk.b   ", 100, 1)]);
+    for (name, is_found) in [("brk.b", true), ("BRK.B", false), ("brk.b.too.long", false)] {
+        let query = command(1, 1, command::AccountQuery { _reserved: 0 });
+        let query = query.option(PartTag::INSTRUMENT, format!("{name:32}").as_str());
+        let output = driver.send(&[query]);
+        let has_terms = matches!(messages(&output, 1).next(), Some(Message::TradingTerms(_)));
+        assert_eq!(has_terms, is_found, "{name}");
+    }
+}

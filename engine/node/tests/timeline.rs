@@ -513,6 +513,7 @@ fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
                 0,
                 Command::OpenDay(OpenDay {
                     date: Some(20_261_218),
+                    far_ahead: false,
                 }),
             );
         }
@@ -577,6 +578,7 @@ fn an_opening_shows_the_session_name_that_clients_get() {
     let next = || {
         Command::OpenDay(OpenDay {
             date: Some(20_261_218),
+            far_ahead: false,
         })
     };
     for opening in [Command::ReopenDay, next()] {

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use link::Link;
 use lockstep_client::CURRENT_SESSION;
 use lockstep_client::request::{encode_cancel, encode_open_orders_query};
-use lockstep_record::{InstrumentName, Price};
+use lockstep_record::Price;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Decimal, utc};
 use lockstep_wire::ouch::inbound::{AccountQuery, EnterOrder};
@@ -222,9 +222,10 @@ fn prepare_cancel(user_ref: u32, link: &mut Link) -> Result<Prepared, Fatal> {
 /// Returns an instrument's terms and the next UserRefNum.
 fn ask_terms(name: &str, link: &mut Link) -> Result<(Terms, u32), Fatal> {
     let missing = || usage(format!("no instrument has the symbol or name {name:?}"));
-    let padded = InstrumentName::new(name.as_bytes())
-        .ok_or_else(missing)?
-        .padded();
+    if !(1..=32).contains(&name.len()) || !name.bytes().all(|b| b.is_ascii_graphic()) {
+        return Err(missing());
+    }
+    let padded = format!("{name:32}").into_bytes();
     let (mut terms, mut next) = (None, 0);
     link.exchange(&[query(OptionTag::INSTRUMENT, &padded)], |response| {
         match response {

@@ -31,7 +31,13 @@ fn roll(directory: &VenueDir) {
         .expect("a date");
     good(
         directory,
-        &["--yes", "open-day", "--date", &next.to_string()],
+        &[
+            "--yes",
+            "open-day",
+            "--far-ahead",
+            "--date",
+            &next.to_string(),
+        ],
     );
 }
 

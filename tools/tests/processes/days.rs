@@ -352,7 +352,15 @@ fn a_running_venue_stops_closing_and_rolls_on_command() {
     let next = day::dates_from(today).nth(1).expect("a date").to_string();
     bad(directory, &["open-day"], 1, &format!("--date {next}"));
     let roll = ["open-day", "--date", &next];
-    good(directory, &roll);
+    let rolled = good(directory, &roll);
+    assert!(rolled.contains("the next roll is at"), "{rolled}");
+    let later = day::dates_from(today).nth(2).expect("a date").to_string();
+    bad(
+        directory,
+        &["open-day", "--date", &later],
+        1,
+        "more than one day ahead",
+    );
     bad(directory, &roll, 1, &format!("day {next} is open"));
     client.receive_for(b'C', 1);
     client.message(&bid(2));

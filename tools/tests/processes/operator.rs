@@ -58,7 +58,7 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     );
     refused(
         directory,
-        &["set-reference-price", "AAPL", "1.005"],
+        &["set-reference-price", "AAPL", "0.00"],
         "a field has an invalid value",
     );
     let late = [

@@ -64,6 +64,8 @@ exits 2 alfa buy 1 BTC-USD 250000.001
 exits 2 alfa buy 1500 SHIB-USDT 0.00001234
 exits 2 alfa buy 1 BTC-USD 21474836.47
 exits 2 alfa buy 1 NONE 1
+lockstep admin define instrument --symbol brk.b
+alfa buy 1 brk.b 1.00
 exits 1 alfa cancel 999
 exits 25 env LOCKSTEP_PASSWORD=wrong lockstep order --user ALFA01 cancel 1
 alfa --json buy 1 ETH-BTC 0.03 --good-till 2099-01-01
@@ -104,6 +106,7 @@ fn every_scale_and_sign_trades_with_exact_decimals() {
     for expected in [
         "executed: 5000000000 SHIBUSDT at 0.00001234,",
         "executed: 0.1 POWER at -5.25,",
+        "1 brk.b at 1.00,",
         "rejected: the instrument is closed or has expired",
         "price 250000.001 is not valid for BTC-USD: use a multiple of 0.01 from 0.01 to ",
         "quantity 1500 is not valid for SHIBUSDT: use a multiple of 1000 from 1000 to ",

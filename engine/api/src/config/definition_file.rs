@@ -29,6 +29,7 @@ impl DefinitionFile {
     /// Parses TOML text. `proposals::plan` checks the values, because their limits depend on the venue.
     pub fn parse(text: &str) -> Result<Self, String> {
         let file: Self = toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
+        super::invalid::check_floats(text)?;
         let schema = schemars::schema_for!(Config);
         let is_known = |name: &String| schema.as_value()["properties"].get(name).is_some();
         match file.node_settings.keys().find(|name| !is_known(name)) {

@@ -1,8 +1,8 @@
 //! An error in a file that has parsed, and the line that causes it.
 
-use lockstep_runtime::notation::escaped;
+use lockstep_runtime::notation::{NotationError, escaped};
 use std::fmt;
-use toml::de::DeTable;
+use toml::de::{DeTable, DeValue};
 
 /// One table of an array, such as the third `[[instrument]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,33 @@ impl Entry {
             message: message.into(),
         }
     }
+}
+
+/// Refuses a TOML text with a float that the parser may have rounded. Only the source text still has all its digits.
+pub(super) fn check_floats(text: &str) -> Result<(), String> {
+    let document = DeTable::parse(text).map_err(|why| why.message().to_owned())?;
+    let mut values: Vec<_> = document.get_ref().values().collect();
+    while let Some(value) = values.pop() {
+        match value.get_ref() {
+            DeValue::Table(table) => values.extend(table.values()),
+            DeValue::Array(array) => values.extend(array.iter()),
+            DeValue::Float(float) if !is_exact(float.as_str()) => {
+                let line = text[..value.span().start].matches('\n').count() + 1;
+                let why = NotationError::Inexact(float.as_str().to_owned());
+                return Err(format!("line {line}: {why}"));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// An `f64` preserves 15 significant digits, unless it underflows.
+fn is_exact(float: &str) -> bool {
+    let mantissa = float.split(['e', 'E']).next().unwrap_or(float);
+    let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
+    let count = digits.trim_matches('0').len();
+    count == 0 || (count <= 15 && float.parse().is_ok_and(f64::is_normal))
 }
 
 /// An invalid value.

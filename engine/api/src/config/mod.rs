@@ -133,6 +133,7 @@ impl Config {
     pub(crate) fn parse_settings(text: &str) -> Result<Self, String> {
         let mut config: Self =
             toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
+        invalid::check_floats(text)?;
         let needs_snapshot =
             config.snapshot.every_records != 0 || config.snapshot.every_seconds != 0;
         threads::add_defaults(&mut config.threads, needs_snapshot);

@@ -15,6 +15,30 @@ fn effective_configuration_parses_again() {
     assert_eq!(Config::parse(&config.effective()).unwrap(), config);
 }
 
+/// Regression: the parser rounded these to 0.01 and to 0, which were then accepted.
+#[test]
+fn a_float_that_the_parser_rounds_is_refused() {
+    let file = |price| {
+        format!(
+            "[[instrument]]\nsymbol = \"A\"\ntick_bands = [{{ from_price = 1.0, tick_size = {price} }}]{SMALL}"
+        )
+    };
+    for price in ["0.010000000000000000001", "1e-400"] {
+        let text = file(price);
+        for why in [
+            Config::parse(&text).err(),
+            DefinitionFile::parse(&text).err(),
+        ] {
+            let why = why.expect(price);
+            assert!(
+                why.contains("line 3") && why.contains("write it in quotes"),
+                "{why}"
+            );
+        }
+    }
+    DefinitionFile::parse(&file("0.010_000_000_000_000_000_000")).unwrap();
+}
+
 /// Regression: the section was refused without the key, although its default is documented.
 #[test]
 fn acknowledge_needs_no_policy() {

@@ -1,18 +1,18 @@
 //! Trading day commands: open, roll, reopen, and close now or after a delay.
 
 use super::context::CommandContext;
-use super::records::malformed;
+use super::records::{kind_of, malformed};
 use super::views;
-use crate::schedule::Schedule;
+use crate::schedule::{self, Schedule};
 use lockstep_api::admin::protocol::{
-    Applied, CloseDayIn, CommandResult, Problem, ProblemCode, RecordOutcome,
+    Applied, CloseDayIn, CommandResult, OpenDay, Problem, ProblemCode, RecordOutcome,
 };
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::record;
 use lockstep_api::day::{self, VenueDay};
 use lockstep_core::inspect::TradingState;
-use lockstep_record::SessionName;
 use lockstep_record::command::{DayClose, Handover};
+use lockstep_record::{Kind, SessionName};
 
 /// One hour. A later close belongs in the calendar.
 const CLOSE_DELAY_MS_MAX: u64 = 3_600_000;
@@ -22,10 +22,10 @@ impl CommandContext {
     /// rolls to that date.
     pub(super) async fn open_day(
         &mut self,
-        date: Option<u32>,
+        open: &OpenDay,
         identity: &str,
     ) -> Result<CommandResult, Problem> {
-        let now_ns = self.venue_now_ns();
+        let (date, now_ns) = (open.date, self.venue_now_ns());
         let day = match date {
             None => day::day_at(self.schedule.calendar(), now_ns),
             Some(date) => day::day_opened_at(self.schedule.calendar(), date, now_ns),
@@ -34,6 +34,10 @@ impl CommandContext {
             None => malformed("the clock is out of range"),
             Some(date) => malformed(format!("{date} is not a valid date (YYYYMMDD)")),
         })?;
+        if !open.far_ahead {
+            let checked = self.schedule.check_not_far_ahead(day.date, now_ns);
+            checked.map_err(|why| Problem::new(ProblemCode::Refused, why))?;
+        }
         let last = views::last_day(&self.queries).await?;
         if last.open && self.schedule.calendar().never_closes() {
             let next = day::dates_from(last.date).nth(1).unwrap_or_default();
@@ -50,10 +54,15 @@ impl CommandContext {
             }
             let roll = self.schedule.roll(&day, &[], identity);
             let (records, takes_effect) = self.change_day(&[roll], identity).await;
+            let mut result = CommandResult::from(records);
             if takes_effect {
                 self.schedule.note_opened(day.date);
+                let at = day::clock_text(self.schedule.calendar(), day.ends_ns);
+                result
+                    .notes
+                    .push(format!("the next roll is at {at}, when day {next} ends"));
             }
-            return Ok(records.into());
+            return Ok(result);
         }
         self.put_opening(&day, false, identity).await
     }
@@ -73,11 +82,22 @@ impl CommandContext {
         (records, takes_effect)
     }
 
-    /// Compares the schedule with the state after a roll. A clock step can put the new day's midnight after the record's
-    /// timestamp. The record is then refused, and must be due again.
+    /// Sends the records that the schedule requires, without waiting. Returns false if the node stops first.
+    pub async fn push_due(&mut self, due: &[Vec<u8>]) -> bool {
+        match due {
+            // A roll is always due alone. `confirm_roll` needs its result.
+            [roll] if kind_of(roll) == Kind::DAY_ROLL => {
+                self.submitter.push_numbered(roll, schedule::IDENTITY).await
+            }
+            _ => self.submitter.push(due).await,
+        }
+    }
+
+    /// Compares the schedule with the state once a roll has its result. A clock step can put the new day's midnight after
+    /// the record's timestamp. The record is then refused, and must be due again.
     pub async fn confirm_roll(&mut self) {
         if self.schedule.has_unconfirmed_roll()
-            && !self.submitter.has_records_in_flight()
+            && self.submitter.has_all_results()
             && let Ok(day) = views::last_day(&self.queries).await
         {
             self.schedule.note_state(day.open, day.date);

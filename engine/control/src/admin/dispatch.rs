@@ -96,7 +96,7 @@ impl CommandContext {
             | Command::SetFeatureOperators(_) => {
                 self.change_feature(command, identity).await?.into()
             }
-            Command::OpenDay(open) => self.open_day(open.date, identity).await?.into(),
+            Command::OpenDay(open) => self.open_day(open, identity).await?.into(),
             Command::ReopenDay => self.reopen_day(identity).await?.into(),
             Command::CloseDay => self.close_day(identity).await?.into(),
             Command::CloseDayIn(close) => self.close_day_in(close, identity).await?.into(),

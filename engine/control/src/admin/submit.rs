@@ -32,6 +32,8 @@ pub struct Submitter {
     steps: Steps,
     status: Arc<Status>,
     last_request: u64,
+    /// The highest request id whose result was awaited.
+    last_awaited: u64,
     sent_count: u64,
     /// The highest request id whose result has arrived.
     last_result: u64,
@@ -56,6 +58,7 @@ impl Submitter {
             steps,
             status,
             last_request: 0,
+            last_awaited: 0,
             sent_count: 0,
             last_result: 0,
             key: None,
@@ -86,6 +89,13 @@ impl Submitter {
             self.status.wakers.wake(AgentName::Sequencer);
         }
         true
+    }
+
+    /// Like [`Self::push`], but with a request id, so that [`Self::has_all_results`] covers the record.
+    pub(super) async fn push_numbered(&mut self, record: &[u8], identity: &str) -> bool {
+        self.last_request = self.last_request.max(self.term_start()) + 1;
+        let record = signed(record, identity, self.last_request);
+        self.push(&[record]).await
     }
 
     /// Sends a record, and waits until it is sequenced in this term. Returns false if the term ends
@@ -120,8 +130,18 @@ impl Submitter {
     /// Whether a record of this term has timed out and may still take effect.
     pub(super) fn has_records_in_flight(&mut self) -> bool {
         self.report_late();
-        let term_start = u64::from(self.status.term_tag()) << 32;
-        self.last_request > self.last_result.max(term_start)
+        self.last_awaited > self.last_result.max(self.term_start())
+    }
+
+    /// Whether every record of this term that has a request id was applied or refused.
+    pub(super) fn has_all_results(&mut self) -> bool {
+        self.report_late();
+        self.last_request <= self.last_result.max(self.term_start())
+    }
+
+    /// The request ids of this term are above it.
+    fn term_start(&self) -> u64 {
+        u64::from(self.status.term_tag()) << 32
     }
 
     fn next_result(&mut self) -> Option<RecordResult> {
@@ -206,6 +226,7 @@ impl Submitter {
                 }
                 self.status.wakers.wake(AgentName::Sequencer);
                 self.sent_count += 1;
+                self.last_awaited = self.last_request;
                 sent.push((record, None));
             }
             match self.next_result() {
@@ -318,6 +339,27 @@ mod tests {
         operator.do_work(Now { monotonic_ns: 0 });
         let monotonic_ns = RESULT_TIMEOUT.as_nanos() as u64;
         assert_eq!(operator.do_work(Now { monotonic_ns }), Wake::Over);
+    }
+
+    /// Regression: a scheduled roll had no request id, so the state was read before it committed, and it was sent again.
+    #[test]
+    fn a_numbered_record_is_pending_until_its_result_but_blocks_no_command() {
+        let (ring, _out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
+        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "");
+        let (mut sender, results, _) = queries::create().unwrap();
+        let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+        status.set_leading(Some(Term(1)));
+        let mut submitter = Submitter::new(ring, results, Arc::default(), Steps::default(), status);
+        assert!(lockstep_runtime::task::at_once(
+            submitter.push_numbered(&record, "schedule")
+        ));
+        assert!(!submitter.has_all_results() && !submitter.has_records_in_flight());
+        sender.send(&Control::OperatorResult {
+            request: (1 << 32) + 1,
+            sequence: Sequence(1),
+            refusal: None,
+        });
+        assert!(submitter.has_all_results());
     }
 
     /// With more records than may be in flight, each gets its own result, and each has the identity.

@@ -335,7 +335,9 @@ fn starts_auctions_and_reports_refusals() {
     let reference =
         |price| format!(r#"{{"set_reference_price":{{"symbol":"MSFT","price":{price}}}}}"#);
     venue.accepts(&reference("\"1.00\""));
-    venue.refuses(&reference("\"1.01\""), Refusal::Value);
+    venue.refuses(&reference("\"-1.00\""), Refusal::Value);
+    let off_grid = "price = 1.01: must be a multiple of the tick size, 0.05";
+    venue.rejects(&reference("\"1.01\""), ProblemCode::Malformed, off_grid);
     let schedule =
         |times: &str| format!(r#"{{"set_schedule":{{"symbol":"MSFT","schedule":{{{times}}}}}}}"#);
     venue.accepts(&schedule(
@@ -374,7 +376,7 @@ fn halt_all_skips_retired_instruments() {
 fn a_contract_is_listed_under_the_next_id_and_settled_after_its_end() {
     let mut venue = Venue::new();
     venue.accepts(r#"{"define_instrument":{"id":70000,"symbol":"FAR"}}"#);
-    venue.accepts(r#"{"define_instrument":{"symbol":"WINS","expires_at":"2100-01-01T00:00:00Z"}}"#);
+    venue.accepts(r#"{"define_instrument":{"symbol":"WINS","price_min":"-10.00","expires_at":"2100-01-01T00:00:00Z"}}"#);
     let settle = r#"{"settle_instrument":{"symbol":"WINS","price":"-5.25"}}"#;
     venue.refuses(settle, Refusal::NotExpired);
     venue.accepts(r#"{"retire_instrument":{"symbol":"WINS"}}"#);
@@ -388,6 +390,22 @@ fn a_contract_is_listed_under_the_next_id_and_settled_after_its_end() {
         Some(-52_500)
     );
     assert_eq!(contract.locate.0, 4);
+}
+
+/// Regression: any price was accepted, and 200000.00 was then shown as "market".
+#[test]
+fn a_settlement_price_must_be_within_the_range() {
+    let mut venue = Venue::new();
+    venue.accepts(r#"{"retire_instrument":{"symbol":"AAPL"}}"#);
+    let settle =
+        |price| format!(r#"{{"settle_instrument":{{"symbol":"AAPL","price":"{price}"}}}}"#);
+    for price in ["0", "0.0001", "199999.99"] {
+        venue.accepts(&settle(price));
+    }
+    for price in ["-0.01", "199999.9901", "200000.00", "300000.00"] {
+        let range = format!("price = {price}: must be 0.00 to 199999.99");
+        venue.rejects(&settle(price), ProblemCode::Malformed, &range);
+    }
 }
 
 /// Regression: a used id with a new symbol silently renamed the old contract, which kept its positions.

@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{
     SetState, SettleInstrument, StartAuction, State,
 };
 use lockstep_api::admin::protocol::{SetPosition, SetProtection, SetRate, SetReferencePrice};
-use lockstep_api::config::definition::record;
+use lockstep_api::config::definition::{InstrumentDefinition, record};
 use lockstep_api::config::real::{common_exponent, exponent_part, units};
 use lockstep_api::config::{LimitsConfig, NotionalConfig};
 use lockstep_api::proposals::{self, VenueState};
@@ -300,11 +300,12 @@ async fn set_protection(set: &SetProtection, known: &impl VenueState) -> Result<
 
 async fn set_position(set: &SetPosition, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let firm = firm_id(&set.firm, known).await?;
-    let (instrument, scale) = scaled_instrument(&set.symbol, known).await?;
+    let definition = instrument_definition(&set.symbol, known).await?;
+    let exponent = definition.scale().quantity_exponent();
     Ok(unsigned(&body::SetPosition {
-        position: units("position", set.position, scale.quantity_exponent()).map_err(malformed)?,
+        position: units("position", set.position, exponent).map_err(malformed)?,
         firm,
-        instrument,
+        instrument: definition.id,
     }))
 }
 
@@ -312,13 +313,15 @@ async fn set_reference_price(
     set: &SetReferencePrice,
     known: &impl VenueState,
 ) -> Result<Vec<u8>, Problem> {
-    let (instrument, scale) = scaled_instrument(&set.symbol, known).await?;
+    let definition = instrument_definition(&set.symbol, known).await?;
+    let mut price = Price::NONE.0;
+    if let Some(value) = set.price.0 {
+        price = price_units(value, definition.scale())?;
+        definition.check_tick(price).map_err(malformed)?;
+    }
     Ok(unsigned(&body::SetReferencePrice {
-        price: set
-            .price
-            .0
-            .map_or(Ok(Price::NONE.0), |price| price_units(price, scale))?,
-        instrument,
+        price,
+        instrument: definition.id,
         _reserved: 0,
     }))
 }
@@ -329,12 +332,14 @@ fn price_units(price: Decimal, scale: Scale) -> Result<i64, Problem> {
     price.map(i64::from).map_err(malformed)
 }
 
-/// The id and the scale of the instrument with this symbol or name.
-async fn scaled_instrument(symbol: &str, known: &impl VenueState) -> Result<(u32, Scale), Problem> {
+/// The instrument with this symbol or name.
+async fn instrument_definition(
+    symbol: &str,
+    known: &impl VenueState,
+) -> Result<InstrumentDefinition, Problem> {
     let id = instrument_id(symbol, known).await?;
     let definition = known.instrument(id).await;
-    let definition = definition.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
-    Ok((id, definition.scale()))
+    definition.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))
 }
 
 /// Checks a one-letter code of the wire protocol.
@@ -361,10 +366,15 @@ async fn settle_instrument(
     settle: &SettleInstrument,
     known: &impl VenueState,
 ) -> Result<Vec<u8>, Problem> {
-    let (instrument, scale) = scaled_instrument(&settle.symbol, known).await?;
+    let definition = instrument_definition(&settle.symbol, known).await?;
+    let price =
+        units("price", settle.price, definition.scale().price_exponent()).map_err(malformed)?;
+    definition
+        .check_settlement_price(price)
+        .map_err(malformed)?;
     Ok(unsigned(&body::SettleInstrument {
-        price: price_units(settle.price, scale)?,
-        instrument,
+        price,
+        instrument: definition.id,
         _reserved: 0,
     }))
 }

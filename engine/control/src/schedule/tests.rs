@@ -252,6 +252,16 @@ fn a_refused_roll_is_due_again() {
     assert_eq!(kinds(&mut s, MIDNIGHT + 24 * HOUR), ROLL);
 }
 
+/// Regression: each `open-day` rolled one more day ahead of the clock, and no roll was due for days.
+#[test]
+fn a_venue_that_never_closes_is_at_most_one_day_ahead() {
+    let check = |text, date| schedule(text).check_not_far_ahead(date, MIDNIGHT + HOUR);
+    assert_eq!(check(NEVER, 20_261_122), Ok(()));
+    let why = check(NEVER, 20_261_123).unwrap_err();
+    assert!(why.contains("the latest is 20261122"), "{why}");
+    assert_eq!(check("", 20_261_123), Ok(()));
+}
+
 /// The times include one that does not exist in spring, and one that occurs twice in autumn.
 #[test]
 fn rolls_follow_local_time_through_a_year() {

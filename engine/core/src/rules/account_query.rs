@@ -51,8 +51,16 @@ impl StateMachine {
 
     /// The terms of the instrument that a query names, if there is one.
     fn trading_terms(&self, session: SessionId, parts: Parts<'_>) -> Option<TradingTerms> {
-        let name = InstrumentName::new(parts.find(PartTag::INSTRUMENT)?.value.trim_ascii_end())?;
-        let view = self.instrument(self.find_instrument_by_name(&name)?)?;
+        let text = parts.find(PartTag::INSTRUMENT)?.value.trim_ascii_end();
+        let id = if let Some(name) = InstrumentName::new(text) {
+            self.find_instrument_by_name(&name)
+        } else {
+            // A symbol may have characters that a name may not, such as lower-case letters.
+            let mut symbol = [b' '; 8];
+            symbol.get_mut(..text.len())?.copy_from_slice(text);
+            self.find_instrument(symbol)
+        };
+        let view = self.instrument(id?)?;
         let price_max = self.price_max_at(view.locate).cast_signed();
         Some(TradingTerms {
             symbol: view.symbol,

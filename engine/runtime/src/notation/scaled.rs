@@ -80,7 +80,8 @@ impl Decimal {
     }
 
     /// Reads a number that TOML or JSON has parsed as a float. Up to 15 digits, its shortest form is the text from which it
-    /// was parsed; a longer shortest form is refused. Digits that the parser has already dropped cannot be detected.
+    /// was parsed; a longer shortest form is refused. Digits that the parser has already dropped cannot be detected
+    /// here, so the readers of files and requests check their source text.
     pub fn from_float(number: f64) -> Result<Self, NotationError> {
         let text = number.to_string();
         let value: Self = text.parse()?;

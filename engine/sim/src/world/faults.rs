@@ -302,6 +302,7 @@ fn change_day(world: &World) -> Command {
     } else {
         Command::OpenDay(OpenDay {
             date: Some(next_date(day.date)),
+            far_ahead: world.machines[0].config.day.never_closes(),
         })
     }
 }

@@ -175,7 +175,10 @@ mod tests {
         for date in [20_261_218, 20_261_219] {
             for command in [
                 Command::CloseDay,
-                Command::OpenDay(OpenDay { date: Some(date) }),
+                Command::OpenDay(OpenDay {
+                    date: Some(date),
+                    far_ahead: false,
+                }),
             ] {
                 let node = world.machines[0].node.as_ref().unwrap();
                 (world.operator).give(&node.commands, command, &world.trace);

@@ -415,6 +415,11 @@ pub struct OpenDay {
     #[arg(long, value_parser = parse::date)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<u32>,
+    /// For tests: allow a date more than one day after the calendar's in a venue that never closes. The day does not roll
+    /// until that date ends, and ITCH timestamps wrap after 78 hours.
+    #[arg(long, requires = "date")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub far_ahead: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]

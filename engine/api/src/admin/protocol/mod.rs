@@ -100,6 +100,10 @@ impl Request {
             );
             return Err((request.id, Problem::new(ProblemCode::Version, what)));
         }
+        if serde_json::from_slice(content).is_ok_and(|value| has_float(&value)) {
+            let why = "a number with a fraction or an exponent may have been rounded; write it in quotes, as \"0.25\"";
+            return Err(malformed(why.to_owned()));
+        }
         Ok(request)
     }
 
@@ -107,6 +111,14 @@ impl Request {
     pub fn content(&self) -> Vec<u8> {
         // The fields are numbers and text, which JSON can always express.
         serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+fn has_float(value: &serde_json::Value) -> bool {
+    match value {
+        serde_json::Value::Array(items) => items.iter().any(has_float),
+        serde_json::Value::Object(fields) => fields.values().any(has_float),
+        other => other.is_f64(),
     }
 }
 

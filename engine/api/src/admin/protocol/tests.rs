@@ -42,6 +42,8 @@ fn rejects_malformed_requests() {
         r#"{"version":0,"command":{"show_book":{"symbol":"A","levels":1,"depth":2}}}"#,
         r#"{"version":0,"command":{"set_state":{"state":"sleeping"}}}"#,
         r#"{"version":0,"command":{"show_status":null,"open_day":null}}"#,
+        // The parser rounds it to 1.
+        r#"{"version":0,"command":{"set_reference_price":{"symbol":"A","price":1.00000000000000000001}}}"#,
         &format!("{}{}", "[".repeat(5000), "]".repeat(5000)),
     ] {
         assert!(parse(text).is_err(), "{text}");

@@ -189,6 +189,32 @@ impl InstrumentDefinition {
         )
     }
 
+    /// Checks a settlement price, in units. It may be 0, between two ticks, or above a `price_max` feature, which limits
+    /// only orders: a prediction contract trades from 0.01 to 0.99 and pays 0 or 1.
+    pub fn check_settlement_price(&self, price: i64) -> Result<(), String> {
+        let min = self.price_min.map_or(0, i64::from);
+        let origin = self
+            .price_min
+            .map_or(0, |_| min - i64::from(self.tick_size));
+        let max = origin + PRICE_CEILING.cast_signed();
+        if (min..=max).contains(&price) {
+            return Ok(());
+        }
+        let [price, min, max] = [price, min, max].map(|units| self.price(units));
+        Err(format!("price = {price}: must be {min} to {max}"))
+    }
+
+    /// Checks that a price, in units, is a multiple of the smallest tick.
+    pub fn check_tick(&self, price: i64) -> Result<(), String> {
+        if price.unsigned_abs().is_multiple_of(self.tick_size.into()) {
+            return Ok(());
+        }
+        let (price, tick_size) = (self.price(price), self.price(self.tick_size));
+        Err(format!(
+            "price = {price}: must be a multiple of the tick size, {tick_size}"
+        ))
+    }
+
     /// One line about [`Self::range`], for the operator who defines the instrument.
     pub fn range_text(&self, limits: FeatureLimits) -> String {
         let (price_max, quantity_max) = self.range(limits);

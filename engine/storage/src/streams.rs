@@ -78,6 +78,7 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     /// The trading day that is being written.
     day: StreamDay,
     open_day: live::OpenDay,
+    rolled: Arc<live::RolledDirectories>,
     /// Until [`DayStreams::settle`]: the retention of earlier days, which a replay rewrites and
     /// prunes as it proceeds.
     keep: Option<StreamsConfig>,
@@ -101,6 +102,7 @@ impl<S: Storage> DayStreams<S> {
             directory: None,
             day: StreamDay::default(),
             open_day: live::OpenDay::default(),
+            rolled: Arc::default(),
             keep: None,
             continuing: false,
             abandoned: None,
@@ -296,6 +298,7 @@ impl<S: Storage> DayStreams<S> {
         LiveStreams {
             root: self.root.clone(),
             day: self.open_day.clone(),
+            rolled: Arc::clone(&self.rolled),
             progress: Arc::clone(self.writer.progress()),
         }
     }
@@ -328,7 +331,12 @@ impl<S: Storage> StreamStore for DayStreams<S> {
     fn begin_day(&mut self, day: StreamDay) -> Result<(), Fatal> {
         let mut marks = self.end_day(day)?;
         marks.begin_day(day);
-        let directory = self.create_directory(day)?;
+        let directory = if day.is_rolled() {
+            let created = self.rolled.create(&self.root, day);
+            created.map_err(|e| storage_fatal(&e))?
+        } else {
+            self.create_directory(day)?
+        };
         // If a name comes twice, the existing files can only belong to the later day.
         let begin = if self.continuing && !self.begun.contains(&day) {
             self.begun.push(day);

@@ -7,6 +7,7 @@
 //! before it is sent.
 
 use super::LiveStreams;
+use super::live::RolledDirectories;
 use super::retained::{PastDays, PastFile, StreamCursor};
 use super::retention::{days, prune};
 use lockstep_api::config::{AgentName, StreamsConfig};
@@ -103,6 +104,7 @@ impl StreamHistory {
         let (from_worker, responses) = sync_channel(pending_max);
         let worker = HistoryWorker {
             past: PastDays::new(root),
+            rolled: Arc::default(),
             config: config.clone(),
             status: None,
             last_unreadable: None,
@@ -203,6 +205,7 @@ struct Search {
 #[derive(Debug)]
 pub struct HistoryWorker<S: Storage> {
     past: PastDays<S>,
+    rolled: Arc<RolledDirectories>,
     config: StreamsConfig,
     status: Option<Arc<Status>>,
     /// The file that was logged last. A connected client retries until its file is repaired.
@@ -269,6 +272,7 @@ impl<S: Storage> HistoryWorker<S> {
     /// Connects the worker to its node: it follows the open day, reports damaged files, and wakes order entry.
     pub fn in_node(mut self, live: &LiveStreams<S>, status: Arc<Status>) -> Self {
         (self.past.open, self.status) = (live.day.clone(), Some(status));
+        self.rolled = Arc::clone(&live.rolled);
         self
     }
 
@@ -404,8 +408,11 @@ impl<S: Storage> HistoryWorker<S> {
         Ok(false)
     }
 
-    /// Removes expired days, and selects the latest unsealed past day for sealing.
+    /// Syncs the directory of a new day, removes expired days, and selects the latest unsealed past day for sealing.
     fn scan_days(&mut self) {
+        if let Err(error) = self.rolled.sync(&self.past.root) {
+            tracing::warn!(%error, "cannot sync the streams directory; retrying");
+        }
         let days = days(&self.past.root).unwrap_or_default();
         self.unsealable.retain(|day| days.contains(day));
         let Some((current, earlier)) = days.split_first() else {

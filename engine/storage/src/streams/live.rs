@@ -1,6 +1,8 @@
 //! The streams of the open trading day, as workers see them.
 
+use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{StreamDay, StreamMarks, StreamProgress, Written};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The day that is being written: its [`StreamProgress::day`], and its first numbers.
@@ -13,11 +15,40 @@ impl OpenDay {
     }
 }
 
+/// Counts the directories that rolls have created, and how many of them are durable.
+#[derive(Debug, Default)]
+pub(super) struct RolledDirectories {
+    created: AtomicU64,
+    synced: AtomicU64,
+}
+
+impl RolledDirectories {
+    /// Creates a day's directory and leaves the sync to the history worker, because the caller may be on the order path. It syncs only
+    /// if the worker has not since the previous roll: recovery would not notice a missing day between two others.
+    pub fn create<S: Storage>(&self, root: &S, day: StreamDay) -> Result<S, StorageError> {
+        self.sync(root)?;
+        let directory = root.create_directory_unsynced(&day.directory())?;
+        self.created.fetch_add(1, Ordering::SeqCst);
+        Ok(directory)
+    }
+
+    /// Makes all created directories durable. Does no I/O if they are.
+    pub fn sync<S: Storage>(&self, root: &S) -> Result<(), StorageError> {
+        let created = self.created.load(Ordering::SeqCst);
+        if self.synced.load(Ordering::SeqCst) < created {
+            root.sync_directory()?;
+            self.synced.fetch_max(created, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+}
+
 #[derive(Debug)]
 pub struct LiveStreams<S> {
     /// The streams directory.
     pub root: S,
     pub(super) day: OpenDay,
+    pub(super) rolled: Arc<RolledDirectories>,
     pub(super) progress: Arc<StreamProgress>,
 }
 

@@ -154,3 +154,27 @@ fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {
         assert_eq!(&out[..63], packet(2));
     }
 }
+
+/// Regression: each roll synced the streams directory on the thread of the order path.
+#[test]
+fn a_roll_leaves_the_sync_of_its_directory_to_the_worker() {
+    use lockstep_pipeline::status::Status;
+    use lockstep_runtime::{agent::Now, worker::Worker};
+
+    let root = MemoryStorage::new();
+    let durable = || day_directories(&root.power_cut(|| false)).unwrap().len();
+    let mut streams = DayStreams::new(root.clone(), BootId::ZERO).unwrap();
+    let (_history, worker) = StreamHistory::new(root.clone(), &StreamsConfig::default());
+    let status = Status::new(Default::default(), Default::default());
+    let mut worker = worker.in_node(&streams.live(), Arc::new(status));
+    let first = StreamDay::first(b"  20261121");
+    streams.begin_day(first).unwrap();
+    streams.begin_day(first.rolled(20_261_122)).unwrap();
+    assert_eq!(durable(), 1);
+    worker.do_work(Now { monotonic_ns: 0 });
+    assert_eq!(durable(), 2);
+    streams.begin_day(first.rolled(20_261_123)).unwrap();
+    assert_eq!(durable(), 2);
+    streams.begin_day(first.rolled(20_261_124)).unwrap();
+    assert_eq!(durable(), 3, "only the newest day can be lost");
+}

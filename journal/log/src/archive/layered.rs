@@ -141,6 +141,10 @@ impl<S: Storage> Storage for LayeredStorage<S> {
         self.journal.create_directory(name).map(Self::new)
     }
 
+    fn create_directory_unsynced(&self, name: &str) -> Result<Self, StorageError> {
+        self.journal.create_directory_unsynced(name).map(Self::new)
+    }
+
     fn remove_directory(&self, name: &str) -> Result<(), StorageError> {
         self.journal.remove_directory(name)
     }

@@ -166,6 +166,13 @@ impl Storage for DirectStorage {
         Self::create(&self.path(name))
     }
 
+    fn create_directory_unsynced(&self, name: &str) -> Result<Self, StorageError> {
+        let path = self.path(name);
+        fs::create_dir_all(&path)
+            .map_err(|error| StorageError::from_io("create directory", &path, &error))?;
+        Self::open(&path)
+    }
+
     fn remove_directory(&self, name: &str) -> Result<(), StorageError> {
         let path = self.path(name);
         fs::remove_dir_all(&path)

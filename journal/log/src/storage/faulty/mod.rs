@@ -177,6 +177,11 @@ impl Storage for FaultyStorage {
         Ok(self.below(name, self.inner.create_directory(name)?))
     }
 
+    fn create_directory_unsynced(&self, name: &str) -> Result<Self, StorageError> {
+        self.pass("create directory", name)?;
+        Ok(self.below(name, self.inner.create_directory_unsynced(name)?))
+    }
+
     fn remove_directory(&self, name: &str) -> Result<(), StorageError> {
         self.pass("remove directory", name)?;
         self.inner.remove_directory(name)

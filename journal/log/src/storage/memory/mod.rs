@@ -211,12 +211,17 @@ impl Storage for MemoryStorage {
     }
 
     fn create_directory(&self, name: &str) -> Result<Self, StorageError> {
+        let created = self.create_directory_unsynced(name);
+        guard(&self.directory).sync();
+        created
+    }
+
+    fn create_directory_unsynced(&self, name: &str) -> Result<Self, StorageError> {
         {
             let mut directory = guard(&self.directory);
             if !directory.entries().contains_key(name) {
                 directory.create(name, Entry::directory(Directory::default()));
             }
-            directory.sync();
         }
         self.open_directory(name)
     }

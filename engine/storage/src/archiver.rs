@@ -91,6 +91,8 @@ impl ArchiverParts<DirectStorage> {
 pub struct ArchiverWorker<S: Storage = DirectStorage> {
     sealer: Option<Sealer<S>>,
     archiver: Archiver<S, S>,
+    /// The configured archive, until the worker has read its manifest. That grows with uptime, so a start does not wait for it.
+    unopened: Option<S>,
     journal: S,
     /// [`ArchiverParts::default_parent`], until the default archive is in use.
     default_parent: Option<S>,
@@ -130,7 +132,8 @@ impl<S: Storage> ArchiverWorker<S> {
         let archive = parts.archive.filter(|_| parts.default_parent.is_none());
         Ok(Self {
             sealer,
-            archiver: archiver(config, archive, storage, meta)?,
+            archiver: archiver(config, storage, meta),
+            unopened: archive,
             journal: storage.clone(),
             default_parent: parts.default_parent,
             roll_snapshots: None,
@@ -207,6 +210,10 @@ impl<S: Storage> ArchiverWorker<S> {
             snapshots.request(day, now_ns);
         }
         self.open_default_archive(rolled.is_some())?;
+        if let Some(directory) = self.unopened.clone() {
+            self.archiver.set_archive(Archive::open(directory)?);
+            self.unopened = None;
+        }
         if self.waits_for_streams(days, now_ns)? {
             return Ok(SEAL_PERIOD);
         }
@@ -306,22 +313,12 @@ pub fn read_key(path: &Path) -> Result<SealKey, Fatal> {
     SealKey::new(&bytes).map_err(|e| wrong(e.to_string()))
 }
 
-fn archiver<S: Storage>(
-    config: &Config,
-    archive: Option<S>,
-    storage: &S,
-    meta: &JournalMeta,
-) -> Result<Archiver<S, S>, Fatal> {
-    let open = |directory: S| {
-        Archive::open(directory)
-            .map_err(|e| Fatal::new(ExitCode::JournalDamaged, format!("archive: {e}")))
-    };
-    let archive = archive.map(open).transpose()?;
+fn archiver<S: Storage>(config: &Config, storage: &S, meta: &JournalMeta) -> Archiver<S, S> {
     let retention = Retention {
         keep: config.snapshot.keep,
         keep_ns: config.snapshot.keep_seconds.saturating_mul(1_000_000_000),
     };
-    Ok(Archiver::new(storage, meta, archive, retention))
+    Archiver::new(storage, meta, None, retention)
 }
 
 impl<S: Storage> Worker for ArchiverWorker<S> {

@@ -25,9 +25,11 @@ use thiserror::Error;
 /// An error of an archive or backup operation.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ArchiveError {
-    /// A manifest line is malformed or fails its CRC.
-    #[error("{MANIFEST_NAME}, line {line}: damaged; restore it from a copy")]
+    /// A manifest line is malformed or fails its CRC, or a part before the last is missing.
+    #[error("{name}, line {line}: damaged or missing; restore the file from a copy")]
     Manifest {
+        /// Name of the manifest's part.
+        name: String,
         /// Line number, from 1.
         line: usize,
     },

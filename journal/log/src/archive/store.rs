@@ -1,7 +1,7 @@
 //! The archive directory: adds files, verifies them and restores them.
 
-use super::manifest::{MANIFEST_PREPARING_NAME, stored_name};
-use super::{ArchiveEntry, ArchiveError, ArchiveKind, MANIFEST_NAME};
+use super::manifest::{Manifest, stored_name};
+use super::{ArchiveEntry, ArchiveError, ArchiveKind};
 use crate::seal::Hash;
 use crate::snapshot::{SnapshotHeader, SnapshotInfo};
 use crate::storage::{Storage, StorageBytes, StorageError, StorageFile, WriteMode, remove_file};
@@ -22,28 +22,14 @@ const LOCK_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Archive<A: Storage> {
     storage: A,
-    entries: Vec<ArchiveEntry>,
+    manifest: Manifest,
 }
 
 impl<A: Storage> Archive<A> {
     /// Reads the manifest. An empty directory is an empty archive.
     pub fn open(storage: A) -> Result<Self, ArchiveError> {
-        let entries = Self::read_manifest(&storage)?;
-        Ok(Self { storage, entries })
-    }
-
-    fn read_manifest(storage: &A) -> Result<Vec<ArchiveEntry>, ArchiveError> {
-        let text = match storage.map(MANIFEST_NAME) {
-            Err(StorageError::NotFound { .. }) => Vec::new(),
-            other => other?.to_vec(),
-        };
-        let mut entries = Vec::new();
-        for (line, bytes) in (1..).zip(text.split_inclusive(|byte| *byte == b'\n')) {
-            let whole = bytes.strip_suffix(b"\n");
-            let entry = whole.and_then(|bytes| ArchiveEntry::parse(str::from_utf8(bytes).ok()?));
-            entries.push(entry.ok_or(ArchiveError::Manifest { line })?);
-        }
-        Ok(entries)
+        let manifest = Manifest::read(&storage)?;
+        Ok(Self { storage, manifest })
     }
 
     /// The archive directory.
@@ -53,13 +39,12 @@ impl<A: Storage> Archive<A> {
 
     /// All archived files, in the order of archiving.
     pub fn entries(&self) -> &[ArchiveEntry] {
-        &self.entries
+        self.manifest.entries()
     }
 
     /// Returns the manifest entry of a segment or snapshot, if it is archived.
     pub fn entry(&self, kind: ArchiveKind, number: u64) -> Option<&ArchiveEntry> {
-        let is_match = |entry: &&ArchiveEntry| entry.kind == kind && entry.number == number;
-        self.entries.iter().find(is_match)
+        Some(&self.entries()[self.manifest.position(kind, number)?])
     }
 
     /// Like [`Self::add`], but waits while another process adds a file.
@@ -95,7 +80,7 @@ impl<A: Storage> Archive<A> {
         let name = kind.name(number);
         let original = journal.map(&name)?;
         let hash = Sha256::digest(&original[..]).into();
-        self.entries = Self::read_manifest(&self.storage)?;
+        self.manifest.refresh(&self.storage, kind, number)?;
         if let Some(known) = self.entry(kind, number).copied()
             && self.verify(&known).is_ok()
         {
@@ -123,11 +108,7 @@ impl<A: Storage> Archive<A> {
         if self.verify(&entry).is_err() {
             return Err(ArchiveError::ReadBackMismatch { name: stored });
         }
-        let mut entries = self.entries.clone();
-        entries.retain(|known| (known.kind, known.number) != (kind, number));
-        entries.push(entry);
-        self.write_manifest(&entries)?;
-        self.entries = entries;
+        self.manifest.insert(&self.storage, entry)?;
         Ok(entry)
     }
 
@@ -148,16 +129,12 @@ impl<A: Storage> Archive<A> {
         segment: u64,
     ) -> Result<usize, ArchiveError> {
         let _lock = self.storage.lock(LOCK_NAME)?;
-        let mut entries = Self::read_manifest(&self.storage)?;
-        let count = entries.len();
-        entries.retain(|entry| match entry.kind {
+        self.manifest = Manifest::read(&self.storage)?;
+        let is_kept = |entry: &ArchiveEntry| match entry.kind {
             ArchiveKind::Snapshot => entry.number >= snapshot,
             ArchiveKind::Segment => entry.number >= segment,
-        });
-        if entries.len() != count {
-            self.write_manifest(&entries)?;
-        }
-        self.entries = entries;
+        };
+        self.manifest.retain(&self.storage, is_kept)?;
         let is_expired = |name: &str| {
             crate::snapshot::snapshot_index(name).is_some_and(|index| index < snapshot)
                 || crate::segment::segment_number(name).is_some_and(|number| number < segment)
@@ -205,24 +182,6 @@ impl<A: Storage> Archive<A> {
         self.storage.rename(&preparing, stored)?;
         self.storage.sync_directory()?;
         Ok((sink.offset, sink.hash.finalize().into()))
-    }
-
-    fn write_manifest(&self, entries: &[ArchiveEntry]) -> Result<(), ArchiveError> {
-        let text: String = entries.iter().map(|entry| format!("{entry}\n")).collect();
-        remove_file(&self.storage, MANIFEST_PREPARING_NAME)?;
-        let file = self
-            .storage
-            .create(MANIFEST_PREPARING_NAME, WriteMode::Buffered)?;
-        file.write_at(0, text.as_bytes())?;
-        file.sync()?;
-        drop(file);
-        if self.storage.map(MANIFEST_PREPARING_NAME)?[..] != *text.as_bytes() {
-            let name = MANIFEST_NAME.to_owned();
-            return Err(ArchiveError::ReadBackMismatch { name });
-        }
-        self.storage
-            .rename(MANIFEST_PREPARING_NAME, MANIFEST_NAME)?;
-        Ok(self.storage.sync_directory()?)
     }
 
     /// Reads a copy back and compares both hashes.

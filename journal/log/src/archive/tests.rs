@@ -127,6 +127,35 @@ fn shared_archive_keeps_original_segments() {
     archive.verify(&kept).unwrap();
 }
 
+/// Regression: each added file rewrote the whole manifest, which grows with uptime.
+#[test]
+fn adding_a_file_replaces_one_part_of_the_manifest() {
+    let (journal, directory) = (MemoryStorage::new(), MemoryStorage::new());
+    let open = || Archive::open(directory.clone());
+    let mut archives = [open().unwrap(), open().unwrap()];
+    let mut add = |by: usize, number: u64, byte: u8| {
+        journal.put(&snapshot_name(number), &[byte; 100]);
+        let added = archives[by].add(&journal, ArchiveKind::Snapshot, number);
+        added.unwrap()
+    };
+    let mut added: Vec<_> = (0..4).map(|number| add(0, number, 1)).collect();
+    let first = directory.file_id(MANIFEST_NAME).unwrap();
+    added.extend((4..11).map(|number| add(number as usize % 2, number, 1)));
+    assert_eq!(directory.file_id(MANIFEST_NAME).unwrap(), first);
+    assert_eq!(open().unwrap().entries(), added);
+
+    // Each process sees what the other has replaced in an earlier part.
+    let (before, replaced) = (added[5], add(0, 5, 2));
+    assert_ne!(replaced, before);
+    added[4] = add(1, 4, 2);
+    added[5] = replaced;
+    added.swap(4, 5);
+    assert_eq!(open().unwrap().entries(), added);
+
+    directory.delete("archive.manifest.2").unwrap();
+    assert!(matches!(open(), Err(ArchiveError::Manifest { .. })));
+}
+
 #[test]
 fn a_damaged_snapshot_is_neither_trimmed_nor_counted() {
     let harness = journal();

@@ -7,14 +7,35 @@ use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 
 /// Reads all complete entries. An incomplete last entry is torn and is ignored.
 pub fn read_seals<S: Storage>(storage: &S, kind: SealKind) -> Result<Vec<Seal>, SealError> {
+    read_from(storage, kind, |_| 0)
+}
+
+/// Reads only the last two entries, so that a start does not take longer as the chain grows.
+fn read_last_seal<S: Storage>(storage: &S, kind: SealKind) -> Result<Option<Seal>, SealError> {
+    let last_but_one = |bytes: &[u8]| {
+        let mut entries = bytes.chunks(SEAL_LENGTH);
+        let last = entries.rposition(|entry| !crate::bytes::all_zero(entry));
+        last.unwrap_or(0).saturating_sub(1)
+    };
+    Ok(read_from(storage, kind, last_but_one)?.pop())
+}
+
+/// Reads the entries from the ordinal that `first` finds in the file's bytes.
+fn read_from<S: Storage>(
+    storage: &S,
+    kind: SealKind,
+    first: impl FnOnce(&[u8]) -> usize,
+) -> Result<Vec<Seal>, SealError> {
     let bytes = match storage.map(kind.file_name()) {
         Err(StorageError::NotFound { .. }) => return Ok(Vec::new()),
         other => other?,
     };
     let file = kind.file_name();
+    let first = first(&bytes[..]);
+    let bytes = &bytes[first * SEAL_LENGTH..];
     let mut seals = Vec::with_capacity(bytes.len() / SEAL_LENGTH);
     let mut torn = None;
-    for (ordinal, entry) in (0u64..).zip(bytes.chunks(SEAL_LENGTH)) {
+    for (ordinal, entry) in (first as u64..).zip(bytes.chunks(SEAL_LENGTH)) {
         match Seal::decode(entry, kind) {
             Some(Ok(seal)) if torn.is_none() && seal.ordinal == ordinal => seals.push(seal),
             Some(Err(version)) if torn.is_none() => {
@@ -55,7 +76,7 @@ impl<S: Storage> SealChain<S> {
         kind: SealKind,
         key: Option<SealKey>,
     ) -> Result<Self, SealError> {
-        let last = read_seals(storage, kind)?.last().copied();
+        let last = read_last_seal(storage, kind)?;
         if last.is_some_and(|last| last.cluster_id != meta.cluster_id) {
             let file = kind.file_name();
             return Err(SealError::OtherCluster { file });

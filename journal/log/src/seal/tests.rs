@@ -143,6 +143,29 @@ fn every_damaged_byte_of_the_chain_is_found() {
     assert_eq!(faults(storage, meta, Some(&key())), []);
 }
 
+#[test]
+fn a_chain_is_opened_by_its_last_two_entries() {
+    let harness = journal();
+    let (storage, kind) = (&harness.storage, SealKind::Segment);
+    let open = || SealChain::open(storage, &harness.meta, kind, None);
+    let mut chain = open().unwrap();
+    for number in 0..4 {
+        chain.append(number, [7; 32], 1).unwrap();
+    }
+    drop(chain);
+    let file = kind.file_name();
+    let good = storage.get(file).unwrap();
+    let damaged = SealError::Damaged { file, ordinal: 2 };
+    for zeros in [0, 10, 3 * SEAL_LENGTH] {
+        for (entry, expected) in [(1, Ok(3)), (2, Err(damaged.clone())), (3, Ok(2))] {
+            let mut bad = [good.clone(), vec![0; zeros]].concat();
+            bad[entry * SEAL_LENGTH + 40] ^= 1;
+            storage.put(file, &bad);
+            assert_eq!(open().map(|chain| chain.last().unwrap().number), expected);
+        }
+    }
+}
+
 /// A fault occurs at any operation. The result must be an error, or a chain that continues where it was, but never a
 /// wrong seal that verifies.
 #[test]

@@ -173,6 +173,8 @@ fn a_slow_consumer_reads_across_a_roll_or_learns_what_was_trimmed() {
         let address = cluster.nodes[0].address();
         let mut slow = Client::connect(&cluster.network, address, "ALICE", Vec::new());
         cluster.run("its first message", |_| !slow.poll().is_empty());
+        // Its buffers fill up. Otherwise the node would close it during the roll, and reset it for not reading the rest in time.
+        cluster.run_for(Duration::from_millis(250));
         roll(&mut cluster);
         let replayed = cluster.nodes[0].counter(CounterId::MessagesReplayed);
         let first_day = alice.messages.iter().map(|m| m.len() as u64 + 3).sum();

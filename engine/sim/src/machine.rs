@@ -51,7 +51,7 @@ const IDLE_CYCLES: u32 = 3;
 /// duty cycle and gets one after a few, so after this many it is waiting for a timer.
 const IDLE_CYCLES_WITH_IO: u32 = 40;
 /// Small, so that a run needs several segments.
-const SEGMENT_BYTES: u64 = 256 << 10;
+pub const SEGMENT_BYTES: u64 = 256 << 10;
 /// The message with which [`mark::begin`] panics.
 const POISON_PANIC: &str = "a test has injected a poison record";
 /// The name of the node's worker thread that writes the hard state.

@@ -121,21 +121,11 @@ fn capacities_grow_up_to_the_memory_of_the_nodes() {
     assert!(has_both, "no run had both an accepted and a refused raise");
 }
 
-/// Each kind of fault hits a roll, while the auditor checks the lifetimes of day and GTC orders.
+/// The second roll is the first at which the leader has files to send. `cargo xtask ci sim` runs the other faults.
 #[test]
-fn rolls_survive_aimed_faults() {
-    use FaultKind::{RollCrash, RollOutage, RollPartition, RollPowerLoss, RollStateSync};
-    let all = [
-        RollCrash,
-        RollPowerLoss,
-        RollPartition,
-        RollOutage,
-        RollStateSync,
-    ];
-    for fault in all {
-        let without: Vec<_> = all.into_iter().filter(|other| *other != fault).collect();
-        let fired = |seed| run_without(seed, "rolls", 14_000, &without).fired;
-        let has_fired = (1..=4).any(|seed| fired(seed).contains_key(&fault));
-        assert!(has_fired, "{fault:?} never fired");
-    }
+fn state_sync_at_a_roll_yields_the_state_of_the_log() {
+    let mut without = FaultKind::ALL.to_vec();
+    without.retain(|kind| *kind != FaultKind::RollStateSync);
+    let fired = run_without(1, "rolls", 10_000, &without).fired;
+    assert!(fired.contains_key(&FaultKind::RollStateSync), "{fired:?}");
 }

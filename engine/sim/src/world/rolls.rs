@@ -17,7 +17,8 @@ use usage::Usage;
 
 const MS: u64 = 1_000_000;
 const DAY_NS: u64 = 86_400_000 * MS;
-/// Clients send in every step for this long, once a day, so that the log fills segments.
+/// Clients send in every step for this long after each skip, so that the log of a single node fills segments. In a cluster
+/// the skip disconnects them.
 const RUSH_NS: u64 = 15 * MS;
 const ROLL_FAULTS: [FaultKind; 5] = [
     RollCrash,
@@ -109,6 +110,9 @@ impl World {
         }
         if rolls.heal_ns.take_if(|at| *at <= self.now_ns).is_some() {
             self.network.heal_all();
+        }
+        if rolls.days == 0 && rolls.faults.contains(&RollStateSync) && self.is_log_short() {
+            self.rush_until_ns = self.now_ns + MS;
         }
         if let Some(sync) = rolls.state_sync.take() {
             rolls.state_sync = self.continue_state_sync(sync)?;

@@ -6,7 +6,7 @@
 use super::World;
 use crate::fault::FaultKind;
 use crate::invariant::{Invariant, Violation};
-use crate::machine::Machine;
+use crate::machine::{Machine, SEGMENT_BYTES};
 use crate::random::Random;
 use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::read_meta;
@@ -29,6 +29,12 @@ fn failed(why: impl std::fmt::Display) -> Violation {
 }
 
 impl World {
+    /// Whether a snapshot may still lie in the first segment. Until a day begins beyond it, a state sync copies nothing.
+    pub(super) fn is_log_short(&self) -> bool {
+        let mut logs = self.machines.iter().filter_map(|it| it.log.as_ref());
+        logs.all(|log| log.last().position.0 < SEGMENT_BYTES * 3 / 2)
+    }
+
     pub(super) fn begin_state_sync(
         &self,
         from: usize,
@@ -49,6 +55,8 @@ impl World {
         let (nodes, policy) = (self.machines.len() as u8, source.config.acknowledge.policy);
         let mut config = crate::venue::on_host(SPARE, nodes, policy, &source.config);
         config.cluster.node = 0;
+        let member = crate::venue::member(SPARE.into(), SPARE);
+        config.cluster.nodes.push(member);
         let random = Random::new(seed, "spare host");
         let mut spare = Machine::new(SPARE, config, &self.network, FaultPlan::default(), random)?;
         spare.reformat(SPARE.into())?;

@@ -185,6 +185,10 @@ impl OrderEntry<'_> {
     fn take(&mut self, out: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {
         let mut consumed = 0;
         loop {
+            // A crashed server parses nothing more. What it discards may end in the middle of a packet.
+            if self.durable.requests >= self.durable.dies_after {
+                return bytes.len();
+            }
             let connection = self.connections.get_mut(&id).expect("live");
             let taken = connection
                 .soup
@@ -197,9 +201,6 @@ impl OrderEntry<'_> {
                     self.log_in(out, id, user, number);
                 }
                 Some(Input::Data(payload)) => {
-                    if self.durable.requests >= self.durable.dies_after {
-                        return bytes.len();
-                    }
                     let session = connection.session.expect("logged in");
                     self.durable.requests += 1;
                     self.durable

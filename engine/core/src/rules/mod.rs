@@ -37,6 +37,7 @@ pub(crate) mod operator_parts;
 pub(crate) mod options;
 pub(crate) mod outbox;
 pub(crate) mod peg;
+pub(crate) mod pending_units;
 pub(crate) mod positions;
 pub(crate) mod post_only;
 pub(crate) mod protection;

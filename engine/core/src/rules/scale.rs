@@ -4,46 +4,16 @@
 //! rate. Each of the three records that could break this is refused instead.
 
 use crate::rules::outbox::Outbox;
+use crate::rules::pending_units::names_of;
 use crate::rules::staging::Pending;
 use crate::state::directory::{DirectoryEntry, FeatureLimits};
 use crate::state::machine::StateMachine;
 use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX};
 use crate::state::risk::conversion::Units;
 use crate::state::risk::rates::Rates;
-use alloc::collections::{BTreeMap, BTreeSet};
 use lockstep_record::command::{ArchivedDefineInstrument, ArchivedSetRates};
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{Currency, InstrumentId, InstrumentName, Locate, Record};
-
-/// What the earlier records of a commit will have added. It ignores what they remove, so it can refuse a commit that
-/// would succeed as two, but never accepts one that would fail.
-#[derive(Debug, Default)]
-pub(crate) struct PendingUnits {
-    pub rates: Option<Rates>,
-    pub has_notional_limit: bool,
-    quote_currencies: BTreeSet<Currency>,
-    /// Names and symbols, with the ids of their instruments.
-    names: BTreeMap<InstrumentName, u32>,
-}
-
-impl PendingUnits {
-    pub fn define(&mut self, body: &ArchivedDefineInstrument, entry: &DirectoryEntry) {
-        self.quote_currencies.insert(entry.data.quote_currency);
-        let id = body.instrument.to_native();
-        self.names
-            .extend(names_of(body.symbol, entry).map(|name| (name, id)));
-    }
-}
-
-/// The name, and the symbol if a name could equal it.
-fn names_of(
-    symbol: [u8; 8],
-    entry: &DirectoryEntry,
-) -> impl Iterator<Item = InstrumentName> + use<> {
-    let name = Some(entry.data.name).filter(|name| *name != InstrumentName::NONE);
-    name.into_iter()
-        .chain(InstrumentName::new(symbol.trim_ascii_end()))
-}
 
 impl FeatureLimits {
     /// No limit, except that of `feature` at this value.

@@ -8,7 +8,7 @@
 use crate::error::ApplyError;
 use crate::rules::operator_parts::is_operator_part;
 use crate::rules::outbox::Outbox;
-use crate::rules::scale::PendingUnits;
+use crate::rules::pending_units::PendingUnits;
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
 use crate::state::risk::RiskBounds;

@@ -50,7 +50,8 @@ impl StateMachine {
         self.instruments.grow(instruments_max, progress);
         self.ticks.grow(instruments_max, progress);
         self.directory.grow(instruments_max, progress);
-        self.risk.grow(bounds, progress);
+        self.risk
+            .grow(instruments_max, sessions_max, firms_max, progress);
         // The hash seed is the same on every node, and a client can neither know nor choose it.
         let seed = self.position.timestamp.0;
         self.pool.grow(orders_max, price_levels_max, seed, progress);

@@ -14,6 +14,7 @@ pub(crate) mod deadlines;
 pub(crate) mod digest;
 pub(crate) mod directory;
 pub(crate) mod executions;
+pub(crate) mod expired_orders;
 pub(crate) mod expiry;
 pub(crate) mod extension;
 pub(crate) mod features;

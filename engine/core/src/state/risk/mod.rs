@@ -13,7 +13,6 @@ pub(crate) mod rates;
 pub(crate) mod throttle;
 pub(crate) mod trade;
 
-use crate::state::bounds::Bounds;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use amount::Amount;
@@ -192,12 +191,14 @@ impl Risk {
         }
     }
 
-    pub fn grow(&mut self, bounds: &Bounds, progress: Progress<'_>) {
-        let ids_max = [
-            bounds.instruments_max,
-            bounds.sessions_max,
-            bounds.firms_max,
-        ];
+    pub fn grow(
+        &mut self,
+        instruments_max: u32,
+        sessions_max: u32,
+        firms_max: u32,
+        progress: Progress<'_>,
+    ) {
+        let ids_max = [instruments_max, sessions_max, firms_max];
         let [instruments, sessions, firms] = ids_max.map(|id_max| id_max as usize + 1);
         self.conversion.grow(instruments, sessions, firms, progress);
         grow_in_steps(

@@ -75,7 +75,7 @@ impl EventSink for Reports {
     }
 }
 
-fn reports(driver: &mut Driver, command: Command) -> Vec<String> {
+fn reports(driver: &mut Driver, command: &Command) -> Vec<String> {
     let (mut records, mut sink) = (Records::default(), Reports::default());
     command.write(&mut records);
     let batch = driver.batch(BatchKind::Commands, 1);
@@ -121,7 +121,7 @@ fn an_unsettled_contract_keeps_its_positions_and_stays_closed() {
         assert!(view.awaits_settlement() && view.state as u8 == b'C');
     }
     assert_eq!(
-        reports(&mut driver, settle_instrument(70_000, 10_000)),
+        reports(&mut driver, &settle_instrument(70_000, 10_000)),
         ["70000 at 10000", "firm 1 has 5", "firm 2 has -5"]
     );
     next_day(&mut driver);
@@ -136,10 +136,10 @@ fn a_settlement_is_idempotent_and_is_repeated_after_a_correction() {
         Some(Refusal::NotExpired)
     );
     driver.timestamp = EXPIRY;
-    assert_eq!(reports(&mut driver, settle_instrument(70_000, 0)).len(), 3);
-    assert!(reports(&mut driver, settle_instrument(70_000, 0)).is_empty());
+    assert_eq!(reports(&mut driver, &settle_instrument(70_000, 0)).len(), 3);
+    assert!(reports(&mut driver, &settle_instrument(70_000, 0)).is_empty());
     assert_eq!(
-        reports(&mut driver, settle_instrument(70_000, -1))[0],
+        reports(&mut driver, &settle_instrument(70_000, -1))[0],
         "70000 at -1"
     );
     let broken = operator(BreakTrade {
@@ -147,7 +147,7 @@ fn a_settlement_is_idempotent_and_is_repeated_after_a_correction() {
         reason: b'E',
         _reserved: [0; 7],
     });
-    assert_eq!(reports(&mut driver, broken), ["70000 at -1"]);
+    assert_eq!(reports(&mut driver, &broken), ["70000 at -1"]);
     driver.reload().unwrap();
     let view = driver.machine.instrument(InstrumentId(70_000)).unwrap();
     assert_eq!(view.settlement_price, Some(Price(-1)));
@@ -206,7 +206,7 @@ fn a_locate_is_reused_on_a_later_day_but_an_id_never() {
     ]);
     driver.send(&[crate::risk::retire(70_000), settle_instrument(70_000, 0)]);
     let other = define_instrument(70_001, b"OTHER   ", 100, 1);
-    assert_eq!(reports(&mut driver, other), ["70001 in 4"]);
+    assert_eq!(reports(&mut driver, &other), ["70001 in 4"]);
     next_day(&mut driver);
     driver.reload().unwrap();
     for used in [70_000, 3] {
@@ -216,7 +216,7 @@ fn a_locate_is_reused_on_a_later_day_but_an_id_never() {
     let (new, fresh) = (InstrumentId(70_002), InstrumentId(70_001));
     assert_eq!(driver.machine.next_instrument_id(), Some(new));
     assert_eq!(
-        reports(&mut driver, define_instrument(new.0, WINS, 100, 1)),
+        reports(&mut driver, &define_instrument(new.0, WINS, 100, 1)),
         ["70002 in 3"]
     );
     let machine = &driver.machine;

@@ -166,9 +166,12 @@ fn gtc_and_gtd_orders_can_use_the_whole_capacity() {
     for is_gtc in [true, false] {
         let mut driver = venue();
         let capacity = driver.machine.bounds().open_orders_max;
-        let order = |number| match is_gtc {
-            true => good_till_cancel(number, b'B', 10_000),
-            false => timed(number, 10_000, PartTag::EXPIRE_DATE_TIME, &far),
+        let order = |number| {
+            if is_gtc {
+                good_till_cancel(number, b'B', 10_000)
+            } else {
+                timed(number, 10_000, PartTag::EXPIRE_DATE_TIME, &far)
+            }
         };
         driver.send(&(1..=capacity + 1).map(order).collect::<Vec<_>>());
         assert_eq!(driver.machine.open_order_count(), capacity);

@@ -92,12 +92,14 @@ impl Displays {
             // Executions as the aggressor do not reduce what an order will display.
             Event::Executed(e) if e.liquidity != b'R' => {
                 // An auction takes from the whole quantity, and the order keeps its priority.
-                if self.reduce_displayed(&key, e.quantity) && !is_auction_execution(e.liquidity) {
+                let is_exhausted = self.reduce_displayed(&key, e.quantity);
+                if is_exhausted && !is_auction_execution(e.liquidity) {
                     ledger.requeue(&key);
                 }
             }
             Event::SelfMatchCanceled(c) if c.liquidity != b'R' => {
-                if self.reduce_displayed(&key, c.decrement) {
+                let is_exhausted = self.reduce_displayed(&key, c.decrement);
+                if is_exhausted {
                     ledger.requeue(&key);
                 }
             }

@@ -5,6 +5,10 @@ use lockstep_api::admin::protocol::{Command, DefineFirm, DefineInstrument, Defin
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 #[derive(Clone, Subcommand)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "one value exists per admin request"
+)]
 pub enum Define {
     /// Define a firm
     Firm(DefineFirm),

@@ -104,6 +104,10 @@ impl ClientOptions {
 }
 
 #[derive(Subcommand)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "one value exists per admin request"
+)]
 enum Subcommands {
     /// Read a password from standard input, and print its hash for `password_argon2id`
     HashPassword,

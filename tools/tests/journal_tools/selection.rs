@@ -182,16 +182,16 @@ fn an_itch_file_begins_with_the_book_in_order_of_priority() {
         out
     };
     let all = itch(&["--day", "20260102.."]);
-    for day in 1..days.len() {
+    for (day, books) in days.iter().enumerate().skip(1) {
         let alone = itch(&["--day", &(FIRST_DAY + day as u32).to_string()]);
         assert_eq!(fs::read_dir(alone.path()).unwrap().count(), 1);
-        let start = &days[day].start;
+        let start = &books.start;
         assert!(
             check(&all, day, start) == check(&alone, day, start),
             "{day}"
         );
-        let from = (days[day].afternoon.time + 1).to_string();
-        check(&itch(&["--from-time", &from]), day, &days[day].afternoon);
+        let from = (books.afternoon.time + 1).to_string();
+        check(&itch(&["--from-time", &from]), day, &books.afternoon);
     }
 }
 

@@ -62,7 +62,7 @@ impl Step {
     /// Turns about every sixtieth step into a day roll, and most steps that could end a connection, the day or many
     /// orders into new orders, so that a roll finds a deep book.
     pub fn about_rolls(self) -> Self {
-        let is_roll = self.variation_value % 61 == 0;
+        let is_roll = self.variation_value.is_multiple_of(61);
         let is_order = (935..1000).contains(&self.kind) && self.pick % 8 != 7;
         let variation = match self.variation {
             _ if is_roll => 77,
@@ -81,7 +81,7 @@ impl Step {
     /// fill up. Logins and changes of trading states and features stay.
     pub fn about_depth(self) -> Self {
         let kind = match self.kind {
-            kind if self.variation_value % 7 == 0 => kind,
+            kind if self.variation_value.is_multiple_of(7) => kind,
             kind @ (720..=839 | 935..=950 | 975..=999) => kind - 720,
             kind => kind,
         };
@@ -279,7 +279,7 @@ impl Step {
             5 | 6 => body.display = b'N',
             7..=9 => body.time_in_force = b'6',
             14 => body.time_in_force = b'1',
-            10..=12 if self.price % 4 == 0 => body.time_in_force = b'1',
+            10..=12 if self.price.is_multiple_of(4) => body.time_in_force = b'1',
             _ => {}
         }
         let mut command = with_channel(command(session, epoch, body), channel);

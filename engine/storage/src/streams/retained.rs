@@ -90,7 +90,7 @@ impl<S: Storage> PastDays<S> {
             if date_of(&name) < Some(cursor.date_min) {
                 break;
             }
-            let Some(ended) = self.end_of(name)? else {
+            let Some(ended) = self.end_of(&name)? else {
                 break;
             };
             let (mark, is_sealed) = (ended.of(cursor.session), ended.is_sealed());
@@ -113,14 +113,14 @@ impl<S: Storage> PastDays<S> {
         }))
     }
 
-    fn end_of(&mut self, name: String) -> Result<Option<&DayEnd>, StorageError> {
-        if !self.ends.contains_key(&name) {
-            let end = match self.root.open_directory(&name) {
+    fn end_of(&mut self, name: &str) -> Result<Option<&DayEnd>, StorageError> {
+        if !self.ends.contains_key(name) {
+            let end = match self.root.open_directory(name) {
                 Err(StorageError::NotFound { .. }) => None,
                 opened => DayEnd::read(&opened?)?,
             };
-            self.ends.extend(end.map(|end| (name.clone(), end)));
+            self.ends.extend(end.map(|end| (name.to_owned(), end)));
         }
-        Ok(self.ends.get(&name))
+        Ok(self.ends.get(name))
     }
 }

@@ -20,8 +20,8 @@ pub fn period(ns: u64) -> String {
 }
 
 /// A limit, or "-" for none.
-fn limit<T: Default + PartialEq + ToString>(value: T) -> String {
-    if value == T::default() {
+fn limit<T: Default + PartialEq + ToString>(value: &T) -> String {
+    if *value == T::default() {
         "-".to_owned()
     } else {
         value.to_string()
@@ -39,23 +39,23 @@ fn limits(limits: &LimitsView) -> String {
     table.extend([
         row(
             "order_quantity_max",
-            limit(limits.order_quantity_max),
+            limit(&limits.order_quantity_max),
             String::new(),
         ),
         row(
             "order_notional_max",
-            limit(limits.order_notional_max),
+            limit(&limits.order_notional_max),
             String::new(),
         ),
-        row("open_orders_max", limit(limits.open_orders_max), orders),
+        row("open_orders_max", limit(&limits.open_orders_max), orders),
         row(
             "open_notional_max",
-            limit(limits.open_notional_max),
+            limit(&limits.open_notional_max),
             notional,
         ),
-        row("long_max", limit(limits.long_max), String::new()),
-        row("short_max", limit(limits.short_max), String::new()),
-        row("gross_max", limit(limits.gross_max), String::new()),
+        row("long_max", limit(&limits.long_max), String::new()),
+        row("short_max", limit(&limits.short_max), String::new()),
+        row("gross_max", limit(&limits.gross_max), String::new()),
     ]);
     table.to_string()
 }
@@ -93,7 +93,7 @@ pub fn session(detail: &SessionDetail) -> String {
         ("order entry", session.entry.clone()),
         ("has a password", yes(session.has_password)),
         ("cancel on disconnect", yes(session.cancel_on_disconnect)),
-        ("self-trade group", limit(session.self_trade_group)),
+        ("self-trade group", limit(&session.self_trade_group)),
         ("self-trade mode", session.self_trade_mode.clone()),
         ("throttle", throttle),
     ]);
@@ -124,9 +124,9 @@ fn protections(protections: &[ProtectionView]) -> String {
                 .map_or("all orders".to_owned(), |g| format!("group {g}")),
             period(p.window_ns),
             p.executions.to_string(),
-            limit(p.executions_max),
+            limit(&p.executions_max),
             p.quantity.to_string(),
-            limit(p.quantity_max),
+            limit(&p.quantity_max),
             yes(p.tripped),
         ]
     }));

@@ -93,6 +93,7 @@ macro_rules! commands {
         /// A command of the admin protocol.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
         #[serde(rename_all = "snake_case", deny_unknown_fields)]
+        #[expect(clippy::large_enum_variant, reason = "one value exists per admin request")]
         pub enum Command {
             $($($(#[doc = $doc])* $variant $(($arguments))?,)*)*
         }
@@ -121,6 +122,7 @@ macro_rules! commands {
         $(
             $(#[doc = $group_doc])*
             #[derive(Clone, Debug, clap::Subcommand)]
+            #[allow(clippy::large_enum_variant, reason = "one value exists per admin request")]
             pub enum $group {
                 $($(#[doc = $doc])* #[command($($cli)*)] $variant $(($arguments))?,)*
             }

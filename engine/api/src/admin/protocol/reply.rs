@@ -14,6 +14,7 @@ macro_rules! replies {
         /// The reply to a successful command. Its JSON is that of the variant's content.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
         #[serde(untagged)]
+        #[expect(clippy::large_enum_variant, reason = "one value exists per admin request")]
         pub enum Reply {
             $($variant($reply),)*
         }

@@ -279,11 +279,12 @@ impl Oracle {
             return true;
         }
         let mut order = order.clone();
-        if order.peg.is_some() {
+        if let Some(mut peg) = order.peg {
             let Some((_, price)) = self.peg_price(&order) else {
                 return true;
             };
-            order.peg.as_mut().unwrap().at = Some(price);
+            peg.at = Some(price);
+            order.peg = Some(peg);
         }
         let post_only = order.terms.options.contains(&(12, b"P".to_vec()));
         let visits_max = if post_only {

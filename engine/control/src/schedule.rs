@@ -144,6 +144,17 @@ impl Schedule {
         self.has_unconfirmed_roll = false;
     }
 
+    /// The schedule for the day of the state. Only the leader's own schedule follows the day.
+    pub fn for_state(&self, is_open: bool, date: u32) -> Self {
+        let open_date = is_open.then_some(date);
+        if (self.open_date, self.last_date) == (open_date, date) {
+            return self.clone();
+        }
+        let mut schedule = Self::new(self.config.clone(), open_date, date, self.platform.clone());
+        schedule.resume(self.platform.wall_ns());
+        schedule
+    }
+
     /// Records that the operator has opened a day, or rolled to it.
     pub fn note_opened(&mut self, date: u32) {
         self.open_date = Some(date);

@@ -161,6 +161,15 @@ impl<S: Storage> DayStreams<S> {
         Ok(None)
     }
 
+    /// Returns whether the session has no stream file for the day of `marks`.
+    pub fn is_absent(&self, marks: &StreamMarks, session: u32) -> bool {
+        let directory = self.root.open_directory(&marks.day().directory());
+        match directory.and_then(|directory| directory.list()) {
+            Ok(names) => !names.contains(&lockstep_journal::stream::stream_name(session)),
+            Err(error) => matches!(error, StorageError::NotFound { .. }),
+        }
+    }
+
     /// The trading day that is being written, or the last one.
     pub fn day(&self) -> StreamDay {
         self.day

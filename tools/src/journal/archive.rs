@@ -18,7 +18,7 @@ use lockstep_journal::directory::{
     begin_restore, end_restore, read_meta, rebuild_metadata,
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
-use lockstep_journal::segment::{SegmentSource, segment_number};
+use lockstep_journal::segment::{SegmentHeader, SegmentSource, segment_number};
 use lockstep_journal::snapshot::snapshot_index;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_journal::{BatchView, ClusterId, LogPosition, random_id};
@@ -29,6 +29,9 @@ use serde_json::json;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Suffix of the continuous backup of the open segment.
+const OPEN_SUFFIX: &str = ".open";
 
 #[derive(Args)]
 pub struct ArchiveArguments {
@@ -295,8 +298,10 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
         None => Default::default(),
     };
     let drill = is_drill(&DirectStorage::at(&journal_dir::locate(directory)?))?;
+    let later = arguments.archive.as_deref().map(later_backups);
+    let later = later.unwrap_or_default();
     if arguments.json {
-        let object = json!({ "restored": restored, "rebuilt": rebuilt, "drill": drill });
+        let object = json!({ "restored": restored, "rebuilt": rebuilt, "drill": drill, "later_backups": later });
         writeln!(out, "{object}")?;
     } else {
         for name in &rebuilt {
@@ -313,8 +318,51 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
                 "this journal is isolated from production and its archive",
             )?;
         }
+        for path in &later {
+            let message = format!(
+                "{path} has a backup of the same cluster by a node that joined later, so this restore may be stale. For \
+                 the latest state, restore into an empty directory with --archive {path}"
+            );
+            row(out, "warning", message)?;
+        }
     }
     Ok(())
+}
+
+/// Paths of the same cluster's backups by nodes that joined later. `join` moves the backup from `DIR` or `DIR/node-M` to
+/// `DIR/node-N`. Lengths are not compared: after a forced promotion, the valid log can be the shorter one.
+fn later_backups(archive: &Path) -> Vec<String> {
+    let node = |path: &Path| -> Option<u64> {
+        let name = path.file_name()?.to_str()?;
+        name.strip_prefix("node-")?.parse().ok()
+    };
+    let own = node(archive);
+    let siblings = own.map(|_| archive.join(".."));
+    let parents = siblings.into_iter().chain([archive.to_owned()]);
+    let mut later: Vec<_> = parents
+        .filter_map(|parent| std::fs::read_dir(parent).ok())
+        .flatten()
+        .filter_map(|entry| entry.ok()?.path().canonicalize().ok())
+        .filter(|path| node(path) > own)
+        .filter(|path| cluster_of(path).is_some_and(|id| cluster_of(archive) == Some(id)))
+        .map(|path| path.display().to_string())
+        .collect();
+    later.sort();
+    later
+}
+
+/// The cluster whose log is in this archive; `None` if it has no readable segment.
+fn cluster_of(directory: &Path) -> Option<ClusterId> {
+    let archive = Archive::open(DirectStorage::open(directory).ok()?).ok()?;
+    let names = archive.storage().list().ok()?;
+    let bytes = if let Some(name) = names.iter().find(|name| name.ends_with(OPEN_SUFFIX)) {
+        archive.storage().map(name).ok()?
+    } else {
+        let mut entries = archive.entries().iter();
+        let entry = entries.find(|entry| entry.kind == ArchiveKind::Segment)?;
+        archive.content(entry.kind, entry.number).ok()?
+    };
+    Some(SegmentHeader::decode(&bytes).ok()?.cluster_id)
 }
 
 fn is_drill(journal: &DirectStorage) -> Result<bool, Failure> {

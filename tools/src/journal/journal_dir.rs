@@ -271,12 +271,15 @@ impl OpenedJournal {
     /// The error for a result that does not cover the whole log, with the first sequence number
     /// that it covers.
     pub fn incomplete(&self, message: &str, from_sequence: u64) -> Fatal {
-        let archive = match &self.archive_error {
-            Some(reason) => format!("{reason}; specify the correct archive with --archive DIR"),
-            None => "specify the archive with --archive DIR".to_owned(),
+        let unread = match &self.archive_error {
+            Some(reason) => format!(" ({reason})"),
+            None => String::new(),
         };
         let message = format!(
-            "{message} from sequence {from_sequence} on; earlier records are not in the journal directory: {archive}"
+            "{message} from sequence {from_sequence} on; this node's history begins at sequence {}{unread}. If the node \
+             joined by state sync, older history is in the archives of the other nodes or of its predecessor. \
+             Otherwise specify the archive with --archive DIR",
+            self.first_sequence()
         );
         Fatal::new(ExitCode::Incomplete, message)
     }

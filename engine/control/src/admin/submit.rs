@@ -271,7 +271,11 @@ fn add_key(record: &mut Vec<u8>, key: Idempotency) {
 fn report(result: &RecordResult) {
     if let Some(why) = result.refusal {
         let sequence = result.sequence.0;
-        tracing::warn!(sequence, reason = why.text(), "a definition was refused");
+        tracing::warn!(
+            sequence,
+            reason = why.text(),
+            "an operator command was refused"
+        );
     }
 }
 

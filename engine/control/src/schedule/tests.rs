@@ -216,6 +216,21 @@ fn taken_over(text: &str, date: u32, log_ns: u64) -> Schedule {
     s
 }
 
+/// Regression: a follower showed an opening in an open day, and a former leader a past roll.
+#[test]
+fn times_follow_from_the_state_on_a_node_that_does_not_lead() {
+    let former_leader = taken_over(NEVER, 20_261_120, MIDNIGHT - HOUR);
+    for stale in [schedule(NEVER), former_leader] {
+        let shown = stale.for_state(true, 20_261_121);
+        assert_eq!(shown.opens_at_ns(), None);
+        assert_eq!(shown.rolls_at_ns(), Some(MIDNIGHT + 24 * HOUR));
+    }
+    let follower = schedule("close_at = \"17:00\"");
+    let shown = follower.for_state(true, 20_261_121);
+    assert_eq!((shown.opens_at_ns(), shown.rolls_at_ns()), (None, None));
+    assert_eq!(shown.calendar_end_ns(), Some(MIDNIGHT + 17 * HOUR));
+}
+
 #[test]
 fn a_venue_that_never_closes_rolls_once_per_date() {
     let mut s = schedule(NEVER);

@@ -234,10 +234,13 @@ fn incomplete_stream<S: Storage>(
         return Ok(None);
     };
     let incomplete = streams.incomplete(&marks)?;
-    let name = || file.name().to_owned();
-    Ok(incomplete.map(|session| Unusable::StreamFile {
-        name: name(),
-        session,
+    Ok(incomplete.map(|session| {
+        let name = file.name().to_owned();
+        if streams.is_absent(&marks, session) {
+            Unusable::StreamFileAbsent { name, session }
+        } else {
+            Unusable::StreamFile { name, session }
+        }
     }))
 }
 

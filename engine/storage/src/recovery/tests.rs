@@ -551,9 +551,13 @@ fn r27_incomplete_stream_files_are_rebuilt() {
         fixture.assert_from(lines, fixture.before_day);
     };
     std::fs::remove_file(&stream).unwrap();
-    older(&fixture.assert_recovers());
+    let lines = fixture.assert_recovers();
+    older(&lines);
+    assert_reported(&lines, "session 1 does not exist");
     std::fs::write(&stream, &good[..100]).unwrap();
-    older(&fixture.assert_recovers());
+    let lines = fixture.assert_recovers();
+    older(&lines);
+    assert_reported(&lines, "session 1 differs");
     // An index is derived from its stream, so neither a short one nor a wrong one after a reboot
     // forces an older snapshot.
     let index = fixture.venue.stream_path("1.index");

@@ -143,6 +143,10 @@ pub enum Unusable {
     Streams { name: String },
     #[error("{name}: the stream file of session {session} differs from the messages sent to it")]
     StreamFile { name: String, session: u32 },
+    #[error(
+        "{name}: the stream file of session {session} does not exist, which is normal after a state sync"
+    )]
+    StreamFileAbsent { name: String, session: u32 },
 }
 
 /// A state that was loaded from a snapshot.

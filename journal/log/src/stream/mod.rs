@@ -87,7 +87,8 @@ pub enum StreamError {
     Storage(#[from] StorageError),
 }
 
-pub(crate) fn stream_name(session: u32) -> String {
+/// Name of a session's stream file in the directory of a day.
+pub fn stream_name(session: u32) -> String {
     format!("{session}.stream")
 }
 

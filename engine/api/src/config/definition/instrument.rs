@@ -289,10 +289,12 @@ impl InstrumentDefinition {
             let step = i64::from(tick_size);
             let lowest = (step - PRICE_CEILING.cast_signed()) / step * step;
             if !(lowest..=0).contains(&price_min) || price_min % step != 0 {
-                let [value, lowest, step] =
-                    [price_min, lowest, step].map(|units| self.price(units));
+                let [value, lowest, step, width] =
+                    [price_min, lowest, step, PRICE_CEILING.cast_signed()]
+                        .map(|units| self.price(units));
                 return Err(format!(
-                    "price_min = {value}: must be {lowest} to 0, in multiples of {step}"
+                    "price_min = {value}: must be {lowest} to 0, in multiples of {step}. The price range is {width} wide, \
+                     starts one tick below price_min and must reach 0; fewer price_decimals widen it"
                 ));
             }
             if self.rules.has_percent_collar() {
@@ -507,6 +509,10 @@ mod tests {
             (
                 "price_min = -0.001",
                 "price_min = -0.001: must be -199999.985 to 0",
+            ),
+            (
+                "tick_size = 100000.0\nprice_min = -100000.0",
+                "starts one tick below price_min and must reach 0",
             ),
             (
                 "price_min = 0.0\ndynamic_collar = '5%'",

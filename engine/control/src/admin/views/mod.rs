@@ -226,6 +226,7 @@ pub async fn capacity(queries: &EngineQueries) -> Result<Bounds, Problem> {
 }
 
 pub fn day_view(day: &inspect::DayView, config: &DayConfig, schedule: &Schedule) -> DayView {
+    let schedule = schedule.for_state(day.open, day.date);
     let closes_at = schedule.closes_at_ns().filter(|_| day.open);
     DayView {
         open: day.open,

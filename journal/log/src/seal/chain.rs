@@ -7,7 +7,14 @@ use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 
 /// Reads all complete entries. An incomplete last entry is torn and is ignored.
 pub fn read_seals<S: Storage>(storage: &S, kind: SealKind) -> Result<Vec<Seal>, SealError> {
-    read_from(storage, kind, |_| 0)
+    let mut seals = Vec::new();
+    scan(storage, kind, |_| 0, |seal| seals.push(seal))?;
+    Ok(seals)
+}
+
+/// Fails where [`read_seals`] does, but keeps nothing in memory.
+pub(super) fn check_seals<S: Storage>(storage: &S, kind: SealKind) -> Result<(), SealError> {
+    scan(storage, kind, |_| 0, |_| ())
 }
 
 /// Reads only the last two entries, so that a start does not take longer as the chain grows.
@@ -17,27 +24,29 @@ fn read_last_seal<S: Storage>(storage: &S, kind: SealKind) -> Result<Option<Seal
         let last = entries.rposition(|entry| !crate::bytes::all_zero(entry));
         last.unwrap_or(0).saturating_sub(1)
     };
-    Ok(read_from(storage, kind, last_but_one)?.pop())
+    let mut last = None;
+    scan(storage, kind, last_but_one, |seal| last = Some(seal))?;
+    Ok(last)
 }
 
-/// Reads the entries from the ordinal that `first` finds in the file's bytes.
-fn read_from<S: Storage>(
+/// Visits the entries from the ordinal that `first` finds in the file's bytes.
+fn scan<S: Storage>(
     storage: &S,
     kind: SealKind,
     first: impl FnOnce(&[u8]) -> usize,
-) -> Result<Vec<Seal>, SealError> {
+    mut visit: impl FnMut(Seal),
+) -> Result<(), SealError> {
     let bytes = match storage.map(kind.file_name()) {
-        Err(StorageError::NotFound { .. }) => return Ok(Vec::new()),
+        Err(StorageError::NotFound { .. }) => return Ok(()),
         other => other?,
     };
     let file = kind.file_name();
     let first = first(&bytes[..]);
     let bytes = &bytes[first * SEAL_LENGTH..];
-    let mut seals = Vec::with_capacity(bytes.len() / SEAL_LENGTH);
     let mut torn = None;
     for (ordinal, entry) in (first as u64..).zip(bytes.chunks(SEAL_LENGTH)) {
         match Seal::decode(entry, kind) {
-            Some(Ok(seal)) if torn.is_none() && seal.ordinal == ordinal => seals.push(seal),
+            Some(Ok(seal)) if torn.is_none() && seal.ordinal == ordinal => visit(seal),
             Some(Err(version)) if torn.is_none() => {
                 return Err(SealError::OtherFormat {
                     file,
@@ -55,7 +64,7 @@ fn read_from<S: Storage>(
             }
         }
     }
-    Ok(seals)
+    Ok(())
 }
 
 /// A chain of seals that is open for appending.

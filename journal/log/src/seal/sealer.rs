@@ -1,5 +1,6 @@
 //! Seals finished segments and snapshots, one bounded chunk per step.
 
+use super::chain::check_seals;
 use super::{SealChain, SealError, SealKey, SealKind};
 use crate::LogPosition;
 use crate::directory::JournalMeta;
@@ -31,6 +32,8 @@ pub struct Sealer<S: Storage> {
     data_length: u64,
     segments: SealChain<S>,
     snapshots: SealChain<S>,
+    /// Whether all entries of both chains were read without damage. Opening reads only their ends.
+    is_checked: bool,
     hashing: Option<Hashing<S::File>>,
     buffer: Vec<u8>,
 }
@@ -43,6 +46,7 @@ impl<S: Storage> Sealer<S> {
             data_length: meta.segment_data_length,
             segments: SealChain::open(storage, meta, SealKind::Segment, key.clone())?,
             snapshots: SealChain::open(storage, meta, SealKind::Snapshot, key)?,
+            is_checked: false,
             hashing: None,
             buffer: vec![0; CHUNK_LENGTH],
         })
@@ -59,8 +63,14 @@ impl<S: Storage> Sealer<S> {
     }
 
     /// Does one unit of work. Returns 0 if everything is sealed. All batches before `committed`
-    /// must be committed and in the segments.
+    /// must be committed and in the segments. The first call reads both chains, so that a damaged one is never continued.
     pub fn do_work(&mut self, committed: LogPosition) -> Result<usize, SealError> {
+        if !self.is_checked {
+            for kind in SealKind::ALL {
+                check_seals(&self.storage, kind)?;
+            }
+            self.is_checked = true;
+        }
         match self.hashing.take() {
             Some(hashing) => self.hash(hashing)?,
             None => match self.next(committed)? {

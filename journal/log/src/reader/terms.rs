@@ -62,6 +62,10 @@ pub fn terms_before<S: Storage>(
     let mut terms = vec![begins[0]];
     for pair in begins.windows(2) {
         let [(from, before), (until, after)] = [pair[0], pair[1]];
+        // A term may begin with the first batch of a segment.
+        if terms.last().is_some_and(|last| last.1 != before) {
+            terms.push((from, before));
+        }
         if before == after {
             continue;
         }

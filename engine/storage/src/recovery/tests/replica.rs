@@ -150,8 +150,9 @@ fn replica_recovers_terms_of_whole_journal() {
         let mut node = machine.start();
         let first = node.recovered.log.appender.tail().index + 1;
         // Enough data that terms change in several segments, and more than once in one of them.
-        node.reserved = if expected.len() % 2 == 0 { 40_000 } else { 0 };
-        node.trade(60);
+        let is_long = expected.len() % 2 == 0;
+        node.reserved = if is_long { 40_000 } else { 0 };
+        node.trade(if is_long { 4_200 } else { 60 });
         expected.push((first, node.recovered.log.term));
         node.stop();
     }

@@ -6,9 +6,9 @@ use super::records::{kind_name, malformed};
 use super::views::Page;
 use super::{feature, translate, views};
 use lockstep_api::admin::protocol::{
-    Applied, Command, CommandResult, CounterView, Outcome, Problem, ProblemCode, RecordOutcome,
-    Reply, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState, SnapshotView,
-    StatusView,
+    Applied, Command, CommandResult, CounterView, DayView, Outcome, Problem, ProblemCode,
+    RecordOutcome, Reply, SetPosition, SetReferencePrice, SetState, SettleInstrument,
+    SnapshotState, SnapshotView, StatusView,
 };
 use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
@@ -73,9 +73,7 @@ impl CommandContext {
         let queries = &self.queries;
         Ok(match command {
             Command::ShowStatus => self.status().await?.into(),
-            Command::ShowDay => views::day(queries, self.schedule.calendar(), &self.schedule)
-                .await?
-                .into(),
+            Command::ShowDay => self.day_view(&views::last_day(queries).await?).into(),
             Command::ShowCapacity => self.show_capacity().await?.into(),
             Command::ShowCounters => self.counters()?.into(),
             Command::ShowBook(show) => views::book(queries, show).await?.into(),
@@ -290,8 +288,17 @@ impl CommandContext {
             grace_ns: summary.grace_ns,
             clock_ahead_ns: self.clock_ahead_ns(),
             log_lines_lost: event_log::lost(),
-            day: views::day_view(&summary.day, self.schedule.calendar(), &self.schedule),
+            day: self.day_view(&summary.day),
         })
+    }
+
+    /// The leader shows the schedule on which it acts. That of another node does not follow the day.
+    fn day_view(&self, day: &inspect::DayView) -> DayView {
+        if self.status.leading().is_some() {
+            views::day_view(day, &self.schedule)
+        } else {
+            views::day_view(day, &self.schedule.for_state(day.open, day.date))
+        }
     }
 
     fn snapshots(&self) -> Result<&SnapshotRequest, Problem> {

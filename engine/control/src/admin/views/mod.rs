@@ -12,7 +12,6 @@ pub use instrument::{
     collar_warning, definition, instrument, instruments, name_in_event_log, statistics, symbols,
 };
 use lockstep_api::admin::protocol::{DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};
-use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::padded;
 pub use lockstep_api::proposals::instrument_named;
 use lockstep_core::{Bounds, RiskBounds, StateMachine, inspect};
@@ -225,15 +224,14 @@ pub async fn capacity(queries: &EngineQueries) -> Result<Bounds, Problem> {
     Ok(all_bounds(queries).await?.0)
 }
 
-pub fn day_view(day: &inspect::DayView, config: &DayConfig, schedule: &Schedule) -> DayView {
-    let schedule = schedule.for_state(day.open, day.date);
+pub fn day_view(day: &inspect::DayView, schedule: &Schedule) -> DayView {
     let closes_at = schedule.closes_at_ns().filter(|_| day.open);
     DayView {
         open: day.open,
         date: day.date,
         midnight: day.midnight,
         session_name: text(&day.session_name).trim_start().to_owned(),
-        opening: format!("{:?}", config.opening).to_lowercase(),
+        opening: format!("{:?}", schedule.calendar().opening).to_lowercase(),
         closes_at,
         opens_at: schedule.opens_at_ns(),
         rolls_at: schedule.rolls_at_ns(),
@@ -291,14 +289,6 @@ pub async fn last_day(queries: &EngineQueries) -> Result<inspect::DayView, Probl
         .ask(None, |machine, result| *result = Some(machine.day()))
         .await;
     day.flatten().ok_or_else(timed_out)
-}
-
-pub async fn day(
-    queries: &EngineQueries,
-    config: &DayConfig,
-    schedule: &Schedule,
-) -> Result<DayView, Problem> {
-    Ok(day_view(&last_day(queries).await?, config, schedule))
 }
 
 pub async fn firms(queries: &EngineQueries, after: u32) -> Result<Page<FirmView>, Problem> {

@@ -73,7 +73,10 @@ impl CommandContext {
         let queries = &self.queries;
         Ok(match command {
             Command::ShowStatus => self.status().await?.into(),
-            Command::ShowDay => self.day_view(&views::last_day(queries).await?).into(),
+            Command::ShowDay => {
+                let day = views::last_day(queries).await?;
+                self.day_view(&day).into()
+            }
             Command::ShowCapacity => self.show_capacity().await?.into(),
             Command::ShowCounters => self.counters()?.into(),
             Command::ShowBook(show) => views::book(queries, show).await?.into(),

@@ -205,3 +205,20 @@ fn trading_terms_are_found_by_any_symbol() {
         assert_eq!(has_terms, is_found, "{name}");
     }
 }
+
+/// Regression: when the only order left to restate got a new reference, the restatement ended without it.
+#[test]
+fn the_last_order_is_restated_after_it_has_moved_to_the_end_again() {
+    let mut driver = busy_venue(1);
+    let cancels = (1_201..=ORDERS).filter(|number| *number != 1_400);
+    driver.send(&Vec::from_iter(
+        cancels.map(|number| command(1, 1, cancel(number, 0))),
+    ));
+    let mut output = driver.send(&[query_open_orders(1, 1)]);
+    // The batch begins with a slice, after which only the stop is left. The trade triggers it.
+    output.extend(driver.send(&[command(2, 1, enter(1, b'B', 1, 10_000))]));
+    let is_trigger = |message: &Message| matches!(message, Message::PriorityUpdate(_));
+    assert!(messages(&output, 1).any(is_trigger));
+    output.extend(idle(&mut driver));
+    assert_eq!(view(&output).get(&1_400), Some(&2));
+}

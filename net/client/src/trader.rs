@@ -171,7 +171,10 @@ impl Trader {
     pub fn handle_session(&mut self, name: &[u8; 10]) {
         if let Some(before) = self.session_name.filter(|before| before != name) {
             let date = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.date);
-            if self.has_rolled || date(&before) == date(name) {
+            let timeline = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.timeline);
+            // After a roll, the names of one day differ in their dates. An opening keeps the timeline.
+            let is_rolled_fork = self.has_rolled && timeline(&before) != timeline(name);
+            if is_rolled_fork || date(&before) == date(name) {
                 if self.view == View::Restating {
                     self.view = View::Lost;
                 }
@@ -299,7 +302,10 @@ impl Trader {
     }
 
     fn handle_query_response(&mut self, response: &Outbound<'_>, next: u32) -> Change {
-        let is_ahead = self.next_user_ref.is_none_or(|own| is_after(next, own));
+        // Without requests in flight, a higher number cannot be from before a wrap-around.
+        let is_idle = self.outbox.is_empty();
+        let is_ahead = |own| is_after(next, own) || (is_idle && next > own);
+        let is_ahead = self.next_user_ref.is_none_or(is_ahead);
         if is_ahead && next != 0 && response.appendage().user_ref_idx() == 0 {
             self.next_user_ref = Some(next);
         }

@@ -332,3 +332,30 @@ fn requests_stay_in_doubt_when_a_rolled_session_is_forked() {
     trader.handle_session(&SessionName::following(b"  20260105", 20_260_109, 5));
     assert_eq!((trader.next_user_ref(), trader.in_doubt().count()), (8, 1));
 }
+
+/// Regression: the trader took a reopening for a fork, and resent an order that had executed.
+#[test]
+fn nothing_is_resent_after_a_rolled_session_was_closed_unseen() {
+    let mut trader = Trader::new(TraderLimits::default(), false);
+    trader.handle_session(b"  20260105");
+    trader.handle_logged_in(1);
+    let roll = SystemEvent {
+        timestamp: 1,
+        code: b'S',
+    };
+    let roll = encoded(|out| roll.encode(Appendage::ABSENT, out));
+    receive_all(&mut trader, &[query_response(7), roll]);
+    enter(&mut trader);
+    trader.handle_session(b"  20260120");
+    assert_eq!((trader.next_user_ref(), trader.in_doubt().count()), (1, 0));
+}
+
+/// Regression: a number more than 2^31 ahead counted as older, so the venue ignored every order.
+#[test]
+fn an_idle_trader_adopts_a_next_number_that_is_far_ahead() {
+    let mut trader = Trader::new(TraderLimits::default(), false);
+    trader.handle_logged_in(1);
+    let responses = [query_response(1), query_response(3_000_000_000)];
+    receive_all(&mut trader, &responses);
+    assert_eq!(trader.next_user_ref(), 3_000_000_000);
+}

@@ -158,7 +158,7 @@ fn prepare_order(side: u8, order: &NewOrder, link: &mut Link) -> Result<Prepared
     let (terms, user_ref) = ask_terms(&order.symbol, link)?;
     if user_ref == 0 {
         return Err(failed(
-            "the session has used its last UserRefNum; numbers restart when the next day opens",
+            "the session has used its last UserRefNum; the next day restarts above the numbers of its live orders, so cancel those",
         ));
     }
     let mut options = AppendageBuffer::new();

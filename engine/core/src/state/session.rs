@@ -433,6 +433,19 @@ impl Sessions {
         detail.prev = last;
         detail.next = NONE;
         self.order_counts.enter(id, instrument, detail);
+        if !self.sweeps.restatements.is_empty() {
+            self.resume_restatement(id, slot);
+        }
+    }
+
+    /// A restatement that has reached the end of the session's list, but has not ended yet, continues with `slot`.
+    #[cold]
+    fn resume_restatement(&mut self, id: SessionId, slot: u32) {
+        for restatement in &mut self.sweeps.restatements {
+            if restatement.slot == NONE && owner_session(restatement.owner) == id {
+                restatement.slot = slot;
+            }
+        }
     }
 
     /// Returns whether orders of these owners belong to one party, for self-trade prevention.

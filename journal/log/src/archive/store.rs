@@ -85,6 +85,8 @@ impl<A: Storage> Archive<A> {
             && self.verify(&known).is_ok()
         {
             if known.hash == hash {
+                // An earlier attempt may have failed before its manifest line was durable.
+                self.storage.sync_directory()?;
                 return Ok(known);
             }
             // A segment may have been archived between its damage and its repair.

@@ -29,7 +29,8 @@ struct Hashing<F> {
 #[derive(Debug)]
 pub struct Sealer<S: Storage> {
     storage: S,
-    data_length: u64,
+    meta: JournalMeta,
+    key: Option<SealKey>,
     segments: SealChain<S>,
     snapshots: SealChain<S>,
     /// Whether all entries of both chains were read without damage. Opening reads only their ends.
@@ -43,23 +44,26 @@ impl<S: Storage> Sealer<S> {
     pub fn new(storage: &S, meta: &JournalMeta, key: Option<SealKey>) -> Result<Self, SealError> {
         Ok(Self {
             storage: storage.clone(),
-            data_length: meta.segment_data_length,
+            meta: *meta,
             segments: SealChain::open(storage, meta, SealKind::Segment, key.clone())?,
-            snapshots: SealChain::open(storage, meta, SealKind::Snapshot, key)?,
+            snapshots: SealChain::open(storage, meta, SealKind::Snapshot, key.clone())?,
+            key,
             is_checked: false,
             hashing: None,
             buffer: vec![0; CHUNK_LENGTH],
         })
     }
 
-    /// Segments below this number are sealed.
+    /// Segments below this number are sealed. 0 until the chains have been checked.
     pub fn sealed_segments(&self) -> u64 {
-        self.segments.last().map_or(0, |last| last.number + 1)
+        let last = self.segments.last().filter(|_| self.is_checked);
+        last.map_or(0, |last| last.number + 1)
     }
 
-    /// Snapshots up to this index are sealed.
+    /// Snapshots up to this index are sealed. 0 until the chains have been checked.
     pub fn sealed_snapshots(&self) -> u64 {
-        self.snapshots.last().map_or(0, |last| last.number)
+        let last = self.snapshots.last().filter(|_| self.is_checked);
+        last.map_or(0, |last| last.number)
     }
 
     /// Does one unit of work. Returns 0 if everything is sealed. All batches before `committed`
@@ -69,6 +73,8 @@ impl<S: Storage> Sealer<S> {
             for kind in SealKind::ALL {
                 check_seals(&self.storage, kind)?;
             }
+            // The operator may have replaced a damaged file since it was opened.
+            *self = Self::new(&self.storage, &self.meta, self.key.clone())?;
             self.is_checked = true;
         }
         match self.hashing.take() {
@@ -83,12 +89,12 @@ impl<S: Storage> Sealer<S> {
 
     fn next(&self, committed: LogPosition) -> Result<Option<Hashing<S::File>>, SealError> {
         let names = self.storage.list()?;
-        let finished = committed.segment(self.data_length);
+        let finished = committed.segment(self.meta.segment_data_length);
         let wanted = self.segments.last().map(|last| last.number + 1);
         let first = names.iter().filter_map(|name| segment_number(name)).min();
         // A new chain starts with the first segment that exists. After that, no segment may be left out.
         if let Some(number) = wanted.or(first).filter(|number| *number < finished) {
-            let end = BLOCK_LENGTH + self.data_length;
+            let end = BLOCK_LENGTH + self.meta.segment_data_length;
             let (kind, name) = (SealKind::Segment, segment_name(number));
             return Ok(Some(self.begin(kind, number, &name, BLOCK_LENGTH, end)?));
         }

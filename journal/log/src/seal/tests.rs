@@ -199,3 +199,23 @@ fn faults_while_sealing_leave_a_chain_that_can_be_continued() {
     }
     assert!(errors > 20);
 }
+
+/// Regression: after the operator had restored a damaged chain, the sealer continued the one that it had opened before.
+#[test]
+fn a_chain_that_is_restored_while_the_sealer_waits_is_continued() {
+    let harness = journal();
+    let (storage, meta) = (&harness.storage, &harness.meta);
+    let (file, committed) = (SealKind::Segment.file_name(), 3 * DATA_LENGTH + 100);
+    seal_all(storage, meta, committed, None).unwrap();
+    let good = storage.get(file).unwrap();
+    let mut damaged = good.clone();
+    damaged[40] ^= 1;
+    storage.put(file, &damaged);
+    let mut sealer = Sealer::new(storage, meta, None).unwrap();
+    assert!(sealer.do_work(crate::LogPosition(committed)).is_err());
+    let sealed_while_damaged = sealer.sealed_segments();
+    storage.put(file, &good[..SEAL_LENGTH]);
+    while sealer.do_work(crate::LogPosition(committed)).unwrap() > 0 {}
+    assert!(storage.get(file).unwrap() == good);
+    assert_eq!((sealed_while_damaged, sealer.sealed_segments()), (0, 3));
+}

@@ -1,0 +1,2 @@
+//! Live market data and drop copy.
+#![forbid(unsafe_code)]

@@ -1,0 +1,2 @@
+//! Market data as JSON over WebSocket and REST.
+#![forbid(unsafe_code)]

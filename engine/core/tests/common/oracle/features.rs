@@ -140,7 +140,7 @@ impl Oracle {
         parts: &[(u16, Policy, Vec<u8>)],
     ) {
         let (feature, key) = (named(number), (number, instrument));
-        let before = self.feature_for(feature.name, instrument);
+        let before = self.real_feature_for(feature.name, instrument);
         let own = self.features.own.get(&key).copied();
         if self.is_final(number) {
             return;
@@ -219,7 +219,7 @@ impl Oracle {
             feature: number,
             instrument: InstrumentId(instrument),
             before,
-            after: self.feature_for(named(number).name, instrument),
+            after: self.real_feature_for(named(number).name, instrument),
             at: Timestamp(0),
             why,
             refusal: None,

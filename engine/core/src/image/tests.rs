@@ -152,17 +152,20 @@ fn empty() -> StateMachine {
         _reserved: [0; 10],
     };
     apply(&mut machine, 0, &day, &[]);
-    let login = Login {
-        connection: 5,
+    apply(&mut machine, 1, &login(5), &[]);
+    machine
+}
+
+fn login(connection: u64) -> Login {
+    Login {
+        connection,
         requested_number: 0,
         peer_address: [0; 16],
         peer_port: 0,
         user: *b"ALICE ",
         requested_session: [b' '; 10],
         _reserved: [0; 14],
-    };
-    apply(&mut machine, 1, &login, &[]);
-    machine
+    }
 }
 
 /// Sets every field of a market-maker protection.

@@ -30,7 +30,7 @@ impl StateMachine {
         let number = body.user_ref_num.to_native();
         if self.sessions.is_unused(owner, number) {
             self.sessions.consume(owner, number);
-        } else if !self.reuse_number(owner, number, &body.client_order_id, out) {
+        } else if !self.consume_reused_number(owner, number, &body.client_order_id, out) {
             return;
         }
         #[cfg(feature = "future")]

@@ -43,7 +43,7 @@ impl StateMachine {
             return;
         }
         if !self.sessions.is_unused(owner, number)
-            && !self.may_reuse_number(owner, number, &body.client_order_id, out)
+            && !self.admit_reused_number(owner, number, &body.client_order_id, out)
         {
             return;
         }

@@ -17,7 +17,7 @@ impl StateMachine {
     /// has the number.
     #[cold]
     #[inline(never)]
-    pub(crate) fn may_reuse_number<S: EventSink>(
+    pub(crate) fn admit_reused_number<S: EventSink>(
         &mut self,
         owner: u32,
         number: u32,
@@ -38,17 +38,17 @@ impl StateMachine {
         is_free
     }
 
-    /// Like [`Self::may_reuse_number`], and consumes the number.
+    /// Like [`Self::admit_reused_number`], and consumes the number.
     #[cold]
     #[inline(never)]
-    pub(crate) fn reuse_number<S: EventSink>(
+    pub(crate) fn consume_reused_number<S: EventSink>(
         &mut self,
         owner: u32,
         number: u32,
         client_order_id: &[u8; 14],
         out: &mut Outbox<'_, S>,
     ) -> bool {
-        let may = self.may_reuse_number(owner, number, client_order_id, out);
+        let may = self.admit_reused_number(owner, number, client_order_id, out);
         if may {
             self.sessions.consume(owner, number);
         }

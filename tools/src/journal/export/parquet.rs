@@ -62,7 +62,7 @@ impl BufferedColumn {
     }
 
     fn push(&mut self, cell: &Cell<'_>, column: &Column) -> Result<(), ParquetError> {
-        let unfit =
+        let out_of_range =
             || ParquetError::General(format!("{cell:?} does not fit column {}", column.name));
         self.present.push(i16::from(!matches!(cell, Cell::Empty)));
         match (&mut self.cells, cell, places(column.holds)) {
@@ -72,14 +72,14 @@ impl BufferedColumn {
             (Cells::Bytes(bytes, ends), Cell::Decimal(decimal), Some(places)) => {
                 let units = decimal.to_units::<i128>(-(places as i8)).ok();
                 let units = units.filter(|units| units.unsigned_abs() < 10u128.pow(DECIMAL_DIGITS));
-                bytes.extend_from_slice(&units.ok_or_else(unfit)?.to_be_bytes());
+                bytes.extend_from_slice(&units.ok_or_else(out_of_range)?.to_be_bytes());
                 ends.push(bytes.len());
             }
             (Cells::Bytes(bytes, ends), text, None) => {
                 text.put(bytes);
                 ends.push(bytes.len());
             }
-            _ => return Err(unfit()),
+            _ => return Err(out_of_range()),
         }
         Ok(())
     }

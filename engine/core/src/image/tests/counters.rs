@@ -6,16 +6,7 @@ use super::*;
 fn the_connection_epoch_wraps_around() {
     let mut machine = empty();
     machine.sessions.get_mut(SessionId(1)).epoch = ConnectionEpoch(u32::MAX);
-    let login = Login {
-        connection: 6,
-        requested_number: 0,
-        peer_address: [0; 16],
-        peer_port: 0,
-        user: *b"ALICE ",
-        requested_session: [b' '; 10],
-        _reserved: [0; 14],
-    };
-    apply(&mut machine, 1, &login, &[]);
+    apply(&mut machine, 1, &login(6), &[]);
     assert_eq!(machine.sessions.get(SessionId(1)).epoch, ConnectionEpoch(0));
     apply(&mut machine, 1, &order(1, b'B', 1, 100), &[]);
     assert_eq!(machine.open_order_count(), 1);

@@ -1,4 +1,4 @@
-//! SoupBinTCP 3.00, OUCH 5.0 and ITCH 5.0: codecs and session state machines.
+//! SoupBinTCP 3.00, MoldUDP64, OUCH 5.0 and ITCH 5.0: codecs and session state machines.
 //!
 //! They convert valid messages to command records and events to messages, and report invalid input
 //! as typed errors. The crate is sans-I/O: the caller supplies bytes and time, and it never opens a
@@ -6,7 +6,8 @@
 //! the response to each input, with a test for each row.
 //!
 //! Each decoder is one function, which accepts any bytes: [`soup::split_client`], [`soup::split_server`],
-//! [`ouch::Inbound::parse`], [`ouch::Outbound::parse`], [`itch::Message::parse`], [`proxy::ProxyHeader::parse`].
+//! [`ouch::Inbound::parse`], [`ouch::Outbound::parse`], [`itch::Message::parse`], [`proxy::ProxyHeader::parse`],
+//! [`mold::Packet::parse`], [`mold::Request::parse`].
 //!
 //! This is how order entry handles the bytes of a connection:
 //!
@@ -57,6 +58,7 @@ extern crate std;
 
 mod field;
 pub mod itch;
+pub mod mold;
 pub mod ouch;
 pub mod proxy;
 pub mod soup;

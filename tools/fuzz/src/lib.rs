@@ -9,6 +9,7 @@ pub mod admin;
 pub mod bypass;
 pub mod bytes;
 pub mod cluster;
+pub mod feed;
 pub mod follower;
 pub mod journal;
 pub mod machine;
@@ -42,6 +43,7 @@ targets! {
     wire::ouch_inbound
     wire::ouch_outbound
     wire::proxy_header
+    feed::mold_packet
     record::record
     machine::apply_raw
     machine::apply_orders

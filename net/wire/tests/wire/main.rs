@@ -6,6 +6,7 @@ mod golden_inbound;
 mod golden_outbound;
 mod itch;
 mod malformed;
+mod mold;
 mod records;
 mod round_trip;
 mod sessions;

@@ -1,0 +1,39 @@
+//! Fuzz targets for market data: MoldUDP64 packets, and what a subscriber does with them.
+
+use lockstep_wire::mold::{self, Packet, PacketBuilder, Request};
+
+const SESSION: &[u8; 10] = b"  20261121";
+
+/// A datagram that is accepted encodes to the same bytes.
+pub mod mold_packet {
+    use super::*;
+
+    pub fn run(data: &[u8]) {
+        if let Ok(request) = Request::parse(data) {
+            assert_eq!(request.encode(), data);
+        }
+        let Ok(packet) = Packet::parse(data) else {
+            return;
+        };
+        assert_eq!(packet.messages().count(), usize::from(packet.count()));
+        let (session, number) = (packet.session(), packet.number());
+        if packet.is_end_of_session() {
+            assert_eq!(mold::end_of_session(&session, number), data);
+            return;
+        }
+        let mut builder = PacketBuilder::new(&session, number);
+        let fits = packet.messages().all(|message| builder.push(message));
+        assert_eq!(fits, data.len() <= mold::PACKET_LENGTH_MAX);
+        assert!(!fits || builder.as_bytes() == data);
+    }
+
+    pub fn seeds() -> Vec<Vec<u8>> {
+        let mut builder = PacketBuilder::new(SESSION, 7);
+        assert!(builder.push(b"first") && builder.push(b""));
+        vec![
+            builder.as_bytes().to_vec(),
+            mold::heartbeat(SESSION, 1).to_vec(),
+            mold::end_of_session(SESSION, 9).to_vec(),
+        ]
+    }
+}

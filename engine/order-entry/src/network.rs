@@ -2,13 +2,15 @@
 
 use lockstep_api::config::{BypassChoice, DriverChoice, NetworkConfig};
 use lockstep_net::{
-    Driver, DriverKind, Limits, MemoryDriver, MemoryNetwork, NetError, ReservedAddress,
+    DatagramSocket, Driver, DriverKind, Endpoint, Limits, MemoryDriver, MemoryNetwork, NetError,
+    ReservedAddress,
 };
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_xdp::{
     BypassRequests, BypassSetup, BypassStats, HostDriver, XdpMode, nic_of, require_bypass,
 };
 use std::fmt::Debug;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ pub trait Network: Send + Debug {
     /// Releases the reservation once the driver listens.
     fn release(&mut self);
 
-    /// The same network, for connections between nodes. It has no kernel bypass.
+    /// The same network, for connections between nodes and for the feed. It has no kernel bypass.
     #[must_use]
     fn for_nodes(&self) -> Self;
 
@@ -35,6 +37,12 @@ pub trait Network: Send + Debug {
     /// # Errors
     /// The host lacks something that the driver needs.
     fn driver(&mut self, limits: &Limits) -> Result<Self::Driver, NetError>;
+
+    /// Binds a UDP socket. See [`DatagramSocket::bind`].
+    ///
+    /// # Errors
+    /// The address or the interface cannot be used.
+    fn bind_datagram(&self, endpoint: Endpoint, buffer_bytes: u32) -> io::Result<DatagramSocket>;
 
     /// The handle for operator requests about kernel bypass. `None` if it is off.
     fn bypass(&self) -> Option<BypassRequests> {
@@ -214,6 +222,10 @@ impl Network for Sockets {
         Ok(driver)
     }
 
+    fn bind_datagram(&self, endpoint: Endpoint, buffer_bytes: u32) -> io::Result<DatagramSocket> {
+        DatagramSocket::bind(endpoint, buffer_bytes)
+    }
+
     fn bypass(&self) -> Option<BypassRequests> {
         (self.bypass != BypassChoice::Off).then(|| self.requests.clone())
     }
@@ -275,6 +287,11 @@ impl Network for MemoryHost {
 
     fn driver(&mut self, limits: &Limits) -> Result<MemoryDriver, NetError> {
         self.network.driver(self.address, limits)
+    }
+
+    fn bind_datagram(&self, endpoint: Endpoint, buffer_bytes: u32) -> io::Result<DatagramSocket> {
+        self.network
+            .bind_datagram(self.address, endpoint, buffer_bytes)
     }
 }
 

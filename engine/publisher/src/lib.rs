@@ -1,2 +1,3 @@
 //! Live market data and drop copy.
 #![forbid(unsafe_code)]
+pub mod shared;

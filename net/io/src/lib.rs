@@ -3,7 +3,7 @@
 //!
 //! The important types are [`Driver`] (listeners, connections, one duty cycle), [`Handler`] (event callbacks) and
 //! [`Connections`] (requests for a connection, also from inside a callback). All drivers pass the same tests. [`probe()`]
-//! reports which of the kernel's drivers this host allows, and why.
+//! reports which of the kernel's drivers this host allows, and why. [`DatagramSocket`] is UDP, in the kernel or in memory.
 //!
 //! `connections`, `inbox`, `delivery`, `budget` and `accepts` are the same for all drivers and own no socket. `uring`
 //! and `polled` own sockets, and are driven by those modules. `polled` works with any `transport`: `epoll` or
@@ -69,6 +69,7 @@ mod budget;
 mod clock;
 mod closing;
 mod connections;
+mod datagram;
 mod delivery;
 mod driver;
 mod epoll;
@@ -93,13 +94,14 @@ mod waker;
 
 pub use any::{AnyDriver, DriverKind, UnknownDriver};
 pub use connections::Connections;
+pub use datagram::{DatagramSocket, Endpoint};
 pub use driver::{Close, CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
 pub use epoll::EpollDriver;
 pub use error::NetError;
 pub use host::resolve;
 pub use interests::Interests;
 pub use limits::Limits;
-pub use memory::{Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
+pub use memory::{DatagramStats, Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
 pub use polled::PolledDriver;
 pub use probe::{ProbeReport, Unavailable, probe};
 pub use socket::ReservedAddress;

@@ -344,6 +344,7 @@ fn random_link(random: &mut Random) -> Link {
         resets_per_million: [0, 0, 500][random.below(3)],
         black_holes_per_million: [0, 0, 500][random.below(3)],
         refusals_per_million: [0, 100_000][random.below(2)],
+        ..Link::default()
     }
 }
 

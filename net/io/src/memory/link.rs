@@ -27,6 +27,12 @@ pub struct Link {
     pub black_holes_per_million: u32,
     /// Probability that a connection is refused although a listener exists.
     pub refusals_per_million: u32,
+    /// Probability that a datagram is lost.
+    pub datagram_losses_per_million: u32,
+    /// Probability that a datagram arrives twice.
+    pub datagram_duplicates_per_million: u32,
+    /// Probability that a datagram is delayed by up to 2 ms more, so that later ones overtake it. `jitter` reorders datagrams too.
+    pub datagram_delays_per_million: u32,
 }
 
 impl Default for Link {
@@ -40,6 +46,9 @@ impl Default for Link {
             resets_per_million: 0,
             black_holes_per_million: 0,
             refusals_per_million: 0,
+            datagram_losses_per_million: 0,
+            datagram_duplicates_per_million: 0,
+            datagram_delays_per_million: 0,
         }
     }
 }

@@ -31,6 +31,7 @@
 //! depend only on its seed and the calls.
 
 mod calls;
+mod datagram;
 mod link;
 mod pipe;
 mod stream;
@@ -43,6 +44,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+pub use datagram::DatagramStats;
+pub(crate) use datagram::MemoryDatagramSocket;
 pub use link::Link;
 pub use stream::{MemoryListener, MemoryStream};
 pub use transport::MemoryDriver;
@@ -124,6 +127,7 @@ impl MemoryNetwork {
     }
 
     /// Stops everything from `from` to `to`, until [`MemoryNetwork::heal`]. Connections stay, and their bytes wait.
+    /// Datagrams are lost.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.world().cut(from, to);
     }

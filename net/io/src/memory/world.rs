@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use lockstep_random::Random;
 
+use super::datagram::Datagrams;
 use super::link::{Link, happens};
 use super::pipe::{Pipe, Segment};
 use super::watch::{Source, Watch};
@@ -159,6 +160,7 @@ pub(super) struct World {
     pub(super) interceptor: Option<Interceptor>,
     /// One queue for each driver.
     pub(super) queues: Vec<VecDeque<Source>>,
+    pub(super) datagrams: Datagrams,
 }
 
 /// Time, links and hosts.
@@ -182,6 +184,7 @@ impl World {
             black_holed: BTreeSet::new(),
             interceptor: None,
             queues: Vec::new(),
+            datagrams: Datagrams::new(seed),
         }
     }
 
@@ -195,7 +198,8 @@ impl World {
     }
 
     pub(super) fn next_event(&self) -> Option<Duration> {
-        self.events.keys().next().map(|(at, _)| *at)
+        let event = self.events.keys().next().map(|(at, _)| *at);
+        event.into_iter().chain(self.datagrams.next_arrival()).min()
     }
 
     pub(super) fn advance(&mut self, to: Duration) {
@@ -223,6 +227,7 @@ impl World {
             let (end, arrival) = entry.remove();
             self.arrive(end, arrival);
         }
+        self.deliver_datagrams();
     }
 
     pub(super) fn link(&self, from: IpAddr, to: IpAddr) -> Link {
@@ -254,6 +259,7 @@ impl World {
 
     pub(super) fn power_off(&mut self, host: IpAddr) {
         self.hosts.remove(&host);
+        self.datagrams.power_off(host);
         self.listeners.retain(|address, _| address.ip() != host);
         let is_lost =
             |(_, end): &(&EndId, &End)| end.address.ip() == host && end.state != State::Gone;
@@ -367,7 +373,7 @@ impl World {
         held.push(arrival);
     }
 
-    fn is_cut(&self, path: (IpAddr, IpAddr)) -> bool {
+    pub(super) fn is_cut(&self, path: (IpAddr, IpAddr)) -> bool {
         path.0 != path.1 && self.cuts.contains(&path) || !self.hosts.contains(&path.1)
     }
 

@@ -1,0 +1,157 @@
+//! What the agents `publisher` and `feed_server` share besides the store.
+//!
+//! Neither agent waits for the other: a lock here is held only to move a value.
+
+use lockstep_net::Waker;
+use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_sequenced_header};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+/// One for each node, in an `Arc`. The default has no wakers, for agents that do not park.
+#[derive(Debug, Default)]
+pub struct Shared {
+    publisher: Option<Waker>,
+    server: Option<Waker>,
+    is_live: AtomicBool,
+    snapshots: [SnapshotSlot; SnapshotKind::ALL.len()],
+    addresses: OnceLock<Addresses>,
+}
+
+/// The addresses that `feed_server` has bound.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Addresses {
+    /// ITCH, GLIMPSE and reference data over TCP; retransmission over UDP.
+    pub public: Option<SocketAddr>,
+    pub drop_copy: Option<SocketAddr>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SnapshotKind {
+    Glimpse,
+    ReferenceData,
+}
+
+impl SnapshotKind {
+    pub const ALL: [Self; 2] = [Self::Glimpse, Self::ReferenceData];
+}
+
+/// A request for a snapshot. A snapshot built for a ticket also serves all earlier tickets of its kind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Ticket {
+    pub kind: SnapshotKind,
+    pub number: u64,
+}
+
+/// The messages of one GLIMPSE or reference data snapshot, as SoupBinTCP Sequenced Data packets.
+#[derive(Debug)]
+pub struct Snapshot {
+    session: [u8; 10],
+    packets: Vec<u8>,
+}
+
+#[derive(Debug, Default)]
+struct SnapshotSlot {
+    requested: AtomicU64,
+    delivered: AtomicU64,
+    result: Mutex<Option<(Ticket, Snapshot)>>,
+}
+
+impl Shared {
+    /// Takes the wakers of the two agents' threads; `None` for a thread that does not park.
+    pub fn new(publisher: Option<Waker>, server: Option<Waker>) -> Self {
+        Self {
+            publisher,
+            server,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the node has a leader and the publisher has caught up. False at the start.
+    pub fn is_live(&self) -> bool {
+        self.is_live.load(Ordering::Acquire)
+    }
+
+    /// Called by the publisher. Wakes the server if the value changes.
+    pub fn set_live(&self, is_live: bool) {
+        if self.is_live() != is_live {
+            self.is_live.store(is_live, Ordering::Release);
+            self.wake_server();
+        }
+    }
+
+    /// Called by the publisher after it has made messages visible in the store.
+    pub fn wake_server(&self) {
+        if let Some(waker) = &self.server {
+            waker.wake();
+        }
+    }
+
+    /// Called by the server. The snapshot for the returned ticket is built after this call.
+    pub fn request_snapshot(&self, kind: SnapshotKind) -> Ticket {
+        let slot = &self.snapshots[kind as usize];
+        let number = slot.requested.fetch_add(1, Ordering::AcqRel) + 1;
+        if let Some(waker) = &self.publisher {
+            waker.wake();
+        }
+        Ticket { kind, number }
+    }
+
+    /// Called by the publisher before a build: the newest ticket, unless it has been served.
+    pub fn requested_snapshot(&self, kind: SnapshotKind) -> Option<Ticket> {
+        let slot = &self.snapshots[kind as usize];
+        let number = slot.requested.load(Ordering::Acquire);
+        (number > slot.delivered.load(Ordering::Relaxed)).then_some(Ticket { kind, number })
+    }
+
+    /// Called by the publisher after a build. Replaces a snapshot that the server has not taken.
+    pub fn deliver_snapshot(&self, ticket: Ticket, snapshot: Snapshot) {
+        let slot = &self.snapshots[ticket.kind as usize];
+        slot.delivered.store(ticket.number, Ordering::Relaxed);
+        let _replaced = (slot.result.lock())
+            .unwrap_or_else(PoisonError::into_inner)
+            .replace((ticket, snapshot));
+        self.wake_server();
+    }
+
+    /// Called by the server.
+    pub fn take_snapshot(&self, kind: SnapshotKind) -> Option<(Ticket, Snapshot)> {
+        let result = &self.snapshots[kind as usize].result;
+        result.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// `None` until the server listens.
+    pub fn addresses(&self) -> Option<Addresses> {
+        self.addresses.get().copied()
+    }
+
+    /// Called once by the server.
+    pub fn set_addresses(&self, addresses: Addresses) {
+        let _ = self.addresses.set(addresses);
+    }
+}
+
+impl Snapshot {
+    /// An empty snapshot of the trading session `session`.
+    pub fn new(session: [u8; 10]) -> Self {
+        Self {
+            session,
+            packets: Vec::new(),
+        }
+    }
+
+    pub fn push(&mut self, message: &[u8]) {
+        let mut header = [0; FRAME_HEADER_LENGTH];
+        encode_sequenced_header(message.len(), &mut header);
+        self.packets.extend_from_slice(&header);
+        self.packets.extend_from_slice(message);
+    }
+
+    pub fn session(&self) -> &[u8; 10] {
+        &self.session
+    }
+
+    pub fn packets(&self) -> &[u8] {
+        &self.packets
+    }
+}

@@ -43,7 +43,7 @@ impl Config {
     )]
     pub fn check_seed(&self) -> Result<(), Fatal> {
         let capacity = Capacity {
-            state_bytes_max: self.memory.state_bytes_max(),
+            state_bytes_max: self.state_bytes_max(),
             ..Capacity::default()
         };
         let machine = StateMachine::new(capacity);

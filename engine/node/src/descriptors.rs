@@ -15,6 +15,10 @@ use std::io;
 /// socket with its eight connections, and the standard streams. Half of them are a reserve for
 /// tools in the same process.
 const BASE: u64 = 128;
+/// Descriptors for the feed's sockets, driver, spare connections, segments and the files that the publisher writes.
+const FEED_BASE: u64 = 128;
+/// A subscriber of the feed has a socket, and reads a file of the store with its index.
+const FILES_PER_SUBSCRIBER: u64 = 3;
 /// Descriptors for a session's stream file and its index.
 const FILES_PER_SESSION: u64 = 2;
 /// Number of sessions whose stream files always stay open for writing.
@@ -23,7 +27,7 @@ const OPEN_WRITERS_MIN: u64 = 128;
 /// The descriptors that a configuration requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Requirement {
-    /// Descriptors required even without connections.
+    /// Descriptors required even without order-entry connections.
     pub files: u64,
     /// Descriptors for `network.connections_max` connections, plus a few that are being rejected.
     pub connections: u64,
@@ -36,7 +40,11 @@ pub struct Requirement {
 
 impl Requirement {
     pub fn of(config: &Config) -> Self {
-        Self::new(config.network.connections_max, config.sessions.len())
+        let mut required = Self::new(config.network.connections_max, config.sessions.len());
+        if let Some(feed) = &config.feed {
+            required.files += FEED_BASE + FILES_PER_SUBSCRIBER * u64::from(feed.connections_max);
+        }
+        required
     }
 
     pub fn new(connections_max: u32, sessions: usize) -> Self {

@@ -173,7 +173,7 @@ impl Node {
     /// address. The calling thread drops its kernel bypass capabilities.
     #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
-        let platform = ThisMachine::holding(config.memory.state_bytes_max());
+        let platform = ThisMachine::holding(config.state_bytes_max());
         let report = options.report;
         let descriptors = descriptors::prepare(config, report)?;
         let network = Sockets::new(&config.network);
@@ -427,7 +427,7 @@ fn start_threads(
     let mut threads = Vec::new();
     for (i, thread) in config.threads.iter().enumerate() {
         let mut agents = Vec::new();
-        for name in AgentName::ALL.into_iter().chain([AgentName::Snapshot]) {
+        for name in AgentName::ALL.into_iter().chain(AgentName::OPTIONAL) {
             if thread.agents.contains(&name)
                 && let Some(at) = plans.iter().position(|(n, _)| *n == name)
             {

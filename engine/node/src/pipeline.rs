@@ -10,7 +10,7 @@ mod venue;
 pub use parts::{Parts, WorkerParts};
 
 use crate::path::OrderPath;
-use crate::stage::MakeAgent;
+use crate::stage::{MakeAgent, skip_absent_agents};
 use builder::{Builder, ClusterEnds, ControlEnds, OrderEntryEnds};
 use lockstep_api::config::{AgentName, Config};
 use lockstep_cluster::ClusterTime;
@@ -141,6 +141,7 @@ impl<S: Storage> Pipeline<S> {
         let commands = node.add_control(control, venue.control);
 
         node.agents.sort_by_key(|(name, _)| *name);
+        skip_absent_agents(&node.stop, &node.agents);
         Ok(Self {
             agents: node.agents,
             workers: node.workers,

@@ -24,6 +24,17 @@ fn stop_order(name: AgentName) -> usize {
         AgentName::Stream => 4,
         AgentName::OrderEntry => 5,
         AgentName::Snapshot => 6,
+        AgentName::Publisher => 7,
+        AgentName::FeedServer => 8,
+    }
+}
+
+/// Marks the optional agents that a node lacks as finished, so that later ones do not wait for them at a shutdown.
+pub(crate) fn skip_absent_agents(stop: &Stop, agents: &[(AgentName, MakeAgent)]) {
+    for name in AgentName::OPTIONAL {
+        if agents.iter().all(|(present, _)| *present != name) {
+            stop.set_finished(stop_order(name));
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::io;
 
 /// One waker for each thread with the idle strategy `park`, by the agents on it. Without such threads, waking costs a load.
 #[derive(Clone, Debug, Default)]
-pub struct Wakers([Option<Waker>; AgentName::Snapshot as usize + 1]);
+pub struct Wakers([Option<Waker>; AgentName::ALL.len() + AgentName::OPTIONAL.len()]);
 
 impl Wakers {
     /// # Errors

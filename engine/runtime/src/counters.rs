@@ -98,6 +98,14 @@ counter_ids! {
     RepairedFiles = 121, "repaired_files_total", "Files that were restored from a peer, the archive or the log";
     DiskScrubBytes = 122, "disk_scrub_read_bytes_total", "Bytes that the scrub and repairs have read";
     DiskScrubPasses = 123, "disk_scrub_passes_total", "Completed scrubs of all files";
+    FeedIndex = 140, "feed_index", "Index of the last batch that the publisher has applied";
+    FeedMessages = 141, "feed_messages", "Number of the last ITCH message in the current session";
+    FeedLive = 142, "feed_live", "1 if the node has a leader and the publisher has caught up";
+    FeedDatagrams = 143, "feed_datagrams_total", "MoldUDP64 datagrams multicast, including heartbeats";
+    FeedDatagramsDropped = 144, "feed_datagrams_dropped_total", "MoldUDP64 datagrams that could not be sent";
+    FeedSegmentBatches = 145, "feed_segment_batches_total", "Batches that the publisher read from segments because the log buffer had moved on";
+    FeedFailures = 146, "feed_failures_total", "Failures after which the publisher resumed from a checkpoint";
+    FeedMismatches = 147, "feed_checksum_mismatches_total", "Comparisons in which a peer's feed differed from this node's";
     LogLinesLost = 82, "log_lines_dropped_total", "Event log lines that could not be written";
 }
 

@@ -16,12 +16,21 @@ impl Config {
     }
 
     pub(super) fn check(&self) -> Result<(), Invalid> {
-        threads::check(&self.threads)?;
+        threads::check(&self.threads, self.feed.is_some())?;
         self.admin.check()?;
         self.journal.check()?;
         self.capacity.check()?;
         self.network.check()?;
         self.cluster.check(self.acknowledge.policy)?;
+        if let Some(feed) = &self.feed {
+            let peers = self
+                .cluster
+                .listen
+                .or_else(|| self.cluster.this_node()?.address.socket_addr());
+            let mut taken = vec![("network.listen", self.network.listen)];
+            taken.extend(peers.map(|address| ("this node's address for peers", address)));
+            feed.check(taken)?;
+        }
         self.day.check()?;
         self.logins.check()?;
         Ok(self.streams.check()?)

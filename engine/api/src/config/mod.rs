@@ -13,6 +13,7 @@ mod cluster_ids;
 mod day;
 pub mod definition;
 mod definition_file;
+mod feed;
 mod instrument;
 mod invalid;
 mod limits;
@@ -38,6 +39,7 @@ pub use cluster_ids::ClusterIds;
 pub use day::{AfterOutage, CloseAt, DayConfig, DayOpening, Weekday, ZoneName, date_of, number_of};
 use definition::{InstrumentFields, SessionFields};
 pub use definition_file::DefinitionFile;
+pub use feed::FeedConfig;
 pub use instrument::InstrumentConfig;
 pub use invalid::{Entry, Invalid};
 pub use limits::{LimitsConfig, ThrottleConfig};
@@ -75,6 +77,8 @@ pub struct Config {
     pub network: NetworkConfig,
     #[serde(default)]
     pub cluster: ClusterConfig,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feed: Option<FeedConfig>,
     #[serde(default)]
     pub journal: JournalConfig,
     #[serde(default)]
@@ -134,11 +138,28 @@ impl Config {
         let mut config: Self =
             toml::from_str(text).map_err(|e| without_hashes(&explain(text, &e)))?;
         invalid::check_floats(text)?;
-        let needs_snapshot =
-            config.snapshot.every_records != 0 || config.snapshot.every_seconds != 0;
-        threads::add_defaults(&mut config.threads, needs_snapshot);
+        config.add_default_threads();
         config.check().map_err(|why| why.in_text(text))?;
         Ok(config)
+    }
+
+    /// Gives a thread to each agent that the settings need and that has none. Call it again after changing them in code.
+    pub fn add_default_threads(&mut self) {
+        let mut optional = Vec::new();
+        if self.snapshot.every_records != 0 || self.snapshot.every_seconds != 0 {
+            optional.push(AgentName::Snapshot);
+        }
+        if self.feed.is_some() {
+            optional.extend(AgentName::FEED);
+        }
+        threads::add_defaults(&mut self.threads, &optional);
+    }
+
+    /// The memory that the tables of one copy of the state may take: `memory.state_bytes_max`, or its default.
+    pub fn state_bytes_max(&self) -> u64 {
+        // The engine, the snapshot writer and the publisher each have a copy.
+        self.memory
+            .state_bytes_max(2 + u64::from(self.feed.is_some()))
     }
 
     /// The effective configuration as TOML, with all defaults filled in and without password hashes.

@@ -144,6 +144,9 @@ fn schema_defaults_are_the_effective_values() {
     let effective = json!(config);
     let mut compared = 0;
     for (name, section, _) in keys(&schema()) {
+        if effective[name].is_null() {
+            continue;
+        }
         let optional = keys(section)
             .into_iter()
             .filter(|(.., is_required)| !is_required);

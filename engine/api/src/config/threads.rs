@@ -28,6 +28,11 @@ pub enum AgentName {
     Stream,
     /// Optional. It may block on the disk, so it needs a dedicated thread.
     Snapshot,
+    /// Only with `[feed]`: turns the log into market data and multicasts it. It may block on the disk, so it never shares a
+    /// thread with the order path.
+    Publisher,
+    /// Only with `[feed]`: serves market data and drop copy to subscribers. It may share a thread only with `publisher`.
+    FeedServer,
 }
 
 impl AgentName {
@@ -40,6 +45,12 @@ impl AgentName {
         Self::Engine,
         Self::Stream,
     ];
+
+    /// The agents that a node may lack, in the order in which they run and stop.
+    pub const OPTIONAL: [Self; 3] = [Self::Snapshot, Self::Publisher, Self::FeedServer];
+
+    /// The agents of `[feed]`.
+    pub const FEED: [Self; 2] = [Self::Publisher, Self::FeedServer];
 }
 
 /// A thread and the agents that it runs. Without any entry, one thread runs all agents with the idle strategy
@@ -71,22 +82,23 @@ pub struct MemoryConfig {
     pub lock: bool,
     /// The memory that the tables of the state may take. No capacity is raised beyond it, and the node stops if the log
     /// needs more. 0 means 40% of the host's memory or of the cgroup's limit: snapshots need a second copy of the state.
+    /// With `[feed]` it means 26%, because the publisher needs a third.
     #[serde(with = "Bytes")]
     pub state_bytes_max: u64,
 }
 
 impl MemoryConfig {
-    /// The configured limit, or the default for this host.
-    pub fn state_bytes_max(&self) -> u64 {
+    /// The configured limit, or the default with which `copies` of the state take 80% of this host's memory.
+    pub(super) fn state_bytes_max(&self, copies: u64) -> u64 {
         match self.state_bytes_max {
-            0 => host_memory::limit_bytes().map_or(u64::MAX, |bytes| bytes / 5 * 2),
+            0 => host_memory::limit_bytes().map_or(u64::MAX, |bytes| bytes / 5 * 4 / copies),
             bytes => bytes,
         }
     }
 }
 
-/// Adds the default threads: one for all mandatory agents, and one for the snapshot agent if it is needed.
-pub(super) fn add_defaults(threads: &mut Vec<ThreadConfig>, needs_snapshot: bool) {
+/// Adds the default threads: one for all mandatory agents, and one for each of `optional`.
+pub(super) fn add_defaults(threads: &mut Vec<ThreadConfig>, optional: &[AgentName]) {
     if threads.is_empty() {
         threads.push(ThreadConfig {
             core: None,
@@ -95,18 +107,20 @@ pub(super) fn add_defaults(threads: &mut Vec<ThreadConfig>, needs_snapshot: bool
             agents: AgentName::ALL.to_vec(),
         });
     }
-    let has_snapshot = |thread: &ThreadConfig| thread.agents.contains(&AgentName::Snapshot);
-    if needs_snapshot && !threads.iter().any(has_snapshot) {
+    for name in optional {
+        if threads.iter().any(|thread| thread.agents.contains(name)) {
+            continue;
+        }
         threads.push(ThreadConfig {
             core: None,
             idle: Idle::Park,
             nice: None,
-            agents: vec![AgentName::Snapshot],
+            agents: vec![*name],
         });
     }
 }
 
-pub(super) fn check(threads: &[ThreadConfig]) -> Result<(), String> {
+pub(super) fn check(threads: &[ThreadConfig], has_feed: bool) -> Result<(), String> {
     for name in AgentName::ALL {
         let agents = threads.iter().flat_map(|t| &t.agents);
         let n = agents.filter(|a| **a == name).count();
@@ -127,9 +141,36 @@ pub(super) fn check(threads: &[ThreadConfig]) -> Result<(), String> {
                 .to_owned(),
         );
     }
+    AgentName::FEED
+        .into_iter()
+        .try_for_each(|name| check_feed_agent(threads, name, has_feed))?;
     for (thread, number) in threads.iter().zip(1..) {
         let nice = thread.nice.unwrap_or(0);
         validate::range(&format!("[[thread]] {number}: nice"), nice, -20..=19)?;
     }
     validate::unique("[[thread]]: core", threads.iter().filter_map(|t| t.core))
+}
+
+fn check_feed_agent(
+    threads: &[ThreadConfig],
+    name: AgentName,
+    has_feed: bool,
+) -> Result<(), String> {
+    let agents = threads.iter().flat_map(|thread| &thread.agents);
+    let count = agents.filter(|agent| **agent == name).count();
+    let is_shared = |thread: &ThreadConfig| {
+        thread.agents.contains(&name)
+            && !thread.agents.iter().all(|it| AgentName::FEED.contains(it))
+    };
+    if count != 0 && !has_feed {
+        Err(format!(
+            "[[thread]]: agent {name:?} requires [feed]; add that section or remove the agent"
+        ))
+    } else if count > 1 || threads.iter().any(is_shared) {
+        Err(format!(
+            "[[thread]]: agent {name:?} may block on the disk; give it one thread that runs only `publisher`, `feed_server` or both"
+        ))
+    } else {
+        Ok(())
+    }
 }

@@ -1,0 +1,175 @@
+//! The `[feed]` section.
+
+use super::proxies::AddressRange;
+use super::units::{Bytes, Unit};
+use super::validate;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+
+/// Live market data and drop copy ([market-data.md](market-data.md)). Without this section the node publishes nothing.
+/// With it, the node keeps one more copy of the state in memory.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[serde(deny_unknown_fields)]
+pub struct FeedConfig {
+    /// Listen address for ITCH over SoupBinTCP, GLIMPSE and reference data. The retransmission server uses the same
+    /// address and port in UDP. With port 0, the kernel chooses the port.
+    pub listen: SocketAddr,
+    /// Addresses or networks (`"10.0.0.5"`, `"10.0.0.0/24"`) that may connect to `listen`. Empty allows all.
+    #[serde(default)]
+    pub networks: Vec<AddressRange>,
+    /// Addresses or networks whose MoldUDP64 retransmission requests are answered. Empty disables the retransmission
+    /// server. A response is much larger than its request, so list only networks in which addresses cannot be forged.
+    #[serde(default)]
+    pub retransmit_networks: Vec<AddressRange>,
+    /// IPv4 multicast group and port for MoldUDP64, such as `"239.1.1.1:9110"`. For A and B feeds, give two nodes
+    /// different groups. By default nothing is multicast.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub multicast: Option<SocketAddrV4>,
+    /// IPv4 address of the NIC that sends the multicast. Required with `multicast`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub multicast_interface: Option<Ipv4Addr>,
+    /// Time to live of multicast datagrams: 0 stays on this host, 1 on the local network.
+    #[serde(default = "defaults::multicast_ttl")]
+    pub multicast_ttl: u8,
+    /// Maximum UDP payload of a datagram, 512 to 8972 bytes: the smallest MTU on the path, less 28.
+    #[serde(default = "defaults::datagram_bytes_max", with = "Bytes")]
+    pub datagram_bytes_max: u32,
+    /// Listen address for drop copy over SoupBinTCP ([drop-copy.md](drop-copy.md)). By default this node serves none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drop_copy_listen: Option<SocketAddr>,
+    /// Maximum number of connections to `listen` and `drop_copy_listen` together, at most 4,096.
+    #[serde(default = "defaults::connections_max")]
+    pub connections_max: u32,
+}
+
+impl FeedConfig {
+    /// The defaults: only the TCP feed, open to all networks.
+    pub fn new(listen: SocketAddr) -> Self {
+        Self {
+            listen,
+            networks: Vec::new(),
+            retransmit_networks: Vec::new(),
+            multicast: None,
+            multicast_interface: None,
+            multicast_ttl: defaults::multicast_ttl(),
+            datagram_bytes_max: defaults::datagram_bytes_max(),
+            drop_copy_listen: None,
+            connections_max: defaults::connections_max(),
+        }
+    }
+
+    /// `taken` has the node's other TCP listen addresses, each with its key.
+    pub(super) fn check(&self, mut taken: Vec<(&str, SocketAddr)>) -> Result<(), String> {
+        let drop_copy = self
+            .drop_copy_listen
+            .map(|it| ("feed.drop_copy_listen", it));
+        for (key, address) in [("feed.listen", self.listen)].into_iter().chain(drop_copy) {
+            if address.ip().is_multicast() {
+                return Err(format!(
+                    "{key} = \"{address}\": must be an address of this host; the group belongs in feed.multicast"
+                ));
+            }
+            if let Some((other, _)) = taken.iter().find(|(_, it)| overlaps(*it, address)) {
+                return Err(format!(
+                    "{key} = \"{address}\": {other} uses the same port; choose another one"
+                ));
+            }
+            taken.push((key, address));
+        }
+        validate::range("feed.connections_max", self.connections_max, 1..=4096)?;
+        validate::range(
+            "feed.datagram_bytes_max",
+            self.datagram_bytes_max,
+            512..=8972,
+        )?;
+        self.check_multicast()
+    }
+
+    fn check_multicast(&self) -> Result<(), String> {
+        match (self.multicast, self.multicast_interface) {
+            (Some(group), _) if !group.ip().is_multicast() || group.port() == 0 => Err(format!(
+                "feed.multicast = \"{group}\": must be a group in 224.0.0.0/4 with a port above 0, such as \"239.1.1.1:9110\""
+            )),
+            (Some(_), None) => Err(
+                "feed.multicast requires feed.multicast_interface, the IPv4 address of the NIC that sends it".to_owned(),
+            ),
+            (_, Some(nic)) if nic.is_multicast() || nic.is_unspecified() || nic.is_broadcast() => Err(format!(
+                "feed.multicast_interface = \"{nic}\": must be the address of one NIC of this host, as shown by `ip address`"
+            )),
+            (None, Some(_)) => Err(
+                "feed.multicast_interface requires feed.multicast; set the group or remove this key".to_owned(),
+            ),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether the kernel refuses to listen on both addresses.
+fn overlaps(a: SocketAddr, b: SocketAddr) -> bool {
+    let covers =
+        |a: SocketAddr, b: SocketAddr| a.ip().is_unspecified() && (a.is_ipv6() || b.is_ipv4());
+    a.port() != 0 && a.port() == b.port() && (a.ip() == b.ip() || covers(a, b) || covers(b, a))
+}
+
+mod defaults {
+    pub fn multicast_ttl() -> u8 {
+        1
+    }
+    /// Leaves space for a tunnel's headers within an MTU of 1,500.
+    pub fn datagram_bytes_max() -> u32 {
+        1400
+    }
+    pub fn connections_max() -> u32 {
+        128
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{AgentName, Config};
+
+    fn parse(feed: &str) -> Result<Config, String> {
+        let node = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"0.0.0.0:9001\"";
+        Config::parse(&format!("{node}\n[feed]\n{feed}"))
+    }
+
+    #[test]
+    fn the_section_adds_two_threads_and_survives_printing() {
+        let config = parse("listen = \"127.0.0.1:9100\"").unwrap();
+        let agents = Vec::from_iter(config.threads[1..].iter().map(|it| &it.agents[..]));
+        assert!(agents.ends_with(&[&[AgentName::Publisher], &[AgentName::FeedServer]]));
+        assert_eq!(Config::parse(&config.effective()).unwrap(), config);
+    }
+
+    #[test]
+    fn errors_name_the_key() {
+        let why = parse("listen = \"127.0.0.1:9001\"").unwrap_err();
+        assert!(
+            why.starts_with("line 6: feed.listen") && why.contains("network.listen"),
+            "{why}"
+        );
+        for (keys, expected) in [
+            (
+                "drop_copy_listen = \"[::]:9100\"",
+                "feed.listen uses the same port",
+            ),
+            ("multicast = \"10.0.0.1:9110\"", "224.0.0.0/4"),
+            ("multicast = \"239.1.1.1:0\"", "a port above 0"),
+            (
+                "multicast = \"239.1.1.1:9110\"",
+                "requires feed.multicast_interface",
+            ),
+            (
+                "multicast_interface = \"10.0.0.1\"",
+                "requires feed.multicast;",
+            ),
+            ("multicast_interface = \"0.0.0.0\"", "one NIC"),
+            ("datagram_bytes_max = 100", "must be 512 to 8972"),
+            ("connections_max = 0", "must be 1 to 4096"),
+        ] {
+            let why = parse(&format!("listen = \"127.0.0.1:9100\"\n{keys}")).unwrap_err();
+            assert!(why.contains(expected), "{keys}: {why}");
+        }
+    }
+}

@@ -11,13 +11,17 @@
 //! reserve order.
 #![forbid(unsafe_code)]
 
+mod checkpoint;
 mod display;
 mod expired;
 pub mod ledger;
 mod publisher;
 mod scales;
+mod streams;
 
+pub use checkpoint::{Checkpoint, CheckpointError, FeedDay, Mark, StreamId};
 pub use scales::Scales;
+pub use streams::{Discard, Output, Streams};
 
 use crate::display::Displays;
 use crate::expired::Expired;
@@ -28,28 +32,6 @@ use lockstep_record::command::{DefineInstrument, RetireInstrument};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{InstrumentId, Kind, Locate, PartTag, Record, Sequence};
 use std::collections::BTreeMap;
-use thiserror::Error;
-
-/// Receives the feed's messages.
-pub trait Output {
-    /// Begins a trading session, or the part of it that follows a day roll. Returns false to skip its messages.
-    fn begin(&mut self, date: u32, session: &str) -> bool;
-
-    /// The next message of the session, without framing.
-    fn message(&mut self, message: &[u8]);
-
-    /// The trading session is over, or its day has rolled.
-    fn end(&mut self);
-}
-
-/// A value that ITCH cannot represent.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum FeedError {
-    #[error("instrument {instrument} has no locate code in the day's ITCH directory")]
-    Locate { instrument: u32 },
-    #[error("price {price} does not fit an ITCH message")]
-    Price { price: i64 },
-}
 
 /// The last system events of a trading session.
 const CLOSE: &[SystemCode] = &[
@@ -68,20 +50,11 @@ struct Incoming {
     original: Option<OrderKey>,
 }
 
-/// The open trading day.
-#[derive(Clone, Copy, Debug)]
-struct OpenDay {
-    date: u32,
-    /// In ns since the Unix epoch.
-    midnight: u64,
-    session_name: [u8; 10],
-}
-
-/// The feed. Call in this order: [`Feed::begin`] with the state that the log continues, then for each batch
+/// The feed. Call in this order: [`Feed::resume`] with the state that the log continues, then for each batch
 /// [`Feed::batch`], the events through [`EventSink`], and [`Feed::batch_applied`].
 #[derive(Debug)]
 pub struct Feed<O> {
-    day: Option<OpenDay>,
+    day: Option<FeedDay>,
     /// True while a trading session is being reported.
     open: bool,
     publisher: Publisher<O>,
@@ -105,11 +78,11 @@ pub struct Feed<O> {
 }
 
 impl<O: Output> Feed<O> {
-    pub fn new(output: O) -> Self {
-        Self {
-            day: None,
+    pub fn resume(machine: &StateMachine, checkpoint: Checkpoint, output: O) -> Self {
+        let mut feed = Self {
+            day: checkpoint.day,
             open: false,
-            publisher: Publisher::new(output),
+            publisher: Publisher::new(Streams::resume(checkpoint, output)),
             ledger: Ledger::default(),
             displays: Displays::default(),
             expired: Expired::default(),
@@ -121,34 +94,43 @@ impl<O: Output> Feed<O> {
             starts_timeline: false,
             cross_match: None,
             last_broken: 0,
-        }
+        };
+        feed.ledger.begin(machine);
+        feed.displays.begin(machine, &feed.ledger);
+        feed.expired.begin(machine, &feed.ledger);
+        feed.take_definitions(machine);
+        feed.open = machine.day().open;
+        feed
     }
 
     pub fn output(&self) -> &O {
-        self.publisher.output()
+        &self.publisher.streams.output
     }
 
     pub fn output_mut(&mut self) -> &mut O {
-        self.publisher.output_mut()
+        &mut self.publisher.streams.output
     }
 
     pub fn into_output(self) -> O {
-        self.publisher.into_output()
+        self.publisher.streams.output
     }
 
-    /// Initializes from the state that the log continues, including its live orders. An open day is not published
-    /// unless [`Feed::join`] is called.
-    pub fn begin(&mut self, machine: &StateMachine) {
-        let day = machine.day();
-        self.day = day.open.then_some(OpenDay {
-            date: day.date,
-            midnight: day.midnight,
-            session_name: day.session_name,
-        });
-        self.ledger.begin(machine);
-        self.displays.begin(machine, &self.ledger);
-        self.expired.begin(machine, &self.ledger);
-        self.take_definitions(machine);
+    /// The day and the marks after the last batch. Clone it to keep it.
+    pub fn checkpoint(&self) -> &Checkpoint {
+        self.publisher.streams.checkpoint()
+    }
+
+    /// Passes a GLIMPSE snapshot of the state after the last batch to `write`, one message per call.
+    pub fn glimpse(&self, machine: &StateMachine, write: impl FnMut(&[u8])) {
+        self.reference_data(machine, write);
+    }
+
+    /// Passes the reference data of each instrument to `write`, then End of Snapshot.
+    pub fn reference_data(&self, _: &StateMachine, mut write: impl FnMut(&[u8])) {
+        let mut message = [0; lockstep_wire::itch::EndOfSnapshot::LENGTH];
+        let next_number = self.checkpoint().mark(StreamId::ITCH).count + 1;
+        lockstep_wire::itch::EndOfSnapshot { next_number }.encode(&mut message);
+        write(&message);
     }
 
     /// Begins a batch with this timestamp, in ns since the Unix epoch. Its events follow.
@@ -157,7 +139,7 @@ impl<O: Output> Feed<O> {
     }
 
     /// Ends a batch. `machine` must be the state after it.
-    pub fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), FeedError> {
+    pub fn batch_applied(&mut self, machine: &StateMachine) {
         self.settle();
         if std::mem::take(&mut self.redefined) {
             self.take_definitions(machine);
@@ -166,25 +148,13 @@ impl<O: Output> Feed<O> {
         for key in expired.into_iter().chain(self.displays.decide(machine)) {
             self.refresh(&key);
         }
-        self.publisher.result()
-    }
-
-    /// Begins to publish the open day, if there is one, with the directory and the whole book.
-    pub fn join(&mut self) {
-        if !self.open {
-            self.begin_session();
-            self.show_book();
-        }
     }
 
     fn begin_session(&mut self) {
         let Some(day) = self.day else {
             return;
         };
-        let name = String::from_utf8_lossy(&day.session_name);
-        if !self.publisher.begin(day.date, name.trim(), day.midnight) {
-            return;
-        }
+        self.publisher.begin(&day);
         self.open = true;
         self.publisher.system(SystemCode::StartOfMessages);
         self.publisher.system(SystemCode::StartOfSystemHours);
@@ -212,7 +182,9 @@ impl<O: Output> Feed<O> {
         if self.open {
             self.settle();
             codes.iter().for_each(|code| self.publisher.system(*code));
-            self.publisher.end();
+            if codes == CLOSE {
+                self.publisher.streams.end_session();
+            }
             self.open = false;
         }
     }
@@ -454,7 +426,8 @@ impl<O: Output> EventSink for Feed<O> {
                 // A session begins within the open day when a timeline starts.
                 let has_rolled = matches!(control, Control::DayRolled { .. });
                 self.end_session(if has_rolled { ROLL } else { CLOSE });
-                self.day = Some(OpenDay {
+                self.day = Some(FeedDay {
+                    is_rolled: has_rolled,
                     date: *date,
                     midnight: *midnight,
                     session_name: *session_name,

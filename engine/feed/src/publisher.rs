@@ -5,7 +5,7 @@
 //! order with its published state.
 
 use crate::ledger::{LiveOrder, OrderKey};
-use crate::{FeedError, Output};
+use crate::{FeedDay, Output, StreamId, Streams};
 use lockstep_record::event::Executed;
 use lockstep_record::{Locate, MatchNumber, OrderReference, Scale};
 use lockstep_wire::itch::{
@@ -73,65 +73,37 @@ pub struct Imbalance {
 
 #[derive(Debug)]
 pub struct Publisher<O> {
-    output: O,
+    pub streams: Streams<O>,
     shown: HashMap<OrderKey, Shown>,
     /// The locate codes in the day's directory, by instrument id.
     locates: HashMap<u32, u16>,
     /// The day's midnight, in ns since the Unix epoch.
     midnight: u64,
     pub timestamp: u64,
-    error: Option<FeedError>,
 }
 
 impl<O: Output> Publisher<O> {
-    pub fn new(output: O) -> Self {
+    pub fn new(streams: Streams<O>) -> Self {
         Self {
-            output,
+            streams,
             shown: HashMap::new(),
             locates: HashMap::new(),
             midnight: 0,
             timestamp: 0,
-            error: None,
         }
     }
 
-    pub fn output(&self) -> &O {
-        &self.output
-    }
-
-    pub fn output_mut(&mut self) -> &mut O {
-        &mut self.output
-    }
-
-    pub fn into_output(self) -> O {
-        self.output
-    }
-
-    /// Returns the first error since the last call.
-    pub fn result(&mut self) -> Result<(), FeedError> {
-        self.error.take().map_or(Ok(()), Err)
-    }
-
-    /// Begins a trading session with an empty book. Returns false if the output skips it.
-    pub fn begin(&mut self, date: u32, session: &str, midnight: u64) -> bool {
-        let is_wanted = self.output.begin(date, session);
-        if is_wanted {
-            self.midnight = midnight;
-            self.locates.clear();
-            self.shown.clear();
-        }
-        is_wanted
-    }
-
-    pub fn end(&mut self) {
+    pub fn begin(&mut self, day: &FeedDay) {
+        self.streams.begin_day(day);
+        self.midnight = day.midnight;
+        self.locates.clear();
         self.shown.clear();
-        self.output.end();
     }
 
     fn emit(&mut self, encode: impl FnOnce(&mut [u8]) -> usize) {
         let mut message = [0; MESSAGE_LENGTH_MAX];
         let length = encode(&mut message);
-        self.output.message(&message[..length]);
+        self.streams.send(StreamId::ITCH, &message[..length]);
     }
 
     fn header(&self, locate: u16) -> Header {
@@ -143,18 +115,11 @@ impl<O: Output> Publisher<O> {
     }
 
     fn locate(&mut self, instrument: u32) -> u16 {
-        self.locates.get(&instrument).copied().unwrap_or_else(|| {
-            self.error.get_or_insert(FeedError::Locate { instrument });
-            0
-        })
+        self.locates.get(&instrument).copied().unwrap_or(0)
     }
 
-    /// Converts a price to ITCH's 32 bits. Limit prices and trades are far below this limit.
     fn price(&mut self, price: i64) -> i32 {
-        i32::try_from(price).unwrap_or_else(|_| {
-            self.error.get_or_insert(FeedError::Price { price });
-            0
-        })
+        price as i32
     }
 
     pub fn system(&mut self, code: SystemCode) {

@@ -22,9 +22,13 @@
 mod header;
 mod message;
 mod messages;
+mod snapshot;
 
 pub use header::Header;
 pub use messages::*;
+pub use snapshot::{
+    EndOfSnapshot, InstrumentReference, InstrumentReferenceView, TICK_BANDS, TickBands,
+};
 
 use lockstep_record::Scale;
 use thiserror::Error;
@@ -63,4 +67,7 @@ pub enum ItchError {
         /// The length in the specification.
         expected: usize,
     },
+    /// End of Snapshot has no valid number.
+    #[error("End of Snapshot: {0}")]
+    Number(crate::soup::NumberError),
 }

@@ -6,12 +6,11 @@ use super::super::output::Failure;
 use super::super::replay::LogSink;
 use super::selection::{Day, Selection};
 use super::{NewFile, Written};
-use lockstep_core::StateMachine;
-use lockstep_feed::{Feed, Output};
+use lockstep_core::{Capacity, StateMachine};
+use lockstep_feed::{Checkpoint, Feed, FeedDay, Output, StreamId};
 use lockstep_journal::BatchHeader;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{InstrumentId, Locate, Record, Sequence, SessionName};
-use lockstep_runtime::fatal::ExitCode;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -80,9 +79,11 @@ impl Files {
 }
 
 impl Output for Files {
-    fn begin(&mut self, date: u32, session: &str) -> bool {
+    fn begin_day(&mut self, day: &FeedDay) {
+        self.end_session();
+        let (date, session) = (day.date, day.session());
         if !self.selection.contains(&self.day, self.timestamp) {
-            return false;
+            return;
         }
         let stem = self.file_stem(date, session);
         match NewFile::create(&self.directory, &format!("{stem}.itch")) {
@@ -90,11 +91,11 @@ impl Output for Files {
             Err(failure) => self.fail(failure),
         }
         self.begun.push((date, session.to_owned(), stem));
-        true
     }
 
-    fn message(&mut self, message: &[u8]) {
+    fn message(&mut self, stream: StreamId, _: u64, message: &[u8]) {
         if let Some(current) = &mut self.current
+            && stream == StreamId::ITCH
             && let Err(error) = current.message(message)
         {
             let failure = current.file.failed(&error);
@@ -102,7 +103,7 @@ impl Output for Files {
         }
     }
 
-    fn end(&mut self) {
+    fn end_session(&mut self) {
         let Some(mut current) = self.current.take() else {
             return;
         };
@@ -123,11 +124,15 @@ pub struct DayFeed {
 
 impl DayFeed {
     pub fn new(selection: Selection, directory: &Path) -> Self {
-        let feed = Feed::new(Files {
-            selection,
-            directory: directory.to_owned(),
-            ..Files::default()
-        });
+        let feed = Feed::resume(
+            &StateMachine::new(Capacity::default()),
+            Checkpoint::default(),
+            Files {
+                selection,
+                directory: directory.to_owned(),
+                ..Files::default()
+            },
+        );
         Self { feed }
     }
 
@@ -173,7 +178,8 @@ impl EventSink for DayFeed {
 
 impl LogSink for DayFeed {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        self.feed.begin(machine);
+        let files = std::mem::take(self.feed.output_mut());
+        self.feed = Feed::resume(machine, Checkpoint::default(), files);
         self.feed.output_mut().day = Day::of(machine);
         Ok(())
     }
@@ -182,17 +188,14 @@ impl LogSink for DayFeed {
         self.feed.batch(header.timestamp);
         let files = self.feed.output_mut();
         files.timestamp = header.timestamp;
-        if files.begun.is_empty() && files.selection.contains(&files.day, header.timestamp) {
-            self.feed.join();
-        }
     }
 
     fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        let result = self.feed.batch_applied(machine);
+        self.feed.batch_applied(machine);
         if let Some(failure) = self.feed.output_mut().failure.take() {
             return Err(failure);
         }
-        result.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))
+        Ok(())
     }
 
     fn is_done(&self) -> bool {

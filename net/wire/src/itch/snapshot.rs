@@ -1,0 +1,148 @@
+//! The messages that occur only in snapshots: GLIMPSE's End of Snapshot, and this venue's reference data.
+//!
+//! Neither is ever on the ITCH stream, so [`Message::parse`](super::Message::parse) does not know them. Check the first
+//! byte against `TYPE`.
+
+use super::{Header, ItchError};
+use crate::Field;
+use crate::soup::{NUMBER_WIDTH, parse_number, write_number};
+use crate::table::layout;
+
+/// `G`: the last message of a snapshot (GLIMPSE 5.0).
+///
+/// ```text
+/// `G` | 20 ASCII digits, padded left with spaces
+/// ```
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EndOfSnapshot {
+    /// The number of the first ITCH message that the snapshot does not include.
+    pub next_number: u64,
+}
+
+impl EndOfSnapshot {
+    /// First byte of the message.
+    pub const TYPE: u8 = b'G';
+    /// Bytes of the message.
+    pub const LENGTH: usize = 1 + NUMBER_WIDTH;
+
+    /// Writes the message into `out` and returns its length. Panics if `out` is too short.
+    pub fn encode(&self, out: &mut [u8]) -> usize {
+        let mut number = [0; NUMBER_WIDTH];
+        write_number(self.next_number, &mut number);
+        out[0] = Self::TYPE;
+        out[1..Self::LENGTH].copy_from_slice(&number);
+        Self::LENGTH
+    }
+
+    /// Parses one message, which must fill `bytes` exactly.
+    pub fn parse(bytes: &[u8]) -> Result<Self, ItchError> {
+        let wrong_length = check_type(bytes, Self::TYPE, Self::LENGTH)?;
+        let number = bytes[1..].try_into().map_err(|_| wrong_length)?;
+        let next_number = parse_number(number).map_err(ItchError::Number)?;
+        Ok(Self { next_number })
+    }
+}
+
+/// Checks the type byte. Returns the error to report if the length is wrong.
+fn check_type(bytes: &[u8], message: u8, expected: usize) -> Result<ItchError, ItchError> {
+    match bytes.first() {
+        None => Err(ItchError::Empty),
+        Some(&other) if other != message => Err(ItchError::UnknownType(other)),
+        Some(_) => Ok(ItchError::Length {
+            message,
+            length: bytes.len(),
+            expected,
+        }),
+    }
+}
+
+/// The number of entries in [`TickBands`].
+pub const TICK_BANDS: usize = 20;
+
+/// A tick table: pairs of (lowest price, tick size), by price. Unused entries are zero and come last.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct TickBands(pub [(u32, u32); TICK_BANDS]);
+
+impl Field for TickBands {
+    const WIDTH: usize = 8 * TICK_BANDS;
+
+    fn read(bytes: &[u8]) -> Self {
+        let word = |at: usize| u32::read(&bytes[at..at + 4]);
+        Self(core::array::from_fn(|n| (word(8 * n), word(8 * n + 4))))
+    }
+
+    fn write(self, out: &mut [u8]) {
+        for (n, (from_price, tick_size)) in self.0.into_iter().enumerate() {
+            from_price.write(&mut out[8 * n..][..4]);
+            tick_size.write(&mut out[8 * n + 4..][..4]);
+        }
+    }
+}
+
+layout! {
+    /// `r`: an instrument's reference data, a venue extension. Text is padded right with spaces, and is all spaces if
+    /// it is not stated. Prices and quantities are in the instrument's units. Later releases may append fields.
+    InstrumentReference / InstrumentReferenceView = b'r', 287, {
+        /// Has the instrument's locate code of this day.
+        1 header: Header,
+        /// The id, which is never reused.
+        11 instrument: u32,
+        /// The symbol, as in ITCH and OUCH.
+        15 stock: [u8; 8],
+        /// The long name.
+        23 name: [u8; 32],
+        /// What a quantity counts.
+        55 base_currency: [u8; 8],
+        /// What a price counts.
+        63 quote_currency: [u8; 8],
+        71 isin: [u8; 12],
+        /// One unit of a price is 10^-`price_decimals`.
+        83 price_decimals: u8,
+        /// One unit of a quantity is 10^`quantity_exponent`.
+        84 quantity_exponent: i8,
+        /// The price step below the first of `tick_bands`.
+        85 tick_size: u32,
+        /// Quantities are multiples of it.
+        89 lot_size: u32,
+        /// The lowest limit price.
+        93 price_min: i32,
+        /// The highest limit price.
+        97 price_max: i32,
+        /// The largest quantity of an order.
+        101 quantity_max: u32,
+        /// `T` trading, `H` halted, `C` closed, `P` pre-open; `O`, `V`, `L`: opening, volatility, closing auction.
+        105 state: u8,
+        /// `Y` if it was retired or has expired, else `N`.
+        106 retired: u8,
+        /// When a contract expires, in ns since the Unix epoch; 0 = never.
+        107 expires_at: u64,
+        /// The trading day, as YYYYMMDD.
+        115 date: u32,
+        /// The origin of that day's timestamps, in ns since the Unix epoch.
+        119 midnight: u64,
+        127 tick_bands: TickBands,
+    }
+}
+
+/// Zero-copy view of an [`InstrumentReference`].
+#[derive(Clone, Copy, Debug)]
+pub struct InstrumentReferenceView<'a> {
+    fixed: &'a [u8; InstrumentReference::LENGTH],
+}
+
+impl InstrumentReference {
+    /// Bytes of the fields that this release knows.
+    pub const LENGTH: usize = Self::FIELDS_LENGTH;
+
+    /// Writes the message into `out` and returns its length. Panics if `out` is too short.
+    pub fn encode(&self, out: &mut [u8]) -> usize {
+        self.write_fields(out)
+    }
+
+    /// Parses one message. Bytes after the known fields are ignored.
+    pub fn parse(bytes: &[u8]) -> Result<Self, ItchError> {
+        let too_short = check_type(bytes, Self::TYPE, Self::LENGTH)?;
+        let fixed = bytes.first_chunk().ok_or(too_short)?;
+        Ok(InstrumentReferenceView { fixed }.values())
+    }
+}

@@ -52,8 +52,9 @@ pub use state::active::{
 pub use state::bounds::{Bounds, Capacity, SESSIONS_MAX, state_bytes};
 pub use state::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
 pub use state::confirmation::UnconfirmedChange;
-pub use state::credential::{Credential, PASSWORD_HASH_MAX, PasswordHash};
+pub use state::credential::{Access, Credential, PASSWORD_HASH_MAX, PasswordHash};
 pub use state::directory::{DirectoryEntry, FeatureLimits};
+pub use state::drop_copy::{DROP_COPY_SESSIONS_MAX, DropCopy};
 pub use state::executions::{EXECUTIONS_MAX, Execution};
 pub use state::features::Features;
 pub use state::features::{OUCH_QUANTITY_MAX, PRICE_CEILING, QUANTITY_CEILING};

@@ -152,6 +152,9 @@ impl PartTag {
     pub const SELF_TRADE_GROUP: Self = Self(258);
     /// In a session's definition: the default `SELF_TRADE_PREVENTION` letter of its orders.
     pub const SELF_TRADE_MODE: Self = Self(259);
+    /// In the definition of a drop copy session: whose orders it receives. `F` those of its own and its permitted
+    /// firms, `V` those of the whole venue, `O` none. Absent = an order entry session.
+    pub const DROP_COPY: Self = Self(366);
     // Parts of an instrument's definition
     /// u32: maximum distance between a trade and the reference price, in 1/10,000 of that price; 0
     /// or absent = no limit.

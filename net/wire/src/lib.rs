@@ -56,6 +56,7 @@
 #[cfg(test)]
 extern crate std;
 
+pub mod drop_copy;
 mod field;
 pub mod itch;
 pub mod mold;

@@ -176,6 +176,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::PERMITTED_FIRM => ("permitted_firm", Integer),
         PartTag::SELF_TRADE_GROUP => ("self_trade_group", Integer),
         PartTag::SELF_TRADE_MODE => ("self_trade_mode", Text),
+        PartTag::DROP_COPY => ("drop_copy", Text),
         PartTag::COLLAR_ACTION => ("collar_action", Text),
         PartTag::EXPIRES_AT => ("expires_at", Integer),
         PartTag::TICK_BAND => ("tick_band", Band),

@@ -22,7 +22,7 @@ pub struct FirmConfig {
     pub limits: Option<LimitsConfig>,
 }
 
-/// An order entry session and its login.
+/// An order entry or drop copy session, and its login.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct SessionConfig {
@@ -37,8 +37,8 @@ pub struct SessionConfig {
     /// password, and a new session cannot log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_argon2id: Option<Secret>,
-    /// Codes of up to 16 other firms for which the session may enter orders. If the key is absent, the list is kept,
-    /// and a new session has none.
+    /// Codes of up to 16 other firms for which the session may enter orders, or receives drop copy. If the key is
+    /// absent, the list is kept, and a new session has none.
     #[serde(default)]
     pub permitted_firms: Option<Vec<String>>,
     #[serde(flatten)]

@@ -117,10 +117,13 @@ impl Plan {
         }
         // Its streams, orders and trades refer to a session, so only its login can be removed.
         let omitted = current.into_values().map(|it| it.definition);
-        let removals = omitted.filter(|it| it.password.is_set()).map(|it| {
-            let password = PasswordHash::NONE;
-            let record = SessionDefinition { password, ..it }.record(OPERATOR);
-            (it.id, trimmed(&it.user), record)
+        let removals = omitted.filter_map(|it| {
+            let removed = SessionDefinition {
+                password: PasswordHash::NONE,
+                drop_copy: it.drop_copy.map(|_| lockstep_core::DropCopy::Off),
+                ..it
+            };
+            (removed != it).then(|| (it.id, trimmed(&it.user), removed.record(OPERATOR)))
         });
         self.remove("session", removals.collect(), prune);
         Ok(())

@@ -5,6 +5,7 @@ use super::access::walk_credential;
 use super::venue::walk_timeline;
 use super::walk::walk_flags;
 use crate::state::channel::Channel;
+use crate::state::drop_copy::DropCopy;
 use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session};
 use crate::state::sweep::{OrderFilter, Restatement, Sweep};
 use crate::table::NONE;
@@ -36,6 +37,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         other_user_until,
         first_readable,
         has_new_user,
+        drop_copy,
         timeline,
         reconnect_by,
         credential_sequence,
@@ -55,6 +57,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     let mut has_level = *level != 0;
     let mut has_credential = *credential_sequence != Sequence(0);
     let mut has_timeline = *timeline != 0;
+    let mut has_drop_copy = drop_copy.is_some();
     walk_flags(
         walk,
         [
@@ -64,6 +67,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
             &mut has_timeline,
             has_new_user,
             &mut has_credential,
+            &mut has_drop_copy,
         ],
     );
     if has_credential {
@@ -71,6 +75,14 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     }
     if has_timeline {
         walk_timeline(walk, timeline);
+    }
+    if has_drop_copy {
+        let mut letter = drop_copy.map_or(0, |scope| scope as u8);
+        walk.u8(&mut letter);
+        *drop_copy = DropCopy::from_u8(letter);
+        if drop_copy.is_none() {
+            walk.refuse("a session has an unknown drop copy entitlement");
+        }
     }
     if has_own_deadline {
         walk.u64(&mut reconnect_by.0);

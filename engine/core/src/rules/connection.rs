@@ -91,7 +91,9 @@ impl StateMachine {
         let session = self.sessions.find(record.header().source.session);
         let session = session.filter(|session| {
             let current = Some(session.credential_sequence.0);
-            session.user == user && verified.is_none_or(|part| part.u64() == current)
+            session.user == user
+                && session.drop_copy.is_none()
+                && verified.is_none_or(|part| part.u64() == current)
         });
         let Some(session) = session else {
             return Err(LoginRejectReason::NotAuthorized);
@@ -176,6 +178,7 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let id = SessionId(body.session.to_native());
         self.sessions.find(id).ok_or(Refusal::Undefined)?;
+        self.end_drop_copy_logins(id);
         self.force_disconnect(id, out);
         Ok(())
     }

@@ -199,7 +199,8 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         for id in 1..self.sessions.id_end() {
-            if self.sessions.get(SessionId(id)).defined {
+            let session = self.sessions.get(SessionId(id));
+            if session.defined && session.drop_copy.is_none() {
                 out.deliver(&mut self.sessions, SessionId(id), Event::System(code));
             }
         }

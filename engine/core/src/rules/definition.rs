@@ -6,9 +6,11 @@
 
 use crate::book::allocation::Allocation;
 use crate::book::ladder::TICK_MAX;
+use crate::rules::drop_copy::DropCopySession;
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::credential::PasswordHash;
+use crate::state::drop_copy::DropCopy;
 use crate::state::features::PRICE_CEILING;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
@@ -61,7 +63,8 @@ impl StateMachine {
         let user = body.user.map(|letter| letter.to_ascii_uppercase());
         let taken = |other| other != id && self.sessions.get(other).user == user;
         check_id(id.0, pending.bounds.sessions_max, Refusal::SessionCapacity)?;
-        if !self.has_firm(FirmId(body.firm.to_native()), pending) {
+        let firm = FirmId(body.firm.to_native());
+        if !self.has_firm(firm, pending) {
             return Err(Refusal::Undefined);
         }
         if user == [b' '; 6] || body.cancel_on_disconnect > 1 || body.order_entry > 1 {
@@ -80,6 +83,7 @@ impl StateMachine {
             permitted: permitted.ok_or(Refusal::Undefined)?,
             self_trade: self_trade(record).ok_or(Refusal::Value)?,
             password: password_of(record).ok_or(Refusal::Value)?,
+            drop_copy: self.check_drop_copy(record, id, (user, firm), pending)?,
         })
     }
 
@@ -94,6 +98,7 @@ impl StateMachine {
         let CheckedSession {
             user,
             password,
+            drop_copy,
             permitted: (permitted, permitted_count),
             self_trade: (self_trade_group, self_trade_mode),
         } = self.check_session_definition(record, body, &self.nothing_pending())?;
@@ -126,6 +131,7 @@ impl StateMachine {
         session.permitted_count = permitted_count;
         session.self_trade_group = self_trade_group;
         session.self_trade_mode = self_trade_mode;
+        session.drop_copy = drop_copy.map(|it| it.scope);
         // Order entry that the client disabled stays disabled for each firm that is still
         // permitted.
         let disabled = session
@@ -137,7 +143,11 @@ impl StateMachine {
             // The new user's client may not support the fields of that level.
             self.sessions.set_level(id, 0);
         }
-        if is_new && self.day.open {
+        if let Some(DropCopySession { scope, .. }) = drop_copy {
+            if before.drop_copy.map(DropCopy::has_stream) != Some(scope.has_stream()) {
+                self.end_drop_copy_logins(id);
+            }
+        } else if is_new && self.day.open {
             // A session defined while a day is open begins its stream like all others.
             out.deliver(
                 &mut self.sessions,
@@ -301,6 +311,7 @@ pub(crate) struct CheckedSession {
     /// In upper case.
     pub user: [u8; 6],
     password: PasswordHash,
+    pub drop_copy: Option<DropCopySession>,
     /// The firms and their count.
     permitted: ([FirmId; PERMITTED_FIRMS_MAX], u8),
     /// Group and mode.

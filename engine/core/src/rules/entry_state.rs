@@ -94,7 +94,9 @@ impl StateMachine {
         };
         match scope {
             Scope::Session(id) if self.sessions.find(id).is_some() => {
-                self.sessions.get_mut(id).entry = state;
+                if core::mem::replace(&mut self.sessions.get_mut(id).entry, state) != state {
+                    self.end_drop_copy_logins(id);
+                }
             }
             Scope::Firm(id) if self.firms.is_defined(id) => self.risk.firm_mut(id).entry = state,
             Scope::Venue => self.risk.entry = state,

@@ -15,6 +15,7 @@ pub(crate) mod connection;
 pub(crate) mod contract;
 pub(crate) mod day;
 pub(crate) mod definition;
+pub(crate) mod drop_copy;
 pub(crate) mod entry;
 pub(crate) mod entry_state;
 pub(crate) mod execution;

@@ -26,6 +26,7 @@ const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::EXPIRES_AT,
     PartTag::SELF_TRADE_GROUP,
     PartTag::SELF_TRADE_MODE,
+    PartTag::DROP_COPY,
     PartTag::ALLOCATION,
     PartTag::ALLOCATION_MINIMUM,
     PartTag::TOP_SHARE,

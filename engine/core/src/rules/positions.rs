@@ -84,6 +84,10 @@ impl StateMachine {
                 match_number: MatchNumber(trade.match_number),
                 reason: body.reason,
                 client_order_id: side.client_order_id,
+                instrument: self.instruments.id(trade.instrument),
+                firm: side.firm,
+                side: traded,
+                quantity: trade.quantity,
             };
             let session = owner_session(side.owner);
             out.deliver(&mut self.sessions, session, Event::Broken(&broken));

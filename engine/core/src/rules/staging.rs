@@ -6,6 +6,7 @@
 //! a definition that [`Pending`] does not model is that it cancels orders, which never turns a pass into a refusal.
 
 use crate::error::ApplyError;
+use crate::rules::drop_copy::DropCopySession;
 use crate::rules::operator_parts::is_operator_part;
 use crate::rules::outbox::Outbox;
 use crate::rules::pending_units::PendingUnits;
@@ -54,6 +55,8 @@ pub(crate) struct Pending {
     pub risk_bounds: RiskBounds,
     pub firms: Claims<4>,
     pub sessions: Claims<6>,
+    /// The drop copy sessions among `sessions`, by id.
+    pub drop_copy: BTreeMap<u32, DropCopySession>,
     pub instruments: Claims<8>,
     /// How many of `instruments` are new.
     pub listed: u32,
@@ -113,6 +116,7 @@ impl StateMachine {
             risk_bounds: self.risk.bounds,
             firms: Claims::default(),
             sessions: Claims::default(),
+            drop_copy: BTreeMap::new(),
             instruments: Claims::default(),
             listed: 0,
             retired: BTreeSet::new(),
@@ -245,8 +249,12 @@ impl StateMachine {
             self.check_firm(body, pending)?;
             pending.firms.claim(body.firm.to_native(), body.code);
         } else if let Some(body) = record.body::<DefineSession>() {
-            let user = self.check_session_definition(record, body, pending)?.user;
-            pending.sessions.claim(body.session.to_native(), user);
+            let checked = self.check_session_definition(record, body, pending)?;
+            let id = body.session.to_native();
+            pending.sessions.claim(id, checked.user);
+            pending
+                .drop_copy
+                .extend(checked.drop_copy.map(|it| (id, it)));
         } else if let Some(body) = record.body::<DefineInstrument>() {
             self.check_instrument(record, body, pending)?;
             let entry = self.check_directory_entry(record, body, pending)?;

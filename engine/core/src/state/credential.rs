@@ -45,6 +45,15 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
+/// The service to which a session's user may log in.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    OrderEntry,
+    DropCopy,
+    /// A drop copy session that is off, or that an operator has disabled.
+    Suspended,
+}
+
 /// What a client needs to log in to a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Credential {
@@ -52,9 +61,11 @@ pub struct Credential {
     /// In upper case, padded right with spaces.
     pub user: [u8; 6],
     pub password: PasswordHash,
-    /// The last record that changed the password, or the user of a session with a password; 0 = none.
+    /// The last record that changed the password, or the user of a session with a password, or that ended the
+    /// connections of a drop copy session; 0 = none.
     pub sequence: Sequence,
     /// Date of the last day on which another user had the session id, YYYYMMDD; 0 = none. Of an earlier trading session, order
     /// entry replays only later days.
     pub other_user_until: u32,
+    pub access: Access,
 }

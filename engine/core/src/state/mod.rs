@@ -13,6 +13,7 @@ pub(crate) mod day;
 pub(crate) mod deadlines;
 pub(crate) mod digest;
 pub(crate) mod directory;
+pub(crate) mod drop_copy;
 pub(crate) mod executions;
 pub(crate) mod expired_orders;
 pub(crate) mod expiry;

@@ -4,6 +4,7 @@
 
 use crate::state::channel::Channel;
 use crate::state::credential::PasswordHash;
+use crate::state::drop_copy::DropCopy;
 use crate::state::order::Detail;
 use crate::state::order_counts::OrderCounts;
 use crate::state::risk::EntryState;
@@ -76,6 +77,8 @@ pub(crate) struct Session {
     pub first_readable: u64,
     /// True from a change of its user until the next login. That user's message numbers belong to another session's stream.
     pub has_new_user: bool,
+    /// Set for a drop copy session, which has no connection, no orders and no outbound stream here.
+    pub drop_copy: Option<DropCopy>,
     /// The timeline of its last login. On another one, its client's message numbers may belong to a session that has ended.
     pub timeline: u32,
     /// While it awaits reconnection, when it loses its orders: [`NEVER`] = no deadline yet; 0 = at
@@ -125,6 +128,7 @@ pub(crate) const UNDEFINED: Session = Session {
     other_user_until: 0,
     first_readable: 1,
     has_new_user: false,
+    drop_copy: None,
     timeline: 0,
     reconnect_by: Timestamp(0),
     credential_sequence: Sequence(0),

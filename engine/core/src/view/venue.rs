@@ -3,7 +3,8 @@
 use crate::state::active::{FeatureState, Override};
 use crate::state::bounds::Bounds;
 use crate::state::calendar::Calendar;
-use crate::state::credential::Credential;
+use crate::state::credential::{Access, Credential};
+use crate::state::drop_copy::DropCopy;
 use crate::state::executions::Execution;
 use crate::state::features::Features;
 use crate::state::handover::Handover;
@@ -59,6 +60,8 @@ pub struct SessionView {
     pub protocol_level: u8,
     /// False if the session cannot log in.
     pub has_password: bool,
+    /// `None` for an order entry session.
+    pub drop_copy: Option<DropCopy>,
 }
 
 impl StateMachine {
@@ -155,6 +158,11 @@ impl StateMachine {
             password: session.password,
             sequence: session.credential_sequence,
             other_user_until: session.other_user_until,
+            access: match (session.drop_copy, session.entry) {
+                (None, _) => Access::OrderEntry,
+                (Some(scope), EntryState::Enabled) if scope.has_stream() => Access::DropCopy,
+                (Some(_), _) => Access::Suspended,
+            },
         })
     }
 
@@ -215,6 +223,7 @@ impl StateMachine {
             self_trade_mode: session.self_trade_mode,
             protocol_level: session.level,
             has_password: session.password.is_set(),
+            drop_copy: session.drop_copy,
         })
     }
 
@@ -229,7 +238,7 @@ impl StateMachine {
         })
     }
 
-    /// Firms for which a session may enter orders in addition to its own. Empty if the session is not defined.
+    /// Firms for which a session may enter orders, or receives drop copy, in addition to its own. Empty if the session is not defined.
     pub fn session_permitted_firms(&self, id: SessionId) -> &[FirmId] {
         let session = self.sessions.find(id);
         session.map_or(&[], |s| &s.permitted[..usize::from(s.permitted_count)])

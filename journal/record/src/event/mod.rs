@@ -12,7 +12,7 @@ pub use refusal::Refusal;
 
 use crate::{
     FirmId, InstrumentId, Locate, MatchNumber, OrderReference, Parts, Price, Record, Scale,
-    Sequence, SessionId, StreamNumber,
+    Sequence, SessionId, Side, StreamNumber,
 };
 
 /// The destination, sequence number and time of an event.
@@ -219,6 +219,14 @@ pub struct Broken {
     pub reason: u8,
     /// OUCH ClOrdID.
     pub client_order_id: [u8; 14],
+    /// The trade's instrument. This field and those below are not sent on OUCH.
+    pub instrument: InstrumentId,
+    /// The firm for which the order traded.
+    pub firm: FirmId,
+    /// The order's side.
+    pub side: Side,
+    /// The trade's quantity.
+    pub quantity: u32,
 }
 
 /// Reasons of a Rejected message (OUCH 5.0). The value is the code on the wire. `docs/matching.md`,

@@ -142,4 +142,10 @@ refusals! {
     ExpiryPassed = 64: "expires_at must be in the future",
     /// The instrument has neither expired nor been retired.
     NotExpired = 65: "the instrument has not expired: wait for its expires_at, or end it early with `lockstep admin retire`",
+    /// The limit of drop copy sessions with a stream is reached.
+    DropCopyCapacity = 75: "the limit of 256 drop copy sessions is reached: set drop_copy to \"off\" for one that is no longer used",
+    /// An order entry session would become a drop copy session, or the reverse.
+    SessionKindFixed = 76: "a session stays an order entry or a drop copy session (drop_copy = \"off\" ends an entitlement): define a new session with another user",
+    /// A drop copy session would get another user or firm.
+    DropCopyOwnerFixed = 77: "a drop copy session keeps its user and firm, because they can replay its stream: set its drop_copy to \"off\" and define a new session",
 }

@@ -81,6 +81,7 @@ pub fn session(detail: &SessionDetail) -> String {
             throttle.messages
         )
     });
+    let drop_copy = session.drop_copy.as_deref().unwrap_or("-");
     let head = pairs(&[
         ("session", session.id.to_string()),
         ("user", session.user.clone()),
@@ -95,6 +96,7 @@ pub fn session(detail: &SessionDetail) -> String {
         ("cancel on disconnect", yes(session.cancel_on_disconnect)),
         ("self-trade group", limit(&session.self_trade_group)),
         ("self-trade mode", session.self_trade_mode.clone()),
+        ("drop copy", drop_copy.to_owned()),
         ("throttle", throttle),
     ]);
     let mut text = head + &limits(&detail.limits);

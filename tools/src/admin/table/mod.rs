@@ -211,6 +211,7 @@ fn sessions(sessions: &[SessionView]) -> String {
         "cancel on disconnect",
         "self-trade group",
         "mode",
+        "drop copy",
     ];
     let mut table = Table::new(names).align_numbers();
     table.extend(sessions.iter().map(|s| {
@@ -230,6 +231,7 @@ fn sessions(sessions: &[SessionView]) -> String {
             yes(s.cancel_on_disconnect),
             s.self_trade_group.to_string(),
             s.self_trade_mode.clone(),
+            s.drop_copy.as_deref().unwrap_or("-").to_owned(),
         ]
     }));
     table.to_string()

@@ -163,6 +163,9 @@ pub struct SessionView {
     /// Which optional fields it receives.
     #[serde(default)]
     pub protocol_level: u8,
+    /// For a drop copy session: `firms`, `venue` or `off`. Its connections are not in the log, so `connected` is false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drop_copy: Option<String>,
 }
 
 /// The state of kernel bypass. Counters run from the start of the node. Without kernel bypass, the response is `not_found`.

@@ -19,6 +19,6 @@ pub use instrument_fields::{AllocationMethod, CollarAction, InstrumentFields, Ti
 pub use record::{record, redacted, signed, staged};
 pub use schedule::ScheduleTimes;
 pub use session::{
-    PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms,
+    DropCopyScope, PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms,
 };
 pub use text::{Entries, List, changes, entries, padded, parse_list, trimmed};

@@ -2,7 +2,7 @@
 
 use super::record::record;
 use clap::{Args, ValueEnum};
-use lockstep_core::{PERMITTED_FIRMS_MAX, PasswordHash, StateMachine};
+use lockstep_core::{DropCopy, PERMITTED_FIRMS_MAX, PasswordHash, StateMachine};
 use lockstep_record::command::DefineSession;
 use lockstep_record::{PartTag, SessionId};
 use schemars::JsonSchema;
@@ -28,6 +28,42 @@ pub struct SessionFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub self_trade_mode: Option<SelfTradeMode>,
+    /// Makes a new session a drop copy session, and sets whose orders it receives (docs/drop-copy.md). A session never
+    /// changes between order entry and drop copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
+    pub drop_copy: Option<DropCopyScope>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum DropCopyScope {
+    /// The orders of the session's firm and of its permitted firms.
+    Firms,
+    /// The orders of all firms.
+    Venue,
+    /// No orders. The session cannot log in.
+    Off,
+}
+
+impl From<DropCopy> for DropCopyScope {
+    fn from(scope: DropCopy) -> Self {
+        match scope {
+            DropCopy::Firms => Self::Firms,
+            DropCopy::Venue => Self::Venue,
+            DropCopy::Off => Self::Off,
+        }
+    }
+}
+
+impl From<DropCopyScope> for DropCopy {
+    fn from(scope: DropCopyScope) -> Self {
+        match scope {
+            DropCopyScope::Firms => Self::Firms,
+            DropCopyScope::Venue => Self::Venue,
+            DropCopyScope::Off => Self::Off,
+        }
+    }
 }
 
 // The discriminant is the letter in the log, as in the order option of the same name.
@@ -70,6 +106,8 @@ pub struct SessionDefinition {
     pub self_trade_group: u32,
     /// The letter of a [`SelfTradeMode`].
     pub self_trade_mode: u8,
+    /// `None` for an order entry session.
+    pub drop_copy: Option<DropCopy>,
 }
 
 impl SessionDefinition {
@@ -85,6 +123,7 @@ impl SessionDefinition {
             order_entry: true,
             self_trade_group: 0,
             self_trade_mode: 0,
+            drop_copy: None,
         }
     }
 
@@ -102,6 +141,7 @@ impl SessionDefinition {
             order_entry: session.order_entry,
             self_trade_group: session.self_trade_group,
             self_trade_mode: session.self_trade_mode,
+            drop_copy: session.drop_copy,
         })
     }
 
@@ -112,12 +152,14 @@ impl SessionDefinition {
             order_entry,
             self_trade_group,
             self_trade_mode,
+            drop_copy,
         } = *fields;
         Self {
             cancel_on_disconnect: cancel_on_disconnect.unwrap_or(self.cancel_on_disconnect),
             order_entry: order_entry.unwrap_or(self.order_entry),
             self_trade_group: self_trade_group.unwrap_or(self.self_trade_group),
             self_trade_mode: self_trade_mode.map_or(self.self_trade_mode, |mode| mode as u8),
+            drop_copy: drop_copy.map(Into::into).or(self.drop_copy),
             ..self
         }
     }
@@ -129,6 +171,7 @@ impl SessionDefinition {
             order_entry: Some(self.order_entry),
             self_trade_group: Some(self.self_trade_group),
             self_trade_mode: Some(SelfTradeMode::from_letter(self.self_trade_mode)),
+            drop_copy: self.drop_copy.map(Into::into),
         }
     }
 
@@ -159,6 +202,10 @@ impl SessionDefinition {
         if self.self_trade_mode != 0 {
             parts.push((PartTag::SELF_TRADE_MODE, vec![self.self_trade_mode]));
         }
+        parts.extend(
+            self.drop_copy
+                .map(|scope| (PartTag::DROP_COPY, vec![scope as u8])),
+        );
         if self.password.is_set() {
             parts.push((PartTag::PASSWORD_HASH, self.password.expose().to_vec()));
         }

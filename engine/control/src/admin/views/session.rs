@@ -63,6 +63,7 @@ fn session_view(entry: &SessionEntry) -> SessionView {
         self_trade_group: session.self_trade_group,
         self_trade_mode: lower(SelfTradeMode::from_letter(session.self_trade_mode)),
         protocol_level: session.protocol_level,
+        drop_copy: session.drop_copy.map(lower),
     }
 }
 

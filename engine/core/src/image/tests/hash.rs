@@ -137,6 +137,8 @@ fn every_field_changes_the_hash() {
         |m| session(m).other_user_until += 1,
         |m| session(m).first_readable += 1,
         |m| session(m).has_new_user ^= true,
+        |m| session(m).drop_copy = Some(crate::DropCopy::Firms),
+        |m| session(m).drop_copy = Some(crate::DropCopy::Venue),
         |m| m.risk.bounds.positions_max += 1,
         |m| m.risk.bounds.trades_max += 1,
         |m| m.risk.bounds.protections_max += 1,

@@ -335,6 +335,12 @@ impl StateMachine {
         if session.connected && !self.day.open {
             return Err(state("a session is connected outside the day"));
         }
+        let is_used = session.connected || session.open_orders != 0 || session.next_outbound != 1;
+        if session.drop_copy.is_some() && is_used {
+            return Err(state(
+                "a drop copy session has a connection, an order or an outbound message",
+            ));
+        }
         if session.next_outbound == 0 {
             return Err(state("an outbound number is 0"));
         }

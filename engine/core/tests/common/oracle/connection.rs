@@ -14,7 +14,7 @@ impl Oracle {
         let reason = match self
             .sessions
             .get(&id)
-            .filter(|session| session.user == user)
+            .filter(|session| session.user == user && session.drop_copy.is_none())
         {
             None => Some(LoginRejectReason::NotAuthorized),
             Some(_) if self.is_earlier(&wanted) => Some(LoginRejectReason::EarlierSession),

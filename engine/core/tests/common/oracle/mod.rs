@@ -55,6 +55,8 @@ struct Session {
     /// Its user has changed since the last login.
     has_new_user: bool,
     first_readable: u64,
+    /// The letter of a drop copy session's entitlement.
+    drop_copy: Option<u8>,
     /// Protocol level.
     level: u8,
 }
@@ -421,7 +423,9 @@ impl Oracle {
 
     fn broadcast(&mut self, code: SystemEventCode) {
         for session in self.sessions.keys().copied().collect::<Vec<_>>() {
-            self.emit(session, Message::System(code));
+            if self.sessions[&session].drop_copy.is_none() {
+                self.emit(session, Message::System(code));
+            }
         }
     }
 

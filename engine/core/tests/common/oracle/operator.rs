@@ -132,7 +132,16 @@ impl Oracle {
         }
         let group = group.map_or(0, |group| u32::from_le_bytes(group.try_into().unwrap()));
         let mode = mode.map_or(0, |mode| mode[0]);
+        let drop_copy = match part(366) {
+            None => None,
+            Some(&[letter @ (b'O' | b'F' | b'V')]) => Some(letter),
+            Some(_) => return,
+        };
+        if !self.may_get_drop_copy(body, user, drop_copy) {
+            return;
+        }
         let fresh = Session {
+            drop_copy,
             firm: 0,
             user,
             permitted: Vec::new(),
@@ -173,9 +182,22 @@ impl Oracle {
         session.self_trade_group = group;
         session.self_trade_mode = mode;
         session.cancel_on_disconnect = body.cancel_on_disconnect == 1;
-        if is_new && self.day_open {
+        session.drop_copy = drop_copy;
+        if is_new && self.day_open && drop_copy.is_none() {
             self.emit(body.session, Message::System(SystemEventCode::StartOfDay));
         }
+    }
+
+    fn may_get_drop_copy(&self, body: &DefineSession, user: [u8; 6], letter: Option<u8>) -> bool {
+        let has_stream = |letter| matches!(letter, Some(b'F' | b'V'));
+        let others = self.sessions.iter().filter(|(id, _)| **id != body.session);
+        let streams = others.filter(|(_, other)| has_stream(other.drop_copy));
+        let is_kept = |before: &Session| match before.drop_copy {
+            None => letter.is_none(),
+            Some(_) => letter.is_some() && (before.user, before.firm) == (user, body.firm),
+        };
+        self.sessions.get(&body.session).is_none_or(is_kept)
+            && (!has_stream(letter) || streams.count() < 256)
     }
 
     pub(super) fn define_instrument(

@@ -544,6 +544,14 @@ impl Oracle {
                 match_number: MatchNumber(trade.number),
                 reason: body.reason,
                 client_order_id: side.id,
+                instrument: InstrumentId(trade.instrument),
+                firm: lockstep_record::FirmId(side.firm),
+                side: if side.buy {
+                    lockstep_record::Side::Buy
+                } else {
+                    lockstep_record::Side::Sell
+                },
+                quantity: trade.quantity,
             };
             let stream = side.session;
             let message = Message::Broken(broken);

@@ -145,7 +145,7 @@ fn row(machine: &StateMachine, location: &Location, defined: Defined, out: &mut 
                 id.0.into(),
                 (&firm).into(),
                 (&session.user).into(),
-                yes_or_no(session.order_entry),
+                yes_or_no(session.order_entry && session.drop_copy.is_none()),
                 yes_or_no(session.cancel_on_disconnect),
             ];
             out.row(Table::Sessions, location, &cells);

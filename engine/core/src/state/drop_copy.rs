@@ -1,0 +1,31 @@
+//! Drop copy entitlements. The state machine only stores them; `engine/feed` makes the streams.
+
+/// Most drop copy sessions that are entitled to a stream at the same time.
+pub const DROP_COPY_SESSIONS_MAX: usize = 256;
+
+/// Whose orders a drop copy session receives. The discriminant is the letter in the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum DropCopy {
+    /// No orders: its stream pauses, and it cannot log in.
+    Off = b'O',
+    /// Those of its own firm and of its permitted firms.
+    Firms = b'F',
+    /// Those of all firms.
+    Venue = b'V',
+}
+
+impl DropCopy {
+    pub const fn from_u8(letter: u8) -> Option<Self> {
+        match letter {
+            b'O' => Some(Self::Off),
+            b'F' => Some(Self::Firms),
+            b'V' => Some(Self::Venue),
+            _ => None,
+        }
+    }
+
+    pub fn has_stream(self) -> bool {
+        self != Self::Off
+    }
+}

@@ -1,0 +1,176 @@
+//! The drop copy messages, which SoupBinTCP carries as Sequenced Data (`docs/drop-copy.md`).
+//!
+//! Integers are big-endian and text is padded right with spaces. Letter codes are those of OUCH 5.0. A later release
+//! may append fields to a message and add types: a reader ignores the extra bytes, and skips a type that it does not
+//! know. A field that does not apply is zero, or spaces if it is text or a letter.
+
+use crate::table::layout;
+use lockstep_record::{MatchNumber, OrderReference, Price};
+use thiserror::Error;
+
+/// The values of [`Report::event`].
+pub mod event {
+    /// A new order.
+    pub const ACCEPTED: u8 = b'A';
+    /// A new order that ends the one with `previous_reference`.
+    pub const REPLACED: u8 = b'U';
+    /// The order's side or quantity changed in place.
+    pub const MODIFIED: u8 = b'M';
+    /// The venue changed the order's price or reference, or refreshed its displayed quantity.
+    pub const RESTATED: u8 = b'R';
+    /// A live order, listed because a trading session began or the entitlement now covers its firm.
+    pub const OPEN: u8 = b'O';
+    /// Some or all of the order was cancelled.
+    pub const CANCELED: u8 = b'C';
+    /// One side of a trade.
+    pub const EXECUTED: u8 = b'E';
+    /// One side of a trade that an operator broke.
+    pub const BROKEN: u8 = b'B';
+}
+
+layout! {
+    /// The beginning or the end of a trading day.
+    SystemEvent / SystemEventView = b'S', 14, {
+        /// ns since the Unix epoch.
+        1 timestamp: u64,
+        /// `S`: a day opened or rolled, or the stream begins within a day. `E`: the day closed.
+        9 code: u8,
+        /// The trading day, YYYYMMDD.
+        10 date: u32,
+    }
+}
+
+layout! {
+    /// An event of one order, with everything that is needed to book it.
+    Report / ReportView = b'X', 121, {
+        /// ns since the Unix epoch.
+        1 timestamp: u64,
+        /// One of [`event`].
+        9 event: u8,
+        /// The trading day, YYYYMMDD.
+        10 date: u32,
+        /// The firm whose position the order changes.
+        14 firm: [u8; 4],
+        /// The id of the order entry session; 0 if it belongs to a firm outside the entitlement.
+        18 session: u32,
+        /// That session's user; spaces if `session` is 0.
+        22 user: [u8; 6],
+        /// The instrument's id, which is never reused.
+        28 instrument: u32,
+        /// The instrument's symbol.
+        32 symbol: [u8; 8],
+        /// Price decimals and the signed quantity exponent, as in [`lockstep_record::Scale::to_bytes`].
+        40 scale: [u8; 2],
+        /// `B` buy, `S` sell, `T` sell short, `E` sell short exempt. A broken trade has `B` or `S`.
+        42 side: u8,
+        /// The order's reference after the event; 0 in a broken trade.
+        43 order_reference: OrderReference,
+        /// The order's reference before the event, if the event changed it.
+        51 previous_reference: OrderReference,
+        /// OUCH UserRefNum.
+        59 user_ref_num: u32,
+        /// OUCH UserRefIdx.
+        63 user_ref_idx: u8,
+        /// OUCH ClOrdID.
+        64 client_order_id: [u8; 14],
+        /// The order's limit price, or [`Price::market`]; 0 in a broken trade.
+        78 order_price: Price,
+        /// The quantity that was accepted, cancelled, executed or broken. Otherwise equal to `leaves`.
+        86 quantity: u32,
+        /// The order's open quantity after the event, including any reserve; 0 in a broken trade.
+        90 leaves: u32,
+        /// The price of an execution.
+        94 execution_price: Price,
+        /// The trade's id, the same for both sides, on OUCH and on ITCH.
+        102 match_number: MatchNumber,
+        /// The liquidity flag of an execution.
+        110 liquidity: u8,
+        /// The reason of a cancel or of a broken trade.
+        111 reason: u8,
+        /// The order's time in force.
+        112 time_in_force: u8,
+        /// The quantity executed so far, cumulative over the replace chain; 0 in a broken trade.
+        113 executed: u32,
+        /// The UserRefNum of the order that a replacement ends.
+        117 previous_user_ref_num: u32,
+    }
+}
+
+/// Defines the encoders and the views.
+macro_rules! messages {
+    ($($name:ident / $view:ident),*) => {$(
+        impl $name {
+            /// The length that this release writes.
+            pub const LENGTH: usize = Self::FIELDS_LENGTH;
+
+            /// The message's bytes.
+            #[inline]
+            pub fn encode(&self) -> [u8; Self::LENGTH] {
+                let mut out = [0; Self::LENGTH];
+                self.write_fields(&mut out);
+                out
+            }
+        }
+
+        #[doc = concat!("Zero-copy view of a [`", stringify!($name), "`].")]
+        #[derive(Clone, Copy, Debug)]
+        pub struct $view<'a> {
+            fixed: &'a [u8; $name::LENGTH],
+        }
+    )*};
+}
+
+messages! { SystemEvent / SystemEventView, Report / ReportView }
+
+/// A validated drop copy message. It is long enough for its type; field values are not validated.
+#[derive(Clone, Copy, Debug)]
+pub enum Message<'a> {
+    /// Type `S`.
+    SystemEvent(SystemEventView<'a>),
+    /// Type `X`.
+    Report(ReportView<'a>),
+    /// A type of a later release. It has a sequence number like any other message.
+    Unknown(u8),
+}
+
+impl<'a> Message<'a> {
+    /// Parses the payload of one Sequenced Data packet.
+    pub fn parse(bytes: &'a [u8]) -> Result<Self, DropCopyError> {
+        Ok(match *bytes.first().ok_or(DropCopyError::Empty)? {
+            SystemEvent::TYPE => Self::SystemEvent(SystemEventView {
+                fixed: fixed(bytes)?,
+            }),
+            Report::TYPE => Self::Report(ReportView {
+                fixed: fixed(bytes)?,
+            }),
+            other => Self::Unknown(other),
+        })
+    }
+}
+
+/// The known part of a message that is not empty.
+fn fixed<const N: usize>(bytes: &[u8]) -> Result<&[u8; N], DropCopyError> {
+    bytes.first_chunk().ok_or(DropCopyError::Short {
+        message: bytes[0],
+        length: bytes.len(),
+        least: N,
+    })
+}
+
+/// Why bytes are not a drop copy message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum DropCopyError {
+    /// The input has no bytes.
+    #[error("empty message; a drop copy message has at least its type")]
+    Empty,
+    /// The message ends within its fields.
+    #[error("drop copy message '{}' of {length} bytes; it must have at least {least}", char::from(*.message))]
+    Short {
+        /// The type byte.
+        message: u8,
+        /// The actual length in bytes.
+        length: usize,
+        /// The length of the known fields.
+        least: usize,
+    },
+}

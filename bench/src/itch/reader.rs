@@ -208,7 +208,7 @@ impl ItchFile {
             }
             // The message is from another version of the format, and cannot affect displayed
             // orders.
-            Err(itch::ItchError::Empty | itch::ItchError::UnknownType(_)) => {
+            Err(_) => {
                 let kind = self.buffer.first().copied().unwrap_or(0);
                 return Ok(ItchMessage {
                     number,

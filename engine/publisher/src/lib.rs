@@ -1,3 +1,4 @@
 //! Live market data and drop copy.
 #![forbid(unsafe_code)]
 pub mod shared;
+pub mod store;

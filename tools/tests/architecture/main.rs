@@ -36,7 +36,7 @@ const CRATES: &[Crate] = &[
     ("engine/runtime",     "lockstep-runtime",     "random record core journal net xdp"),
     ("engine/api",         "lockstep-api",         "record core raft journal wire runtime"),
     ("engine/pipeline",    "lockstep-pipeline",    "record core raft journal wire net runtime api"),
-    ("engine/storage",     "lockstep-storage",     "random record core journal wire runtime api pipeline"),
+    ("engine/storage",     "lockstep-storage",     "random record core journal wire feed runtime api pipeline"),
     ("engine/cluster",     "lockstep-cluster",     "record core raft journal net runtime api pipeline storage"),
     ("engine/order-entry", "lockstep-order-entry", "record core journal wire net xdp runtime api pipeline storage"),
     ("engine/control",     "lockstep-control",     "record core raft journal wire net xdp runtime api pipeline storage cluster order-entry"),

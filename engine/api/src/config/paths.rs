@@ -7,6 +7,8 @@ use std::path::PathBuf;
 pub const JOURNAL_DIRECTORY: &str = "journal";
 /// Name of the stream files' subdirectory.
 pub const STREAM_DIRECTORY: &str = "streams";
+/// Name of the feed store's subdirectory.
+pub const FEED_DIRECTORY: &str = "feed";
 /// Name of the subdirectory that is the archive if `archive.directory` is not set. The first day roll creates it.
 pub const ARCHIVE_DIRECTORY: &str = "archive";
 
@@ -20,6 +22,10 @@ pub fn journal_directory(config: &Config) -> PathBuf {
 
 pub fn stream_directory(config: &Config) -> PathBuf {
     config.data.directory.join(STREAM_DIRECTORY)
+}
+
+pub fn feed_directory(config: &Config) -> PathBuf {
+    config.data.directory.join(FEED_DIRECTORY)
 }
 
 pub fn counters_file(config: &Config) -> PathBuf {

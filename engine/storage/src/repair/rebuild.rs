@@ -3,14 +3,15 @@
 
 use super::RepairParts;
 use crate::replay::Replayer;
-use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, StreamMarkSink, load, save};
+use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, SnapshotSink, StreamMarkSink, load, save};
 use lockstep_core::StateMachine;
+use lockstep_feed::Checkpoint;
 use lockstep_journal::archive::LayeredStorage;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::repair::{Check, FileName};
 use lockstep_journal::snapshot::{self, SnapshotFile, read_back};
 use lockstep_journal::storage::Storage;
-use lockstep_journal::stream::StreamMarks;
+use lockstep_journal::stream::{StreamDay, StreamMarks};
 use lockstep_journal::{ClusterId, LogTail, TimelineId};
 use lockstep_pipeline::poison::Exclusions;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
@@ -26,7 +27,7 @@ pub(super) struct Rebuild<S: Storage> {
     journal: S,
     reader: JournalReader<LayeredStorage<S>>,
     replayer: Replayer,
-    streams: StreamMarkSink,
+    sink: SnapshotSink,
     ids: (ClusterId, TimelineId),
     /// No later batch is applied.
     last_index: u64,
@@ -46,19 +47,22 @@ impl<S: Storage> Rebuild<S> {
             FileName::Stream { .. } => commit_index,
         };
         let (storage, meta) = (parts.with_archive(), &parts.meta);
-        let (replayer, streams, from, timeline_id) = match base(parts, &storage, file, offset) {
+        let (replayer, sink, from, timeline_id) = match base(parts, &storage, file, offset) {
             Some(LoadedSnapshot {
                 machine,
                 streams,
+                checkpoint,
                 header,
             }) => {
+                let sink = SnapshotSink::new(&machine, streams, checkpoint);
                 let replayer = Replayer::after_snapshot(machine);
-                (replayer, streams, header.info.tail, header.info.timeline_id)
+                (replayer, sink, header.info.tail, header.info.timeline_id)
             }
             None => {
                 let replayer = Replayer::new(StateMachine::new(parts.capacity));
                 let streams = StreamMarkSink::default();
-                (replayer, streams, LogTail::EMPTY, meta.timeline_id)
+                let sink = SnapshotSink::new(&replayer.machine, streams, Checkpoint::default());
+                (replayer, sink, LogTail::EMPTY, meta.timeline_id)
             }
         };
         let options = ReadOptions {
@@ -71,7 +75,7 @@ impl<S: Storage> Rebuild<S> {
             journal: parts.journal.clone(),
             reader: JournalReader::concurrent(storage, meta, options),
             replayer: replayer.clustered(parts.is_clustered).excluding(exclusions),
-            streams,
+            sink,
             ids: (meta.cluster_id, timeline_id),
             last_index,
         }))
@@ -89,14 +93,20 @@ impl<S: Storage> Rebuild<S> {
                     Ok(false)
                 };
             };
-            (self.ids.1, self.streams.index) = (batch.header.timeline_id, batch.header.index);
+            self.ids.1 = batch.header.timeline_id;
             records += u64::from(batch.header.record_count).max(1);
-            let mut sink = Sink {
-                file: self.file,
-                streams: &mut self.streams,
-                check: &mut *check,
+            let applied = match self.file {
+                FileName::Stream { day, session } => {
+                    let mut sink = StreamSink {
+                        day,
+                        session,
+                        streams: &mut self.sink.streams,
+                        check: &mut *check,
+                    };
+                    self.replayer.apply(&batch, &mut sink)
+                }
+                _ => self.sink.apply(&mut self.replayer, &batch),
             };
-            let applied = self.replayer.apply(&batch, &mut sink);
             applied.map_err(|fatal| fatal.message)?;
         }
         Ok(false)
@@ -115,7 +125,8 @@ impl<S: Storage> Rebuild<S> {
             return Err(difference.to_string());
         }
         let machine = &self.replayer.machine;
-        let saved = save(&self.journal, machine, &self.streams, tail, self.ids);
+        let marks = (&self.sink.streams, self.sink.checkpoint());
+        let saved = save(&self.journal, machine, marks, tail, self.ids);
         let header = saved.map_err(|e| e.to_string())?;
         read_back(&self.journal, &header).map_err(|e| e.to_string())?;
         Ok(true)
@@ -144,22 +155,21 @@ fn base<S: Storage>(
     })
 }
 
-/// Keeps the marks for a snapshot, or passes on the messages of one stream.
-struct Sink<'a, S: Storage> {
-    file: FileName,
+/// Passes on the messages of one stream.
+struct StreamSink<'a, S: Storage> {
+    day: StreamDay,
+    session: u32,
     streams: &'a mut StreamMarkSink,
     check: &'a mut dyn Check<S>,
 }
 
-impl<S: Storage> EventSink for Sink<'_, S> {
+impl<S: Storage> EventSink for StreamSink<'_, S> {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.streams.record(sequence, record);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
-        let FileName::Stream { day, session } = self.file else {
-            return self.streams.deliver(to, event);
-        };
+        let (day, session) = (self.day, self.session);
         if to.session.0 != session {
             return;
         }

@@ -1,8 +1,9 @@
-//! The content of a snapshot: the sections of the state image, and the length of each outbound stream.
+//! The content of a snapshot: the sections of the state image, the length of each outbound stream, and the feed's checkpoint.
 
 use crate::stream_agent::begun_day;
 use lockstep_core::image::{IMAGE_VERSION, ImageHash, ImageSink, LoadError, Section};
 use lockstep_core::{Capacity, Counted, Part, StateMachine};
+use lockstep_feed::Checkpoint;
 use lockstep_journal::snapshot::{
     self, SnapshotError, SnapshotFile, SnapshotHeader, SnapshotInfo, SnapshotWriter,
 };
@@ -17,6 +18,8 @@ use thiserror::Error;
 
 /// Tag of the section for streams. The sections of the state image have lower tags.
 pub const STREAMS_TAG: u32 = 16;
+/// Tag of the section for the feed's [`Checkpoint`].
+pub const FEED_TAG: u32 = 17;
 
 /// Keeps the length of every outbound stream up to date while the state machine reports events.
 #[derive(Clone, Default, Debug)]
@@ -90,7 +93,7 @@ impl<S: Storage> ImageSink for FileSink<S> {
 pub fn save<S: Storage>(
     storage: &S,
     machine: &StateMachine,
-    streams: &StreamMarkSink,
+    (streams, checkpoint): (&StreamMarkSink, &Checkpoint),
     tail: &LogTail,
     (cluster_id, timeline_id): (ClusterId, TimelineId),
 ) -> Result<SnapshotHeader, StorageError> {
@@ -115,6 +118,8 @@ pub fn save<S: Storage>(
     }
     writer.section(STREAMS_TAG)?;
     writer.bytes(&streams.marks.encode())?;
+    writer.section(FEED_TAG)?;
+    writer.bytes(&checkpoint.encode())?;
     writer.finish(&SnapshotInfo {
         cluster_id,
         timeline_id,
@@ -141,6 +146,8 @@ pub enum Unusable {
     Facts { name: String, what: &'static str },
     #[error("{name}: its streams section is malformed")]
     Streams { name: String },
+    #[error("{name}: its feed checkpoint is missing, malformed or of another day")]
+    Feed { name: String },
     #[error("{name}: the stream file of session {session} differs from the messages sent to it")]
     StreamFile { name: String, session: u32 },
     #[error(
@@ -154,6 +161,7 @@ pub enum Unusable {
 pub struct LoadedSnapshot {
     pub machine: StateMachine,
     pub streams: StreamMarkSink,
+    pub checkpoint: Checkpoint,
     pub header: SnapshotHeader,
 }
 
@@ -190,6 +198,8 @@ pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, U
     let Some(marks) = marks else {
         return Err(Unusable::Streams { name: name() });
     };
+    let checkpoint = read_checkpoint(file).filter(|checkpoint| is_of_day(checkpoint, &machine));
+    let checkpoint = checkpoint.ok_or_else(|| Unusable::Feed { name: name() })?;
     let streams = StreamMarkSink {
         marks,
         stream_index: header.info.stream_index,
@@ -198,8 +208,20 @@ pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, U
     Ok(LoadedSnapshot {
         machine,
         streams,
+        checkpoint,
         header,
     })
+}
+
+/// The feed's checkpoint in a snapshot, without loading its state. `None` if it is missing or damaged.
+pub fn read_checkpoint(file: &SnapshotFile) -> Option<Checkpoint> {
+    Checkpoint::decode(file.verified_section(FEED_TAG)?).ok()
+}
+
+fn is_of_day(checkpoint: &Checkpoint, machine: &StateMachine) -> bool {
+    let (day, own) = (machine.day(), checkpoint.day.unwrap_or_default());
+    checkpoint.is_open == day.open
+        && (!day.open || (own.session_name, own.date) == (day.session_name, day.date))
 }
 
 #[expect(
@@ -258,8 +280,12 @@ fn agree(marks: &StreamMarks, machine: &StateMachine) -> bool {
         session.next_outbound.0 == marks.get(session.session.0).last() + 1
     };
     let (day, own) = (machine.day(), marks.day());
-    let name_is_same =
-        day.session_name == own.session_name && (!own.is_rolled() || own.roll_date == day.date);
+    let roll_is_same = if own.is_rolled() {
+        own.roll_date == day.date
+    } else {
+        marks.all().all(|(_, mark)| mark.before == 0)
+    };
+    let name_is_same = day.session_name == own.session_name && roll_is_same;
     // The log has no day yet, or an earlier version wrote the snapshot and did not keep the streams of a past day.
     let none_kept = marks.all().next().is_none() && own.session_name == [0; 10];
     all_known && ((none_kept && !day.open) || (name_is_same && machine.sessions().all(same)))

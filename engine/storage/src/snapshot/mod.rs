@@ -10,12 +10,17 @@ mod process;
 mod roll;
 mod scrub;
 mod shadow;
+mod sink;
 mod trial;
 
 pub use agent::{SnapshotAgent, SnapshotRequest};
 pub(super) use backoff::Backoff;
-pub use content::{LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest, save};
+pub use content::{
+    FEED_TAG, LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest,
+    read_checkpoint, save,
+};
 pub use process::{FollowOptions, follow, take};
 pub(super) use roll::RollSnapshots;
 pub use shadow::Shadow;
+pub use sink::SnapshotSink;
 pub use trial::{FoundOrders, TriedOrders, try_feature};

@@ -4,8 +4,10 @@
 //! digests with those in the log, and writes no snapshot if they differ.
 
 use super::content::{StreamMarkSink, Unusable, open_newest, save};
+use super::sink::SnapshotSink;
 use crate::replay::Replayer;
 use lockstep_core::{Capacity, StateMachine};
+use lockstep_feed::Checkpoint;
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;
@@ -22,7 +24,7 @@ pub struct Shadow<S: Storage> {
     storage: S,
     meta: JournalMeta,
     replayer: Replayer,
-    streams: StreamMarkSink,
+    sink: SnapshotSink,
     reader: JournalReader<S>,
     /// The timeline of the last applied batch.
     timeline_id: TimelineId,
@@ -44,16 +46,18 @@ impl<S: Storage> Shadow<S> {
         let mut on_report = |unusable: &Unusable| report(&format!("snapshot: {unusable}"));
         let newest = open_newest(storage, meta.cluster_id, capacity, &mut on_report)
             .map_err(|e| storage_fatal(&e))?;
-        let (replayer, streams, from, timeline_id) = match newest {
+        let (replayer, sink, from, timeline_id) = match newest {
             Some(loaded) => {
                 let info = &loaded.header.info;
+                let sink = SnapshotSink::new(&loaded.machine, loaded.streams, loaded.checkpoint);
                 let replayer = Replayer::after_snapshot(loaded.machine);
-                (replayer, loaded.streams, info.tail, info.timeline_id)
+                (replayer, sink, info.tail, info.timeline_id)
             }
             None => {
                 let replayer = Replayer::new(StateMachine::new(capacity));
                 let streams = StreamMarkSink::default();
-                (replayer, streams, LogTail::EMPTY, meta.timeline_id)
+                let sink = SnapshotSink::new(&replayer.machine, streams, Checkpoint::default());
+                (replayer, sink, LogTail::EMPTY, meta.timeline_id)
             }
         };
         let options = ReadOptions {
@@ -66,7 +70,7 @@ impl<S: Storage> Shadow<S> {
             storage: storage.clone(),
             meta: *meta,
             replayer: replayer.excluding(Exclusions::read(storage)?),
-            streams,
+            sink,
             timeline_id,
             synced: from.position.segment(meta.segment_data_length),
             last_saved: from.index,
@@ -88,8 +92,7 @@ impl<S: Storage> Shadow<S> {
                 break;
             };
             self.timeline_id = batch.header.timeline_id;
-            self.streams.index = batch.header.index;
-            self.replayer.apply(&batch, &mut self.streams)?;
+            self.sink.apply(&mut self.replayer, &batch)?;
             applied += 1;
         }
         Ok(applied)
@@ -111,12 +114,12 @@ impl<S: Storage> Shadow<S> {
 
     /// The trading day of the last applied batch.
     pub fn day(&self) -> StreamDay {
-        self.streams.marks.day()
+        self.sink.streams.marks.day()
     }
 
     /// Whether the day has rolled since the last snapshot. Only a new one lets retention trim the log before the roll.
     pub fn has_rolled(&self) -> bool {
-        self.day().is_rolled() && self.last_saved < self.streams.stream_index
+        self.day().is_rolled() && self.last_saved < self.sink.streams.stream_index
     }
 
     /// Writes a snapshot of the current state, and reads it back.
@@ -128,8 +131,9 @@ impl<S: Storage> Shadow<S> {
         self.sync_log().map_err(|e| storage_fatal(&e))?;
         let ids = (self.meta.cluster_id, self.timeline_id);
         let (machine, tail) = (&self.replayer.machine, *self.reader.tail());
-        let header = save(&self.storage, machine, &self.streams, &tail, ids)
-            .map_err(|e| storage_fatal(&e))?;
+        let marks = (&self.sink.streams, self.sink.checkpoint());
+        let header =
+            save(&self.storage, machine, marks, &tail, ids).map_err(|e| storage_fatal(&e))?;
         if let Err(error) = read_back(&self.storage, &header) {
             let what = format!("a snapshot just written does not read back: {error}");
             return Err(Fatal::new(ExitCode::Io, what));

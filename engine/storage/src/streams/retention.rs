@@ -33,7 +33,8 @@ pub fn days<S: Storage>(root: &S) -> Result<Vec<String>, StorageError> {
     Ok(names)
 }
 
-pub(super) fn date_of(name: &str) -> Option<u32> {
+/// The trading date (YYYYMMDD) of a day's directory.
+pub fn date_of(name: &str) -> Option<u32> {
     let day = StreamDay::parse(name)?;
     let opened = SessionName::parse(&day.session_name)?.date;
     Some(if day.is_rolled() {

@@ -17,7 +17,6 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const NAME: &str = "ended";
-const PREPARING: &str = "ended.preparing";
 const MAGIC: &[u8; 8] = b"LKSENDED";
 const HEAD_LENGTH: usize = 32;
 
@@ -81,6 +80,11 @@ impl DayEnd {
         self.marks.get(session)
     }
 
+    /// The day, and what each session was sent.
+    pub fn marks(&self) -> &StreamMarks {
+        &self.marks
+    }
+
     /// The sessions that were sent anything.
     pub fn sessions(&self) -> impl Iterator<Item = u32> {
         self.marks.iter().map(|(session, _)| session)
@@ -98,7 +102,12 @@ impl DayEnd {
 
     /// `None` if the file does not exist or is damaged.
     pub fn read<S: Storage>(directory: &S) -> Result<Option<Self>, StorageError> {
-        let file = match directory.open(NAME, WriteMode::Buffered) {
+        Self::read_from(directory, NAME)
+    }
+
+    /// Like [`Self::read`], for a file of another name.
+    pub fn read_from<S: Storage>(directory: &S, name: &str) -> Result<Option<Self>, StorageError> {
+        let file = match directory.open(name, WriteMode::Buffered) {
             Err(StorageError::NotFound { .. }) => return Ok(None),
             other => other?,
         };
@@ -128,6 +137,12 @@ impl DayEnd {
 
     /// Writes the file into the day's directory. It appears there only when it is complete.
     pub fn write<S: Storage>(&self, directory: &S) -> Result<(), StorageError> {
+        self.write_to(directory, NAME)
+    }
+
+    /// Like [`Self::write`], for a file of another name.
+    pub fn write_to<S: Storage>(&self, directory: &S, name: &str) -> Result<(), StorageError> {
+        let preparing = format!("{name}.preparing");
         let (boot_id, marks) = (self.boot_id.unwrap_or_default(), self.marks.encode());
         let head = RawHead {
             magic: *MAGIC,
@@ -136,13 +151,13 @@ impl DayEnd {
             boot_id,
         };
         let bytes = [head.as_bytes(), &marks].concat();
-        remove_file(directory, PREPARING)?;
-        let file = directory.create(PREPARING, WriteMode::Buffered)?;
+        remove_file(directory, &preparing)?;
+        let file = directory.create(&preparing, WriteMode::Buffered)?;
         file.write_at(0, &bytes)?;
         if self.is_sealed() {
             file.sync()?;
         }
-        directory.rename(PREPARING, NAME)?;
+        directory.rename(&preparing, name)?;
         if self.is_sealed() {
             directory.sync_directory()?;
         }

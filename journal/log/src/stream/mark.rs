@@ -179,8 +179,7 @@ impl StreamMarks {
             // The limit keeps all sums of lengths and numbers from overflowing.
             let is_possible = mark.before.max(mark.bytes) < 1 << 62
                 && mark.packets <= mark.bytes / 3
-                && mark.last() != 0
-                && (mark.before == 0 || marks.day.is_rolled());
+                && mark.last() != 0;
             if session < least || !is_possible {
                 return None;
             }

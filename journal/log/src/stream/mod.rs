@@ -92,7 +92,8 @@ pub fn stream_name(session: u32) -> String {
     format!("{session}.stream")
 }
 
-fn index_name(session: u32) -> String {
+/// Name of the index of a session's stream file. If it is missing, it is rebuilt from the whole stream.
+pub fn index_name(session: u32) -> String {
     format!("{session}.index")
 }
 

@@ -1,0 +1,72 @@
+//! Derives from the events of a replay what a snapshot holds besides the state: the stream marks and the feed's checkpoint.
+
+use super::content::StreamMarkSink;
+use crate::replay::Replayer;
+use lockstep_core::StateMachine;
+use lockstep_feed::{Checkpoint, Discard, Feed};
+use lockstep_journal::BatchView;
+use lockstep_record::event::{Control, Delivery, Event, EventSink};
+use lockstep_record::{FirmId, InstrumentId, Locate, Record, Sequence};
+use lockstep_runtime::fatal::Fatal;
+
+/// Everything that writes a snapshot applies its batches through this, also on a node whose feed is off. So any
+/// snapshot lets a publisher or an export continue with the right numbers.
+#[derive(Debug)]
+pub struct SnapshotSink {
+    pub streams: StreamMarkSink,
+    feed: Feed<Discard>,
+}
+
+impl SnapshotSink {
+    /// Continues after a snapshot of `machine`. For an empty log, pass the defaults.
+    pub fn new(machine: &StateMachine, streams: StreamMarkSink, checkpoint: Checkpoint) -> Self {
+        let feed = Feed::resume(machine, checkpoint, Discard);
+        Self { streams, feed }
+    }
+
+    /// Applies the next batch to `replayer`.
+    pub fn apply(&mut self, replayer: &mut Replayer, batch: &BatchView<'_>) -> Result<(), Fatal> {
+        self.streams.index = batch.header.index;
+        self.feed.batch(batch.header.timestamp);
+        replayer.apply(batch, self)?;
+        self.feed.batch_applied(&replayer.machine);
+        Ok(())
+    }
+
+    pub fn checkpoint(&self) -> &Checkpoint {
+        self.feed.checkpoint()
+    }
+}
+
+// A method that is not forwarded would make the checkpoint differ from the publisher's.
+#[deny(clippy::missing_trait_methods)]
+impl EventSink for SnapshotSink {
+    fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
+        self.streams.record(sequence, record);
+        self.feed.record(sequence, record);
+    }
+
+    fn defined(&mut self, record: &Record<'_>) {
+        self.feed.defined(record);
+    }
+
+    fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
+        self.feed.listed(instrument, locate);
+    }
+
+    fn final_position(&mut self, instrument: InstrumentId, firm: FirmId, net: i128) {
+        self.feed.final_position(instrument, firm, net);
+    }
+
+    fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        self.streams.deliver(to, event);
+        self.feed.deliver(to, event);
+    }
+
+    fn control(&mut self, control: &Control) {
+        self.streams.control(control);
+        self.feed.control(control);
+    }
+
+    fn progress(&mut self) {}
+}

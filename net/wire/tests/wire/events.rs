@@ -229,7 +229,7 @@ fn executed_and_broken() {
             match_number: MatchNumber(258),
             reason: b'E',
             client_order_id: *b"CLIENT-ORDER-1",
-            instrument: lockstep_record::InstrumentId(1),
+            instrument: InstrumentId(1),
             firm: lockstep_record::FirmId(1),
             side: lockstep_record::Side::Buy,
             quantity: 1,

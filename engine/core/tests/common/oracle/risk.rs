@@ -545,7 +545,7 @@ impl Oracle {
                 reason: body.reason,
                 client_order_id: side.id,
                 instrument: InstrumentId(trade.instrument),
-                firm: lockstep_record::FirmId(side.firm),
+                firm: FirmId(side.firm),
                 side: if side.buy {
                     lockstep_record::Side::Buy
                 } else {

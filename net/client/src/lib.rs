@@ -1,5 +1,5 @@
 //! An OUCH client that resumes its sessions after a disconnect and validates every response from
-//! the venue.
+//! the venue. [`feed`] subscribes to market data and drop copy.
 //!
 //! The protocol logic is sans-I/O and takes bytes and time as arguments:
 //! ```text
@@ -24,6 +24,7 @@
 
 mod client;
 mod clock;
+pub mod feed;
 mod history;
 mod nodes;
 mod orders;

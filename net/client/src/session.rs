@@ -273,7 +273,7 @@ impl Session {
 }
 
 /// The number and the name in `first available sequence number 1234 of session 20261217`.
-fn parse_trimmed(debug: &str) -> Option<(u64, &str)> {
+pub(crate) fn parse_trimmed(debug: &str) -> Option<(u64, &str)> {
     let rest = debug.strip_prefix("first available sequence number ")?;
     let (number, name) = rest.split_once(" of session ")?;
     Some((number.parse().ok()?, name.trim()))

@@ -48,6 +48,18 @@ pub fn scale_field(scale: Scale, is_signed: bool) -> u32 {
     u32::from_be_bytes([sign, price_decimals, quantity_exponent, 0])
 }
 
+/// The inverse of [`scale_field`]: the scale, and whether prices can be negative. A leverage factor, as in Nasdaq's
+/// own feed, means the default scale. `None` if the value is neither.
+pub fn parse_scale_field(field: u32) -> Option<(Scale, bool)> {
+    match field.to_be_bytes() {
+        [0, ..] => Some((Scale::DEFAULT, false)),
+        [sign @ (b'S' | b'U'), price_decimals, quantity_exponent, 0] => {
+            Scale::from_bytes([price_decimals, quantity_exponent]).zip(Some(sign == b'S'))
+        }
+        _ => None,
+    }
+}
+
 /// Why bytes are not an ITCH message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ItchError {

@@ -1,0 +1,342 @@
+//! The feed handler: turns datagrams and TCP bytes from several nodes into one ordered stream, without I/O.
+//!
+//! This file has the position in the stream, the status and the timers. `tcp` and `multicast` have the inputs.
+//!
+//! Only a node's answer over TCP changes the session. A datagram of another session is at most a
+//! reason to ask, so a stray sender on the group cannot take a subscriber over.
+
+mod multicast;
+mod tcp;
+
+use super::event::{Action, Failure, FeedEvent, FeedStats, LinkId, Status};
+use super::link::{Job, Link, Snapshot};
+use super::reorder::{Backlog, Reorder};
+use super::subscription::{Service, Start, Subscription};
+use crate::CURRENT_SESSION;
+use lockstep_record::SessionName;
+use lockstep_wire::itch::{StockDirectory, SystemEvent};
+use lockstep_wire::soup::Login;
+use std::collections::VecDeque;
+use tcp::Gone;
+
+/// The longest time between two calls of [`FeedHandler::handle_timers`].
+const TICK_NS: u64 = 100_000_000;
+/// How many earlier sessions are remembered by name.
+const PAST_SESSIONS_MAX: usize = 64;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    /// Asks the nodes for the current session.
+    Locating,
+    /// Fetches a snapshot of the book.
+    Joining,
+    /// Delivers messages.
+    Following,
+    /// Waits for the next session.
+    Ended,
+}
+
+/// The state of one subscription. [`Subscriber`](super::Subscriber) connects it to a network.
+///
+/// In each duty cycle, pass it the input, call [`Self::handle_timers`], and perform all of
+/// [`Self::poll_action`]. Times are monotonic, in ns. No input makes it panic.
+#[derive(Debug)]
+pub struct FeedHandler {
+    subscription: Subscription,
+    phase: Phase,
+    status: Status,
+    /// Blank before the first join.
+    session: [u8; 10],
+    past_sessions: VecDeque<[u8; 10]>,
+    next_number: u64,
+    /// The highest next number that a node has reported over TCP.
+    known_number: u64,
+    /// When the stream last advanced, was confirmed by a heartbeat, or was joined.
+    fresh_ns: u64,
+    /// Whether it has advanced or was confirmed since the last `Reset` or `Stale`.
+    is_confirmed: bool,
+    /// The next connection of `main` asks for the current session and number.
+    wants_probe: bool,
+    gone: Option<Gone>,
+    /// The number of the last reference data in this session; 0 = none.
+    reference_number: u64,
+    /// Reference data with a lower number is out of date.
+    reference_number_min: u64,
+    main: Link,
+    reference: Link,
+    reorder: Reorder,
+    backlog: Backlog,
+    /// Index of the node that gets retransmission requests.
+    request_node: usize,
+    request: Option<Action>,
+    last_failure: Option<Failure>,
+    stats: FeedStats,
+}
+
+impl FeedHandler {
+    /// Creates a handler, which begins to connect in [`Self::handle_timers`].
+    ///
+    /// Panics if the subscription has no nodes.
+    pub fn new(subscription: Subscription, now_ns: u64) -> Self {
+        assert!(
+            !subscription.nodes.is_empty(),
+            "a subscription needs a node"
+        );
+        let (phase, session, next_number) = match subscription.start {
+            Start::Snapshot if subscription.is_itch() => (Phase::Joining, CURRENT_SESSION, 0),
+            Start::Snapshot => (Phase::Locating, CURRENT_SESSION, 1),
+            Start::Number(number) => (Phase::Locating, CURRENT_SESSION, number),
+            Start::Resume { session, number } => (Phase::Following, session, number.max(1)),
+        };
+        Self {
+            phase,
+            status: Status::Syncing,
+            session,
+            past_sessions: VecDeque::new(),
+            next_number,
+            known_number: 0,
+            fresh_ns: now_ns,
+            is_confirmed: false,
+            wants_probe: !subscription.is_multicast(),
+            gone: None,
+            reference_number: 0,
+            reference_number_min: next_number,
+            main: Link::new(LinkId::Main, &subscription),
+            reference: Link::new(LinkId::Reference, &subscription),
+            reorder: Reorder::new(subscription.limits),
+            backlog: Backlog::default(),
+            request_node: 0,
+            request: None,
+            last_failure: None,
+            stats: FeedStats::default(),
+            subscription,
+        }
+    }
+
+    /// What it subscribes to.
+    pub fn subscription(&self) -> &Subscription {
+        &self.subscription
+    }
+
+    /// Whether the application's state is current.
+    pub fn status(&self) -> Status {
+        self.status
+    }
+
+    /// The session's name, padded left with spaces; `None` before the first join.
+    pub fn session(&self) -> Option<[u8; 10]> {
+        Some(self.session).filter(|session| *session != CURRENT_SESSION)
+    }
+
+    /// Number of the next message in [`Self::session`].
+    pub fn next_number(&self) -> u64 {
+        self.next_number
+    }
+
+    /// Why the last connection was given up. Log it when the feed becomes stale.
+    pub fn last_failure(&self) -> Option<&Failure> {
+        self.last_failure.as_ref()
+    }
+
+    /// Counts since the handler was created.
+    pub fn stats(&self) -> &FeedStats {
+        &self.stats
+    }
+
+    /// Stops the stream and fetches a new snapshot, for an application that has lost its state.
+    /// Does nothing on drop copy.
+    pub fn resync(&mut self) {
+        if self.subscription.is_itch() && self.phase != Phase::Joining {
+            self.enter(Phase::Joining);
+        }
+    }
+
+    /// Opens connections, requests retransmissions, sends heartbeats and detects silence.
+    pub fn handle_timers(&mut self, now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
+        for link in [LinkId::Main, LinkId::Reference] {
+            if self.link(link).handle_timers(now_ns) {
+                self.fail(link, "timed out".to_owned(), now_ns);
+            }
+        }
+        self.skip_gone(emit);
+        self.update_status(now_ns, emit);
+        if let Some(job) = self.main_job() {
+            let (service, position) = (self.subscription.service, (self.session, self.next_number));
+            self.main
+                .open(job, || login(service, job, position), now_ns);
+        }
+        if self.needs_reference_data() {
+            let login = || public_login("REFDAT");
+            self.reference.open(Job::Snapshot, login, now_ns);
+        }
+        self.request_retransmission(now_ns);
+    }
+
+    /// When [`Self::handle_timers`] must be called next, unless input arrives before.
+    pub fn deadline_ns(&self, now_ns: u64) -> u64 {
+        let main = self.main_job().and(self.main.retry_ns());
+        let reference = (self.reference.retry_ns()).filter(|_| self.needs_reference_data());
+        let deadlines = [main, reference, self.reorder.request_ns()];
+        (deadlines.into_iter().flatten()).fold(now_ns + TICK_NS, u64::min)
+    }
+
+    /// The next I/O to perform.
+    pub fn poll_action(&mut self) -> Option<Action> {
+        (self.request.take())
+            .or_else(|| self.main.actions.pop_front())
+            .or_else(|| self.reference.actions.pop_front())
+    }
+
+    fn link(&mut self, link: LinkId) -> &mut Link {
+        match link {
+            LinkId::Main => &mut self.main,
+            LinkId::Reference => &mut self.reference,
+        }
+    }
+
+    fn main_job(&self) -> Option<Job> {
+        match self.phase {
+            Phase::Joining => Some(Job::Snapshot),
+            Phase::Locating => Some(Job::Probe),
+            _ if self.wants_probe => Some(Job::Probe),
+            _ if self.subscription.is_multicast() => None,
+            Phase::Following => Some(Job::Stream),
+            Phase::Ended => Some(Job::Probe),
+        }
+    }
+
+    fn wants_reference_data(&self) -> bool {
+        self.subscription.wants_reference_data && self.subscription.is_itch()
+    }
+
+    fn needs_reference_data(&self) -> bool {
+        self.wants_reference_data()
+            && matches!(self.phase, Phase::Following | Phase::Ended)
+            && self.reference_number < self.reference_number_min
+    }
+
+    /// Abandons the work of the previous phase.
+    fn enter(&mut self, phase: Phase) {
+        self.phase = phase;
+        self.main.close();
+        self.reorder.clear();
+        (self.wants_probe, self.gone, self.request) = (false, None, None);
+    }
+
+    /// Whether `session` began before the current one, as on a node that lags.
+    fn is_past(&self, session: &[u8; 10]) -> bool {
+        if self.past_sessions.contains(session) {
+            return true;
+        }
+        // Names from different timelines have no order, because a recovery can lose whole sessions.
+        match (
+            SessionName::parse(session),
+            SessionName::parse(&self.session),
+        ) {
+            (Some(it), Some(ours)) if it.timeline == ours.timeline => it.order() < ours.order(),
+            (Some(it), Some(_)) => it.timeline == 0,
+            _ => false,
+        }
+    }
+
+    /// Replaces the application's state, and continues after the snapshot.
+    fn join(&mut self, snapshot: &Snapshot, now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
+        let (session, next_number) = (snapshot.session, snapshot.next_number);
+        if let Some(previous) = self.session().filter(|previous| *previous != session) {
+            self.past_sessions.truncate(PAST_SESSIONS_MAX - 1);
+            self.past_sessions.push_front(previous);
+        }
+        self.enter(Phase::Following);
+        (self.session, self.next_number, self.known_number) = (session, next_number, next_number);
+        (self.status, self.fresh_ns, self.is_confirmed) = (Status::Syncing, now_ns, false);
+        (self.reference_number, self.reference_number_min) = (0, next_number);
+        emit(FeedEvent::Reset {
+            session,
+            next_number,
+        });
+        (snapshot.messages()).for_each(|message| emit(FeedEvent::Snapshot(message)));
+        emit(FeedEvent::SnapshotEnd);
+        for datagram in std::mem::take(&mut self.backlog).datagrams {
+            self.apply_datagram(&datagram, now_ns, emit);
+        }
+    }
+
+    /// Delivers a message if it is the next one.
+    #[inline]
+    fn deliver(
+        &mut self,
+        number: u64,
+        payload: &[u8],
+        now_ns: u64,
+        emit: &mut impl FnMut(FeedEvent<'_>),
+    ) {
+        if number != self.next_number || number == u64::MAX {
+            return;
+        }
+        self.next_number += 1;
+        self.stats.messages += 1;
+        self.confirm(now_ns);
+        // A System Event may begin a day, whose date and midnight are in the reference data.
+        if let Some(&(StockDirectory::TYPE | SystemEvent::TYPE)) = payload.first() {
+            self.reference_number_min = self.next_number;
+        }
+        emit(FeedEvent::Message { number, payload });
+    }
+
+    fn confirm(&mut self, now_ns: u64) {
+        (self.fresh_ns, self.is_confirmed) = (now_ns, true);
+    }
+
+    fn end_session(&mut self, next_number: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
+        self.enter(Phase::Ended);
+        self.status = Status::Ended;
+        emit(FeedEvent::SessionEnd { next_number });
+    }
+
+    fn update_status(&mut self, now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
+        let is_silent = now_ns - self.fresh_ns >= self.subscription.limits.stale_ns;
+        let is_following = self.phase == Phase::Following;
+        let is_current = is_following
+            && self.is_confirmed
+            && self.next_number >= self.known_number
+            && !self.reorder.has_gap()
+            && (self.reference_number > 0 || !self.wants_reference_data());
+        let (status, event) = match self.status {
+            Status::Syncing | Status::InSync if is_silent => (Status::Stale, FeedEvent::Stale),
+            Status::InSync if !is_following => (Status::Stale, FeedEvent::Stale),
+            Status::Syncing | Status::Stale if is_current && !is_silent => {
+                (Status::InSync, FeedEvent::InSync)
+            }
+            _ => return,
+        };
+        (self.status, self.is_confirmed) = (status, status == Status::InSync);
+        emit(event);
+    }
+}
+
+/// The login of the main link. `position` is the session and the next number.
+fn login(service: Service, job: Job, position: ([u8; 10], u64)) -> Login {
+    let (session, number) = match job {
+        Job::Snapshot => return public_login("GLIMPS"),
+        Job::Probe => (CURRENT_SESSION, 0),
+        Job::Stream => position,
+    };
+    match service {
+        Service::DropCopy { user, password } => Login {
+            user,
+            password,
+            session,
+            number,
+        },
+        Service::Tcp | Service::Multicast => Login {
+            session,
+            number,
+            ..public_login("ITCH")
+        },
+    }
+}
+
+/// On the public port, the user name selects the service and the password is ignored.
+fn public_login(service: &str) -> Login {
+    Login::new(service, "PUBLIC", 1).expect("a valid user name and password")
+}

@@ -1,0 +1,281 @@
+//! The handler's SoupBinTCP input: the stream and its failover, snapshots, and reference data.
+
+use super::{FeedHandler, Phase};
+use crate::CURRENT_SESSION;
+use crate::feed::event::{Failure, FeedEvent, LinkId, Status};
+use crate::feed::link::{Input, Snapshot};
+use crate::session::parse_trimmed;
+use lockstep_wire::itch::InstrumentReference;
+
+/// The shortest time between two fetches of reference data, so that a burst of listings shares one.
+const REFERENCE_INTERVAL_NS: u64 = 100_000_000;
+/// The pause after wrong credentials. Each attempt costs the node a password hash.
+const UNAUTHORIZED_PAUSE_NS: u64 = 1_000_000_000;
+
+/// A node has said that it does not have the next message. Another node may still retain it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gone {
+    /// The lowest number that a node has offered instead; `None` if none knows the session.
+    first_available: Option<u64>,
+    /// Failed connections since the first such answer, including it.
+    nodes_tried: usize,
+}
+
+impl FeedHandler {
+    /// The connection of the last [`Action::Connect`](crate::feed::Action::Connect) is open.
+    pub fn handle_connected(&mut self, link: LinkId, now_ns: u64) {
+        self.link(link).handle_connected(now_ns);
+    }
+
+    /// The connection has ended or could not be opened. `reason` is for [`Self::last_failure`].
+    pub fn handle_closed(&mut self, link: LinkId, reason: String, now_ns: u64) {
+        if self.link(link).is_open() {
+            self.fail(link, reason, now_ns);
+        }
+    }
+
+    /// Consumes all complete packets and returns their length. Offer the rest again with the next bytes.
+    pub fn handle_bytes(
+        &mut self,
+        link: LinkId,
+        bytes: &[u8],
+        now_ns: u64,
+        emit: &mut impl FnMut(FeedEvent<'_>),
+    ) -> usize {
+        let mut at = 0;
+        loop {
+            let (consumed, input) = self.link(link).handle_bytes(&bytes[at..], now_ns);
+            at += consumed;
+            if let Some(input) = input
+                && let Err(reason) = self.handle_input(link, input, now_ns, emit)
+            {
+                self.fail(link, reason, now_ns);
+            }
+            if consumed == 0 {
+                self.update_status(now_ns, emit);
+                return at;
+            }
+        }
+    }
+
+    /// An error is the reason to try the next node.
+    #[inline]
+    fn handle_input(
+        &mut self,
+        link: LinkId,
+        input: Input<'_>,
+        now_ns: u64,
+        emit: &mut impl FnMut(FeedEvent<'_>),
+    ) -> Result<(), String> {
+        match input {
+            // A node that lags may begin below the requested number; `deliver` drops the duplicates.
+            Input::Message { number, payload } => {
+                if number == self.next_number {
+                    self.main.handle_success();
+                }
+                self.deliver(number, payload, now_ns, emit);
+            }
+            Input::Heartbeat => {
+                self.main.handle_success();
+                self.confirm(now_ns);
+            }
+            Input::SessionEnd { next_number } => self.end_session(next_number, emit),
+            Input::Accepted {
+                session,
+                next_number,
+            } => self.handle_accepted(session, next_number, now_ns)?,
+            Input::Probed {
+                session,
+                next_number,
+            } => self.handle_probed(session, next_number, now_ns, emit)?,
+            Input::Snapshot(snapshot) => match link {
+                LinkId::Main => self.handle_snapshot(&snapshot, now_ns, emit)?,
+                LinkId::Reference => self.handle_reference_data(&snapshot, now_ns, emit)?,
+            },
+            Input::Rejected { code, debug } => self.handle_rejected(link, code, &debug, now_ns),
+            Input::Failed(reason) => return Err(reason),
+        }
+        Ok(())
+    }
+
+    fn handle_accepted(
+        &mut self,
+        session: [u8; 10],
+        given: u64,
+        now_ns: u64,
+    ) -> Result<(), String> {
+        let requested = self.next_number;
+        if session != self.session {
+            self.note_gone(None);
+            return Err(format!("accepted for session {}", name(&session)));
+        }
+        if given > requested {
+            self.note_gone(Some(given));
+            return Err(format!("accepted at message {given}, not {requested}"));
+        }
+        self.gone = None;
+        // Only a live node accepts a login.
+        if given == requested {
+            self.confirm(now_ns);
+        }
+        Ok(())
+    }
+
+    /// A node has named its current session, and the number of that session's next message.
+    fn handle_probed(
+        &mut self,
+        session: [u8; 10],
+        head: u64,
+        now_ns: u64,
+        emit: &mut impl FnMut(FeedEvent<'_>),
+    ) -> Result<(), String> {
+        self.check_session(&session)?;
+        self.wants_probe = false;
+        let is_same = session == self.session;
+        let is_multicast = self.subscription.is_multicast();
+        match self.phase {
+            Phase::Following if !is_multicast => {
+                // If there is a newer session, this one is read to its end and is never in sync again.
+                let head = if is_same { head } else { u64::MAX };
+                self.known_number = self.known_number.max(head);
+                self.main.close();
+            }
+            Phase::Locating if is_same => self.enter(Phase::Following),
+            _ if is_same => self.main.rotate(now_ns),
+            _ => {
+                let number = match (self.session(), self.next_number) {
+                    (Some(_), _) => 1,
+                    (None, 0) => head,
+                    (None, start) => start,
+                };
+                self.main.handle_success();
+                self.join(&Snapshot::empty(session, number), now_ns, emit);
+                self.known_number = head;
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_snapshot(
+        &mut self,
+        snapshot: &Snapshot,
+        now_ns: u64,
+        emit: &mut impl FnMut(FeedEvent<'_>),
+    ) -> Result<(), String> {
+        self.check_session(&snapshot.session)?;
+        let (theirs, ours) = (snapshot.next_number, self.next_number);
+        if snapshot.session == self.session && theirs < ours {
+            return Err(format!("snapshot ends at message {theirs}, before {ours}"));
+        }
+        self.stats.snapshots += 1;
+        self.main.handle_success();
+        self.join(snapshot, now_ns, emit);
+        Ok(())
+    }
+
+    fn handle_reference_data(
+        &mut self,
+        snapshot: &Snapshot,
+        now_ns: u64,
+        emit: &mut impl FnMut(FeedEvent<'_>),
+    ) -> Result<(), String> {
+        let next_number = snapshot.next_number;
+        if snapshot.session != self.session {
+            let session = name(&snapshot.session);
+            return Err(format!("reference data of session {session}"));
+        }
+        if next_number <= self.reference_number {
+            return Err(format!("reference data ends at message {next_number}"));
+        }
+        let instruments = (snapshot.messages())
+            .filter(|message| message.first() == Some(&InstrumentReference::TYPE))
+            .map(InstrumentReference::parse)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| error.to_string())?;
+        self.reference_number = next_number;
+        self.reference.close();
+        self.reference.handle_success();
+        self.reference.pause(now_ns + REFERENCE_INTERVAL_NS);
+        emit(FeedEvent::ReferenceData {
+            next_number,
+            instruments: &instruments,
+        });
+        Ok(())
+    }
+
+    fn check_session(&self, session: &[u8; 10]) -> Result<(), String> {
+        if *session == CURRENT_SESSION || self.is_past(session) {
+            let (theirs, ours) = (name(session), name(&self.session));
+            return Err(format!("its session `{theirs}` is older than `{ours}`"));
+        }
+        Ok(())
+    }
+
+    /// Two texts of the Debug packet make a rejection permanent. Any other is retried.
+    fn handle_rejected(&mut self, link: LinkId, code: u8, debug: &str, now_ns: u64) {
+        if link == LinkId::Main && self.phase == Phase::Following {
+            if let Some((first_available, _)) = parse_trimmed(debug) {
+                self.note_gone(Some(first_available));
+            } else if debug.starts_with("unknown session") {
+                self.note_gone(None);
+            }
+        }
+        let reason = format!("login rejected ({}) {debug}", code.escape_ascii());
+        self.fail(link, reason.trim_end().to_owned(), now_ns);
+        if let Some(failure) = &mut self.last_failure {
+            failure.rejection = Some(code);
+        }
+        if code == b'A' {
+            self.link(link).pause(now_ns + UNAUTHORIZED_PAUSE_NS);
+        }
+    }
+
+    fn note_gone(&mut self, offered: Option<u64>) {
+        let gone = self.gone.get_or_insert(Gone {
+            first_available: None,
+            nodes_tried: 0,
+        });
+        gone.first_available = gone.first_available.into_iter().chain(offered).min();
+    }
+
+    /// Gives up the connection and moves to the next node.
+    pub(super) fn fail(&mut self, link: LinkId, reason: String, now_ns: u64) {
+        self.stats.failures += 1;
+        self.last_failure = Some(Failure {
+            node: self.link(link).node(),
+            rejection: None,
+            reason,
+        });
+        self.link(link).rotate(now_ns);
+        if link == LinkId::Main {
+            // To report `InSync` at the right moment, the handler needs the number of the newest message.
+            self.wants_probe = !self.subscription.is_multicast() && self.status != Status::InSync;
+            if let Some(gone) = &mut self.gone {
+                gone.nodes_tried += 1;
+            }
+        }
+    }
+
+    /// Continues without the next message once no node has it.
+    pub(super) fn skip_gone(&mut self, emit: &mut impl FnMut(FeedEvent<'_>)) {
+        let node_count = self.subscription.nodes.len();
+        let Some(gone) = self.gone.take_if(|gone| gone.nodes_tried >= node_count) else {
+            return;
+        };
+        match gone.first_available {
+            _ if self.subscription.is_itch() => self.enter(Phase::Joining),
+            Some(next_number) if next_number > self.next_number => {
+                emit(FeedEvent::Lost {
+                    first_number: std::mem::replace(&mut self.next_number, next_number),
+                    next_number,
+                });
+            }
+            Some(_) => {}
+            None => self.enter(Phase::Locating),
+        }
+    }
+}
+
+fn name(session: &[u8; 10]) -> impl std::fmt::Display {
+    session.trim_ascii().escape_ascii()
+}

@@ -24,6 +24,7 @@ use host::Host;
 use lockstep_api::config::{BypassChoice, Config, DiskConfig, Idle, JournalConfig};
 use lockstep_control::disk_space::Levels;
 use lockstep_node::descriptors::Requirement;
+use lockstep_node::feed::{Ports, check_addresses};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::path::PathBuf;
 
@@ -61,6 +62,8 @@ struct Plan {
     bypass: BypassPlan,
     /// `None` for a single node, or without a configuration.
     cluster: Option<ClusterPlan>,
+    /// Whether the addresses of `[feed]` are usable. `None` without that section.
+    feed: Option<Result<(), String>>,
 }
 
 impl Plan {
@@ -92,6 +95,7 @@ impl Plan {
                 },
                 interfaces,
                 cluster: None,
+                feed: None,
             });
         };
         let wants_bypass = arguments.bypass || config.network.bypass != BypassChoice::Off;
@@ -101,6 +105,8 @@ impl Plan {
         cores.dedup();
         Ok(Self {
             cluster: ClusterPlan::of_venue(&config),
+            feed: (config.feed.as_ref())
+                .map(|_| check_addresses(&config, Ports::MayBeInUse).map_err(|why| why.message)),
             cores,
             spins: pinned().any(|t| t.idle == Idle::Spin),
             busy_poll_us: config.network.busy_poll_us,
@@ -143,6 +149,10 @@ fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
     memory::check(host, plan, &mut findings);
     network::check(host, plan, &mut findings);
     bypass::check(&plan.bypass, &mut findings);
+    findings.extend(plan.feed.as_ref().map(|checked| match checked {
+        Ok(()) => Finding::pass("feed", "this host has the addresses of [feed]"),
+        Err(why) => Finding::fail("feed", why, "correct that key, or bring the NIC up"),
+    }));
     disk::check(host, plan, &mut findings);
     cluster::check(plan.cluster.as_ref(), &mut findings);
     findings
@@ -192,6 +202,7 @@ mod tests {
             interfaces: vec!["lockstep-none".into()],
             bypass: BypassPlan::default(),
             cluster: None,
+            feed: None,
         };
         for finding in check(&host, &plan) {
             let uses_syscall =

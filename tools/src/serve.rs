@@ -5,7 +5,7 @@ use clap::Args;
 use lockstep_api::config;
 use lockstep_api::config::Config;
 use lockstep_journal::storage::DirectStorage;
-use lockstep_node::{Node, NodeOptions};
+use lockstep_node::{Node, NodeOptions, feed};
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
@@ -125,6 +125,21 @@ fn preload_line(preloaded: Option<&OsStr>, is_static: bool) -> Option<String> {
     ))
 }
 
+/// `feed on ADDRESS[ multicast GROUP][ drop-copy ADDRESS]`
+fn feed_line(config: &Config, node: &Node) -> Option<String> {
+    let (public, drop_copy) = node.feed_addresses()?;
+    let mut line = format!("feed on {public}");
+    line.extend(
+        config
+            .feed
+            .as_ref()?
+            .multicast
+            .map(|group| format!(" multicast {group}")),
+    );
+    line.extend(drop_copy.map(|address| format!(" drop-copy {address}")));
+    Some(line)
+}
+
 pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let path = arguments.config.path()?;
     let config = Config::load(&path)?;
@@ -135,6 +150,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     );
     if arguments.check_config {
         config.check_seed()?;
+        feed::check_addresses(&config, feed::Ports::MayBeInUse)?;
         print_line(&effective);
         if let Some(warning) = config.redirect_warning() {
             eprintln!("warning: {warning}");
@@ -185,6 +201,9 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     while !signals::stop_requested() && !node.has_stopped() {
         if !listening && let Some((address, driver)) = node.listening() {
             listening = true;
+            if let Some(line) = feed_line(&config, &node) {
+                event_log::print(&line);
+            }
             event_log::print(&format!("listening on {address} driver {driver}"));
         }
         if signals::take_reopen_request() {

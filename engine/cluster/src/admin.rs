@@ -89,6 +89,8 @@ pub struct ClusterStatus {
     pub segment_bytes: u64,
     /// The state of this node's files, and what connected peers have reported about theirs.
     pub damage: Vec<(NodeId, DamageReport)>,
+    /// The nodes whose feed may be wrong.
+    pub feed_suspects: Vec<NodeId>,
     /// This node has yet to reach each voter for the first time. The health flag of that name is also set after a restart.
     pub is_bootstrapping: bool,
     /// The journal was restored for a drill.

@@ -15,10 +15,8 @@ use std::io;
 /// socket with its eight connections, and the standard streams. Half of them are a reserve for
 /// tools in the same process.
 const BASE: u64 = 128;
-/// Descriptors for the feed's sockets, driver, spare connections, segments and the files that the publisher writes.
-const FEED_BASE: u64 = 128;
-/// A subscriber of the feed has a socket, and reads a file of the store with its index.
-const FILES_PER_SUBSCRIBER: u64 = 3;
+/// Descriptors of the feed besides its subscribers: the store, and sockets, spare connections, segments and a snapshot.
+const FEED_BASE: u64 = lockstep_publisher::store::DESCRIPTORS_MAX as u64 + 48;
 /// Descriptors for a session's stream file and its index.
 const FILES_PER_SESSION: u64 = 2;
 /// Number of sessions whose stream files always stay open for writing.
@@ -42,7 +40,7 @@ impl Requirement {
     pub fn of(config: &Config) -> Self {
         let mut required = Self::new(config.network.connections_max, config.sessions.len());
         if let Some(feed) = &config.feed {
-            required.files += FEED_BASE + FILES_PER_SUBSCRIBER * u64::from(feed.connections_max);
+            required.files += FEED_BASE + u64::from(feed.connections_max);
         }
         required
     }

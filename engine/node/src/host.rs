@@ -34,7 +34,17 @@ pub fn run_thread(
     if !config.agents.contains(&AgentName::OrderEntry) {
         capabilities::restrict(Retain::Nothing);
     }
-    if let Err(fatal) = run_stages(Idler::new(config.idle, waker), agents, stop, platform) {
+    let timeout_max = if config
+        .agents
+        .iter()
+        .all(|name| AgentName::FEED.contains(name))
+    {
+        Parker::FEED_TIMEOUT_MAX
+    } else {
+        Parker::TIMEOUT_MAX
+    };
+    let idler = Idler::new(config.idle, waker, timeout_max);
+    if let Err(fatal) = run_stages(idler, agents, stop, platform) {
         stop.fail(fatal);
     }
 }
@@ -100,6 +110,7 @@ struct Parker {
     is_announced: bool,
     /// The timeout of the next wait.
     timeout: Duration,
+    timeout_max: Duration,
 }
 
 impl Parker {
@@ -107,12 +118,15 @@ impl Parker {
     /// disk completions wake the thread. The timeout is for timers, and for producers that wait for space.
     const TIMEOUT_MIN: Duration = Duration::from_millis(1);
     const TIMEOUT_MAX: Duration = Duration::from_millis(5);
+    /// No order waits for the feed's agents, and they limit a wait themselves for their short timers.
+    const FEED_TIMEOUT_MAX: Duration = Duration::from_millis(50);
 
-    fn new(waker: Waker) -> Self {
+    fn new(waker: Waker, timeout_max: Duration) -> Self {
         Self {
             wait: WaitSet::new(waker),
             is_announced: false,
             timeout: Self::TIMEOUT_MIN,
+            timeout_max,
         }
     }
 
@@ -135,7 +149,7 @@ impl Parker {
         }
         self.wait.wait();
         self.is_announced = false;
-        self.timeout = (self.timeout * 2).min(Self::TIMEOUT_MAX);
+        self.timeout = (self.timeout * 2).min(self.timeout_max);
     }
 }
 
@@ -143,11 +157,11 @@ impl Idler {
     const BACKOFF_SPINS: u64 = 1_000;
     const BACKOFF_YIELDS: u64 = 1_100;
 
-    fn new(idle: Idle, waker: Option<Waker>) -> Self {
+    fn new(idle: Idle, waker: Option<Waker>, timeout_max: Duration) -> Self {
         Self {
             idle,
             empty: 0,
-            parker: waker.map(Parker::new),
+            parker: waker.map(|waker| Parker::new(waker, timeout_max)),
         }
     }
 
@@ -231,7 +245,7 @@ mod tests {
         let (sender, parked) = std::sync::mpsc::channel();
         let agent = Box::new(Parked(sender));
         let mut stages = [Stage::new(AgentName::Snapshot, agent)];
-        let mut idler = Idler::new(Idle::Park, Waker::new().ok());
+        let mut idler = Idler::new(Idle::Park, Waker::new().ok(), Parker::TIMEOUT_MAX);
         let mut timeouts_ms = |cycles: u32, work| {
             (0..cycles).for_each(|_| idler.after(work, &mut stages));
             Vec::from_iter(parked.try_iter().map(|timeout| timeout.as_millis()))

@@ -2,6 +2,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod descriptors;
+pub mod feed;
 pub mod host;
 pub mod path;
 pub mod pipeline;
@@ -72,6 +73,7 @@ pub struct Node {
     /// Set once the agents have exited, so that no further segments are preallocated.
     agents_done: Arc<AtomicBool>,
     has_reported_address: bool,
+    has_feed: bool,
     status: Arc<Status>,
     snapshot_request: Arc<SnapshotRequest>,
     finish: Finish,
@@ -176,6 +178,7 @@ impl Node {
         let platform = ThisMachine::holding(config.state_bytes_max());
         let report = options.report;
         let descriptors = descriptors::prepare(config, report)?;
+        feed::check_addresses(config, feed::Ports::Free)?;
         let network = Sockets::new(&config.network);
         // This forks, so it comes before the large allocations, the journal's lock and the listeners.
         if let Some(bypass) = network.bypass()
@@ -238,6 +241,10 @@ impl Node {
             let started = start_worker(worker, &platform, &agents_done);
             worker_threads.push((started.map_err(|e| thread_fatal(name, &e))?, is_awaited));
         }
+        let has_feed = pipeline
+            .agents
+            .iter()
+            .any(|(name, _)| *name == AgentName::FeedServer);
         let agents = pipeline.agents.into_iter().map(|(name, make)| match name {
             AgentName::OrderEntry => (name, restricting_capabilities(make, bypass.clone())),
             _ => (name, make),
@@ -252,6 +259,7 @@ impl Node {
             worker_threads,
             agents_done,
             has_reported_address: false,
+            has_feed,
             status: pipeline.status,
             snapshot_request: pipeline.snapshot_request,
             finish: pipeline.finish,
@@ -264,15 +272,21 @@ impl Node {
         &self.snapshot_request
     }
 
-    /// Returns the listen address and the driver name once, after order entry has started
+    /// Returns the listen address and the driver name once, after order entry and the feed have started
     /// listening.
     pub fn listening(&mut self) -> Option<(SocketAddr, &'static str)> {
         let listening = self
             .status
             .listening()
-            .filter(|_| !self.has_reported_address);
+            .filter(|_| !self.has_reported_address)
+            .filter(|_| !self.has_feed || self.feed_addresses().is_some());
         self.has_reported_address |= listening.is_some();
         listening
+    }
+
+    /// The bound addresses for market data and for drop copy, once [`Self::listening`] has returned an address.
+    pub fn feed_addresses(&self) -> Option<(SocketAddr, Option<SocketAddr>)> {
+        self.status.feed.addresses()
     }
 
     /// Sleeps until a signal arrives, the node stops, or `timeout` has passed.
@@ -433,6 +447,10 @@ fn start_threads(
             {
                 agents.push(plans.swap_remove(at));
             }
+        }
+        // A drill lacks the agents of the feed.
+        if agents.is_empty() {
+            continue;
         }
         let waker = thread.agents.first().and_then(|agent| wakers.of(*agent));
         let (thread, stop) = (thread.clone(), Arc::clone(stop));

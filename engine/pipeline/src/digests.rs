@@ -1,5 +1,5 @@
 //! State digests of the most recent batches. The engine writes them, and consensus compares them
-//! with those of its peers.
+//! with those of its peers. The publisher keeps the feed's checksums in the same way.
 
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 
@@ -28,7 +28,7 @@ impl DigestHistory {
         &self.0[index as usize % DIGESTS_MAX]
     }
 
-    /// Records the digest after an applied batch. Only the engine calls this.
+    /// Records the digest after an applied batch. Only one thread may call this.
     #[inline]
     pub fn record(&self, index: u64, digest: u64) {
         let slot = self.slot(index);

@@ -8,6 +8,7 @@ pub mod consensus_agent;
 pub mod digests;
 pub mod egress;
 pub mod engine;
+pub mod feed_status;
 pub mod journal;
 pub mod keys;
 pub mod leader_history;

@@ -2,6 +2,7 @@
 
 use crate::addresses::Addresses;
 use crate::audit::PendingAudit;
+use crate::feed_status::FeedStatus;
 use crate::leader_history::LeaderHistory;
 use crate::repairs::Repairs;
 use crate::wakers::Wakers;
@@ -91,6 +92,8 @@ pub struct Status {
     held_index: AtomicU64,
     /// A majority of the peers has applied that record.
     may_apply_held: AtomicBool,
+    /// Only with `[feed]`.
+    pub feed: FeedStatus,
     /// Wake the threads that park.
     pub wakers: Wakers,
 }
@@ -129,6 +132,7 @@ impl Status {
             held_sequence: AtomicU64::new(0),
             held_index: AtomicU64::new(0),
             may_apply_held: AtomicBool::new(false),
+            feed: FeedStatus::default(),
             wakers: Wakers::default(),
         }
     }

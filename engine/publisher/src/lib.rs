@@ -1,4 +1,5 @@
 //! Live market data and drop copy.
 #![forbid(unsafe_code)]
+pub mod publisher;
 pub mod shared;
 pub mod store;

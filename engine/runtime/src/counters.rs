@@ -105,7 +105,7 @@ counter_ids! {
     FeedDatagramsDropped = 144, "feed_datagrams_dropped_total", "MoldUDP64 datagrams that could not be sent";
     FeedSegmentBatches = 145, "feed_segment_batches_total", "Batches that the publisher read from segments because the log buffer had moved on";
     FeedFailures = 146, "feed_failures_total", "Failures after which the publisher resumed from a checkpoint";
-    FeedMismatches = 147, "feed_checksum_mismatches_total", "Comparisons in which a peer's feed differed from this node's";
+    FeedMismatches = 147, "feed_checksum_mismatches_total", "Times a peer's feed was found to differ from this node's";
     LogLinesLost = 82, "log_lines_dropped_total", "Event log lines that could not be written";
 }
 

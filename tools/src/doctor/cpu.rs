@@ -272,6 +272,7 @@ mod tests {
             interfaces: Vec::new(),
             bypass: Default::default(),
             cluster: None,
+            feed: None,
         }
     }
 

@@ -210,6 +210,7 @@ mod tests {
             interfaces: Vec::new(),
             bypass: Default::default(),
             cluster: None,
+            feed: None,
         }
     }
 

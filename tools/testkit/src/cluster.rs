@@ -21,6 +21,8 @@ const KEY_BYTES: usize = 32;
 pub struct ClusterNode {
     pub directory: VenueDir,
     pub clients: SocketAddr,
+    /// The address of its TCP feed, if [`VenueOptions::feed`] is set. It is the same after a restart.
+    pub feed: SocketAddr,
     /// `None` while the node is down.
     pub process: Option<VenueProcess>,
 }
@@ -56,7 +58,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates the cluster key and a formatted directory for each node in the existing directory
-    /// `path`. `cluster` holds additional lines for `[cluster]`.
+    /// `path`. `cluster` holds additional lines for `[cluster]`. In [`VenueOptions::feed`], `{node}` stands for the node's id.
     pub fn create(
         binary: &Path,
         path: &Path,
@@ -132,8 +134,12 @@ impl Cluster {
             format!("{{ node = {node}, address = \"{link}\", clients = \"{clients}\" }}")
         };
         let members: Vec<_> = self.members.iter().map(member).collect();
+        let feed = free_addresses(1)?[0];
         let plan = VenueOptions {
             listen: this.clients.to_string(),
+            feed_listen: feed.to_string(),
+            feed: (self.plan.feed.as_ref())
+                .map(|lines| lines.replace("{node}", &this.node.to_string())),
             more: format!(
                 "{}\n\n[cluster]\nnode = {}\nkey_file = \"../cluster.key\"\nnodes = [\n  {},\n]\n{}",
                 self.plan.more,
@@ -159,6 +165,7 @@ impl Cluster {
         self.nodes.push(ClusterNode {
             directory,
             clients: this.clients,
+            feed,
             process: None,
         });
         Ok(())

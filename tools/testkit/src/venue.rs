@@ -4,6 +4,7 @@
 
 use crate::child::WithDeadline;
 use lockstep_api::config::{HashCost, hash_password};
+use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_runtime::signals;
 use lockstep_wire::soup::{CredentialError, Login, Password};
 use std::fmt::Write as _;
@@ -72,6 +73,10 @@ pub struct VenueOptions {
     pub bounds: String,
     /// More lines for `[network]`.
     pub network: String,
+    /// Enables the feed, with these further lines for `[feed]`.
+    pub feed: Option<String>,
+    /// `feed.listen`. [`VenueProcess::feed`] has the bound address.
+    pub feed_listen: String,
     pub allow_volatile: bool,
     pub segment_bytes: u64,
     pub log_buffer_bytes: u64,
@@ -95,6 +100,8 @@ impl Default for VenueOptions {
             price_levels_max: 1 << 18,
             bounds: String::new(),
             network: String::new(),
+            feed: None,
+            feed_listen: "127.0.0.1:0".to_owned(),
             allow_volatile: false,
             segment_bytes: 8 << 20,
             log_buffer_bytes: 4 << 20,
@@ -216,6 +223,13 @@ impl VenueDir {
             bounds = plan.bounds,
             more = plan.more,
         );
+        if let Some(feed) = &plan.feed {
+            let _ = write!(
+                text,
+                "\n[feed]\nlisten = \"{}\"\n{feed}\n",
+                plan.feed_listen
+            );
+        }
         for session in 1..=plan.sessions {
             let _ = write!(
                 text,
@@ -405,6 +419,40 @@ impl VenueProcess {
 
     pub fn id(&self) -> u32 {
         self.child.id()
+    }
+
+    /// The address of the TCP feed, once the venue listens. `None` if the feed is off.
+    pub fn feed(&self) -> Option<SocketAddr> {
+        self.feed_address("on")
+    }
+
+    /// The address for drop copy, once the venue listens. `None` without `feed.drop_copy_listen`.
+    pub fn drop_copy(&self) -> Option<SocketAddr> {
+        self.feed_address("drop-copy")
+    }
+
+    /// The address after `word` in the line `feed on ADDRESS …`.
+    fn feed_address(&self, word: &str) -> Option<SocketAddr> {
+        let lines = lock(&self.lines);
+        let line = lines.iter().find(|line| line.starts_with("feed on "))?;
+        line.split(' ')
+            .skip_while(|it| *it != word)
+            .nth(1)?
+            .parse()
+            .ok()
+    }
+
+    /// Waits until the feed accepts subscribers.
+    pub fn wait_feed_live(&self, directory: &VenueDir) -> Result<(), VenueError> {
+        let until = Instant::now() + START_MAX;
+        while !read_counter(&directory.counters(), CounterId::FeedLive).is_ok_and(|live| live == 1)
+        {
+            if Instant::now() >= until {
+                return Err(self.timed_out("publish", START_MAX));
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        Ok(())
     }
 
     /// The child's standard output so far.

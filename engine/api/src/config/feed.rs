@@ -1,14 +1,14 @@
 //! The `[feed]` section.
 
 use super::proxies::AddressRange;
-use super::units::{Bytes, Unit};
 use super::validate;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 /// Live market data and drop copy ([market-data.md](market-data.md)). Without this section the node publishes nothing.
-/// With it, the node keeps one more copy of the state in memory.
+/// With it, the node keeps one more copy of the state in memory. The publisher restarts from a snapshot, so enable
+/// `[snapshot]` too.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct FeedConfig {
@@ -32,9 +32,6 @@ pub struct FeedConfig {
     /// Time to live of multicast datagrams: 0 stays on this host, 1 on the local network.
     #[serde(default = "defaults::multicast_ttl")]
     pub multicast_ttl: u8,
-    /// Maximum UDP payload of a datagram, 512 to 8972 bytes: the smallest MTU on the path, less 28.
-    #[serde(default = "defaults::datagram_bytes_max", with = "Bytes")]
-    pub datagram_bytes_max: u32,
     /// Listen address for drop copy over SoupBinTCP ([drop-copy.md](drop-copy.md)). By default this node serves none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drop_copy_listen: Option<SocketAddr>,
@@ -53,7 +50,6 @@ impl FeedConfig {
             multicast: None,
             multicast_interface: None,
             multicast_ttl: defaults::multicast_ttl(),
-            datagram_bytes_max: defaults::datagram_bytes_max(),
             drop_copy_listen: None,
             connections_max: defaults::connections_max(),
         }
@@ -78,11 +74,6 @@ impl FeedConfig {
             taken.push((key, address));
         }
         validate::range("feed.connections_max", self.connections_max, 1..=4096)?;
-        validate::range(
-            "feed.datagram_bytes_max",
-            self.datagram_bytes_max,
-            512..=8972,
-        )?;
         self.check_multicast()
     }
 
@@ -115,10 +106,6 @@ fn overlaps(a: SocketAddr, b: SocketAddr) -> bool {
 mod defaults {
     pub fn multicast_ttl() -> u8 {
         1
-    }
-    /// Leaves space for a tunnel's headers within an MTU of 1,500.
-    pub fn datagram_bytes_max() -> u32 {
-        1400
     }
     pub fn connections_max() -> u32 {
         128
@@ -165,7 +152,6 @@ mod tests {
                 "requires feed.multicast;",
             ),
             ("multicast_interface = \"0.0.0.0\"", "one NIC"),
-            ("datagram_bytes_max = 100", "must be 512 to 8972"),
             ("connections_max = 0", "must be 1 to 4096"),
         ] {
             let why = parse(&format!("listen = \"127.0.0.1:9100\"\n{keys}")).unwrap_err();

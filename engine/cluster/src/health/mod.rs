@@ -2,5 +2,6 @@
 
 pub mod check;
 pub mod cluster_time;
+pub mod feed;
 pub mod monitor;
 pub mod peer_reports;

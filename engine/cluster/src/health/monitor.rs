@@ -4,6 +4,7 @@
 
 use super::check::{HealthCheck, Sample};
 use super::cluster_time::ClusterTime;
+use super::feed::FeedComparison;
 use super::peer_reports::{PeerReports, Verdict};
 use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
@@ -16,6 +17,7 @@ use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{Health, Membership, NodeId, Restriction};
 use lockstep_runtime::agent::Now;
+use lockstep_runtime::counters::Counter;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use std::sync::Arc;
@@ -43,6 +45,7 @@ const WARNING_PERIOD_NS: u64 = 30_000 * MS;
 pub struct HealthMonitor {
     node: NodeId,
     pub peer_reports: PeerReports,
+    pub feed: FeedComparison,
     pub time: ClusterTime,
     health_check: HealthCheck,
     digests: Arc<DigestHistory>,
@@ -90,6 +93,7 @@ pub struct MonitorParts {
     pub election_timeout_ns: u64,
     pub time: ClusterTime,
     pub digests: Arc<DigestHistory>,
+    pub feed_mismatches: Counter,
     pub status: Arc<Status>,
     pub platform: SharedPlatform,
 }
@@ -98,6 +102,7 @@ impl HealthMonitor {
     pub fn new(parts: MonitorParts, now: Now) -> Self {
         Self {
             node: parts.node,
+            feed: FeedComparison::new(parts.node, &parts.peer_reports, parts.feed_mismatches),
             peer_reports: PeerReports::new(parts.peer_reports.into_iter()),
             time: parts.time,
             health_check: HealthCheck::new(parts.election_timeout_ns, now.monotonic_ns),
@@ -130,6 +135,7 @@ impl HealthMonitor {
         match *reported {
             PeerEvent::Connection(node) => {
                 self.peer_reports.reset_peer(node);
+                self.feed.reset_peer(node);
                 self.time.reset_peer(node);
                 // Send this node's reports to the peer immediately.
                 (self.digest_sent_index, self.position_sent_ns) = (0, 0);
@@ -153,6 +159,9 @@ impl HealthMonitor {
                 self.peer_reports.handle_state(from, state);
                 // Check immediately, because a new leader waits for this digest.
                 self.checked_ns = 0;
+            }
+            PeerEvent::Control(from, ControlMessage::FeedChecksum(checksum)) => {
+                self.feed.handle_checksum(from, checksum)
             }
             PeerEvent::Control(from, ControlMessage::Unreached(nodes)) => {
                 self.peer_reports.handle_unreached(from, nodes)
@@ -238,6 +247,10 @@ impl HealthMonitor {
             self.status.permit_held();
         }
         self.check_divergence(voters)?;
+        self.feed.check(&self.status.feed);
+        self.status
+            .feed
+            .set_leader_index(self.leader_index(log, applied));
         let (published, durable) = log.positions();
         let is_start_stored = self.is_start_stored(now, log.raft.membership());
         if is_start_stored {
@@ -280,6 +293,17 @@ impl HealthMonitor {
             log.raft.set_health(health);
         }
         Ok(())
+    }
+
+    /// The last batch that the leader has applied. `None` unless it works: a new one must have taken over, and one that has
+    /// lost its quorum steps down within two election timeouts.
+    fn leader_index(&self, log: &ReplicatedLog, applied: u64) -> Option<u64> {
+        let leader = log.raft.leader().filter(|_| !log.raft.is_leader_silent())?;
+        if leader == self.node {
+            return self.status.is_serving().then_some(applied);
+        }
+        let report = self.peer_reports.iter().find(|peer| peer.node == leader)?;
+        Some(report.state?.index)
     }
 
     #[cold]
@@ -392,6 +416,7 @@ impl HealthMonitor {
                 }))
             });
         }
+        self.feed.send(now_ns, &self.status.feed, peers, to);
         let term = log.raft.term().0;
         if term != self.term && log.raft.leader().is_some() {
             (self.term, self.term_ns) = (term, now_ns);
@@ -409,7 +434,11 @@ impl HealthMonitor {
         }
         (self.digest_sent_ns, self.digest_sent_index) = (now_ns, applied);
         let (peer_reports, digests) = (&mut self.peer_reports, &self.digests);
-        peers.send_control(to, |node| peer_reports.state_for(node, digests, applied));
+        peers.send_control(to, |node| {
+            peer_reports
+                .state_for(node, digests, applied)
+                .map(ControlMessage::State)
+        });
     }
 
     /// Returns true periodically while this node has no leader. It then warns if it is also connected to no peer.

@@ -3,7 +3,7 @@
 //! Every node sends its digests to every peer. A digest covers all events since the beginning of
 //! the log, so two states that diverge stay different. A node that diverges from a quorum halts.
 
-use crate::protocol::control::{ControlMessage, LogReport, StateDigest};
+use crate::protocol::control::{LogReport, StateDigest};
 use lockstep_journal::directory::NodeIds;
 use lockstep_journal::state_sync::TransferProgress;
 use lockstep_pipeline::digests::DigestHistory;
@@ -189,7 +189,7 @@ impl PeerReports {
         node: NodeId,
         digests: &DigestHistory,
         applied: u64,
-    ) -> Option<ControlMessage> {
+    ) -> Option<StateDigest> {
         let other = self.find(node)?;
         let mut index = applied;
         if other.is_searching() {
@@ -199,12 +199,12 @@ impl PeerReports {
                 index = applied;
             }
         }
-        Some(ControlMessage::State(StateDigest {
+        Some(StateDigest {
             index,
             digest: digests.get(index)?,
             same_index: other.same_index,
             other_index: other.other_index,
-        }))
+        })
     }
 
     /// Whether the search for the first diverging batch is in progress.
@@ -336,7 +336,7 @@ mod tests {
                     let message = sender
                         .peers
                         .state_for(node, &sender.digests, sender.applied);
-                    if let Some(ControlMessage::State(state)) = message {
+                    if let Some(state) = message {
                         let receiver = &mut machines[*to];
                         receiver.peers.handle_state(VOTERS[*from], state);
                         receiver.peers.compare(&receiver.digests, receiver.applied);

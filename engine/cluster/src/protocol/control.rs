@@ -32,6 +32,8 @@ pub enum ControlMessage {
     LogReport(LogReport),
     Clock(ClockReport),
     State(StateDigest),
+    /// Like [`Self::State`], for the checksum of the feed. It also shows that the sender publishes.
+    FeedChecksum(StateDigest),
     LoginMac(LoginMac),
     /// The sender's capabilities. The node id is 0: the connection identifies the sender.
     Report(ReportMember),
@@ -167,6 +169,21 @@ pub struct StateDigest {
     pub other_index: u64,
 }
 
+impl StateDigest {
+    fn numbers(self) -> [u64; 4] {
+        [self.index, self.digest, self.same_index, self.other_index]
+    }
+
+    fn of_numbers([index, digest, same_index, other_index, ..]: [u64; WORDS]) -> Self {
+        Self {
+            index,
+            digest,
+            same_index,
+            other_index,
+        }
+    }
+}
+
 /// Why a control message cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ControlError {
@@ -203,6 +220,7 @@ enum Kind {
     Audit = 155,
     Admin = 160,
     Damage = 170,
+    FeedChecksum = 180,
 }
 
 /// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
@@ -275,10 +293,8 @@ impl ControlMessage {
                 let numbers = [clock.host_ns, clock.cluster_ns.unwrap_or(0)];
                 Layout::of_numbers(Kind::Clock, &numbers).with(clock.leads.into(), 0)
             }
-            Self::State(s) => Layout::of_numbers(
-                Kind::State,
-                &[s.index, s.digest, s.same_index, s.other_index],
-            ),
+            Self::State(state) => Layout::of_numbers(Kind::State, &state.numbers()),
+            Self::FeedChecksum(state) => Layout::of_numbers(Kind::FeedChecksum, &state.numbers()),
             Self::LoginMac(login) => {
                 let body = LoginBody {
                     mac: login.mac,
@@ -392,15 +408,8 @@ impl ControlMessage {
                 cluster_ns: Some(words[1]).filter(|ns| *ns != 0),
                 leads: flags == 1,
             }),
-            Kind::State => {
-                let [index, digest, same_index, other_index, ..] = words;
-                Self::State(StateDigest {
-                    index,
-                    digest,
-                    same_index,
-                    other_index,
-                })
-            }
+            Kind::State => Self::State(StateDigest::of_numbers(words)),
+            Kind::FeedChecksum => Self::FeedChecksum(StateDigest::of_numbers(words)),
             Kind::Login => {
                 let body: LoginBody = transmute!(body);
                 Self::LoginMac(LoginMac {
@@ -583,7 +592,8 @@ mod tests {
 
     #[test]
     fn control_messages_round_trip() {
-        for control in messages() {
+        let feed = ControlMessage::FeedChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0]));
+        for control in messages().into_iter().chain([feed]) {
             let bytes = control.encode();
             assert_eq!(ControlMessage::decode(&bytes), Ok(control));
             for at in 0..bytes.len() {

@@ -239,6 +239,7 @@ impl<D: Driver> Replica<D> {
                 },
                 segment_bytes: self.membership.meta.segment_data_length,
                 is_drill: self.peers.is_drill,
+                feed_suspects: self.health.feed.suspects(&self.host.status.feed),
                 damage: [
                     &self.repairs.reports[..],
                     &[(self.node, self.damage_report())],

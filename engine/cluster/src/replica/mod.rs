@@ -99,6 +99,7 @@ impl<D: Driver> Replica<D> {
             election_timeout_ns: config.election_timeout_ns,
             time: parts.time,
             digests: parts.digests,
+            feed_mismatches: parts.counters.feed_mismatches.clone(),
             status: Arc::clone(&host.status),
             platform: Arc::clone(&host.platform),
         };
@@ -309,6 +310,10 @@ impl<D: Driver> Consensus for Replica<D> {
         // read last: nothing stands between an acknowledgement and the commit.
         if std::mem::take(&mut self.has_appended) {
             self.send();
+        }
+        // This is one duty cycle after the commit, so that the clients' acknowledgements leave first.
+        for node in self.health.feed.publishers() {
+            self.log.raft.send_commit_to(*node);
         }
         self.handle_peer_events()?;
         if self.health.is_due(now) {

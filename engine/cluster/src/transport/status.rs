@@ -35,6 +35,7 @@ pub struct LinkStatus {
 pub struct LinkCounters {
     pub up: Counter,
     pub refused: Counter,
+    pub feed_mismatches: Counter,
     pub standbys: StandbyCounters,
 }
 
@@ -51,6 +52,7 @@ impl LinkCounters {
         Self {
             up: counters.counter(CounterId::PeersConnected),
             refused: counters.counter(CounterId::PeerRejections),
+            feed_mismatches: counters.counter(CounterId::FeedMismatches),
             standbys: StandbyCounters {
                 ready: counters.counter(CounterId::StandbysReady),
                 lag_records: counters.counter(CounterId::StandbyLagRecords),

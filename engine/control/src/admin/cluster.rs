@@ -488,6 +488,9 @@ fn member_view(
             view.problems.push(MemberView::DAMAGED_FILES.to_owned());
         }
     }
+    if status.feed_suspects.contains(&node) {
+        view.problems.push(MemberView::FEED_DIFFERS.to_owned());
+    }
     if node == consensus.node {
         view.accepted_keys = names(status.keys);
         (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));

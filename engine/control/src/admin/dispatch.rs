@@ -292,6 +292,10 @@ impl CommandContext {
             clock_ahead_ns: self.clock_ahead_ns(),
             log_lines_lost: event_log::lost(),
             day: self.day_view(&summary.day),
+            feed: self.config.feed.as_ref().and_then(|config| {
+                let (status, now_ns) = (&self.status, self.platform.monotonic_ns());
+                status.feed.view(config, status.commit_index().0, now_ns)
+            }),
         })
     }
 

@@ -28,11 +28,15 @@ use lockstep_order_entry::{
 };
 use lockstep_pipeline::consensus_agent::ConsensusParts;
 use lockstep_pipeline::digests::DigestHistory;
+use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::pages::StatePages;
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::queries::{QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
+use lockstep_publisher::publisher::{Log, MulticastSocket, PublisherAgent, PublisherParts};
+use lockstep_publisher::shared::Shared;
+use lockstep_publisher::store::FeedStore;
 use lockstep_raft::NodeId;
 use lockstep_runtime::agent::{Agent, Stop};
 use lockstep_runtime::counters::Counters;
@@ -46,6 +50,7 @@ use lockstep_runtime::task::Steps;
 use lockstep_runtime::worker::Worker;
 use lockstep_storage::archiver::{ArchiverParts, ArchiverWorker};
 use lockstep_storage::backup::BackupWorker;
+use lockstep_storage::drill::Drill;
 use lockstep_storage::recovery::{Recovered, ReplicaLog};
 use lockstep_storage::repair::{RepairParts, RepairWorker};
 use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
@@ -268,6 +273,63 @@ impl<'a> Builder<'a> {
         .scrubbing(pages)
         .with_capacity(self.platform.capacity());
         self.add_agent(AgentName::Snapshot, agent);
+    }
+
+    /// Adds the agents of `[feed]`. `data` is the data directory.
+    pub fn add_feed<S: Storage, N: Network + 'static>(
+        &mut self,
+        log: &LogAccess<S>,
+        data: &S,
+        parts: &Parts<N>,
+    ) -> Result<(), Fatal> {
+        let Some(config) = &self.config.feed else {
+            return Ok(());
+        };
+        if Drill::read(&log.storage)
+            .map_err(|e| storage_fatal(&e))?
+            .is_some()
+        {
+            // With production's file, it would multicast other messages under production's numbers.
+            (parts.report)("feed: off, because this journal is a drill");
+            return Ok(());
+        }
+        let mut agents = self.config.threads.iter().flat_map(|thread| &thread.agents);
+        assert!(
+            agents.any(|name| *name == AgentName::Publisher),
+            "call Config::add_default_threads after setting the feed"
+        );
+        if !self.has_snapshots() {
+            (parts.report)(
+                "feed: without [snapshot], each start derives the feed from the whole log; set snapshot.every",
+            );
+        }
+        let wakers = &self.status.wakers;
+        let shared = Arc::new(Shared::new(
+            wakers.of(AgentName::Publisher),
+            wakers.of(AgentName::FeedServer),
+        ));
+        let store = FeedStore::new(
+            data,
+            self.platform.boot_id().map_err(setup_fatal("boot id"))?,
+        );
+        let publisher = PublisherParts {
+            log: Log {
+                journal: log.storage.clone(),
+                meta: log.meta,
+                buffer: Arc::clone(&log.buffer),
+            },
+            store,
+            shared: Arc::clone(&shared),
+            status: Arc::clone(&self.status),
+            platform: Arc::clone(&self.platform),
+            is_clustered: self.config.cluster.is_enabled(),
+        };
+        let multicast = MulticastSocket::bind(config, &parts.network)?;
+        self.add_agent(
+            AgentName::Publisher,
+            PublisherAgent::new(publisher, multicast, self.counters),
+        );
+        Ok(())
     }
 
     fn has_snapshots(&self) -> bool {

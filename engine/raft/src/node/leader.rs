@@ -15,6 +15,8 @@ use thiserror::Error;
 /// The maximum number of unacknowledged batches in flight to a follower. This limits the bandwidth
 /// that a slow follower can use.
 const UNACKNOWLEDGED_BATCHES_MAX: u64 = 4096;
+/// A peer that lags by more batches gets the commit index only with appends and at ticks, because it is late anyway.
+const PROMPT_COMMIT_LAG_MAX: u64 = 64;
 /// An unhealthy leader retries a leadership transfer after this many election timeouts, because
 /// each attempt stops the sequencer.
 const TRANSFER_RETRY_TIMEOUTS: u64 = 20;
@@ -384,16 +386,32 @@ impl RaftNode {
         let commit = self.raft.raft_log.committed;
         for at in 0..self.peers.len() {
             let peer = &self.peers[at];
-            if peer.commit_sent >= commit || peer.buffered <= peer.commit_sent {
-                continue;
+            if peer.commit_sent < commit && peer.buffered > peer.commit_sent {
+                self.send_commit_probe(at);
             }
-            let progress = self.raft.prs().get(peer.node.0);
-            if let Some(sent) = progress
-                .filter(|p| p.state == ProgressState::Replicate)
-                .map(|p| p.next_idx - 1)
-            {
-                self.send_probe(at, sent);
-            }
+        }
+    }
+
+    /// Sends a new commit index to `node` now instead of at the next tick, even if it has not acknowledged those batches yet.
+    /// Does nothing unless this node leads.
+    pub fn send_commit_to(&mut self, node: NodeId) {
+        let commit = self.raft.raft_log.committed;
+        let is_due = |peer: &Peer| {
+            peer.node == node
+                && peer.commit_sent < commit
+                && commit <= peer.buffered + PROMPT_COMMIT_LAG_MAX
+        };
+        if self.is_leader()
+            && let Some(at) = self.peers.iter().position(is_due)
+        {
+            self.send_commit_probe(at);
+        }
+    }
+
+    fn send_commit_probe(&mut self, at: usize) {
+        let progress = self.raft.prs().get(self.peers[at].node.0);
+        if let Some(progress) = progress.filter(|p| p.state == ProgressState::Replicate) {
+            self.send_probe(at, progress.next_idx - 1);
         }
     }
 

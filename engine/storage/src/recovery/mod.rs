@@ -46,6 +46,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Recovered<S: Storage = DirectStorage> {
     pub machine: StateMachine,
+    /// The data directory.
+    pub data: S,
     pub log: OpenLog<S>,
     pub streams: DayStreams<S>,
     pub reader: DayReaders<S>,
@@ -401,6 +403,7 @@ pub fn try_recover<S: Storage>(
     report(&described(&log.buffer, config.journal.log_buffer_bytes));
     Ok(Recovered {
         machine,
+        data: data.clone(),
         log,
         streams,
         reader,

@@ -14,7 +14,7 @@ mod sink;
 mod trial;
 
 pub use agent::{SnapshotAgent, SnapshotRequest};
-pub(super) use backoff::Backoff;
+pub use backoff::Backoff;
 pub use content::{
     FEED_TAG, LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest,
     read_checkpoint, save,

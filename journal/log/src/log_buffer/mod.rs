@@ -9,6 +9,7 @@ mod error;
 mod follower;
 mod head;
 mod layout;
+mod lossy;
 mod mapping;
 mod observed;
 mod owner;
@@ -22,6 +23,7 @@ pub use error::LogBufferError;
 pub use follower::{FollowError, Follower, TruncateError};
 pub use head::ResumeError;
 pub use layout::{CONSUMERS_MAX, Identity};
+pub use lossy::{LossyReader, Overrun};
 pub use observed::{ObservedLogBuffer, list};
 pub use owner::Owner;
 pub use pages::RingMemory;
@@ -88,7 +90,7 @@ pub struct LogBuffer {
     truncation: Truncation,
     consumers_taken: AtomicUsize,
     /// Holds the lock on the file until the last handle is gone.
-    _file: File,
+    file: File,
 }
 
 impl LogBuffer {
@@ -170,7 +172,7 @@ impl LogBuffer {
             })),
             truncation: Truncation::default(),
             consumers_taken: AtomicUsize::new(0),
-            _file: file,
+            file,
         }))
     }
 

@@ -8,8 +8,9 @@ pub mod site;
 
 use crate::journal::{fields, readable};
 use lockstep_api::admin::protocol::{
-    Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FirmView, InstrumentView,
-    LevelView, OrderView, RecordOutcome, Reply, SessionView, StatusView, TransferView,
+    Applied, BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView,
+    FirmView, InstrumentView, LevelView, OrderView, RecordOutcome, Reply, SessionView, StatusView,
+    TransferView,
 };
 use lockstep_record::command::SetInstrumentState;
 use lockstep_record::{Record, Scale};
@@ -85,6 +86,7 @@ fn status(s: &StatusView) -> String {
         ),
         ("instruments", instruments_line(s)),
         ("order entry", entry_line(s)),
+        ("feed", s.feed.as_ref().map_or("off".to_owned(), feed_line)),
         ("disk", disk_line(s)),
         ("grace", detail::period(s.grace_ns)),
         ("clock", clock_line(s.clock_ahead_ns)),
@@ -97,6 +99,31 @@ fn status(s: &StatusView) -> String {
         ),
         ("log lines lost", s.log_lines_lost.to_string()),
     ])
+}
+
+fn feed_line(feed: &FeedView) -> String {
+    let state = match feed.state {
+        FeedState::Live => "live",
+        FeedState::CatchingUp => "NOT LIVE (catching up)",
+        FeedState::NoLeader => "NOT LIVE (no leader)",
+        FeedState::Failed => "NOT LIVE (failed, see the event log)",
+        FeedState::Suppressed => "NOT LIVE (suppressed, see the event log)",
+    };
+    let mut line = format!("{state} on {}", feed.listen);
+    for (name, address) in [
+        ("multicast", &feed.multicast),
+        ("drop copy", &feed.drop_copy_listen),
+    ] {
+        line.extend(address.iter().map(|address| format!(", {name} {address}")));
+    }
+    format!(
+        "{line}; session {}, {} messages, checksum {} at index {}, lag {} batches",
+        feed.session_name.as_deref().unwrap_or("none"),
+        feed.messages,
+        feed.checksum,
+        feed.index,
+        feed.lag_batches
+    )
 }
 
 fn clock_line(ahead_ns: u64) -> String {

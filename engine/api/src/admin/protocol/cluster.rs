@@ -420,7 +420,7 @@ pub struct MemberView {
     pub last_contact_ms: Option<u64>,
     /// Failed health checks, such as `engine lagging`, `disk failing`, `client interface down`, `no progress`, `clock skew`,
     /// `no cluster time`, `catching up`, `waiting for peers`,
-    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files` or `behind the leader's oldest batch`.
+    /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `feed differs` or `behind the leader's oldest batch`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
     /// The files that it has repaired since its start.
@@ -460,6 +460,8 @@ impl MemberView {
     pub const BEHIND_RETENTION: &str = "behind the leader's oldest batch";
     /// The node has files that it has not repaired yet.
     pub const DAMAGED_FILES: &str = "damaged files";
+    /// The node's market data differs from another node's, and no majority shows that it is right.
+    pub const FEED_DIFFERS: &str = "feed differs";
 }
 
 /// The event digest that a node last reported.

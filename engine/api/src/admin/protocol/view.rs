@@ -49,6 +49,47 @@ pub struct StatusView {
     /// Lines of the event log that could not be written since the start.
     pub log_lines_lost: u64,
     pub day: DayView,
+    /// Absent if this node publishes no market data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feed: Option<FeedView>,
+}
+
+/// This node's market data and drop copy.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+pub struct FeedView {
+    pub state: FeedState,
+    /// The bound address for ITCH, GLIMPSE and reference data.
+    pub listen: String,
+    /// The multicast group, if there is one.
+    pub multicast: Option<String>,
+    /// The bound address for drop copy, if there is one.
+    pub drop_copy_listen: Option<String>,
+    /// The current or last trading session. Absent before the first.
+    pub session_name: Option<String>,
+    /// Number of the last ITCH message in that session.
+    pub messages: u64,
+    /// Index of the last batch that the publisher has applied.
+    pub index: u64,
+    /// Batches that this node has committed and not published yet.
+    pub lag_batches: u64,
+    /// Checksum of all streams after `index`, in hexadecimal. It is equal on all nodes at that index.
+    pub checksum: String,
+}
+
+/// Whether the feed is current. Unless it is `live`, the node refuses subscribers and sends no heartbeats.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum FeedState {
+    Live,
+    /// The publisher is starting, or more than a second behind the leader.
+    #[default]
+    CatchingUp,
+    /// The node has no working leader.
+    NoLeader,
+    /// The publisher has failed and will retry. The node's event log has the reason.
+    Failed,
+    /// The node is fenced, or its state or its feed differs from its peers'.
+    Suppressed,
 }
 
 /// A requested snapshot.

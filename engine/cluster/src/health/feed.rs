@@ -1,0 +1,128 @@
+//! Compares the checksum of this node's feed with those of the other publishing nodes, in the same way as state digests.
+//!
+//! A mismatch never affects trading. A node stops publishing if most publishing nodes differ from it. Without such a
+//! majority all continue, because nothing shows which one is right.
+
+use super::peer_reports::{PeerReports, Verdict};
+use crate::protocol::control::{ControlMessage, StateDigest};
+use crate::transport::Peers;
+use lockstep_net::Connections;
+use lockstep_pipeline::feed_status::FeedStatus;
+use lockstep_raft::NodeId;
+use lockstep_runtime::counters::Counter;
+
+/// The minimum interval between two checksums to the same peer.
+const SEND_NS: u64 = 100_000_000;
+
+#[derive(Debug)]
+pub struct FeedComparison {
+    node: NodeId,
+    reports: PeerReports,
+    /// The peers that have sent a checksum on their current connection.
+    publishers: Vec<NodeId>,
+    /// Those whose feed differs from this node's.
+    differing: Vec<NodeId>,
+    verdict: Verdict,
+    sent_index: u64,
+    due_ns: u64,
+    mismatches: Counter,
+}
+
+impl FeedComparison {
+    pub fn new(node: NodeId, peers: &[NodeId], mismatches: Counter) -> Self {
+        Self {
+            node,
+            reports: PeerReports::new(peers.iter().copied()),
+            publishers: Vec::new(),
+            differing: Vec::new(),
+            verdict: Verdict::Same,
+            sent_index: 0,
+            due_ns: 0,
+            mismatches,
+        }
+    }
+
+    /// The connected peers that publish the feed.
+    #[inline]
+    pub fn publishers(&self) -> &[NodeId] {
+        &self.publishers
+    }
+
+    /// Handles a connection that was established or lost.
+    pub fn reset_peer(&mut self, node: NodeId) {
+        self.reports.reset_peer(node);
+        self.publishers.retain(|known| *known != node);
+        self.differing.retain(|known| *known != node);
+        (self.verdict, self.sent_index) = (Verdict::Same, 0);
+    }
+
+    pub fn handle_checksum(&mut self, from: NodeId, checksum: StateDigest) {
+        if !self.publishers.contains(&from) {
+            self.publishers.push(from);
+        }
+        self.reports.handle_state(from, checksum);
+    }
+
+    /// Compares the received checksums, as far as the publisher has come.
+    pub fn check(&mut self, feed: &FeedStatus) {
+        if self.publishers.is_empty() {
+            return;
+        }
+        self.reports.compare(&feed.checksums, feed.index());
+        for peer in self.reports.iter().filter(|peer| peer.other_index != 0) {
+            if !self.differing.contains(&peer.node) {
+                self.differing.push(peer.node);
+                self.mismatches.add(1);
+                // The peer may be unable to compare, because it no longer has that checksum.
+                self.sent_index = 0;
+                tracing::error!(
+                    node = %peer.node,
+                    same = peer.same_index,
+                    other = peer.other_index,
+                    "feed: a peer's market data differs from this node's after batch `other`. Trading continues \
+                     (docs/market-data.md, \"Feeds differ\")"
+                );
+            }
+        }
+        if self.differing.is_empty() {
+            return;
+        }
+        self.verdict = self
+            .reports
+            .verdict(&[&self.publishers[..], &[self.node]].concat());
+        if self.verdict == Verdict::InMinority && !feed.is_outvoted() {
+            feed.set_outvoted();
+            tracing::error!(
+                "feed: most publishing nodes differ from this one; it publishes nothing until it is restarted"
+            );
+        }
+    }
+
+    /// Sends the newest checksum if it is due. A node without a feed has none.
+    pub fn send(
+        &mut self,
+        now_ns: u64,
+        feed: &FeedStatus,
+        peers: &mut Peers,
+        to: &mut Connections,
+    ) {
+        let index = feed.index();
+        if now_ns < self.due_ns || index == self.sent_index && !self.reports.is_searching() {
+            return;
+        }
+        (self.due_ns, self.sent_index) = (now_ns + SEND_NS, index);
+        peers.send_control(to, |node| {
+            let checksum = self.reports.state_for(node, &feed.checksums, index);
+            checksum.map(ControlMessage::FeedChecksum)
+        });
+    }
+
+    /// The nodes whose feed may be wrong, as far as this node can determine.
+    pub fn suspects(&self, feed: &FeedStatus) -> Vec<NodeId> {
+        match self.verdict {
+            _ if feed.is_outvoted() => vec![self.node],
+            Verdict::Undecided => [&self.differing[..], &[self.node]].concat(),
+            _ => self.differing.clone(),
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! The publisher's own state machine and feed, from one resume to the next failure.
+
+use super::multicast::Multicast;
+use super::source::Source;
+use super::{PublisherParts, failure};
+use crate::shared::{Snapshot, SnapshotKind};
+use crate::store::{Resumed, StoreWriter};
+use lockstep_core::StateMachine;
+use lockstep_feed::{Checkpoint, Feed, FeedDay, Output, StreamId};
+use lockstep_journal::storage::Storage;
+use lockstep_pipeline::poison::{Exclusions, read_skips};
+use lockstep_record::Sequence;
+use lockstep_runtime::counters::Counter;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_storage::replay::Replayer;
+
+/// A duty cycle ends after this many batches or records. The store and the last datagram are flushed at its end.
+const BATCHES_MAX: usize = 256;
+const RECORDS_MAX: u64 = 4096;
+
+/// Batches whose messages are not multicast.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Muted {
+    /// Up to this one, they were due before the publisher resumed.
+    pub index: u64,
+    /// Those with an earlier timestamp.
+    pub before_ns: u64,
+}
+
+#[derive(Debug)]
+struct Outputs<S: Storage> {
+    store: StoreWriter<S>,
+    multicast: Option<Multicast>,
+}
+
+impl<S: Storage> Output for Outputs<S> {
+    fn begin_day(&mut self, day: &FeedDay) {
+        self.multicast.iter_mut().for_each(|it| it.begin_day(day));
+        self.store.begin_day(day);
+    }
+
+    #[inline]
+    fn message(&mut self, stream: StreamId, number: u64, message: &[u8]) {
+        if let (StreamId::ITCH, Some(multicast)) = (stream, &mut self.multicast) {
+            multicast.push(message);
+        }
+        self.store.message(stream, number, message);
+    }
+
+    fn end_session(&mut self) {
+        self.multicast.iter_mut().for_each(Multicast::end_session);
+        self.store.end_session();
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Follower<S: Storage> {
+    source: Source<S>,
+    replayer: Replayer,
+    feed: Feed<Outputs<S>>,
+    /// The poison record before which the engine held when the skips were read. It may have skipped it since.
+    held: Option<Sequence>,
+}
+
+impl<S: Storage> Follower<S> {
+    /// Blocks while it loads a snapshot. It takes `multicast` only if it succeeds.
+    pub fn resume(
+        parts: &PublisherParts<S>,
+        multicast: &mut Option<Multicast>,
+        segment_batches: Counter,
+    ) -> Result<Self, Fatal> {
+        let log = &parts.log;
+        // The engine stores a skip before it ends its hold, so this order cannot miss one.
+        let held = parts.status.held();
+        let skips = skips(&log.journal)?;
+        let resumed = parts
+            .store
+            .resume(&log.journal, &log.meta, parts.platform.capacity());
+        let Resumed {
+            machine,
+            checkpoint,
+            tail,
+            writer,
+        } = resumed.map_err(failure)?;
+        multicast.iter_mut().for_each(|it| it.resume(&checkpoint));
+        let outputs = Outputs {
+            store: writer,
+            multicast: multicast.take(),
+        };
+        Ok(Self {
+            source: Source::new(log.clone(), tail, segment_batches),
+            feed: Feed::resume(&machine, checkpoint, outputs),
+            replayer: Replayer::after_snapshot(machine)
+                .clustered(parts.is_clustered)
+                .excluding(skips),
+            held,
+        })
+    }
+
+    /// Closes the store.
+    pub fn into_multicast(self) -> Option<Multicast> {
+        self.feed.into_output().multicast
+    }
+
+    /// The last applied batch.
+    pub fn index(&self) -> u64 {
+        self.source.tail().index
+    }
+
+    pub fn machine(&self) -> &StateMachine {
+        &self.replayer.machine
+    }
+
+    pub fn checkpoint(&self) -> &Checkpoint {
+        self.feed.checkpoint()
+    }
+
+    pub fn multicast(&mut self) -> Option<&mut Multicast> {
+        self.feed.output_mut().multicast.as_mut()
+    }
+
+    /// Applies some of the batches that the engine has applied. Returns how many.
+    pub fn follow(&mut self, parts: &PublisherParts<S>, muted: Muted) -> Result<usize, Fatal> {
+        let Self {
+            source,
+            replayer,
+            feed,
+            held,
+        } = self;
+        let (engine, mut batches) = (parts.status.applied(), 0);
+        let until = engine.index.0.max(parts.status.applied_index().0);
+        let sequence_max = source.tail().next_sequence + RECORDS_MAX;
+        while batches < BATCHES_MAX && source.tail().next_sequence < sequence_max {
+            let is_applied = source.next(until, |batch| {
+                let header = &batch.header;
+                if held
+                    .take_if(|held| held.0 < header.next_sequence())
+                    .is_some()
+                {
+                    replayer.set_exclusions(skips(&parts.log.journal)?);
+                }
+                if let Some(multicast) = &mut feed.output_mut().multicast {
+                    multicast.set_muted(
+                        header.index <= muted.index || header.timestamp < muted.before_ns,
+                    );
+                }
+                feed.batch(header.timestamp);
+                replayer.apply_for(batch, &mut *feed)?;
+                feed.batch_applied(&replayer.machine);
+                if header.index == engine.index.0 && replayer.machine.digest() != engine.digest {
+                    let what = format!(
+                        "its state differs from the engine's after batch {}",
+                        header.index
+                    );
+                    return Err(Fatal::new(ExitCode::Diverged, what));
+                }
+                if parts.is_clustered {
+                    parts
+                        .status
+                        .feed
+                        .checksums
+                        .record(header.index, feed.checkpoint().checksum());
+                }
+                Ok(())
+            })?;
+            if !is_applied {
+                break;
+            }
+            batches += 1;
+        }
+        Ok(batches)
+    }
+
+    /// Sends and stores all messages so far. It also reports damage that a reader of the store has found.
+    pub fn flush(&mut self) -> Result<(), Fatal> {
+        let outputs = self.feed.output_mut();
+        outputs.multicast.iter_mut().for_each(Multicast::flush);
+        outputs.store.flush().map_err(failure)
+    }
+
+    /// Builds a snapshot of the state after the last batch.
+    pub fn snapshot(&self, kind: SnapshotKind) -> Snapshot {
+        let day = self.checkpoint().day;
+        let mut snapshot = Snapshot::new(day.map_or([b' '; 10], |day| day.session_name));
+        let write = |message: &[u8]| snapshot.push(message);
+        match kind {
+            SnapshotKind::Glimpse => self.feed.glimpse(self.machine(), write),
+            SnapshotKind::ReferenceData => self.feed.reference_data(self.machine(), write),
+        }
+        snapshot
+    }
+}
+
+/// An unresolved poison record needs no exclusion, because the publisher never passes the engine.
+fn skips<S: Storage>(journal: &S) -> Result<Exclusions, Fatal> {
+    Ok(Exclusions {
+        skips: read_skips(journal)?,
+        poison: None,
+    })
+}

@@ -13,6 +13,7 @@
 
 mod checkpoint;
 mod display;
+mod drop_copy;
 mod expired;
 pub mod ledger;
 mod publisher;
@@ -24,6 +25,7 @@ pub use scales::Scales;
 pub use streams::{Discard, Output, Streams};
 
 use crate::display::Displays;
+use crate::drop_copy::DropCopies;
 use crate::expired::Expired;
 use crate::ledger::{Ledger, LiveOrder, OrderKey, Touched};
 use crate::publisher::{Cross, Imbalance, Listed, Publisher, SystemCode, action};
@@ -75,6 +77,7 @@ pub struct Feed<O> {
     cross_match: Option<u64>,
     /// The last broken trade. Both sides get an event for it, but the feed reports it once.
     last_broken: u64,
+    drop_copies: DropCopies,
 }
 
 impl<O: Output> Feed<O> {
@@ -94,6 +97,7 @@ impl<O: Output> Feed<O> {
             starts_timeline: false,
             cross_match: None,
             last_broken: 0,
+            drop_copies: DropCopies::resume(machine),
         };
         feed.ledger.begin(machine);
         feed.displays.begin(machine, &feed.ledger);
@@ -136,10 +140,13 @@ impl<O: Output> Feed<O> {
     /// Begins a batch with this timestamp, in ns since the Unix epoch. Its events follow.
     pub fn batch(&mut self, timestamp: u64) {
         self.publisher.timestamp = timestamp;
+        self.drop_copies.batch(timestamp);
     }
 
     /// Ends a batch. `machine` must be the state after it.
     pub fn batch_applied(&mut self, machine: &StateMachine) {
+        self.drop_copies
+            .batch_applied(machine, &mut self.publisher.streams);
         self.settle();
         if std::mem::take(&mut self.redefined) {
             self.take_definitions(machine);
@@ -155,6 +162,7 @@ impl<O: Output> Feed<O> {
             return;
         };
         self.publisher.begin(&day);
+        self.drop_copies.begin_day(&mut self.publisher.streams);
         self.open = true;
         self.publisher.system(SystemCode::StartOfMessages);
         self.publisher.system(SystemCode::StartOfSystemHours);
@@ -183,6 +191,7 @@ impl<O: Output> Feed<O> {
             self.settle();
             codes.iter().for_each(|code| self.publisher.system(*code));
             if codes == CLOSE {
+                self.drop_copies.end_session(&mut self.publisher.streams);
                 self.publisher.streams.end_session();
             }
             self.open = false;
@@ -349,6 +358,7 @@ impl<O: Output> EventSink for Feed<O> {
 
     fn defined(&mut self, record: &Record<'_>) {
         self.ledger.defined(record);
+        self.drop_copies.defined(record);
         if let Some(retired) = record.body::<RetireInstrument>() {
             self.retire(InstrumentId(retired.instrument.to_native()));
         }
@@ -391,6 +401,8 @@ impl<O: Output> EventSink for Feed<O> {
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        self.drop_copies
+            .deliver(to.session, event, &mut self.publisher.streams);
         let event = event.plain();
         let touched = self.ledger.event(to, &event);
         if let Some(touched) = &touched {

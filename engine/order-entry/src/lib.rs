@@ -27,6 +27,7 @@ mod tests;
 pub use agent::{OrderEntryAgent, OrderEntrySetup};
 use lockstep_api::config::{LoginsConfig, SPARE_CONNECTIONS};
 use lockstep_storage::streams::StreamSource;
+pub use login_limits::{Allowance, LoginLimits};
 pub use network::{MemoryHost, Network, Sockets};
 pub use redirect::Redirector;
 
@@ -44,7 +45,6 @@ use lockstep_runtime::keyed_hash::KeyedHash;
 use lockstep_runtime::ring;
 use lockstep_storage::streams::StreamHistory;
 use lockstep_wire::soup::{Password, ServerSession, TimerAction, Timing, User};
-use login_limits::LoginLimits;
 use proxy::Prelude;
 use rate_limit::RateLimiter;
 use rolled::PastReads;

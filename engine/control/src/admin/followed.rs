@@ -22,6 +22,7 @@ impl Followed {
         let credentials = credentials.filter_map(|session| machine.credential(session.session));
         credentials.for_each(|credential| passwords.update(&credential));
         let followed = Self::of(machine);
+        passwords.set_copied(followed.sequence);
         (followed, passwords, followed.calendar(machine.calendar()))
     }
 

@@ -37,6 +37,7 @@ impl CommandContext {
             changed.iter().for_each(|it| self.passwords.update(it));
             next = after;
         }
+        self.passwords.set_copied(now.sequence);
         let calendar = now.calendar(calendar.as_ref());
         if *self.schedule.calendar() != calendar {
             self.schedule.set_config(calendar, self.venue_now_ns());

@@ -15,9 +15,12 @@ use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
 use lockstep_api::config::Secret;
+use lockstep_core::Access;
+use lockstep_record::Sequence;
 use lockstep_wire::soup::{Password, User};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use zeroize::Zeroizing;
 
@@ -36,7 +39,8 @@ pub struct Credential {
 impl Credential {
     /// Converts a credential of the state. `None` if the session cannot log in.
     fn of(logged: &lockstep_core::Credential) -> Option<Self> {
-        let password = logged.password.is_set().then(|| logged.password.expose())?;
+        let may_log_in = logged.password.is_set() && logged.access != Access::Suspended;
+        let password = may_log_in.then(|| logged.password.expose())?;
         Some(Self {
             user: User::new(str::from_utf8(&logged.user).ok()?.trim_end()).ok()?,
             session: logged.session.0,
@@ -48,9 +52,22 @@ impl Credential {
 }
 
 /// A copy of the state's credentials. The control worker updates it on every node, and the password workers read it. No
-/// agent takes the lock.
+/// agent of the order path takes the lock.
+///
+/// A handle finds only the users of one service: by default those of order entry. To it, any other user does not exist.
 #[derive(Clone, Debug, Default)]
-pub struct Passwords(Arc<Mutex<Table>>);
+pub struct Passwords {
+    tables: Arc<Tables>,
+    is_drop_copy: bool,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    order_entry: Mutex<Table>,
+    drop_copy: Mutex<Table>,
+    /// See [`Passwords::copied`].
+    copied: AtomicU64,
+}
 
 #[derive(Debug, Default)]
 struct Table {
@@ -88,10 +105,36 @@ impl Passwords {
 
     /// Replaces the credential of one session by that in the state.
     pub fn update(&self, logged: &lockstep_core::Credential) {
+        let mut table = self.table(logged.access != Access::OrderEntry);
         match Credential::of(logged) {
-            Some(credential) => self.lock().insert(credential),
-            None => self.lock().remove(logged.session.0),
+            Some(credential) => table.insert(credential),
+            None => table.remove(logged.session.0),
         }
+    }
+
+    /// A handle to the same copy that finds the drop copy users.
+    pub fn of_drop_copy(&self) -> Self {
+        Self {
+            tables: Arc::clone(&self.tables),
+            is_drop_copy: true,
+        }
+    }
+
+    /// The copy has all changes up to this record.
+    pub fn copied(&self) -> Sequence {
+        Sequence(self.tables.copied.load(Ordering::Acquire))
+    }
+
+    /// Call it after the updates up to this record.
+    pub fn set_copied(&self, sequence: Sequence) {
+        self.tables.copied.store(sequence.0, Ordering::Release);
+    }
+
+    /// Whether the user may still log in with the credential that has this [`Credential::sequence`].
+    pub fn is_current(&self, user: &User, sequence: u64) -> bool {
+        let table = self.lock();
+        let credential = table.by_user.get(user.padded());
+        credential.is_some_and(|credential| credential.sequence == sequence)
     }
 
     fn find(&self, user: &User) -> Option<Credential> {
@@ -99,7 +142,16 @@ impl Passwords {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(|e| e.into_inner())
+        self.table(self.is_drop_copy)
+    }
+
+    fn table(&self, is_drop_copy: bool) -> MutexGuard<'_, Table> {
+        let table = if is_drop_copy {
+            &self.tables.drop_copy
+        } else {
+            &self.tables.order_entry
+        };
+        table.lock().unwrap_or_else(|e| e.into_inner())
     }
 }
 

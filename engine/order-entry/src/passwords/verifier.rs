@@ -58,7 +58,7 @@ pub struct VerifierParts {
     pub connections_max: usize,
     /// Number of hash workers, at least one.
     pub hash_threads: usize,
-    /// Wakes the order entry thread, if it may park.
+    /// Wakes the thread that polls the verdicts, if it may park.
     pub waker: Option<Waker>,
 }
 

@@ -1,0 +1,300 @@
+//! The drop copy streams: one for each drop copy session, with the order events of the firms to which it is entitled
+//! (docs/drop-copy.md).
+//!
+//! An event identifies an order only by its user reference, so this module copies the live orders of those firms. It
+//! applies no trading rule. Without drop copy sessions it copies nothing, and an event costs one branch.
+//!
+//! **Invariant:** between batches the copies equal what [`DropCopies::resume`] reads from the state. Otherwise a node
+//! that restarts would send other bytes.
+
+mod directory;
+mod entitlements;
+mod report;
+
+use crate::{Output, Streams};
+use directory::Directory;
+use entitlements::{Entitlement, Entitlements};
+use lockstep_core::StateMachine;
+use lockstep_core::inspect::OrderView;
+use lockstep_record::command::DefineSession;
+use lockstep_record::event::{Broken, CancelReason, Event, Replaced, SystemEventCode, UserRef};
+use lockstep_record::{OrderReference, PartTag, Price, Record, SessionId, Side};
+use lockstep_wire::drop_copy::{Report, event};
+use report::{Order, Sender};
+use std::collections::HashMap;
+
+/// The drop copy part of the feed.
+#[derive(Debug, Default)]
+pub(crate) struct DropCopies {
+    /// `None` while no session has a stream.
+    active: Option<Box<Active>>,
+    /// True if the current batch has defined a drop copy session.
+    is_redefined: bool,
+    /// Of the current batch, in ns since the Unix epoch.
+    timestamp: u64,
+}
+
+impl DropCopies {
+    pub fn resume(machine: &StateMachine) -> Self {
+        Self {
+            active: Active::read(machine),
+            ..Self::default()
+        }
+    }
+
+    #[inline(always)]
+    pub fn batch(&mut self, timestamp: u64) {
+        self.timestamp = timestamp;
+    }
+
+    /// Call it for every definition that takes effect. An entitlement narrows at once, and widens after the batch,
+    /// when the live orders of the added firms can be read.
+    pub fn defined(&mut self, record: &Record<'_>) {
+        let defined = record.body::<DefineSession>();
+        let defined = defined.and_then(|body| Entitlement::of_record(record, body));
+        self.is_redefined |= defined.is_some();
+        if let Some(active) = &mut self.active {
+            active.directory.defined(record);
+            if let Some(entitlement) = defined {
+                active.entitlements.narrow(&entitlement);
+            }
+        }
+    }
+
+    /// Call it after a day has begun on `streams`.
+    pub fn begin_day(&mut self, streams: &mut Streams<impl Output>) {
+        self.broadcast(SystemEventCode::StartOfDay, streams);
+        if let Some(active) = &mut self.active {
+            active.has_new_day = true;
+        }
+    }
+
+    /// Call it before the session ends on `streams`.
+    pub fn end_session(&self, streams: &mut Streams<impl Output>) {
+        self.broadcast(SystemEventCode::EndOfDay, streams);
+    }
+
+    fn broadcast(&self, code: SystemEventCode, streams: &mut Streams<impl Output>) {
+        let mut out = Sender::new(self.timestamp, streams);
+        for entitlement in self.active.iter().flat_map(|it| it.entitlements.all()) {
+            out.system_event(entitlement, code);
+        }
+    }
+
+    #[inline(always)]
+    pub fn deliver(
+        &mut self,
+        session: SessionId,
+        event: Event<'_>,
+        streams: &mut Streams<impl Output>,
+    ) {
+        if let Some(active) = &mut self.active {
+            active.deliver(session, event, &mut Sender::new(self.timestamp, streams));
+        }
+    }
+
+    #[inline(always)]
+    pub fn batch_applied(&mut self, machine: &StateMachine, streams: &mut Streams<impl Output>) {
+        if self.is_redefined {
+            self.redefine(machine, streams);
+        } else if let Some(active) = self.active.as_mut().filter(|it| it.has_new_day) {
+            // The day's beginning may have deleted instruments.
+            (active.directory, active.has_new_day) = (Directory::read(machine), false);
+        }
+    }
+
+    /// Reads the entitlements again, and lists the live orders that each session has not received so far.
+    #[cold]
+    fn redefine(&mut self, machine: &StateMachine, streams: &mut Streams<impl Output>) {
+        self.is_redefined = false;
+        let before = self.active.take().map(|active| active.entitlements);
+        let before = before.unwrap_or_default();
+        self.active = Active::read(machine);
+        let Some(active) = &self.active else {
+            return;
+        };
+        let mut out = Sender::new(self.timestamp, streams);
+        for entitlement in active.entitlements.all() {
+            let former = before.find(entitlement.stream);
+            match former {
+                Some(former) if former == entitlement => continue,
+                Some(_) => {}
+                None => out.system_event(entitlement, SystemEventCode::StartOfDay),
+            }
+            let is_added =
+                |firm| entitlement.covers(firm) && !former.is_some_and(|it| it.covers(firm));
+            for view in live_orders(machine).filter(|view| is_added(view.firm)) {
+                let order = Order::of_view(&view);
+                let report = out.report(&active.directory, &order, event::OPEN);
+                out.send(&active.directory, [entitlement], &order, report);
+            }
+        }
+    }
+}
+
+/// By session, oldest order reference first.
+fn live_orders(machine: &StateMachine) -> impl Iterator<Item = OrderView> {
+    let sessions = machine.sessions();
+    sessions.flat_map(|session| machine.open_orders(session.session))
+}
+
+#[derive(Debug)]
+struct Active {
+    entitlements: Entitlements,
+    directory: Directory,
+    /// The live orders of the firms that an entitlement covers, by [`key`]. Never iterated.
+    orders: HashMap<u64, Order>,
+    /// True if a day began in the current batch.
+    has_new_day: bool,
+}
+
+/// Session ids have at most 24 bits.
+fn key(session: SessionId, user_ref: UserRef) -> u64 {
+    u64::from(session.0) << 40 | u64::from(user_ref.index) << 32 | u64::from(user_ref.number)
+}
+
+impl Active {
+    fn read(machine: &StateMachine) -> Option<Box<Self>> {
+        let entitlements = Entitlements::read(machine);
+        entitlements.all().first()?;
+        let covered = live_orders(machine).filter(|view| entitlements.is_covered(view.firm));
+        let orders = covered.map(|view| (key(view.session, view.user_ref), Order::of_view(&view)));
+        Some(Box::new(Self {
+            orders: orders.collect(),
+            entitlements,
+            directory: Directory::read(machine),
+            has_new_day: false,
+        }))
+    }
+
+    fn deliver(&mut self, session: SessionId, event: Event<'_>, out: &mut Sender<'_, impl Output>) {
+        match event.plain() {
+            Event::Accepted(accepted) => {
+                let named = accepted.terms.options.find(PartTag::FIRM);
+                let firm = self
+                    .directory
+                    .firm_of_order(session, named.map(|part| part.value));
+                if self.entitlements.is_covered(firm) {
+                    let order =
+                        Order::of_terms(session, firm, accepted.instrument, &accepted.terms);
+                    let report = out.report(&self.directory, &order, event::ACCEPTED);
+                    self.open(order, accepted.terms.quantity, report, out);
+                }
+            }
+            Event::Replaced(replaced) => self.replace(session, replaced, out),
+            Event::Broken(broken) => self.break_trade(session, broken, out),
+            event => self.change(session, event, out),
+        }
+    }
+
+    fn replace(
+        &mut self,
+        session: SessionId,
+        replaced: &Replaced<'_>,
+        out: &mut Sender<'_, impl Output>,
+    ) {
+        let user_ref = UserRef {
+            number: replaced.original,
+            ..replaced.terms.user_ref
+        };
+        let Some(original) = self.orders.remove(&key(session, user_ref)) else {
+            return;
+        };
+        let order = Order {
+            executed: original.executed,
+            ..Order::of_terms(session, original.firm, replaced.instrument, &replaced.terms)
+        };
+        let report = Report {
+            previous_reference: original.reference,
+            previous_user_ref_num: replaced.original,
+            ..out.report(&self.directory, &order, event::REPLACED)
+        };
+        self.open(order, replaced.terms.quantity, report, out);
+    }
+
+    fn open(
+        &mut self,
+        order: Order,
+        quantity: u32,
+        report: Report,
+        out: &mut Sender<'_, impl Output>,
+    ) {
+        self.publish(&order, Report { quantity, ..report }, out);
+        if order.leaves != 0 {
+            self.orders
+                .insert(key(order.session, order.user_ref), order);
+        }
+    }
+
+    /// Handles the events about an order that is live already.
+    fn change(&mut self, session: SessionId, event: Event<'_>, out: &mut Sender<'_, impl Output>) {
+        let (user_ref, letter) = match event {
+            Event::Executed(it) => (it.user_ref, event::EXECUTED),
+            Event::Canceled(it) => (it.user_ref, event::CANCELED),
+            Event::SelfMatchCanceled(it) => (it.user_ref, event::CANCELED),
+            Event::Modified(it) => (it.user_ref, event::MODIFIED),
+            Event::PriorityUpdate(it) => (it.user_ref, event::RESTATED),
+            // Only an order that is carried into a new trading session is restated with its price.
+            Event::Restated(it) if it.display_price.is_some() => (it.user_ref, event::OPEN),
+            Event::Restated(it) => (it.user_ref, event::RESTATED),
+            _ => return,
+        };
+        let key = key(session, user_ref);
+        let Some(stored) = self.orders.get_mut(&key) else {
+            return;
+        };
+        let reference = stored.reference;
+        stored.apply(event);
+        let order = *stored;
+        if order.leaves == 0 {
+            self.orders.remove(&key);
+        }
+        let mut report = out.report(&self.directory, &order, letter);
+        if order.reference != reference {
+            report.previous_reference = reference;
+        }
+        match event {
+            Event::Executed(it) => {
+                (report.quantity, report.execution_price) = (it.quantity, it.price);
+                (report.match_number, report.liquidity) = (it.match_number, it.liquidity);
+            }
+            Event::Canceled(it) => {
+                (report.quantity, report.reason) = (it.quantity, it.reason as u8)
+            }
+            Event::SelfMatchCanceled(it) => {
+                (report.quantity, report.reason) = (it.decrement, CancelReason::SelfMatch as u8);
+            }
+            _ => {}
+        }
+        self.publish(&order, report, out);
+    }
+
+    /// The state keeps neither the price of a trade nor the orders that have ended.
+    fn break_trade(&self, session: SessionId, broken: &Broken, out: &mut Sender<'_, impl Output>) {
+        let order = Order {
+            session,
+            user_ref: broken.user_ref,
+            firm: broken.firm,
+            instrument: broken.instrument,
+            reference: OrderReference(0),
+            price: Price(0),
+            leaves: 0,
+            executed: 0,
+            side: if broken.side == Side::Buy { b'B' } else { b'S' },
+            time_in_force: b' ',
+            client_order_id: broken.client_order_id,
+        };
+        let report = Report {
+            quantity: broken.quantity,
+            match_number: broken.match_number,
+            reason: broken.reason,
+            ..out.report(&self.directory, &order, event::BROKEN)
+        };
+        self.publish(&order, report, out);
+    }
+
+    fn publish(&self, order: &Order, report: Report, out: &mut Sender<'_, impl Output>) {
+        let recipients = self.entitlements.covering(order.firm);
+        out.send(&self.directory, recipients, order, report);
+    }
+}

@@ -1,0 +1,96 @@
+//! The names of firms, sessions and instruments. The state cannot be read during a batch, so this is a copy that
+//! follows the definitions.
+
+use lockstep_core::StateMachine;
+use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession};
+use lockstep_record::{FirmId, InstrumentId, Record, ReferenceData, Scale, SessionId};
+use std::collections::BTreeMap;
+
+/// The user of an order entry session, and that user's firm.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Owner {
+    pub user: [u8; 6],
+    pub firm: FirmId,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    /// By firm id.
+    codes: Vec<[u8; 4]>,
+    firms: BTreeMap<[u8; 4], FirmId>,
+    /// By session id.
+    owners: Vec<Owner>,
+    instruments: BTreeMap<InstrumentId, ([u8; 8], Scale)>,
+}
+
+impl Directory {
+    pub fn read(machine: &StateMachine) -> Self {
+        let mut directory = Self::default();
+        for firm in machine.firms() {
+            directory.set_firm(firm.firm, firm.code);
+        }
+        for session in machine.sessions() {
+            let (user, firm) = (session.user, session.firm);
+            *entry(&mut directory.owners, session.session.0) = Owner { user, firm };
+        }
+        let instruments = machine.instruments();
+        directory.instruments = instruments
+            .map(|it| (it.instrument, (it.symbol, it.scale)))
+            .collect();
+        directory
+    }
+
+    pub fn defined(&mut self, record: &Record<'_>) {
+        if let Some(body) = record.body::<DefineFirm>() {
+            self.set_firm(FirmId(body.firm.to_native()), body.code);
+        } else if let Some(body) = record.body::<DefineSession>() {
+            *entry(&mut self.owners, body.session.to_native()) = Owner {
+                user: body.user.map(|letter| letter.to_ascii_uppercase()),
+                firm: FirmId(body.firm.to_native()),
+            };
+        } else if let Some(body) = record.body::<DefineInstrument>() {
+            let scale = ReferenceData::read(record.parts())
+                .unwrap_or_default()
+                .scale;
+            let id = InstrumentId(body.instrument.to_native());
+            self.instruments.insert(id, (body.symbol, scale));
+        }
+    }
+
+    fn set_firm(&mut self, firm: FirmId, code: [u8; 4]) {
+        let former = std::mem::replace(entry(&mut self.codes, firm.0), code);
+        if self.firms.get(&former) == Some(&firm) {
+            self.firms.remove(&former);
+        }
+        self.firms.insert(code, firm);
+    }
+
+    /// The firm of an accepted order. `named` is its option Firm; blank or absent means the session's firm.
+    pub fn firm_of_order(&self, session: SessionId, named: Option<&[u8]>) -> FirmId {
+        let named = named.and_then(|code| self.firms.get(code.first_chunk::<4>()?));
+        named.copied().unwrap_or(self.session(session).firm)
+    }
+
+    pub fn code(&self, firm: FirmId) -> [u8; 4] {
+        self.codes.get(firm.0 as usize).copied().unwrap_or_default()
+    }
+
+    pub fn session(&self, session: SessionId) -> Owner {
+        let owner = self.owners.get(session.0 as usize);
+        owner.copied().unwrap_or_default()
+    }
+
+    /// The symbol and the scale.
+    pub fn instrument(&self, id: InstrumentId) -> ([u8; 8], Scale) {
+        let known = self.instruments.get(&id).copied();
+        debug_assert!(known.is_some(), "an event names the undefined {id:?}");
+        known.unwrap_or(([b' '; 8], Scale::DEFAULT))
+    }
+}
+
+/// The entry of a table by id. The table grows if necessary.
+fn entry<T: Default>(table: &mut Vec<T>, id: u32) -> &mut T {
+    let at = id as usize;
+    table.resize_with(table.len().max(at + 1), T::default);
+    &mut table[at]
+}

@@ -1,0 +1,177 @@
+//! The copy of a live order, and the messages that are made from it.
+
+use super::directory::Directory;
+use super::entitlements::Entitlement;
+use crate::{Output, Streams};
+use lockstep_core::inspect::OrderView;
+use lockstep_record::event::{Event, OrderState, OrderTerms, SystemEventCode, UserRef};
+use lockstep_record::{FirmId, InstrumentId, MatchNumber, OrderReference, Price, SessionId};
+use lockstep_wire::drop_copy::{Report, SystemEvent};
+
+/// What every report states about its order.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Order {
+    pub session: SessionId,
+    pub user_ref: UserRef,
+    pub firm: FirmId,
+    pub instrument: InstrumentId,
+    pub reference: OrderReference,
+    pub price: Price,
+    pub leaves: u32,
+    pub executed: u32,
+    pub side: u8,
+    pub time_in_force: u8,
+    pub client_order_id: [u8; 14],
+}
+
+impl Order {
+    pub fn of_terms(
+        session: SessionId,
+        firm: FirmId,
+        instrument: InstrumentId,
+        terms: &OrderTerms<'_>,
+    ) -> Self {
+        let is_live = terms.state == OrderState::Live;
+        Self {
+            session,
+            user_ref: terms.user_ref,
+            firm,
+            instrument,
+            reference: terms.order_reference,
+            price: terms.price,
+            leaves: if is_live { terms.quantity } else { 0 },
+            executed: 0,
+            side: terms.side,
+            time_in_force: terms.time_in_force,
+            client_order_id: terms.client_order_id,
+        }
+    }
+
+    pub fn of_view(view: &OrderView) -> Self {
+        Self {
+            session: view.session,
+            user_ref: view.user_ref,
+            firm: view.firm,
+            instrument: view.instrument,
+            reference: view.reference,
+            price: view.price,
+            leaves: view.open,
+            executed: view.executed,
+            side: view.side,
+            time_in_force: view.time_in_force,
+            client_order_id: view.client_order_id,
+        }
+    }
+
+    pub fn apply(&mut self, event: Event<'_>) {
+        match event {
+            Event::Executed(it) => {
+                self.reduce(it.quantity);
+                self.executed = self.executed.saturating_add(it.quantity);
+            }
+            Event::Canceled(it) => self.reduce(it.quantity),
+            Event::SelfMatchCanceled(it) => self.reduce(it.decrement),
+            Event::Modified(it) => (self.side, self.leaves) = (it.side, it.quantity),
+            Event::PriorityUpdate(it) => {
+                (self.price, self.reference) = (it.price, it.order_reference)
+            }
+            Event::Restated(it) => {
+                self.reference = it.secondary_reference.unwrap_or(self.reference)
+            }
+            _ => {}
+        }
+    }
+
+    fn reduce(&mut self, quantity: u32) {
+        debug_assert!(quantity <= self.leaves, "{quantity} is taken from {self:?}");
+        self.leaves = self.leaves.saturating_sub(quantity);
+    }
+}
+
+/// Encodes and sends the messages of one batch.
+pub(super) struct Sender<'a, O> {
+    timestamp: u64,
+    date: u32,
+    streams: &'a mut Streams<O>,
+}
+
+impl<'a, O: Output> Sender<'a, O> {
+    pub fn new(timestamp: u64, streams: &'a mut Streams<O>) -> Self {
+        Self {
+            timestamp,
+            date: streams.checkpoint().day.map_or(0, |day| day.date),
+            streams,
+        }
+    }
+
+    pub fn system_event(&mut self, to: &Entitlement, code: SystemEventCode) {
+        let message = SystemEvent {
+            timestamp: self.timestamp,
+            code: code as u8,
+            date: self.date,
+        };
+        self.streams.send(to.stream, &message.encode());
+    }
+
+    /// A report with the fields of the order.
+    pub fn report(&self, directory: &Directory, order: &Order, event: u8) -> Report {
+        let (symbol, scale) = directory.instrument(order.instrument);
+        Report {
+            timestamp: self.timestamp,
+            event,
+            date: self.date,
+            firm: directory.code(order.firm),
+            session: order.session.0,
+            user: directory.session(order.session).user,
+            instrument: order.instrument.0,
+            symbol,
+            scale: scale.to_bytes(),
+            side: order.side,
+            order_reference: order.reference,
+            previous_reference: OrderReference(0),
+            user_ref_num: order.user_ref.number,
+            user_ref_idx: order.user_ref.index,
+            client_order_id: order.client_order_id,
+            // A client may write "market" in two ways, and the state does not keep which.
+            order_price: if order.price.is_market() {
+                Price::market(scale)
+            } else {
+                order.price
+            },
+            quantity: order.leaves,
+            leaves: order.leaves,
+            execution_price: Price(0),
+            match_number: MatchNumber(0),
+            liquidity: b' ',
+            reason: b' ',
+            time_in_force: order.time_in_force,
+            executed: order.executed,
+            previous_user_ref_num: 0,
+        }
+    }
+
+    /// Sends a report to sessions that are entitled to the order's firm. The order entry session may belong to another
+    /// firm; it is named only to those that are entitled to that firm too.
+    pub fn send<'e>(
+        &mut self,
+        directory: &Directory,
+        recipients: impl IntoIterator<Item = &'e Entitlement>,
+        order: &Order,
+        report: Report,
+    ) {
+        let entered_by = directory.session(order.session).firm;
+        let message = report.encode();
+        for to in recipients {
+            if entered_by == order.firm || to.covers(entered_by) {
+                self.streams.send(to.stream, &message);
+            } else {
+                let anonymous = Report {
+                    session: 0,
+                    user: [b' '; 6],
+                    ..report
+                };
+                self.streams.send(to.stream, &anonymous.encode());
+            }
+        }
+    }
+}

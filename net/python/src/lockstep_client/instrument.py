@@ -1,0 +1,80 @@
+"""Instruments, and the conversion between decimals and the integers on the wire. Nothing is ever rounded."""
+
+from dataclasses import dataclass
+from decimal import Decimal, InvalidOperation
+from fractions import Fraction
+from typing import Literal
+
+Side = Literal["buy", "sell"]
+#: A price or quantity as an argument. Floats are refused, because most decimals have no exact float.
+Number = Decimal | int | str
+
+
+@dataclass(frozen=True)
+class Scale:
+    """What the integers of an instrument mean."""
+
+    price_decimals: int
+    quantity_exponent: int
+
+    def price(self, units: int) -> Decimal:
+        return Decimal(f"{units}e{-self.price_decimals}")
+
+    def quantity(self, units: int) -> Decimal:
+        return Decimal(f"{units * 10 ** max(self.quantity_exponent, 0)}e{min(self.quantity_exponent, 0)}")
+
+
+@dataclass(frozen=True)
+class Instrument:
+    """An instrument's trading terms. Only `reference_data` fills in the fields from `name` on."""
+
+    symbol: str
+    scale: Scale
+    tick_size: Decimal
+    lot_size: Decimal
+    price_min: Decimal
+    price_max: Decimal
+    quantity_max: Decimal
+    name: str = ""
+    base_currency: str = ""
+    quote_currency: str = ""
+    #: (lowest price, tick size), ascending. `tick_size` applies below the first.
+    tick_bands: tuple[tuple[Decimal, Decimal], ...] = ()
+    #: In ns since the Unix epoch; 0 = never.
+    expires_at: int = 0
+
+    def price_units(self, price: Number) -> int:
+        """Raises ValueError if the price is out of range or finer than the scale. The venue checks the tick size."""
+        unit = self.scale.price(1)
+        return self._units("price", price, unit, unit, self.price_min, self.price_max)
+
+    def quantity_units(self, quantity: Number) -> int:
+        """Raises ValueError if the quantity is out of range or not a multiple of the lot size."""
+        lot = self.lot_size
+        return self._units("quantity", quantity, self.scale.quantity(1), lot, lot, self.quantity_max)
+
+    def _units(self, field: str, given: Number, unit: Decimal, step: Decimal, low: Decimal, high: Decimal) -> int:
+        if isinstance(given, float):
+            raise TypeError(f"{field} {given} is a float: pass a Decimal or a string")
+        try:
+            value = Decimal(given)
+            is_in_range = low <= value <= high
+        except InvalidOperation:
+            raise ValueError(f"{field} {given!r} is not a decimal number") from None
+        if not is_in_range:
+            raise ValueError(f"{field} {given} of {self.symbol} must be from {low:f} to {high:f}")
+        if Fraction(value) % Fraction(step):
+            raise ValueError(f"{field} {given} of {self.symbol} must be a multiple of {step:f}")
+        return int(Fraction(value) / Fraction(unit))
+
+
+def text(field: bytes) -> str:
+    """Decodes a field that is padded with spaces. It never fails: a ClOrdID may have any bytes."""
+    return field.decode("latin-1").strip(" ")
+
+
+def padded(name: str, value: str, width: int) -> bytes:
+    """Encodes a text field. Raises ValueError if it does not fit."""
+    if len(value) > width or not value.isascii():
+        raise ValueError(f"the {name} must have at most {width} ASCII characters")
+    return value.encode("ascii").ljust(width)

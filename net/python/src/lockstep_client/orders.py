@@ -1,0 +1,283 @@
+"""Order entry: OUCH 5.0 with decimal prices and quantities (docs/wire-protocol.md).
+
+Requests that are in doubt are sent again after a reconnect. That is idempotent, because the venue ignores a UserRefNum
+that it has seen.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from decimal import Decimal
+from struct import pack, unpack_from
+from typing import Literal, Self
+
+from .instrument import Instrument, Number, Scale, Side, padded, text
+from .soup import Connection, Login, Position, Stream
+
+TimeInForce = Literal["day", "gtc", "ioc"]
+
+SIDES = {"buy": b"B", "sell": b"S"}
+TIMES_IN_FORCE = {"day": b"0", "gtc": b"1", "ioc": b"3"}
+MARKET_PRICE = 0x7FFFFFFF
+REF_MAX = 0xFFFFFFFF
+NO_CLIENT_ORDER_ID = b" " * 14
+# Option tags.
+SECONDARY_REFERENCE, MAX_FLOOR, POST_ONLY, CHANNEL = 1, 5, 12, 28
+STOP_PRICE, STOP_KIND, OPEN_ORDERS, INSTRUMENT = 200, 201, 208, 209
+#: The offset of the options' length field, in the messages that are decoded here.
+OPTIONS_AT = {"A": 62, "U": 66, "O": 64, "E": 34, "C": 18, "D": 32, "M": 18, "T": 30, "J": 29, "B": 36,
+              "R": 14, "Q": 13}
+#: The offset of the symbol, in the messages that describe a whole order.
+SYMBOL_AT = {"A": 18, "O": 18, "U": 22}
+
+
+@dataclass(frozen=True)
+class Order:
+    #: The UserRefNum.
+    ref: int
+    symbol: str
+    side: Side
+    #: None for a market order.
+    price: Decimal | None
+    open_quantity: Decimal
+    #: The number by which the feed refers to it. An iceberg order gets a new one with each refresh.
+    reference: int
+    #: The OUCH letters, which a replacement keeps.
+    time_in_force: bytes
+    display: bytes
+
+
+@dataclass(frozen=True)
+class Event:
+    """A response of the venue, after it was applied to `Orders.open`."""
+
+    kind: Literal["accepted", "replaced", "executed", "canceled", "modified", "rejected", "broken"]
+    ref: int
+    #: The order after the event. None for `rejected` and `broken`.
+    order: Order | None = None
+    #: What was executed or cancelled.
+    quantity: Decimal | None = None
+    #: The price of an execution.
+    price: Decimal | None = None
+    match_number: int = 0
+    #: The OUCH letter of a cancel or a break, or the code of a reject, such as `0x001D`.
+    reason: str = ""
+
+
+class Orders:
+    """One order entry session, as an async context manager and an iterator of events.
+
+    On entry it logs in at the leader among `nodes`, looks up `instruments` (symbols or long names) and restates the open
+    orders. From then on a background task reads the responses and reconnects. A `VenueError` ends the iteration.
+    """
+
+    def __init__(self, nodes: str | Sequence[str], user: str, password: str, instruments: Sequence[str] = (), *,
+                 retry_seconds: float = 30) -> None:
+        #: By symbol, and by the names that were requested. Add later listings from `reference_data`.
+        self.instruments: dict[str, Instrument] = {}
+        #: The live orders that the venue has acknowledged, by UserRefNum. It may be ahead of the iterator.
+        self.open: dict[int, Order] = {}
+        self._login = Login(nodes, user, password, retry_seconds)
+        self._names = list(instruments)
+        self._next_ref = 1
+        #: The requests that may not have arrived, oldest first: (the UserRefNum that it consumes or 0, message).
+        self._in_doubt: deque[tuple[int, bytes]] = deque()
+        self._events: asyncio.Queue[Event | Exception] = asyncio.Queue()
+
+    async def __aenter__(self) -> Self:
+        connection, messages = await self._login.run(Position(number=0), self._begin)
+        self._stream = Stream(self._login, connection.position, connection, self._resend)
+        for message in messages:
+            self._handle(message)
+        self._reader = asyncio.create_task(self._read())
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._reader.cancel()
+        self._stream.close()
+        self._events.put_nowait(StopAsyncIteration())
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Event:
+        event = await self._events.get()
+        if isinstance(event, Exception):
+            self._events.put_nowait(event)      # for the next call
+            raise event
+        return event
+
+    def enter(self, side: Side, quantity: Number, instrument: str, price: Number | None, *,
+              time_in_force: TimeInForce = "day", post_only: bool = False, hidden: bool = False,
+              display_quantity: Number | None = None, stop_price: Number | None = None) -> int:
+        """Sends an order and returns its UserRefNum. The price None makes it a market order.
+
+        Raises ValueError or TypeError, and sends nothing, if a value does not fit the instrument.
+        """
+        if instrument not in self.instruments:
+            raise ValueError(f"the instrument {instrument} was not looked up: add it to `instruments`")
+        if side not in SIDES or time_in_force not in TIMES_IN_FORCE:
+            raise ValueError(f"{side!r} must be one of {list(SIDES)}, and {time_in_force!r} of {list(TIMES_IN_FORCE)}")
+        terms = self.instruments[instrument]
+        options = {POST_ONLY: b"P"} if post_only else {}
+        if display_quantity is not None:
+            options[MAX_FLOOR] = pack(">I", terms.quantity_units(display_quantity))
+        if stop_price is not None:
+            options |= {STOP_KIND: b"S", STOP_PRICE: pack(">q", terms.price_units(stop_price))}
+        fields = pack(">cI8sqcc", SIDES[side], terms.quantity_units(quantity), padded("symbol", terms.symbol, 8),
+                      MARKET_PRICE if price is None else terms.price_units(price), TIMES_IN_FORCE[time_in_force],
+                      b"N" if hidden else b"Y")
+        return self._request(b"O", fields + b"PNN" + NO_CLIENT_ORDER_ID + _encode_options(options))
+
+    def replace(self, order: Order, quantity: Number, price: Number) -> int:
+        """Replaces an order, which loses its priority, and returns the new UserRefNum.
+
+        `quantity` includes what the order and its predecessors have executed. If the order is no longer live, there is
+        no response. If the new values are invalid, the venue cancels it.
+        """
+        terms = self.instruments[order.symbol]
+        fields = pack(">Iqcc", terms.quantity_units(quantity), terms.price_units(price), order.time_in_force,
+                      order.display)
+        return self._request(pack(">cI", b"U", order.ref), fields + b"N" + NO_CLIENT_ORDER_ID + _encode_options({}))
+
+    def cancel(self, ref: int) -> None:
+        """Cancels an order. If it is no longer live, there is no response."""
+        self._send(0, pack(">cII", b"X", ref, 0))
+
+    def _request(self, head: bytes, tail: bytes) -> int:
+        ref = self._next_ref
+        while ref in self.open:     # only after a wrap-around
+            ref = ref % REF_MAX + 1
+        self._next_ref = ref % REF_MAX + 1
+        self._send(ref, head + pack(">I", ref) + tail)
+        return ref
+
+    def _send(self, ref: int, message: bytes) -> None:
+        self._stream.send(message)
+        self._in_doubt.append((ref, message))
+
+    async def _resend(self, connection: Connection) -> None:
+        for _, message in self._in_doubt:
+            connection.send(message)
+
+    async def _begin(self, connection: Connection) -> list[bytes]:
+        """Makes the queries of a new client. Returns the messages since the start of the restatement."""
+        messages: list[bytes] = []
+
+        async def response() -> bytes:
+            """Reads up to the next Account Query Response, and returns its option OpenOrders."""
+            while (message := await connection.receive())[:1] != b"Q":
+                messages.append(message)
+            self._next_ref = int.from_bytes(message[9:13]) or 1
+            return _decode_options(message).get(OPEN_ORDERS, b"")
+
+        while True:
+            connection.send(b"Q" + _encode_options({OPEN_ORDERS: b"Y"}))
+            while (marker := await response()) not in (b"B", b"L"):
+                pass    # the end of an earlier connection's restatement
+            if marker == b"B":
+                break
+            await asyncio.sleep(0.2)
+        messages.clear()
+        await response()
+        symbols = {_symbol(message) for message in messages if chr(message[0]) in SYMBOL_AT}
+        for name in symbols.union(self._names):
+            connection.send(b"Q" + _encode_options({INSTRUMENT: padded("instrument", name, 32)}))
+            start = len(messages)
+            await response()
+            terms = next((_terms(message) for message in messages[start:] if message[:1] == b"N"), None)
+            if terms is None:
+                raise ValueError(f"the venue has no instrument {name}")
+            self.instruments[name] = self.instruments[terms.symbol] = terms
+        return messages
+
+    async def _read(self) -> None:
+        try:
+            while True:
+                self._handle(await self._stream.receive())
+        except Exception as error:      # raised again in the caller's task
+            self._stream.close()
+            self._events.put_nowait(error)
+
+    def _handle(self, message: bytes) -> None:
+        kind = chr(message[0])
+        if kind not in OPTIONS_AT or kind == "Q" or CHANNEL in _decode_options(message):
+            return
+        ref = int.from_bytes(message[13:17] if kind == "U" else message[9:13])
+        # The venue handles requests in order, so a response also confirms all earlier ones.
+        if kind in "AUJ" and any(ref == sent for sent, _ in self._in_doubt):
+            while self._in_doubt.popleft()[0] != ref:
+                pass
+        event = self._decode(kind, ref, message)
+        if event is None:
+            return
+        if kind == "U":
+            self.open.pop(int.from_bytes(message[9:13]), None)
+        if event.order and event.order.open_quantity:
+            self.open[ref] = event.order
+        elif event.order:
+            self.open.pop(ref, None)
+        if kind != "O":
+            self._events.put_nowait(event)
+
+    def _decode(self, kind: str, ref: int, message: bytes) -> Event | None:
+        if kind in SYMBOL_AT:
+            return Event("replaced" if kind == "U" else "accepted", ref, self._decode_order(kind, ref, message))
+        if kind == "J":
+            return Event("rejected", ref, reason=f"0x{int.from_bytes(message[13:15]):04X}")
+        if kind == "B":
+            return Event("broken", ref, match_number=int.from_bytes(message[13:21]), reason=chr(message[21]))
+        order = self.open.get(ref)
+        if order is None:   # it has not been restated yet
+            return None
+        scale = self.instruments[order.symbol].scale
+        if kind == "T":
+            price, display, reference = unpack_from(">qcQ", message, 13)
+            return Event("modified", ref, replace(order, price=limit_price(scale, price), display=display, reference=reference))
+        if kind == "M":
+            return Event("modified", ref, replace(order, open_quantity=scale.quantity(int.from_bytes(message[14:18]))))
+        if kind == "R":
+            reference = int.from_bytes(_decode_options(message).get(SECONDARY_REFERENCE, b""))
+            return Event("modified", ref, replace(order, reference=reference or order.reference))
+        quantity = scale.quantity(int.from_bytes(message[13:17]))
+        order = replace(order, open_quantity=order.open_quantity - quantity)
+        if kind == "E":
+            price, match_number = unpack_from(">qxQ", message, 17)
+            return Event("executed", ref, order, quantity, scale.price(price), match_number)
+        return Event("canceled", ref, order, quantity, reason=chr(message[17]))
+
+    def _decode_order(self, kind: str, ref: int, message: bytes) -> Order:
+        side, quantity, symbol, price, time_in_force, display, reference = unpack_from(
+            ">cI8sqccQ", message, SYMBOL_AT[kind] - 5)
+        scale = self.instruments[text(symbol)].scale
+        return Order(ref, text(symbol), "buy" if side == b"B" else "sell", limit_price(scale, price),
+                     scale.quantity(quantity), reference, time_in_force, display)
+
+
+def limit_price(scale: Scale, units: int) -> Decimal | None:
+    """Returns None for a market order. Both market prices are at least 2,000,000,000, and no limit price is."""
+    return None if units >= 2_000_000_000 else scale.price(units)
+
+
+def _symbol(message: bytes) -> str:
+    return text(message[SYMBOL_AT[chr(message[0])]:][:8])
+
+
+def _terms(message: bytes) -> Instrument:
+    symbol, price_decimals, quantity_exponent, tick, lot, low, high, quantity_max = unpack_from(">8sBbIIqqI", message, 9)
+    scale = Scale(price_decimals, quantity_exponent)
+    return Instrument(text(symbol), scale, scale.price(tick), scale.quantity(lot), scale.price(low), scale.price(high),
+                      scale.quantity(quantity_max))
+
+
+def _encode_options(options: dict[int, bytes]) -> bytes:
+    block = b"".join(bytes([len(value) + 1, tag]) + value for tag, value in options.items())
+    return pack(">H", len(block)) + block
+
+
+def _decode_options(message: bytes) -> dict[int, bytes]:
+    options, block = {}, message[OPTIONS_AT[chr(message[0])] + 2:]
+    while block:
+        options[block[1]], block = block[2:1 + block[0]], block[1 + block[0]:]
+    return options

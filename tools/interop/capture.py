@@ -1,6 +1,6 @@
 """Captures the venue's traffic on loopback and checks it with Wireshark's tshark.
 
-tshark can decode SoupBinTCP. It supports only OUCH 4.x, so its OUCH decoder is switched off: it would report
+tshark can decode SoupBinTCP and MoldUDP64. It supports only OUCH 4.x, so its OUCH decoder is switched off: it would report
 errors in valid OUCH 5.0 messages.
 """
 
@@ -10,6 +10,7 @@ import subprocess
 import time
 from collections import Counter
 from pathlib import Path
+from typing import NamedTuple
 from xml.etree import ElementTree
 
 ERROR_SEVERITY = 0x00800000     # Wireshark's PI_ERROR; lower ones are notes, chats and warnings
@@ -19,11 +20,11 @@ START_SECONDS_MAX = 20
 class Capture:
     """One capture of one port, from a `serve` start to its end."""
 
-    def __init__(self, directory, port, name):
+    def __init__(self, directory, port, name, transport="tcp"):
         self.file = Path(directory) / f"{name}.pcap"
         self.port = port
         # -B: size of the kernel buffer in MiB, so that no packet is dropped on a busy machine.
-        command = ["tshark", "-q", "-B", "16", "-i", "lo", "-f", f"tcp port {port}",
+        command = ["tshark", "-q", "-B", "16", "-i", "lo", "-f", f"{transport} port {port}",
                    "-w", str(self.file)]
         print("running:", " ".join(command), flush=True)
         self.log = open(Path(directory) / f"{name}.tshark.log", "w+")
@@ -47,11 +48,10 @@ class Capture:
             raise RuntimeError(f"the capture lost packets: {self._log_text()}")
 
 
-def _packets(capture):
+def _packets(capture, *options):
     """Yields the packets, completely decoded by tshark. A list of fields is not enough, because the
     calculated sequence numbers are only in the displayed text."""
-    command = ["tshark", "-r", str(capture.file), "-d", f"tcp.port=={capture.port},soupbintcp",
-               "--disable-protocol", "ouch", "-T", "pdml"]
+    command = ["tshark", "-r", str(capture.file), *options, "-T", "pdml"]
     print("running:", " ".join(command), flush=True)
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         for _, element in ElementTree.iterparse(process.stdout):
@@ -163,10 +163,33 @@ class Verdict:
         self.unseen = Counter()
 
 
+class Datagram(NamedTuple):
+    """A MoldUDP64 packet, as tshark decodes it."""
+
+    source: str
+    destination: str
+    session: str
+    number: int
+    count: int
+    messages: list[bytes]
+    complaint: str | None
+
+
+def mold_datagrams(capture):
+    """Yields the datagrams of a UDP capture."""
+    for packet in _packets(capture, "-d", f"udp.port=={capture.port},moldudp64"):
+        mold = packet.find("proto[@name='moldudp64']")
+        assert mold is not None, f"{capture.file.name} frame {_show(packet, 'frame.number')} is not MoldUDP64"
+        messages = [bytes.fromhex(field.get("value")) for field in mold.iterfind(".//field[@name='moldudp64.msgdata']")]
+        yield Datagram(_show(packet, "ip.src"), _show(packet, "ip.dst"), _show(mold, "moldudp64.session").strip(),
+                       int(_show(mold, "moldudp64.sequence")), int(_show(mold, "moldudp64.count")), messages,
+                       _complaint(packet))
+
+
 def check_capture(capture):
     """Decodes a capture. Returns errors, gaps in the numbers, and packets by type."""
     verdict, expected, cut = Verdict(), {}, _Cut()
-    for packet in _packets(capture):
+    for packet in _packets(capture, "-d", f"tcp.port=={capture.port},soupbintcp", "--disable-protocol", "ouch"):
         where = f"{capture.file.name} frame {_show(packet, 'frame.number')}"
         # Not tcp.stream, because it changes when tshark begins a new conversation.
         connection = _show(packet, "tcp.dstport")

@@ -1,0 +1,94 @@
+"""What a real venue does not produce on demand. tools/interop/market_data.py tests the rest with real nodes."""
+
+import asyncio
+import unittest
+from decimal import Decimal
+from struct import pack
+
+from lockstep_client import DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Position, Scale, Unavailable
+
+
+def packet(payload):
+    return len(payload).to_bytes(2) + payload
+
+
+def accepted(number, *messages):
+    return packet(b"A%10s%20d" % (b"DAY1", number)) + b"".join(packet(b"S" + message) for message in messages)
+
+
+def refused(reason):
+    return packet(b"+" + reason) + packet(b"JS")
+
+
+def itch(kind, layout, *fields):
+    return kind + pack(">H8x" + layout, 1, *fields)
+
+
+DIRECTORY = itch(b"R", "8s15xIx", b"AAPL    ", 1)
+
+
+def add(reference, price):
+    return itch(b"A", "QcI8si", reference, b"B", 10, b"AAPL    ", price)
+
+
+class Decimals(unittest.TestCase):
+    TERMS = Instrument("X", Scale(8, 3), Decimal("1e-8"), Decimal(1000), Decimal(-1), Decimal(18), Decimal(10**9))
+
+    def test_conversions_are_exact(self):
+        self.assertEqual(self.TERMS.price_units("-0.00000017"), -17)
+        self.assertEqual(self.TERMS.scale.price(-17), Decimal("-0.00000017"))
+        self.assertEqual(self.TERMS.quantity_units(5000), 5)
+        self.assertEqual(str(self.TERMS.scale.quantity(5)), "5000")
+
+    def test_nothing_is_rounded_or_becomes_a_market_order(self):
+        for price in ["0.000000001", "1." + "0" * 40 + "1", "21.47483647", "-1.1", "NaN", "Infinity", "one"]:
+            self.assertRaises(ValueError, self.TERMS.price_units, price)
+        for quantity in [0, -1000, 1500, 10**9 + 1000]:
+            self.assertRaises(ValueError, self.TERMS.quantity_units, quantity)
+        self.assertRaises(TypeError, self.TERMS.price_units, 0.5)
+
+
+class Streams(unittest.IsolatedAsyncioTestCase):
+    async def node(self, *responses):
+        """Returns the address of a node that sends one response to each login, a byte at a time, and closes."""
+        responses, self.logins = list(responses), []
+
+        async def serve(reader, writer):
+            login = await reader.readexactly(49)
+            self.logins.append((login[3:9].strip(), login[19:29].strip(), int(login[29:])))
+            for byte in responses.pop(0):
+                writer.write(bytes([byte]))
+                await asyncio.sleep(0)
+            writer.close()
+
+        server = await asyncio.start_server(serve, "127.0.0.1", 0)
+        self.addCleanup(server.close)
+        return f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+    async def test_the_feed_resumes_and_takes_a_new_snapshot_only_if_it_cannot(self):
+        node = await self.node(
+            accepted(1, DIRECTORY, add(1, 10_000)),     # cut off before its end
+            accepted(1, DIRECTORY, add(1, 10_000), b"G%20d" % 7),
+            accepted(7, add(2, 20_000)) + packet(b"S" + add(3, 30_000))[:-1],
+            refused(b"no leader"),
+            accepted(8, add(3, 30_000)),
+            refused(b"first available sequence number 50 of session DAY1"),
+            accepted(1, DIRECTORY, add(9, -5), b"G%20d" % 60))
+        async with Feed(node) as feed:
+            steps = [((await anext(feed)).kind, list(feed.books["AAPL"].orders)) for _ in range(4)]
+            self.assertEqual(steps, [("snapshot", [1]), ("book", [1, 2]), ("book", [1, 2, 3]), ("snapshot", [9])])
+            self.assertEqual(feed.books["AAPL"].levels("buy"), [(Decimal("-0.0005"), 10, 1)])
+        resumed = [login[1:] for login in self.logins if login[0] == b"ITCH"]
+        self.assertEqual(resumed, [(b"DAY1", 7), (b"DAY1", 8), (b"DAY1", 8), (b"DAY1", 9)])
+
+    async def test_a_login_that_cannot_succeed_raises(self):
+        for response, error in [(accepted(4), MessagesLost), (accepted(6), MessagesLost), (packet(b"JS"), MessagesLost),
+                                (packet(b"JA"), NotAuthorized), (refused(b"no leader"), Unavailable),
+                                (packet(b"?"), Unavailable)]:
+            with self.subTest(response), self.assertRaises(error):
+                async with DropCopy(await self.node(response), "U", "P", Position("DAY1", 5), retry_seconds=0):
+                    pass
+
+
+if __name__ == "__main__":
+    unittest.main()

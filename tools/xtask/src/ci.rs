@@ -81,7 +81,7 @@ const LAST: &[Step] = &[
     },
     Step {
         name: "interop",
-        about: "an independent client and decoder",
+        about: "third-party clients and decoders, and the Python package",
         run: interop,
     },
     Step {
@@ -229,19 +229,31 @@ fn demos(sh: &Shell) -> Result<()> {
 }
 
 fn interop(sh: &Shell) -> Result<()> {
-    /// Pinned, because the tests expect the faults of this version (docs/interop.md).
-    const CLIENT: &str = "nasdaq-protocols==1.3.0";
     let lockstep = release_binary(sh)?;
     let environment = target_dir(sh).join("interop-python");
     let python = environment.join("bin/python");
     cmd!(sh, "python3 -m venv {environment}").run()?;
-    cmd!(sh, "{python} -m pip install --quiet {CLIENT}").run()?;
-    let output = target_dir(sh).join("interop");
-    let command = cmd!(
+    cmd!(
         sh,
-        "timeout 20m {python} tools/interop/interop.py {lockstep} {output}"
-    );
-    Transcript::of(command)?.check_skips(&[])
+        "{python} -m pip install --quiet --requirement tools/interop/requirements.txt ./net/python"
+    )
+    .run()?;
+    let cache = environment.join("mypy-cache");
+    cmd!(
+        sh,
+        "{python} -m mypy --strict --cache-dir {cache} net/python/src net/python/examples"
+    )
+    .run()?;
+    cmd!(sh, "timeout 5m {python} net/python/tests/test_client.py").run()?;
+    for script in ["interop", "market_data"] {
+        let output = target_dir(sh).join(script);
+        let command = cmd!(
+            sh,
+            "timeout 20m {python} tools/interop/{script}.py {lockstep} {output}"
+        );
+        Transcript::of(command)?.check_skips(&[])?;
+    }
+    Ok(())
 }
 
 fn trials(sh: &Shell) -> Result<()> {

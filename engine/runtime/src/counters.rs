@@ -106,6 +106,16 @@ counter_ids! {
     FeedSegmentBatches = 145, "feed_segment_batches_total", "Batches that the publisher read from segments because the log buffer had moved on";
     FeedFailures = 146, "feed_failures_total", "Failures after which the publisher resumed from a checkpoint";
     FeedMismatches = 147, "feed_checksum_mismatches_total", "Times a peer's feed was found to differ from this node's";
+    FeedConnections = 150, "feed_connections_open", "Feed and drop copy connections currently open";
+    FeedConnectionsRefused = 151, "feed_connections_refused_total", "Feed connections refused by feed.networks or a connection limit";
+    FeedLogins = 152, "feed_logins_accepted_total", "Feed and drop copy logins accepted";
+    FeedLoginsRejected = 153, "feed_logins_rejected_total", "Feed and drop copy logins rejected";
+    FeedDisconnects = 154, "feed_disconnects_total", "Feed connections closed for a timeout, a stall, a violation, a revocation or loss of liveness";
+    FeedSentBytes = 155, "feed_sent_bytes_total", "Bytes sent to feed and drop copy subscribers over TCP";
+    FeedReadFailures = 156, "feed_read_failures_total", "Reads of the feed store that found damage or an I/O error";
+    FeedRetransmits = 157, "feed_retransmits_total", "Retransmission requests answered";
+    FeedRetransmitsLimited = 158, "feed_retransmits_rate_limited_total", "Retransmission requests dropped by a rate limit";
+    FeedRetransmitsIgnored = 159, "feed_retransmits_ignored_total", "Retransmission requests that were malformed, from another network, or for a message that is not stored";
     LogLinesLost = 82, "log_lines_dropped_total", "Event log lines that could not be written";
 }
 

@@ -35,9 +35,16 @@ pub struct FeedConfig {
     /// Listen address for drop copy over SoupBinTCP ([drop-copy.md](drop-copy.md)). By default this node serves none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drop_copy_listen: Option<SocketAddr>,
-    /// Maximum number of connections to `listen` and `drop_copy_listen` together, at most 4,096.
+    /// Maximum number of connections to `listen`, and as many to `drop_copy_listen`; at most 4,096.
     #[serde(default = "defaults::connections_max")]
     pub connections_max: u32,
+    /// Maximum number of connections to each port from one IPv4 address or IPv6 /64.
+    #[serde(default = "defaults::connections_per_address_max")]
+    pub connections_per_address_max: u32,
+    /// Maximum rate of retransmission requests from one IPv4 address or IPv6 /64, at most 100,000. All sources together
+    /// get five times as many. Each response has up to 1,400 bytes.
+    #[serde(default = "defaults::retransmits_per_second_max")]
+    pub retransmits_per_second_max: u32,
 }
 
 impl FeedConfig {
@@ -52,6 +59,8 @@ impl FeedConfig {
             multicast_ttl: defaults::multicast_ttl(),
             drop_copy_listen: None,
             connections_max: defaults::connections_max(),
+            connections_per_address_max: defaults::connections_per_address_max(),
+            retransmits_per_second_max: defaults::retransmits_per_second_max(),
         }
     }
 
@@ -74,6 +83,16 @@ impl FeedConfig {
             taken.push((key, address));
         }
         validate::range("feed.connections_max", self.connections_max, 1..=4096)?;
+        validate::range(
+            "feed.connections_per_address_max",
+            self.connections_per_address_max,
+            1..=4096,
+        )?;
+        validate::range(
+            "feed.retransmits_per_second_max",
+            self.retransmits_per_second_max,
+            1..=100_000,
+        )?;
         self.check_multicast()
     }
 
@@ -106,6 +125,13 @@ fn overlaps(a: SocketAddr, b: SocketAddr) -> bool {
 mod defaults {
     pub fn multicast_ttl() -> u8 {
         1
+    }
+    pub fn connections_per_address_max() -> u32 {
+        32
+    }
+    /// Ten times what a receiver needs that loses 1 % of 100,000 datagrams per second.
+    pub fn retransmits_per_second_max() -> u32 {
+        10_000
     }
     pub fn connections_max() -> u32 {
         128

@@ -1,0 +1,90 @@
+//! Which connections are served. Each port has its own limits, so that the public cannot lock out drop copy.
+
+use super::reason::Reason;
+use super::subscriber::{Phase, Port, Subscriber};
+use lockstep_api::config::{AddressRange, FeedConfig};
+use lockstep_net::{ConnectionId, Connections};
+use lockstep_order_entry::passwords::network_of;
+use std::collections::BTreeMap;
+
+/// Refused connections that may stay open to read their reason. Further ones are reset.
+const REFUSED_MAX: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct Admission {
+    networks: Vec<AddressRange>,
+    connections_max: u32,
+    per_address_max: u32,
+}
+
+/// The driver's connection slots: those of each port, and spare ones for refused connections.
+pub(super) fn slots(config: &FeedConfig) -> u32 {
+    let ports = 1 + u32::from(config.drop_copy_listen.is_some());
+    ports * config.connections_max + 2 * REFUSED_MAX as u32
+}
+
+impl Admission {
+    pub fn new(config: &FeedConfig) -> Self {
+        Self {
+            networks: config.networks.clone(),
+            connections_max: config.connections_max,
+            per_address_max: config.connections_per_address_max,
+        }
+    }
+
+    /// Admits a new connection, or closes it and returns false. On a full port it replaces the oldest connection that
+    /// has sent no login.
+    pub fn admit(
+        &self,
+        new: &mut Subscriber,
+        others: &mut BTreeMap<ConnectionId, Subscriber>,
+        now_ns: u64,
+        out: &mut Connections,
+    ) -> bool {
+        if !self.allows(new) {
+            new.reset(now_ns, out);
+            return false;
+        }
+        match self.find_slot(new, others, now_ns, out) {
+            Ok(()) => new.is_admitted = true,
+            Err(reason) if others.values().filter(|it| !it.is_admitted).count() < REFUSED_MAX => {
+                new.end(&reason, now_ns, out);
+            }
+            Err(_) => new.reset(now_ns, out),
+        }
+        new.is_admitted
+    }
+
+    fn allows(&self, new: &Subscriber) -> bool {
+        new.port == Port::DropCopy
+            || self.networks.is_empty()
+            || self.networks.iter().any(|it| it.contains(new.peer.ip()))
+    }
+
+    fn find_slot(
+        &self,
+        new: &Subscriber,
+        others: &mut BTreeMap<ConnectionId, Subscriber>,
+        now_ns: u64,
+        out: &mut Connections,
+    ) -> Result<(), Reason> {
+        let shares_port = |other: &Subscriber| other.is_admitted && other.port == new.port;
+        let address = network_of(new.peer.ip());
+        let (mut of_port, mut of_address) = (0, 0);
+        for other in others.values().filter(|other| shares_port(other)) {
+            of_port += 1;
+            of_address += u32::from(network_of(other.peer.ip()) == address);
+        }
+        if of_address >= self.per_address_max {
+            return Err(Reason::ConnectionsPerAddressMax(self.per_address_max));
+        }
+        if of_port >= self.connections_max {
+            (others.values_mut())
+                .filter(|other| shares_port(other) && matches!(other.phase, Phase::AwaitingLogin))
+                .min_by_key(|other| other.progress_ns)
+                .ok_or(Reason::ConnectionsMax(self.connections_max))?
+                .reset(now_ns, out);
+        }
+        Ok(())
+    }
+}

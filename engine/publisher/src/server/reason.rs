@@ -1,0 +1,71 @@
+//! Why the server refuses a login or ends a connection.
+
+use crate::store::ReadError;
+use lockstep_wire::soup::Violation;
+use std::fmt;
+use thiserror::Error;
+
+/// A session name, displayed without padding and with other than printable bytes escaped.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Name(pub [u8; 10]);
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0.trim_ascii().escape_ascii())
+    }
+}
+
+/// The text of the Debug packet. Clients recognize a refusal as permanent by its first words, `first available sequence
+/// number` or `unknown session` (docs/market-data.md), so no other text may begin with them.
+#[derive(Clone, Debug, Error)]
+pub(super) enum Reason {
+    #[error("first available sequence number {first} of session {session}")]
+    NotRetained { first: u64, session: Name },
+    #[error("unknown session {0}")]
+    UnknownSession(Name),
+    #[error("unknown session {session} at sequence number {number}: it ended before {end}")]
+    BeyondEnd {
+        session: Name,
+        number: u64,
+        end: u64,
+    },
+    #[error("sequence number {number} is ahead of this node, whose next is {next}; try again")]
+    Ahead { number: u64, next: u64 },
+    #[error("the requested sequence number is not a decimal number below 2^64")]
+    BadNumber,
+    #[error("a snapshot cannot be resumed; log in with a blank session and sequence number 1")]
+    SnapshotResumed,
+    #[error("no trading session has begun; try again")]
+    NoSession,
+    #[error("the trading session has changed; log in again")]
+    SessionChanged,
+    #[error("this node has no leader or is catching up; try another node")]
+    NotLive,
+    #[error("this node is shutting down; try another node")]
+    Stopping,
+    #[error("this node is overloaded; try another node")]
+    Overloaded,
+    #[error("cannot read the feed store: {0}; try another node")]
+    Read(ReadError),
+    #[error("feed.connections_max ({0}) is reached; try another node")]
+    ConnectionsMax(u32),
+    #[error("feed.connections_per_address_max ({0}) is reached; close another connection")]
+    ConnectionsPerAddressMax(u32),
+    #[error("no login in time")]
+    LoginTimeout,
+    #[error("no heartbeat in time; send one every second")]
+    IdleTimeout,
+    #[error("the subscriber has stopped reading")]
+    Stalled,
+    #[error("the feed accepts no Unsequenced Data")]
+    Data,
+    #[error(transparent)]
+    Violation(Violation),
+    /// Never sent.
+    #[error("not authorized")]
+    Denied,
+    #[error("the credentials or the entitlement have changed")]
+    Revoked,
+    #[error("{0}")]
+    Unavailable(&'static str),
+}

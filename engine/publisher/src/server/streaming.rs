@@ -1,0 +1,133 @@
+//! Moves messages from the store and from snapshots into send buffers.
+//!
+//! In one duty cycle, every subscriber that follows the end of its stream gets up to a chunk. All replays and snapshots
+//! together get one chunk, in round-robin order, so their number does not affect the latency of the others.
+
+use super::FeedServer;
+use super::reason::Reason;
+use super::subscriber::{Phase, Subscriber};
+use crate::store::{Cursor, ReadError, StoreReader};
+use lockstep_journal::storage::Storage;
+use lockstep_journal::stream::STREAM_PACKET_LENGTH_MAX;
+use lockstep_net::{ConnectionId, Connections};
+
+/// The most bytes that one subscriber gets in one duty cycle.
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
+
+impl<S: Storage> FeedServer<S> {
+    pub(super) fn send_messages(&mut self, out: &mut Connections) -> usize {
+        let mut work = 0;
+        let mut next_replay: Option<(u64, ConnectionId)> = None;
+        let mut failure = None;
+        for subscriber in self.subscribers.values_mut() {
+            let has_capacity = subscriber.capacity(out) >= CHUNK_BYTES;
+            match subscriber.phase {
+                Phase::Following(cursor) if has_capacity => {
+                    subscriber.progress_ns = self.now_ns;
+                    match send_chunk(&mut self.store, subscriber, cursor, self.now_ns, out) {
+                        Ok(count) => work += count,
+                        Err(error) => failure = Some((subscriber.id, error)),
+                    }
+                }
+                // A slow reader falls behind, and catches up on the budget of the replays.
+                Phase::Following(cursor) => subscriber.phase = Phase::Replaying(cursor),
+                Phase::Replaying(_) | Phase::SendingSnapshot { .. } if has_capacity => {
+                    subscriber.progress_ns = self.now_ns;
+                    let candidate = (subscriber.last_chunk, subscriber.id);
+                    next_replay = Some(next_replay.map_or(candidate, |it| it.min(candidate)));
+                }
+                _ => {}
+            }
+        }
+        if let Some((_, id)) = next_replay {
+            match self.send_replay_chunk(id, out) {
+                Ok(count) => work += count,
+                Err(error) => work += self.handle_read_error(id, error, out),
+            }
+        }
+        // Other subscribers with the same error get it again in the next duty cycle.
+        work + failure.map_or(0, |(id, error)| self.handle_read_error(id, error, out))
+    }
+
+    fn send_replay_chunk(
+        &mut self,
+        id: ConnectionId,
+        out: &mut Connections,
+    ) -> Result<usize, ReadError> {
+        let subscriber = self.subscribers.get_mut(&id).expect("it was just chosen");
+        self.replay_chunks += 1;
+        subscriber.last_chunk = self.replay_chunks;
+        match &mut subscriber.phase {
+            &mut Phase::Replaying(cursor) => {
+                send_chunk(&mut self.store, subscriber, cursor, self.now_ns, out)?;
+            }
+            Phase::SendingSnapshot { snapshot, sent, .. } => {
+                let rest = &snapshot.packets()[*sent..];
+                *sent += out.send(id, &rest[..rest.len().min(CHUNK_BYTES)]);
+                if *sent == snapshot.packets().len() {
+                    subscriber.finish(self.now_ns, out);
+                }
+            }
+            _ => unreachable!("only replays and snapshots are chosen"),
+        }
+        Ok(1)
+    }
+
+    /// Disconnects the subscriber, unless the error is temporary. Its next login gets the exact reason.
+    fn handle_read_error(
+        &mut self,
+        id: ConnectionId,
+        error: ReadError,
+        out: &mut Connections,
+    ) -> usize {
+        if error == ReadError::Unavailable {
+            return 0;
+        }
+        self.report_read_error(&error);
+        if let Some(subscriber) = self.subscribers.get_mut(&id) {
+            (self.counters).end(subscriber, &Reason::Read(error), self.now_ns, out);
+        }
+        1
+    }
+
+    /// Counts and logs a failure of the disk.
+    pub(super) fn report_read_error(&mut self, error: &ReadError) {
+        if matches!(error, ReadError::Damaged | ReadError::Storage(_)) {
+            self.counters.read_failures.add(1);
+            if let Some(suppressed) = self.read_warnings.take(self.now_ns) {
+                tracing::warn!(%error, suppressed, "the feed server cannot read the feed store");
+            }
+        }
+    }
+}
+
+/// Sends up to a chunk from `cursor` on, and End of Session after the last message. The send buffer must have space for
+/// a chunk. Returns the number of reads that sent something.
+fn send_chunk<S: Storage>(
+    store: &mut StoreReader<S>,
+    subscriber: &mut Subscriber,
+    mut cursor: Cursor,
+    now_ns: u64,
+    out: &mut Connections,
+) -> Result<usize, ReadError> {
+    let (mut budget, mut reads) = (CHUNK_BYTES, 0);
+    while budget >= STREAM_PACKET_LENGTH_MAX {
+        let packets = store.read(&cursor, budget)?;
+        if packets.count == 0 && !packets.is_end {
+            subscriber.phase = Phase::Following(cursor);
+            break;
+        }
+        subscriber.send(packets.bytes, now_ns, out);
+        budget -= packets.bytes.len();
+        reads += 1;
+        cursor.number += packets.count;
+        if let Phase::Replaying(position) | Phase::Following(position) = &mut subscriber.phase {
+            *position = cursor;
+        }
+        if packets.is_end {
+            subscriber.finish(now_ns, out);
+            break;
+        }
+    }
+    Ok(reads)
+}

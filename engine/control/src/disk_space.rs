@@ -7,7 +7,7 @@
 //! cancels and their responses.
 
 use lockstep_api::config::definition::record;
-use lockstep_api::config::{Config, DiskConfig};
+use lockstep_api::config::{Config, DiskConfig, FEED_DIRECTORY};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::segment::segment_number;
 use lockstep_journal::storage::{DiskSpace, Storage};
@@ -143,6 +143,35 @@ impl<S: Storage> Volume for StreamsVolume<S> {
     }
 }
 
+/// The feed store. Its growth counts, but a full disk of its own must not stop trading.
+#[derive(Debug)]
+struct FeedVolume<S> {
+    data: S,
+    keep_days: usize,
+}
+
+impl<S: Storage> Volume for FeedVolume<S> {
+    fn describe(&self) -> String {
+        self.data.describe()
+    }
+
+    fn space(&self) -> Option<DiskSpace> {
+        None
+    }
+
+    fn day_growth(&self, input: &GrowthInput) -> u64 {
+        let keep_days = self.keep_days;
+        let directory = self.data.open_directory(FEED_DIRECTORY);
+        directory.map_or(0, |directory| {
+            StreamsVolume {
+                directory,
+                keep_days,
+            }
+            .day_growth(input)
+        })
+    }
+}
+
 /// The result of a check: the volume with the least free space, and how long that lasts.
 #[derive(Clone, Copy, Debug)]
 struct Measurement {
@@ -237,6 +266,17 @@ impl SpaceMonitor {
             free: counters.counter(CounterId::DiskFreeBytes),
             days: counters.counter(CounterId::DiskDaysLeft),
         }
+    }
+
+    /// Also counts the growth of the feed store in the data directory, if the feed is on.
+    pub fn with_feed<S: Storage>(mut self, config: &Config, data: &S) -> Self {
+        if config.feed.is_some() {
+            self.volumes.push(Box::new(FeedVolume {
+                data: data.clone(),
+                keep_days: config.streams.keep_days as usize,
+            }));
+        }
+        self
     }
 
     /// The result of the last check. `None` if it failed.

@@ -15,7 +15,7 @@ pub use lockstep_journal::stream::StreamDay;
 pub use owner::{StreamExtent, StreamOwner};
 pub use readers::{DayReaders, OPEN_READERS_MAX, StreamSource};
 pub use retained::StreamCursor;
-pub use retention::{awaits_seal, date_count, date_of, day_bytes, days as day_directories};
+pub use retention::{awaits_seal, date_count, day_bytes, days as day_directories};
 
 use crate::stream_agent::StreamStore;
 use lockstep_api::config::{STREAM_DIRECTORY, StreamsConfig};

@@ -5,6 +5,7 @@ use crate::bytes::{Aligned, Script};
 use crate::machine::{CAPACITY, prelude_records};
 use lockstep_core::StateMachine;
 use lockstep_core::image::{ImageSink, Section};
+use lockstep_feed::{Checkpoint, FeedDay, StreamId};
 use lockstep_journal::ClusterId;
 use lockstep_journal::snapshot::{SnapshotFile, SnapshotHeader, snapshot_name};
 use lockstep_journal::storage::MemoryStorage;
@@ -184,7 +185,8 @@ pub mod snapshot_image {
     }
 }
 
-/// An arbitrary snapshot file is rejected, or its sections lie within the file.
+/// An arbitrary snapshot file is rejected, or its sections lie within the file. The same bytes are also tried as a
+/// feed checkpoint.
 pub mod snapshot_file {
     use super::*;
 
@@ -192,6 +194,9 @@ pub mod snapshot_file {
         if let Ok(header) = SnapshotHeader::decode(data) {
             let encoded = header.encode();
             assert_eq!(SnapshotHeader::decode(&encoded).as_ref(), Ok(&header));
+        }
+        if let Ok(checkpoint) = Checkpoint::decode(data) {
+            assert_eq!(checkpoint.encode(), data);
         }
         let storage = MemoryStorage::new();
         storage.put(&snapshot_name(5), data);
@@ -226,6 +231,10 @@ pub mod snapshot_file {
         };
         writer.finish(&info).expect("memory");
         let whole = storage.get(&snapshot_name(5)).expect("written");
-        vec![whole[..4096].to_vec(), whole]
+        let mut checkpoint = Checkpoint::default();
+        checkpoint.begin_day(&FeedDay::default());
+        checkpoint.add(StreamId::ITCH, b"public");
+        checkpoint.add(StreamId(7), b"drop copy");
+        vec![whole[..4096].to_vec(), whole, checkpoint.encode()]
     }
 }

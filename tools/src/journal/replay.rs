@@ -11,6 +11,7 @@ use super::stream_hash::StreamHashes;
 use crate::output::print_error;
 use clap::{Args, ValueEnum};
 use lockstep_core::StateMachine;
+use lockstep_feed::{Checkpoint, Discard, Feed};
 use lockstep_journal::reader::ReadOptions;
 use lockstep_journal::{BatchHeader, BatchView, LogPosition, LogTail};
 use lockstep_pipeline::engine::{apply_fatal, batch_info};
@@ -90,6 +91,10 @@ pub trait LogSink: EventSink {
     fn begin(&mut self, _: &StateMachine) -> Result<(), Failure> {
         Ok(())
     }
+    /// Called after [`Self::begin`], with the feed's checkpoint in that snapshot.
+    fn resume(&mut self, _: &StateMachine, _: Checkpoint) {}
+    /// Called before [`Self::batch`], with the state that the batch is applied to.
+    fn before_batch(&mut self, _: &BatchView<'_>, _: &StateMachine) {}
     /// Called before a batch is applied.
     fn batch(&mut self, _: &BatchHeader) {}
     /// Called after the batch was applied. An error ends the replay.
@@ -103,6 +108,22 @@ pub trait LogSink: EventSink {
 }
 
 impl LogSink for NullSink {}
+
+impl LogSink for Feed<Discard> {
+    fn resume(&mut self, machine: &StateMachine, checkpoint: Checkpoint) {
+        *self = Feed::resume(machine, checkpoint, Discard);
+    }
+
+    fn batch(&mut self, header: &BatchHeader) {
+        Feed::batch(self, header.timestamp);
+    }
+
+    fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
+        Feed::batch_applied(self, machine);
+        Ok(())
+    }
+}
+
 impl LogSink for StreamHashes {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         self.is_partial = machine.day().open;
@@ -244,6 +265,7 @@ pub fn replay<S: LogSink>(
     let mut sink = sink;
     if begin.tail.index > 0 {
         sink.begin(&begin.replayer.machine)?;
+        sink.resume(&begin.replayer.machine, begin.checkpoint);
     }
     let (from, first_sequence) = (begin.tail, begin.tail.next_sequence);
     let committed_index = log_end::committed_index(opened)?;
@@ -379,6 +401,7 @@ impl<S: LogSink> Run<S> {
             (self.done, self.is_at_uncommitted) = (true, true);
             return Ok(());
         }
+        self.sink.before_batch(batch, &self.replayer.machine);
         self.sink.batch(header);
         let whole = header.next_sequence() - 1 <= self.until;
         let result = if whole {

@@ -8,9 +8,9 @@ use clap::{Args, Subcommand};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, ShowSnapshot, SnapshotState, SnapshotView};
 use lockstep_api::config::AdminConfig;
-use lockstep_core::Capacity;
+use lockstep_core::{Capacity, StateMachine};
+use lockstep_feed::{Checkpoint, Discard, Feed, StreamId};
 use lockstep_journal::snapshot::{SnapshotFile, SnapshotHeader, snapshot_name};
-use lockstep_record::event::NullSink;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
@@ -52,7 +52,7 @@ pub struct VerifyArguments {
     /// Verify only the snapshot with this batch index
     #[arg(long, value_name = "INDEX")]
     snapshot: Option<u64>,
-    /// Replay the log up to each snapshot, and compare the state hashes
+    /// Replay the log up to each snapshot, and compare the state hashes and feed checkpoints
     #[arg(long)]
     replay: bool,
 }
@@ -220,11 +220,20 @@ fn replay_mismatch(
         until_index: Some(loaded.header.info.tail.index),
         ..Extent::default()
     };
-    let (replayed, _) = replay(opened, &extent, NullSink)?;
+    let empty = StateMachine::new(Capacity::default());
+    let feed = Feed::resume(&empty, Checkpoint::default(), Discard);
+    let (replayed, feed) = replay(opened, &extent, feed)?;
     replayed.result(&extent)?;
     let hash = replayed.machine.state_hash();
     let same = hash == loaded.header.info.state_hash
         && replayed.machine.last_index() == loaded.machine.last_index();
+    if same && *feed.checkpoint() != loaded.checkpoint {
+        return Ok(Some(format!(
+            "a replay gives the feed checksum {:016x}, the snapshot has {:016x}",
+            feed.checkpoint().checksum(),
+            loaded.checkpoint.checksum()
+        )));
+    }
     Ok((!same).then(|| {
         format!(
             "a replay gives the state hash {} after batch {}",
@@ -256,6 +265,8 @@ fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> 
     object["sessions"] = machine.sessions().count().into();
     object["firms"] = machine.firms().count().into();
     object["instruments"] = machine.instruments().count().into();
+    object["itch_messages"] = loaded.checkpoint.mark(StreamId::ITCH).count.into();
+    object["feed_checksum"] = format!("{:016x}", loaded.checkpoint.checksum()).into();
     if arguments.common.json {
         writeln!(out, "{object}")?;
         return Ok(());

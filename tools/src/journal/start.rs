@@ -4,6 +4,7 @@ use super::journal_dir::OpenedJournal;
 use super::output::Failure;
 use super::replay::Extent;
 use lockstep_core::{Capacity, StateMachine};
+use lockstep_feed::Checkpoint;
 use lockstep_journal::LogTail;
 use lockstep_journal::snapshot::{SnapshotFile, SnapshotInfo};
 use lockstep_pipeline::poison::Exclusions;
@@ -16,6 +17,7 @@ pub struct Begin {
     pub replayer: Replayer,
     /// The first batch to apply follows this one.
     pub tail: LogTail,
+    pub checkpoint: Checkpoint,
 }
 
 /// Like [`begin_at`], excluding the records that an operator has skipped.
@@ -55,6 +57,7 @@ fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
         return Ok(Begin {
             replayer: Replayer::new(StateMachine::new(Capacity::default())),
             tail: LogTail::EMPTY,
+            checkpoint: Checkpoint::default(),
         });
     };
     let length = opened.meta.segment_data_length;
@@ -130,6 +133,7 @@ pub fn from_snapshot(opened: &OpenedJournal, index: u64) -> Result<Begin, Unusab
     let loaded = load(&file, Capacity::default())?;
     Ok(Begin {
         tail: loaded.header.info.tail,
+        checkpoint: loaded.checkpoint,
         replayer: Replayer::after_snapshot(loaded.machine),
     })
 }

@@ -241,9 +241,10 @@ fn check(mix: Mix, seed: &[u8; 32]) {
                 "export", "{dir}", "--format", "itch", "--day", &day, "--out", out,
             ]);
             assert_eq!(output.code, 0, "{}", output.err);
-            let (messages, _) = messages(&directory.path().join(format!("{day}.itch")));
+            let path = directory.path().join(format!("{day}.itch"));
+            let (messages, _) = messages(&path);
             let of_day: Vec<&Moment> = moments.iter().filter(|m| m.date == date).collect();
-            let mut reader = Reader::default();
+            let mut reader = Reader::before(&path);
             levels += compare(&messages, &of_day, &mut reader);
             for message in messages.iter().skip(reader.count()) {
                 reader.take(message);

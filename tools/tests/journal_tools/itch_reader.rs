@@ -10,7 +10,7 @@ use std::path::Path;
 
 /// One message of an ITCH file.
 pub struct Message {
-    bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
 }
 
 impl Message {
@@ -40,6 +40,7 @@ const SIZES: &[(u8, usize)] = &[
     (b'Q', 40),
     (b'I', 50),
     (b'B', 19),
+    (b'G', 21),
 ];
 
 /// Returns the messages, and whether the file marks its end.
@@ -108,6 +109,19 @@ impl Reader {
         let mut reader = Self::default();
         for message in messages {
             reader.take(message);
+        }
+        reader
+    }
+
+    /// Starts with the book and the states of the GLIMPSE snapshot beside an ITCH file, if it has one.
+    pub fn before(path: &Path) -> Self {
+        let mut reader = Self::default();
+        let path = path.with_extension("glimpse");
+        if path.exists() {
+            let (mut snapshot, is_complete) = messages(&path);
+            assert!(is_complete && snapshot.pop().unwrap().kind() == b'G');
+            let read = Self::read(&snapshot);
+            (reader.orders, reader.states) = (read.orders, read.states);
         }
         reader
     }

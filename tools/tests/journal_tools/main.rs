@@ -9,6 +9,7 @@ mod decimals;
 mod diff;
 mod export;
 mod feed_book;
+mod feed_store;
 mod fixture;
 #[path = "../golden.rs"]
 mod golden;

@@ -8,17 +8,19 @@ use crate::feed_book::{Book, displayed, queues};
 use crate::fixture::{ClosedJournal, OpenJournal, begin, run_tool};
 use crate::itch_reader::{Queues, Reader, added_queues, messages};
 use lockstep_record::event::NullSink;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 use tempfile::TempDir;
 
 const DAYS: u32 = 4;
 
 /// A point of the log between two batches.
-struct Point {
+pub struct Point {
     sequence: u64,
     /// Of the preceding batch.
-    time: u64,
+    pub time: u64,
     book: Book,
     queues: Queues,
 }
@@ -35,17 +37,17 @@ impl Point {
     }
 }
 
-struct Day {
+pub struct Day {
     /// After the roll that begins the day.
     start: Point,
-    snapshot: Point,
+    pub snapshot: Point,
     /// Between the snapshot and the end.
     afternoon: Point,
     end: Point,
 }
 
 /// Days that follow each other by rolls, with a snapshot in the middle of each.
-fn rolled_days() -> (ClosedJournal, Vec<Day>) {
+pub fn rolled_days() -> (ClosedJournal, Vec<Day>) {
     let mut open_journal = begin(&mut NullSink);
     let mut busy = Busy::new(5);
     let days = (FIRST_DAY..FIRST_DAY + DAYS).map(|date| {
@@ -147,52 +149,68 @@ fn days_and_times_are_exported_from_the_nearest_snapshot() {
     }
 }
 
+/// Checks the snapshot beside an ITCH file against the venue's book at `start`, and the book after the file against `end`.
+fn check_slice(path: &Path, first_number: &Value, start: &Point, end: &Point) {
+    let (snapshot, _) = messages(&path.with_extension("glimpse"));
+    assert!(!start.queues.is_empty());
+    assert_eq!(added_queues(&snapshot), start.queues);
+    let next_number = str::from_utf8(&snapshot.last().unwrap().bytes[1..]).unwrap();
+    assert_eq!(next_number.trim(), first_number.to_string());
+    let mut reader = Reader::before(path);
+    messages(path).0.iter().for_each(|m| reader.take(m));
+    assert_eq!(reader.book(), end.book);
+}
+
 #[test]
-fn an_itch_file_begins_with_the_book_in_order_of_priority() {
+fn a_slice_of_a_session_has_the_book_at_its_start_beside_it() {
     let (fixture, days) = rolled_days();
-    let check = |out: &TempDir, day: usize, start: &Point| {
-        let path = out.path().join(format!("{}.itch", FIRST_DAY + day as u32));
-        let (all, is_complete) = messages(&path);
-        // Timestamps count from the day's midnight, which is at its roll here.
-        let times = start.time - days[day].start.time..days[day].end.time - days[day].start.time;
-        assert!(times.contains(&all[0].number(5, 6)));
-        let orders = start.queues.values().flatten().count();
-        assert!(orders > 0, "no order has survived the roll");
-        // Three system events, and two messages for each of two instruments.
-        assert_eq!(added_queues(&all[..7 + orders]), start.queues, "{day}");
-        let reader = Reader::read(&all);
-        assert_eq!(
-            (reader.kinds[&'R'], reader.book()),
-            (2, days[day].end.book.clone())
-        );
-        assert_eq!(is_complete, day + 1 < days.len());
-        assert_eq!(
-            reader.events,
-            if is_complete { &b"OSQC"[..] } else { b"OSQ" }
-        );
-        fs::read(path).unwrap()
-    };
     let itch = |selection: &[&str]| {
         let out = TempDir::new().unwrap();
-        export(
+        let report = export(
             &fixture,
             out.path(),
             &[&["--format", "itch"], selection].concat(),
         );
-        out
+        (out, report["first_numbers"].clone())
     };
-    let all = itch(&["--day", "20260102.."]);
-    for (day, books) in days.iter().enumerate().skip(1) {
-        let alone = itch(&["--day", &(FIRST_DAY + day as u32).to_string()]);
-        assert_eq!(fs::read_dir(alone.path()).unwrap().count(), 1);
-        let start = &books.start;
-        assert!(
-            check(&all, day, start) == check(&alone, day, start),
-            "{day}"
-        );
-        let from = (books.afternoon.time + 1).to_string();
-        check(&itch(&["--from-time", &from]), day, &books.afternoon);
+    let (all, first_numbers) = itch(&["--day", "20260102.."]);
+    assert!(!all.path().join("20260102.glimpse").exists());
+    for day in 1..days.len() {
+        let date = (FIRST_DAY + day as u32).to_string();
+        let path = |out: &TempDir| out.path().join(format!("{date}.itch"));
+        let (alone, first) = itch(&["--day", &date]);
+        assert_eq!(fs::read_dir(alone.path()).unwrap().count(), 2);
+        assert_eq!(first[0], first_numbers[day]);
+        for kind in ["itch", "glimpse"] {
+            let read = |out| fs::read(path(out).with_extension(kind)).unwrap();
+            assert!(read(&all) == read(&alone), "{date}.{kind}");
+        }
+        assert_eq!(messages(&path(&alone)).1, day + 1 < days.len());
+        check_slice(&path(&alone), &first[0], &days[day - 1].end, &days[day].end);
+        let Day { afternoon, end, .. } = &days[day];
+        let (joined, first) = itch(&["--from-time", &(afternoon.time + 1).to_string()]);
+        check_slice(&path(&joined), &first[0], afternoon, end);
     }
+}
+
+#[test]
+fn the_book_before_a_roll_includes_the_orders_of_its_batch() {
+    let fixture = journal(&[
+        small_venue(),
+        vec![command(1, 1, enter(1, b'B', 10, 100_000))],
+        vec![
+            command(1, 1, enter(2, b'B', 20, 100_000)),
+            command(2, 1, enter(1, b'S', 3, 100_000)),
+            roll_day(20_250_102),
+        ],
+    ]);
+    let out = TempDir::new().unwrap();
+    export(&fixture, out.path(), &["--format", "itch"]);
+    let path = out.path().join("20250102.itch");
+    let mut reader = Reader::before(&path);
+    assert_eq!(reader.book().into_values().collect::<Vec<_>>(), [27]);
+    messages(&path).0.iter().for_each(|m| reader.take(m));
+    assert_eq!(reader.book(), displayed(&fixture.machine));
 }
 
 #[test]

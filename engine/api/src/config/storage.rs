@@ -155,7 +155,8 @@ impl Default for DiskConfig {
     }
 }
 
-/// Retention of outbound streams, from which clients can replay earlier trading days.
+/// Retention of outbound streams, from which clients can replay earlier trading days. The feed store has the same
+/// limits, and is measured separately.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct StreamsConfig {

@@ -344,6 +344,7 @@ impl<'a> Builder<'a> {
         ends: OrderEntryEnds,
         sessions: Sessions,
         (streams, reader): (DayStreams<S>, DayReaders<S>),
+        data: &S,
     ) -> Result<(), Fatal> {
         let config = self.config;
         let Ok([egress, to_streams]) = <[_; 2]>::try_from(ends.egress) else {
@@ -351,6 +352,7 @@ impl<'a> Builder<'a> {
         };
         let (history, stream_loader) = StreamHistory::new(streams.root().clone(), &config.streams);
         let stream_loader = stream_loader.in_node(&streams.live(), Arc::clone(&self.status));
+        let stream_loader = stream_loader.pruning_feed(config.feed.as_ref().map(|_| data.clone()));
         let flush_wanted = Arc::<AtomicBool>::default();
         let store = StreamAgent::new(
             to_streams,

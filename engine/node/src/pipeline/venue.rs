@@ -87,6 +87,7 @@ impl Venue {
         let is_cancel_only = is_single_node && machine.is_cancel_only();
         let streams = recovered.streams.root();
         let space = SpaceMonitor::new(config, log, streams, is_cancel_only, counters);
+        let space = space.with_feed(config, &recovered.data);
         Ok(Self {
             logins,
             sessions: Sessions {

@@ -2,7 +2,6 @@
 
 use lockstep_feed::StreamId;
 use lockstep_journal::stream::{StreamDay, StreamMarks, StreamProgress};
-use lockstep_storage::streams::date_of;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,17 +13,11 @@ pub(super) struct StoredDay {
     pub marks: StreamMarks,
     /// The lengths of the current day's streams. `None` for a past day.
     pub progress: Option<Arc<StreamProgress>>,
-    /// YYYYMMDD.
-    pub date: u32,
 }
 
 impl StoredDay {
     pub fn new(marks: StreamMarks, progress: Option<Arc<StreamProgress>>) -> Arc<Self> {
-        Arc::new(Self {
-            date: date_of(&marks.day().directory()).unwrap_or(0),
-            marks,
-            progress,
-        })
+        Arc::new(Self { marks, progress })
     }
 
     pub fn day(&self) -> StreamDay {

@@ -119,10 +119,6 @@ impl<S: Storage> OpenDay<S> {
         DayEnd::unsealed(boot_id, self.begun.clone()).write_to(&self.directory, BEGUN)
     }
 
-    pub fn day(&self) -> StreamDay {
-        self.begun.day()
-    }
-
     /// The day's entry in the catalog while it is written.
     pub fn stored(&self) -> Arc<StoredDay> {
         let progress = Arc::clone(self.files.progress());

@@ -70,3 +70,6 @@ impl<S: Storage> FeedStore<S> {
         StoreReader::new(Arc::clone(&self.shared))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -29,8 +29,6 @@ pub struct Cursor {
     /// The session name, with any padding.
     pub session: [u8; 10],
     pub stream: StreamId,
-    /// Days before this date (YYYYMMDD) are private to an earlier user of the stream id. 0 allows all days.
-    pub date_min: u32,
     /// The number of the next message.
     pub number: u64,
 }
@@ -129,12 +127,7 @@ impl<S: Storage> StoreReader<S> {
     }
 
     /// The numbers that can be read; the end is the next number. It checks which past days are still on the disk.
-    pub fn range(
-        &mut self,
-        session: &[u8; 10],
-        stream: StreamId,
-        date_min: u32,
-    ) -> Result<Range<u64>, ReadError> {
+    pub fn range(&mut self, session: &[u8; 10], stream: StreamId) -> Result<Range<u64>, ReadError> {
         let end = self.next_number(session, stream)?;
         let catalog = self.catalog.as_ref().ok_or(ReadError::Unavailable)?;
         let mut first = None;
@@ -142,12 +135,7 @@ impl<S: Storage> StoreReader<S> {
             if day.progress.is_none() && open_directory(&catalog.root, day.day())?.is_none() {
                 break;
             }
-            let start = day.numbers(stream).start;
-            first = Some(if day.date < date_min {
-                first.unwrap_or(end)
-            } else {
-                start
-            });
+            first = Some(day.numbers(stream).start);
         }
         Ok(first.ok_or(ReadError::UnknownSession)?..end)
     }
@@ -172,7 +160,6 @@ impl<S: Storage> StoreReader<S> {
         }
         let mut days = days_of(catalog, &cursor.session).rev();
         let day = days.find(|day| day.numbers(stream).contains(&number));
-        let day = day.filter(|day| day.date >= cursor.date_min);
         let day = day.ok_or(ReadError::NotRetained)?;
         let file = (&catalog.root, day, stream);
         let is_tail =

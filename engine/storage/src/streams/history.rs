@@ -10,7 +10,7 @@ use super::LiveStreams;
 use super::live::RolledDirectories;
 use super::retained::{PastDays, PastFile, StreamCursor};
 use super::retention::{days, prune};
-use lockstep_api::config::{AgentName, StreamsConfig};
+use lockstep_api::config::{AgentName, FEED_DIRECTORY, StreamsConfig};
 use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{
@@ -107,6 +107,7 @@ impl StreamHistory {
             rolled: Arc::default(),
             config: config.clone(),
             status: None,
+            feed_parent: None,
             last_unreadable: None,
             searches: VecDeque::new(),
             sealing: None,
@@ -208,6 +209,8 @@ pub struct HistoryWorker<S: Storage> {
     rolled: Arc<RolledDirectories>,
     config: StreamsConfig,
     status: Option<Arc<Status>>,
+    /// The data directory, if the retention also applies to its feed store.
+    feed_parent: Option<S>,
     /// The file that was logged last. A connected client retries until its file is repaired.
     last_unreadable: Option<FileName>,
     searches: VecDeque<Search>,
@@ -273,6 +276,12 @@ impl<S: Storage> HistoryWorker<S> {
     pub fn in_node(mut self, live: &LiveStreams<S>, status: Arc<Status>) -> Self {
         (self.past.open, self.status) = (live.day.clone(), Some(status));
         self.rolled = Arc::clone(&live.rolled);
+        self
+    }
+
+    /// Also removes expired days from the feed store in the data directory. The publisher must not wait for that.
+    pub fn pruning_feed(mut self, data: Option<S>) -> Self {
+        self.feed_parent = data;
         self
     }
 
@@ -413,16 +422,19 @@ impl<S: Storage> HistoryWorker<S> {
         if let Err(error) = self.rolled.sync(&self.past.root) {
             tracing::warn!(%error, "cannot sync the streams directory; retrying");
         }
+        let feed = self.feed_parent.as_ref();
+        let feed = feed.and_then(|data| data.open_directory(FEED_DIRECTORY).ok());
+        if let Some(feed) = feed
+            && let Some(current) = days(&feed).unwrap_or_default().first()
+        {
+            self.remove_expired(&feed, current);
+        }
         let days = days(&self.past.root).unwrap_or_default();
         self.unsealable.retain(|day| days.contains(day));
         let Some((current, earlier)) = days.split_first() else {
             return;
         };
-        match prune(&self.past.root, &self.config, current) {
-            Ok(removed) if removed.is_empty() => {}
-            Ok(removed) => tracing::info!(days = removed.join(", "), "removed old stream files"),
-            Err(error) => tracing::warn!(%error, "old stream files cannot be removed"),
-        }
+        self.remove_expired(&self.past.root, current);
         for day in earlier {
             if self.unsealable.contains(day) {
                 continue;
@@ -449,6 +461,17 @@ impl<S: Storage> HistoryWorker<S> {
                     tracing::warn!(day, %error, "cannot read the stream files of an earlier day; retrying")
                 }
             }
+        }
+    }
+
+    fn remove_expired(&self, root: &S, current: &str) {
+        match prune(root, &self.config, current) {
+            Ok(removed) if removed.is_empty() => {}
+            Ok(removed) => {
+                let (directory, days) = (root.describe(), removed.join(", "));
+                tracing::info!(directory, days, "removed old stream files");
+            }
+            Err(error) => tracing::warn!(%error, "old stream files cannot be removed"),
         }
     }
 
@@ -484,6 +507,27 @@ impl<S: Storage> HistoryWorker<S> {
 mod tests {
     use super::*;
     use lockstep_journal::storage::MemoryStorage;
+
+    #[test]
+    fn the_feed_store_is_retained_like_the_streams() {
+        let data = MemoryStorage::new();
+        let feed = data.create_directory(FEED_DIRECTORY).unwrap();
+        for day in ["20261101", "20261101.20261102", "20261101.20261103"] {
+            feed.create_directory(day).unwrap();
+        }
+        let config = StreamsConfig {
+            keep_days: 1,
+            ..StreamsConfig::default()
+        };
+        let (_history, worker) = StreamHistory::new(MemoryStorage::new(), &config);
+        worker
+            .pruning_feed(Some(data))
+            .do_work(Now { monotonic_ns: 0 });
+        assert_eq!(
+            feed.list().unwrap(),
+            ["20261101.20261102", "20261101.20261103"]
+        );
+    }
 
     /// Regression: a participant repeatedly requested earlier days and disconnected. Each query
     /// stayed queued, and other readers lost their connections because the queue was full.

@@ -33,8 +33,7 @@ pub fn days<S: Storage>(root: &S) -> Result<Vec<String>, StorageError> {
     Ok(names)
 }
 
-/// The trading date (YYYYMMDD) of a day's directory.
-pub fn date_of(name: &str) -> Option<u32> {
+pub(super) fn date_of(name: &str) -> Option<u32> {
     let day = StreamDay::parse(name)?;
     let opened = SessionName::parse(&day.session_name)?.date;
     Some(if day.is_rolled() {

@@ -31,7 +31,7 @@ pub enum Format {
     Csv,
     /// One Snappy-compressed file for each table
     Parquet,
-    /// Nasdaq TotalView-ITCH 5.0, one BinaryFILE for each trading day
+    /// Nasdaq TotalView-ITCH 5.0, as in the live feed: one BinaryFILE for each trading day
     Itch,
 }
 
@@ -168,9 +168,9 @@ pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Fail
             let message = "the selection may begin before the log, which can be replayed only";
             return Err(opened.incomplete(message, sequence).into());
         }
-        let feed = feed::DayFeed::new(selection, &arguments.out);
+        let feed = feed::new(selection, &arguments.out);
         let (replayed, feed) = replay(&opened, &extent, feed)?;
-        (replayed, feed.report(), feed.finish()?)
+        (replayed, feed::report(&feed), feed::finish(feed)?)
     } else {
         let writers = writers(arguments)?;
         let broken = broken::broken_trades(&opened, &extent, selection)?;

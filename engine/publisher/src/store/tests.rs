@@ -1,0 +1,223 @@
+//! Writer and reader with made-up messages. `tools/tests/journal_tools/feed_store.rs` resumes from real journals.
+
+use super::catalog::Catalog;
+use super::day::{CHECKSUM_INTERVAL, OpenDay, stream_day};
+use super::tail::TAIL_MESSAGES;
+use super::*;
+use lockstep_feed::{Checkpoint, FeedDay, Output, StreamId};
+use lockstep_journal::storage::{MemoryStorage, StorageFile, WriteMode};
+
+const ITCH: StreamId = StreamId::ITCH;
+const SESSION: [u8; 10] = *b"  20261217";
+const BOOT: BootId = BootId([1; 16]);
+
+struct Harness {
+    root: MemoryStorage,
+    writer: StoreWriter<MemoryStorage>,
+    reader: StoreReader<MemoryStorage>,
+    checkpoint: Checkpoint,
+}
+
+fn message(stream: StreamId, number: u64) -> Vec<u8> {
+    format!("{} {number}", stream.0).into_bytes()
+}
+
+fn at(stream: StreamId, number: u64) -> Cursor {
+    Cursor {
+        session: SESSION,
+        stream,
+        number,
+    }
+}
+
+impl Harness {
+    fn new() -> Self {
+        let root = MemoryStorage::new();
+        let store = FeedStore::new(&root, BOOT);
+        let mut reader = store.reader();
+        assert_eq!(reader.read(&at(ITCH, 1), 100), Err(ReadError::Unavailable));
+        let catalog = Catalog {
+            root: root.clone(),
+            days: Vec::new(),
+            has_ended: true,
+        };
+        let mut harness = Self {
+            root,
+            writer: StoreWriter::new(store.shared, BOOT, catalog, None),
+            reader,
+            checkpoint: Checkpoint::default(),
+        };
+        assert_eq!(harness.reader.session(), None);
+        harness.begin_day(SESSION, 20_261_217, false);
+        harness
+    }
+
+    fn begin_day(&mut self, session_name: [u8; 10], date: u32, is_rolled: bool) {
+        let day = FeedDay {
+            session_name,
+            date,
+            midnight: 0,
+            is_rolled,
+        };
+        self.checkpoint.begin_day(&day);
+        self.writer.begin_day(&day);
+    }
+
+    fn send(&mut self, stream: StreamId, count: u64) {
+        for _ in 0..count {
+            let message = message(stream, self.checkpoint.mark(stream).count + 1);
+            let number = self.checkpoint.add(stream, &message);
+            self.writer.message(stream, number, &message);
+        }
+        self.writer.flush().unwrap();
+    }
+
+    /// Reads once, checks the messages, and returns their count.
+    fn read(&mut self, stream: StreamId, number: u64, length_max: usize) -> u64 {
+        let packets = self.reader.read(&at(stream, number), length_max).unwrap();
+        let wanted = (number..number + packets.count).map(|number| message(stream, number));
+        assert!(wanted.eq(packets.messages()), "{stream:?} from {number}");
+        assert!(packets.bytes.len() <= length_max || packets.count == 1);
+        packets.count
+    }
+
+    /// Returns the number after the last message.
+    fn read_to_end(&mut self, stream: StreamId, mut number: u64) -> u64 {
+        loop {
+            match self.read(stream, number, 20_000) {
+                0 => return number,
+                count => number += count,
+            }
+        }
+    }
+}
+
+#[test]
+fn streams_continue_over_rolls_until_retention_removes_their_days() {
+    let (mut store, late) = (Harness::new(), StreamId(7));
+    store.send(ITCH, 100);
+    store.begin_day(SESSION, 20_261_218, true);
+    store.send(ITCH, 100);
+    store.send(late, 5);
+    store.begin_day(SESSION, 20_261_219, true);
+    store.send(ITCH, 1);
+    assert_eq!(
+        (store.read_to_end(ITCH, 1), store.read_to_end(late, 1)),
+        (202, 6)
+    );
+    assert_eq!(store.reader.range(&SESSION, late), Ok(1..6));
+    assert_eq!(store.reader.range(&SESSION, StreamId(8)), Ok(1..1));
+    assert!(!store.reader.read(&at(ITCH, 201), 100).unwrap().is_end);
+
+    store.root.remove_directory("20261217").unwrap();
+    let mut reader = store.reader.clone();
+    assert_eq!(reader.range(&SESSION, ITCH), Ok(101..202));
+    assert_eq!(
+        reader.read(&at(ITCH, 100), 100),
+        Err(ReadError::NotRetained)
+    );
+    assert_eq!(store.writer.flush(), Ok(()), "retention is not damage");
+
+    store.writer.message(late, 6, &message(late, 6));
+    store.writer.end_session();
+    assert!(reader.session().unwrap().has_ended);
+    let last = reader.read(&at(late, 6), 100).unwrap();
+    assert_eq!((last.count, last.is_end), (1, true));
+    assert!(!reader.read(&at(ITCH, 200), 100).unwrap().is_end);
+
+    let name = *b"  20261220";
+    store.begin_day(name, 20_261_220, false);
+    let has_ended = false;
+    assert_eq!(reader.session(), Some(Session { name, has_ended }));
+    assert_eq!(reader.range(&name, late), Ok(1..1));
+    assert!(reader.read(&at(ITCH, 202), 100).unwrap().is_end);
+    assert_eq!(
+        reader.range(b"  20261216", ITCH),
+        Err(ReadError::UnknownSession)
+    );
+}
+
+#[test]
+fn subscribers_at_any_distance_share_the_reader_and_the_tail_needs_no_file() {
+    let mut store = Harness::new();
+    let mut next = 1;
+    for _ in 0..12 {
+        store.send(ITCH, TAIL_MESSAGES / 4);
+        next = store.read_to_end(ITCH, next);
+        for behind in [1, 65, TAIL_MESSAGES, TAIL_MESSAGES + 1, next] {
+            let number = next.saturating_sub(behind).max(1);
+            assert_eq!(store.read(ITCH, number, 0), 1);
+            assert!(store.read(ITCH, number, 1_400) > 0);
+        }
+    }
+    assert_eq!(next, 3 * TAIL_MESSAGES + 1);
+    let directory = store.root.open_directory("20261217").unwrap();
+    let file = directory.open("0.stream", WriteMode::Buffered);
+    file.unwrap().set_length(0).unwrap();
+    assert_eq!(store.read_to_end(ITCH, next - TAIL_MESSAGES), next);
+    assert_eq!(
+        store.reader.read(&at(ITCH, 1), 100),
+        Err(ReadError::Damaged)
+    );
+    assert!(matches!(
+        store.writer.flush(),
+        Err(StoreError::Damaged { .. })
+    ));
+}
+
+#[test]
+fn more_streams_than_open_files() {
+    let mut store = Harness::new();
+    for round in 1..=2 {
+        for stream in (1..=2 * day::OPEN_STREAMS_MAX as u32).map(StreamId) {
+            store.send(stream, 3);
+            assert_eq!(store.read_to_end(stream, 1), 3 * round + 1);
+        }
+    }
+}
+
+#[test]
+fn nothing_is_written_after_a_gap_or_a_repeated_number() {
+    for wrong in [3, 5] {
+        let mut store = Harness::new();
+        store.send(ITCH, 3);
+        store.writer.message(ITCH, wrong, b"wrong");
+        store.writer.message(ITCH, 4, &message(ITCH, 4));
+        store.writer.end_session();
+        assert!(store.writer.flush().is_err());
+        assert_eq!(store.read_to_end(ITCH, 1), 4);
+        assert!(!store.reader.session().unwrap().has_ended);
+    }
+}
+
+#[test]
+fn a_day_reaches_only_checkpoints_of_its_own_log() {
+    let mut store = Harness::new();
+    store.send(ITCH, 10);
+    store.begin_day(SESSION, 20_261_218, true);
+    let mut checkpoints = Vec::new();
+    for count in [0, CHECKSUM_INTERVAL - 1, 1, 1, CHECKSUM_INTERVAL] {
+        store.send(ITCH, count);
+        checkpoints.push(store.checkpoint.clone());
+        store.send(StreamId(7), 1);
+    }
+    store.send(ITCH, 1);
+    let day = stream_day(&store.checkpoint.day.unwrap());
+    let mut open = OpenDay::open(&store.root, day, BOOT).unwrap().unwrap();
+    for checkpoint in &checkpoints {
+        assert_eq!(open.reaches(checkpoint), Ok(true));
+        for stream in [ITCH, StreamId(8)] {
+            let mut other = checkpoint.clone();
+            other.add(stream, b"of another log");
+            assert_eq!(open.reaches(&other), Ok(false));
+        }
+    }
+    open.cut(&checkpoints[1]).unwrap();
+    assert_eq!(open.reaches(&checkpoints[2]), Ok(false));
+    let number = checkpoints[2].mark(ITCH).count;
+    open.append(ITCH, number, &message(ITCH, number)).unwrap();
+    open.append(StreamId(7), 2, &message(StreamId(7), 2))
+        .unwrap();
+    open.flush().unwrap();
+    assert_eq!(open.reaches(&checkpoints[2]), Ok(true));
+}

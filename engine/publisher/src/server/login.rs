@@ -142,7 +142,6 @@ fn seeking(session: [u8; 10], stream: StreamId, number: u64) -> Phase {
     Phase::Seeking(Cursor {
         session,
         stream,
-        date_min: 0,
         number,
     })
 }
@@ -174,7 +173,7 @@ fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, 
             Refusal::NotYet(Reason::Ahead { number, next })
         });
     }
-    let retained = (store.range(&wanted.session, wanted.stream, 0)).map_err(refusal)?;
+    let retained = (store.range(&wanted.session, wanted.stream)).map_err(refusal)?;
     match number {
         0 => Ok(next),
         _ if number >= retained.start => Ok(number),

@@ -76,7 +76,6 @@ fn respond<S: Storage>(
     let cursor = Cursor {
         session: request.session,
         stream: StreamId::ITCH,
-        date_min: 0,
         number: request.number,
     };
     let mut response = PacketBuilder::new(&request.session, request.number);

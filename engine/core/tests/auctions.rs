@@ -147,7 +147,7 @@ fn an_opening_auction_fills_the_market_first() {
     assert_eq!((prices.volume, prices.trade_count), (30, 2));
 }
 
-/// A reserve order participates with its full quantity and returns to its display size afterwards.
+/// A reserve order participates with its full quantity and is refreshed afterwards.
 #[test]
 fn reserve_orders_participate_in_full() {
     let mut driver = venue();
@@ -159,7 +159,7 @@ fn reserve_orders_participate_in_full() {
         "2: executed #1 28 @10000 H match 1",
         "1: executed #1 28 @10000 H match 1",
         "-: 1 uncrossed 28 @10000 H",
-        "1: restated #1 R shows 5",
+        "1: restated #1 R shows 5 ref 3",
         "-: 1 is T",
     ];
     assert_eq!(lines(&output), wanted);

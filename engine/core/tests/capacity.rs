@@ -42,9 +42,9 @@ fn estimated_and_allocated(limits: [u32; 8]) -> (i64, i64) {
 
 /// Every order of the capacity can be a day, GTC or GTD order, and a quarter of them can be icebergs, stops or pegged.
 #[test]
-fn an_order_of_the_capacity_takes_156_bytes() {
+fn an_order_of_the_capacity_takes_160_bytes() {
     let allocated = |orders| estimated_and_allocated([orders, 1, 1, 1, 1, 1, 1, 1]).1;
-    assert_eq!(allocated(1 << 15) - allocated(1 << 14), 156 << 14);
+    assert_eq!(allocated(1 << 15) - allocated(1 << 14), 160 << 14);
 }
 
 /// The leader raises a capacity if the estimate fits every node. If it were too low, all nodes could run out of memory

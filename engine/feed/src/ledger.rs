@@ -7,7 +7,7 @@
 use crate::Scales;
 use lockstep_core::StateMachine;
 use lockstep_record::event::{Delivery, Event, OrderState, OrderTerms, UserRef};
-use lockstep_record::{InstrumentId, OrderReference, PartTag, Price, Record, Scale, Side};
+use lockstep_record::{InstrumentId, Locate, OrderReference, PartTag, Price, Record, Scale};
 use std::collections::HashMap;
 
 /// Identifies an order by its session and user reference.
@@ -66,24 +66,14 @@ pub struct LiveOrder {
     pub symbol: [u8; 8],
     /// The units of its price and quantities.
     pub scale: Scale,
-    /// Its time priority: within a price level, the order with the lowest value is first.
-    pub queued: u64,
     /// OUCH side: `B`, `S`, `T` or `E`.
     pub side: u8,
     pub price: Price,
     /// Open quantity, including the reserve.
     pub open: u32,
-    /// Maximum displayed quantity; 0 = fully displayed.
-    pub max_floor: u32,
-    /// True if it was entered as a stop order, so that it may wait for a trade.
-    pub is_stop: bool,
-    /// OUCH cross type: `N`, or the code of the order's auction.
-    pub cross_type: u8,
     /// Executed quantity of this order, excluding the orders that it replaced.
     pub executed: u32,
     pub time_in_force: u8,
-    /// True for GTC and GTD orders.
-    pub outlives_day: bool,
     pub display: u8,
     pub capacity: u8,
     /// The firm that the order names; spaces = its session's own.
@@ -107,8 +97,6 @@ pub struct Ledger {
     live: HashMap<OrderKey, LiveOrder>,
     /// Sequence of the current record.
     sequence: u64,
-    /// The highest [`LiveOrder::queued`].
-    queued: u64,
     scales: Scales,
 }
 
@@ -137,16 +125,11 @@ impl Ledger {
                         .copied()
                         .unwrap_or([b' '; 8]),
                     scale: self.scales.of(order.instrument).unwrap_or_default(),
-                    queued: 0,
                     side: order.side,
                     price: order.price,
                     open: order.open,
-                    max_floor: order.max_floor,
-                    is_stop: order.trigger.is_some(),
-                    cross_type: order.cross_type,
                     executed: order.executed,
                     time_in_force: order.time_in_force,
-                    outlives_day: order.outlives_day,
                     display: order.display,
                     capacity: b' ',
                     firm: machine
@@ -157,13 +140,11 @@ impl Ledger {
                 self.live.insert(key, live);
             }
         }
-        for instrument in machine.instruments() {
-            for side in [Side::Buy, Side::Sell] {
-                for order in machine.book_orders(instrument.instrument, side) {
-                    self.requeue(&OrderKey::new(order.session.0, order.user_ref));
-                }
-            }
-        }
+    }
+
+    /// Call this for every instrument that gets a locate.
+    pub fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
+        self.scales.listed(instrument, locate);
     }
 
     /// Call this for every definition that takes effect.
@@ -173,14 +154,6 @@ impl Ledger {
 
     pub fn scales(&self) -> &Scales {
         &self.scales
-    }
-
-    /// Moves a live order to the back of its price level.
-    pub(crate) fn requeue(&mut self, key: &OrderKey) {
-        if let Some(order) = self.live.get_mut(key) {
-            self.queued += 1;
-            order.queued = self.queued;
-        }
     }
 
     /// Call this for every record, before its events.
@@ -232,14 +205,11 @@ impl Ledger {
                 order.side = m.side;
                 order.open = m.quantity;
             }),
-            Event::PriorityUpdate(p) => {
-                self.requeue(&key(p.user_ref));
-                self.change(key(p.user_ref), |order| {
-                    order.price = p.price;
-                    order.display = p.display;
-                    order.reference = p.order_reference;
-                })
-            }
+            Event::PriorityUpdate(p) => self.change(key(p.user_ref), |order| {
+                order.price = p.price;
+                order.display = p.display;
+                order.reference = p.order_reference;
+            }),
             Event::Restated(r) => self.change(key(r.user_ref), |order| {
                 if let Some(price) = r.display_price {
                     order.price = price;
@@ -253,18 +223,8 @@ impl Ledger {
     }
 
     fn order(&self, session: u32, instrument: InstrumentId, terms: &OrderTerms<'_>) -> LiveOrder {
-        let max_floor = terms.options.find(PartTag::MAX_FLOOR);
-        let stop_price = terms.options.find(PartTag::STOP_PRICE);
-        let stop_price = stop_price.and_then(|part| part.i64()).unwrap_or(0);
-        let stop_kind = terms.options.find(PartTag::STOP_KIND);
-        let is_stop = match stop_kind.and_then(|part| part.u8()) {
-            Some(kind) => kind != b'N',
-            None => stop_price != 0,
-        };
         let firm = terms.options.find(PartTag::FIRM);
         let firm = firm.and_then(|part| part.value.try_into().ok());
-        let expire_time = terms.options.find(PartTag::EXPIRE_TIME);
-        let is_good_till_time = expire_time.is_some_and(|part| part.u32() != Some(0));
         let dead = terms.state == OrderState::Dead;
         LiveOrder {
             key: OrderKey::new(session, terms.user_ref),
@@ -273,17 +233,11 @@ impl Ledger {
             instrument,
             symbol: terms.symbol,
             scale: self.scales.of(instrument).unwrap_or_default(),
-            queued: self.queued + 1,
             side: terms.side,
             price: terms.price,
             open: if dead { 0 } else { terms.quantity },
-            max_floor: max_floor.and_then(|part| part.u32()).unwrap_or(0),
-            is_stop,
-            cross_type: terms.cross_type,
             executed: 0,
             time_in_force: terms.time_in_force,
-            outlives_day: terms.time_in_force == b'1'
-                || (terms.time_in_force == b'6' && !is_good_till_time),
             display: terms.display,
             capacity: terms.capacity,
             firm: firm.unwrap_or([b' '; 4]),
@@ -292,7 +246,6 @@ impl Ledger {
     }
 
     fn open(&mut self, opened: LiveOrder, original: Option<LiveOrder>) -> Option<Touched> {
-        self.queued = opened.queued;
         if opened.open > 0 {
             self.live.insert(opened.key, opened);
         }

@@ -30,7 +30,7 @@ impl Output for Discard {
 
 /// The output and the marks of its streams.
 #[derive(Debug)]
-pub struct Streams<O> {
+pub(crate) struct Streams<O> {
     pub(crate) output: O,
     checkpoint: Checkpoint,
 }
@@ -56,6 +56,12 @@ impl<O: Output> Streams<O> {
             let number = self.checkpoint.add(stream, message);
             self.output.message(stream, number, message);
         }
+    }
+
+    /// Returns a function that appends a message to the ITCH stream.
+    #[inline(always)]
+    pub(crate) fn itch(&mut self) -> impl FnMut(&[u8]) + '_ {
+        |message| self.send(StreamId::ITCH, message)
     }
 
     pub(crate) fn end_session(&mut self) {

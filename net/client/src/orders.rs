@@ -396,11 +396,15 @@ impl Orders {
     /// Reinstates an order that the venue restates at the start of a trading session. Earlier
     /// messages about it may have been lost, so the restated quantity is authoritative: OpenQty if
     /// present, else the display quantity.
+    ///
+    /// Without DisplayPrice the message is the refresh of an iceberg order. Its reference is then the one on the market
+    /// data feed, and the order does not change.
     fn restate(&mut self, id: OrderId, options: Appendage<'_>) -> Result<Change, OrderStateError> {
         self.tally.other += 1;
         let reference = options.value::<u64>(OptionTag::SECONDARY_ORDER_REFERENCE);
         let is_live = self.orders.get(&id).is_some_and(|order| order.open > 0);
-        let Some(order_reference) = reference.filter(|_| !is_live).map(OrderReference) else {
+        let price = options.value(OptionTag::DISPLAY_PRICE).filter(|_| !is_live);
+        let (Some(order_reference), Some(price)) = (reference.map(OrderReference), price) else {
             return Ok(Change::None);
         };
         let ended = self.orders.remove(&id);
@@ -415,7 +419,7 @@ impl Orders {
         let order = Order {
             side: known.map_or(Side::Buy, |known| known.side),
             symbol: known.map_or([b' '; 8], |known| known.symbol),
-            price: Price(options.value(OptionTag::DISPLAY_PRICE).unwrap_or(0)),
+            price: Price(price),
             quantity,
             executed,
             canceled: quantity - open - executed,

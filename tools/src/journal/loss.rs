@@ -23,7 +23,7 @@ use lockstep_journal::{BatchHeader, BatchView};
 use lockstep_record::Scale;
 use lockstep_record::command::DefineSession;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{Kind, PartTag, Record, Sequence};
+use lockstep_record::{InstrumentId, Kind, Locate, PartTag, Record, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::notation::utc::Utc;
@@ -382,6 +382,10 @@ impl<W: Write> EventSink for Lost<'_, W> {
         self.flush_command();
         self.now.0 = sequence.0;
         self.command_line = self.command_line(record);
+    }
+
+    fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
+        self.ledger.listed(instrument, locate);
     }
 
     fn defined(&mut self, record: &Record<'_>) {

@@ -10,7 +10,7 @@ use lockstep_feed::ledger::Ledger;
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, EnterOrder, ModifyOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{InstrumentId, Record, Scale, Sequence};
+use lockstep_record::{InstrumentId, Locate, Record, Scale, Sequence};
 use lockstep_storage::replay::Replayer;
 
 /// `ledger` must be in the state before the record. `None` if the record names no known instrument or live order, and
@@ -110,6 +110,10 @@ impl<'a> RecordScales<'a> {
 impl EventSink for BatchScales {
     fn record(&mut self, _: Sequence, record: &Record<'_>) {
         self.scales.push(scale_of_record(record, &self.ledger));
+    }
+
+    fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
+        self.ledger.listed(instrument, locate);
     }
 
     fn defined(&mut self, record: &Record<'_>) {

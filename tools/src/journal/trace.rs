@@ -21,7 +21,7 @@ use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder, OrderKey};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, DefineSession, EnterOrder, ModifyOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{Record, Scale, Sequence};
+use lockstep_record::{InstrumentId, Locate, Record, Scale, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_wire::soup::User;
@@ -405,6 +405,10 @@ impl<W: Write> Printer<'_, W> {
 }
 
 impl<W: Write> EventSink for Printer<'_, W> {
+    fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
+        self.ledger.listed(instrument, locate);
+    }
+
     fn defined(&mut self, record: &Record<'_>) {
         self.ledger.defined(record);
     }

@@ -74,9 +74,7 @@ fn displayed_orders(machine: &StateMachine) -> Vec<((u64, u8, u64), OrderView)> 
     for instrument in machine.instruments() {
         let (id, locate) = (instrument.instrument, u64::from(instrument.locate.0));
         for (side, letter) in [(Side::Buy, b'B'), (Side::Sell, b'S')] {
-            let shown = machine
-                .book_orders(id, side)
-                .filter(|o| o.displayed != 0 && !o.has_expired);
+            let shown = machine.book_orders(id, side).filter(|o| o.displayed != 0);
             orders.extend(shown.map(|o| ((locate, letter, u64::from(o.price.0 as u32)), o)));
         }
     }
@@ -94,7 +92,10 @@ pub fn displayed(machine: &StateMachine) -> Book {
 pub fn queues(machine: &StateMachine) -> Queues {
     let mut queues = Queues::new();
     for (level, order) in displayed_orders(machine) {
-        queues.entry(level).or_default().push(order.reference.0);
+        queues
+            .entry(level)
+            .or_default()
+            .push(order.display_reference.0);
     }
     queues
 }

@@ -318,7 +318,18 @@ impl OrderPool {
         }
     }
 
-    /// Unlinks an order without open quantity from its level.
+    /// Moves a resting order to the back of its level, with a new open quantity.
+    pub fn requeue(&mut self, slot: u32, open: u32) {
+        let order = self.orders[slot as usize];
+        self.levels.level_mut(order.level).quantity -= u64::from(order.open);
+        self.sizes.leave(slot, &order);
+        self.detach(order.level, slot);
+        self.attach(order.level, slot, open);
+        let key = self.levels.key(order.level);
+        self.sizes.enter(slot, &self.orders[slot as usize], key);
+    }
+
+    /// Unlinks an order from its level. The level's quantity does not change.
     fn detach(&mut self, level: u32, slot: u32) {
         let order = self.orders[slot as usize];
         if order.prev == NONE {

@@ -274,6 +274,33 @@ impl OrderPool {
         at.map_or(NONE, |&level| self.levels.level(level).head)
     }
 
+    /// Visits the orders in the displayed ladder of the continuous book that execute if `quantity` of a side does, in
+    /// the order of [`Self::first_in_auction`], each with its total fill.
+    pub fn displayed_fills(
+        &self,
+        books: Books<'_>,
+        side: Side,
+        mut quantity: u64,
+        mut visit: impl FnMut(u32, u32),
+    ) {
+        let mut walk = Walk::new(self, books, side);
+        while quantity != 0 && walk.at[0] != NONE {
+            let level = walk.at[0];
+            let at_price = walk.next().map_or(0, |(_, quantity)| quantity);
+            // That ladder has a level at this price only if it has advanced, and it has the highest priority there.
+            let mut left = if walk.at[0] == level { 0 } else { quantity };
+            for slot in self.level_orders(level) {
+                if left == 0 {
+                    break;
+                }
+                let fill = left.min(self.order(slot).open.into());
+                visit(slot, fill as u32);
+                left -= fill;
+            }
+            quantity = quantity.saturating_sub(at_price);
+        }
+    }
+
     /// Records a partial fill of a live order, which keeps its priority. Some quantity must remain.
     pub fn fill(&mut self, slot: u32, quantity: u32) {
         let order = &mut self.orders[slot as usize];

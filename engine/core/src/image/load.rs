@@ -104,7 +104,11 @@ impl StateMachine {
         if has_calendar {
             walk_calendar(reader, &mut self.calendar);
         }
-        walk_last_numbers(reader, &mut self.last_reference, &mut self.last_match);
+        walk_last_numbers(
+            reader,
+            &mut self.last.reference,
+            &mut self.last.match_number,
+        );
         reader.u64(&mut self.random_seed);
         walk_counters(reader, &mut self.counters);
         reader.u64(&mut self.random.0);

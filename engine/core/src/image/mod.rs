@@ -206,8 +206,7 @@ impl StateMachine {
             ticks: _,     // written book by book
             directory: _, // written book by book
             random_seed,
-            last_reference,
-            last_match,
+            last,
             counters,
             digest: _,  // written by write_image
             stopped: _, // such a state is never written
@@ -233,7 +232,7 @@ impl StateMachine {
         if calendar.is_set() {
             walk_calendar(writer, &mut calendar.clone());
         }
-        walk_last_numbers(writer, &mut last_reference.clone(), &mut last_match.clone());
+        walk_last_numbers(writer, &mut { last.reference }, &mut { last.match_number });
         writer.u64(&mut random_seed.clone());
         walk_counters(writer, &mut counters.clone());
         writer.u64(&mut random.0.clone());

@@ -76,6 +76,8 @@ pub(super) fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
         random,
         refreshed,
         reserve,
+        exposed,
+        display_reference,
         valuation,
         slot: _,
         next: _, // the list is rebuilt by instrument and reference
@@ -85,6 +87,8 @@ pub(super) fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
     walk.u32(random);
     walk.u32(refreshed);
     walk.u32(reserve);
+    walk.u32(exposed);
+    walk.u64(display_reference);
     walk.u32(valuation);
 }
 

@@ -84,8 +84,8 @@ impl StateMachine {
             walk_bounds(writer, &mut self.bounds.clone());
             walk_last_numbers(
                 writer,
-                &mut self.last_reference.clone(),
-                &mut self.last_match.clone(),
+                &mut self.last.reference.clone(),
+                &mut self.last.match_number.clone(),
             );
             walk_counters(writer, &mut self.counters.clone());
             self.write_rates(writer);

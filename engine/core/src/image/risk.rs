@@ -192,7 +192,7 @@ impl StateMachine {
         reader.u64(&mut self.risk.trades.today);
         reader.u64(&mut self.risk.trades.first_breakable);
         let (first, today) = (self.risk.trades.first_breakable, self.risk.trades.today);
-        if first > today || today.saturating_sub(1) > self.last_match {
+        if first > today || today.saturating_sub(1) > self.last.match_number {
             return Err(reader.invalid("the day's first match number is in the future"));
         }
         let mut last = first.saturating_sub(1);
@@ -202,7 +202,10 @@ impl StateMachine {
             reader.check()?;
             let trades = &self.risk.trades;
             let has_slot = trades.are_kept() && trades.overwritten_by(trade.match_number) == 0;
-            if !has_slot || trade.match_number <= last || trade.match_number > self.last_match {
+            if !has_slot
+                || trade.match_number <= last
+                || trade.match_number > self.last.match_number
+            {
                 return Err(reader.invalid("a trade is out of order or does not fit the ring"));
             }
             last = trade.match_number;

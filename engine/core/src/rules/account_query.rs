@@ -15,7 +15,7 @@ use crate::table::NONE;
 use lockstep_record::event::{
     AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, TradingTerms,
 };
-use lockstep_record::{InstrumentName, PartTag, Parts, Price, SessionId, Timestamp};
+use lockstep_record::{InstrumentName, PartTag, Parts, SessionId, Timestamp};
 
 /// How long a session waits for its next restatement, for each order that it had at the last one.
 /// So queries make it receive at most 10,000 orders a second on average.
@@ -61,15 +61,15 @@ impl StateMachine {
             self.find_instrument(symbol)
         };
         let view = self.instrument(id?)?;
-        let price_max = self.price_max_at(view.locate).cast_signed();
+        let limits = self.order_limits(&view);
         Some(TradingTerms {
             symbol: view.symbol,
             scale: view.scale,
             tick_size: view.tick_size,
             lot_size: view.lot_size,
-            price_min: Price(view.price_min.map_or(view.tick_size.into(), i64::from)),
-            price_max: view.price_ceiling.min(Price(price_max)),
-            quantity_max: self.quantity_max_at(view.locate),
+            price_min: limits.price_min,
+            price_max: limits.price_max,
+            quantity_max: limits.quantity_max,
             cancel_on_disconnect: self.sessions.get(session).cancel_on_disconnect,
         })
     }

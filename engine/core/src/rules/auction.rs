@@ -8,13 +8,14 @@ use crate::book::uncross::{Books, Equilibrium};
 use crate::rules::attribution::deliver_execution;
 use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;
+use crate::state::extension::Draw;
 use crate::state::machine::StateMachine;
 use crate::state::price::OptionalPrice;
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::session::{owner_ref, owner_session};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
-use lockstep_record::event::{Control, Event, EventSink, Executed, Restated};
+use lockstep_record::event::{BookEvent, Control, Event, EventSink, Executed, Restated};
 use lockstep_record::{Locate, MatchNumber, Price, Side};
 
 static NO_BOOK: Book = Book::new(0);
@@ -69,6 +70,13 @@ impl StateMachine {
                 (price, e.quantity, e.imbalance, side)
             }
         };
+        out.book(id, || BookEvent::Indication {
+            price: Price(price),
+            quantity,
+            imbalance,
+            imbalance_side: side,
+            cross_type: state.cross_type(),
+        });
         out.control(&Control::Indication {
             instrument: self.instruments.id(id),
             price: Price(price),
@@ -92,12 +100,13 @@ impl StateMachine {
             return;
         };
         let price = Price(self.instruments.get(id).grid().price(equilibrium.tick));
-        let first_match = self.last_match;
+        self.publish_auction(id, state, &equilibrium, out);
+        let first_match = self.last.match_number;
         let mut left = equilibrium.quantity;
         while left != 0 {
             left -= u64::from(self.cross_one(id, state, price, left, out));
         }
-        let trades = (self.last_match - first_match) as u32;
+        let trades = (self.last.match_number - first_match) as u32;
         self.auction_traded(id, state, price, equilibrium.quantity, trades);
         self.traded_at(id, price.0, price.0);
         out.control(&Control::Uncrossed {
@@ -124,7 +133,7 @@ impl StateMachine {
         let open = slots.map(|slot| self.pool.order(slot).open);
         let smaller = open[0].min(open[1]);
         let quantity = u32::try_from(left).map_or(smaller, |left| left.min(smaller));
-        self.last_match += 1;
+        self.last.match_number += 1;
         self.account_crossing(id, slots, quantity, out);
         // Copy the details now, because the loop may remove the bid before it reports the ask.
         let [bid, ask] = slots.map(|slot| self.details[slot as usize]);
@@ -135,7 +144,7 @@ impl StateMachine {
                 quantity,
                 price,
                 liquidity: state.cross_type(),
-                match_number: MatchNumber(self.last_match),
+                match_number: MatchNumber(self.last.match_number),
             };
             let session = owner_session(order.owner);
             if self.sessions.have_levels() {
@@ -152,6 +161,11 @@ impl StateMachine {
                 self.risk.reduced(&self.counted(slot), quantity);
             }
             self.pool.fill(slot, quantity);
+            let extension = self.details[slot as usize].extension;
+            if extension != NONE {
+                self.extensions
+                    .filled_in_auction(extension, order.open - quantity);
+            }
         }
         quantity
     }
@@ -175,7 +189,7 @@ impl StateMachine {
                 }
             });
             self.risk.traded(&Trade {
-                match_number: self.last_match,
+                match_number: self.last.match_number,
                 instrument: id,
                 quantity,
                 side: Side::Buy,
@@ -212,44 +226,62 @@ impl StateMachine {
         self.instruments.phase_mut(id).reference_price = price;
     }
 
-    /// Exposes the full quantity of reserve orders to an auction. Each order keeps its priority.
+    /// Exposes the full quantity of reserve orders to an auction. Each order keeps its priority and its display.
     pub(crate) fn expose_reserves(&mut self, id: Locate) {
         let mut index = self.extensions.first_reserve(id);
         while index != NONE {
             let extension = *self.extensions.get(index);
             if extension.reserve != 0 {
-                self.pool.raise(extension.slot, extension.reserve);
-                self.extensions.set_reserve(index, 0);
+                let reserve = self.extensions.expose(index);
+                self.pool.raise(extension.slot, reserve);
             }
             index = extension.next;
         }
     }
 
-    /// Reduces reserve orders to their display quantity after an auction, and restates each, in
-    /// order reference order. Between days nothing is reported.
+    /// Holds back the reserves after an auction, and restates each order, in order reference order. Between days nothing
+    /// is reported.
+    ///
+    /// An order keeps what is left of its display, and its priority. If nothing is left, it is refreshed. Any other
+    /// change of its display would show the market that it has a reserve.
     pub(crate) fn hide_reserves<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) {
         let mut index = self.extensions.first_reserve(id);
         while index != NONE {
             let extension = *self.extensions.get(index);
-            let order = *self.pool.order(extension.slot);
-            let shown = order.open.min(extension.max_floor);
-            if shown != order.open {
-                self.pool.reduce(extension.slot, shown);
-                self.extensions.hold_back(index, order.open - shown);
+            let (slot, order) = (extension.slot, *self.pool.order(extension.slot));
+            let left = order.open - self.extensions.hold_back(index);
+            if left == 0 {
+                self.refresh_after_auction(id, index, out);
+            } else if left != order.open {
+                self.pool.reduce(slot, left);
             }
-            if self.day.open && !self.is_expired(extension.slot) {
-                let restated = Restated {
-                    user_ref: owner_ref(order.owner, order.number),
-                    reason: b'R',
-                    display_quantity: Some(shown),
-                    display_price: None,
-                    secondary_reference: None,
-                    open_quantity: None,
-                };
+            if self.day.open && !self.is_expired(slot) {
+                let drawn = (left == 0).then(|| self.display_reference(slot));
+                let user_ref = owner_ref(order.owner, order.number);
+                let restated = Restated::display(user_ref, self.pool.order(slot).open, drawn);
                 let session = owner_session(order.owner);
                 out.deliver(&mut self.sessions, session, Event::Restated(&restated));
             }
             index = extension.next;
         }
+    }
+
+    fn refresh_after_auction<S: EventSink>(
+        &mut self,
+        id: Locate,
+        index: u32,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let slot = self.extensions.get(index).slot;
+        let draw = Draw {
+            seed: self.random_seed,
+            reference: self.details[slot as usize].reference,
+            lot_size: self.instruments.get(id).lot_size,
+        };
+        let shown = self
+            .extensions
+            .refresh(index, &draw, &mut self.last.reference);
+        self.pool.requeue(slot, shown);
+        self.publish_added(slot, out);
     }
 }

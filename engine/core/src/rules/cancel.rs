@@ -9,7 +9,7 @@ use crate::state::risk::Counted;
 use crate::state::session::{owner, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_record::command::ArchivedCancelOrder;
-use lockstep_record::event::{CancelReason, Canceled, Event, EventSink};
+use lockstep_record::event::{BookEvent, CancelReason, Canceled, Event, EventSink};
 use lockstep_record::{Locate, SessionId};
 
 impl StateMachine {
@@ -37,7 +37,7 @@ impl StateMachine {
                     quantity: self.open_of(slot) - open,
                     reason: CancelReason::User,
                 };
-                self.lower(slot, open);
+                self.lower(slot, open, out);
                 out.deliver(&mut self.sessions, session, Event::Canceled(&canceled));
             }
             None => self.counters.silent += 1,
@@ -47,7 +47,8 @@ impl StateMachine {
     /// Reduces a live order to `open`. The reserve is reduced first, and the order keeps its
     /// priority.
     #[inline(always)]
-    pub(crate) fn lower(&mut self, slot: u32, open: u32) {
+    pub(crate) fn lower<S: EventSink>(&mut self, slot: u32, open: u32, out: &mut Outbox<'_, S>) {
+        self.publish_reduced(slot, open, out);
         if self.risk.tracking {
             let lost = self.open_of(slot) - open;
             self.risk.reduced(&self.counted(slot), lost);
@@ -60,8 +61,7 @@ impl StateMachine {
         let shown = self.pool.order(slot).open;
         let extension = self.details[slot as usize].extension;
         if extension != NONE {
-            self.extensions
-                .set_reserve(extension, open.saturating_sub(shown));
+            self.extensions.lower(extension, shown, open);
         }
         if open >= shown {
             return;
@@ -115,6 +115,7 @@ impl StateMachine {
             // The expiry came first.
             reason = self.expiry_reason(slot).unwrap_or(reason);
         }
+        self.publish_order(slot, out, BookEvent::Deleted);
         let quantity = self.open_of(slot);
         let counted = self.count_out(slot);
         let order = self.take_out(slot, bucket);
@@ -147,7 +148,7 @@ impl StateMachine {
     }
 
     /// Removes a live order from its book or holding structure and from its session's list, and
-    /// frees its extension.
+    /// frees its extension. If it is displayed, the caller reports the book event.
     #[inline(always)]
     pub(crate) fn remove_live(&mut self, slot: u32) -> Order {
         let open = self.open_of(slot);

@@ -79,6 +79,7 @@ impl StateMachine {
             machine.begin_statistics(id);
             machine.begin_instrument_day(id, out);
         });
+        self.publish_opened(out);
         for id in (1..self.instruments.id_end()).map(Locate) {
             self.touch(id);
             if self.is_unsettled(id) {
@@ -155,6 +156,11 @@ impl StateMachine {
         self.begin_risk_day();
         out.set_midnight(self.day.midnight);
         out.control(begun);
+        if self.day.has_rolled {
+            self.publish_rolled(out);
+        } else {
+            self.publish_books(out);
+        }
         self.end_retired_values(out);
         if is_next {
             self.change_due_features(true, out);
@@ -245,23 +251,31 @@ impl StateMachine {
                 let price = self.price_of(slot);
                 let detail = &self.details[slot as usize];
                 let next = detail.next;
-                // During an auction a reserve order's open quantity includes its reserve.
-                let called = self.instruments.get(order.instrument()).state.accumulates();
-                let shown = match self.extensions.of(detail.extension).max_floor {
-                    _ if order.is_hidden() || order.is_held() => 0,
-                    floor if floor != 0 && called => order.open.min(floor),
-                    _ => order.open,
+                let (reference, drawn) = (
+                    OrderReference(detail.reference),
+                    self.display_reference(slot),
+                );
+                let user_ref = owner_ref(order.owner, order.number);
+                let shown = if order.is_hidden() || order.is_held() {
+                    0
+                } else {
+                    order.open - self.extensions.of(detail.extension).exposed
                 };
                 let open = self.open_of(slot);
                 let restated = Restated {
-                    user_ref: owner_ref(order.owner, order.number),
+                    user_ref,
                     reason: b'R',
                     display_quantity: Some(shown),
                     display_price: Some(Price(price)),
-                    secondary_reference: Some(OrderReference(detail.reference)),
+                    secondary_reference: Some(reference),
                     open_quantity: (self.day.timeline != 0 && open != shown).then_some(open),
                 };
                 out.deliver(&mut self.sessions, id, Event::Restated(&restated));
+                if drawn != reference {
+                    // Its owner may have lost the last refresh.
+                    let refreshed = Restated::display(user_ref, shown, Some(drawn));
+                    out.deliver(&mut self.sessions, id, Event::Restated(&refreshed));
+                }
                 slot = next;
             }
         }

@@ -229,6 +229,8 @@ impl StateMachine {
         }
         self.set_directory_entry(id, entry);
         self.instruments.phase_mut(id).contract.expires_at = expires_at;
+        self.publish_listing(id, out);
+        self.publish_state(id, out);
         self.arm(id);
         Ok(())
     }

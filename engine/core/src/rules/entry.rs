@@ -173,8 +173,8 @@ impl StateMachine {
             let first = self.pool.warm_first(book, admitted.side, admitted.limit);
             prefetch(&self.details, first as usize);
         }
-        self.last_reference += 1;
-        detail.reference = self.last_reference;
+        self.last.reference += 1;
+        detail.reference = self.last.reference;
         options.keep(&mut detail);
         // Written only if there is something to echo.
         let mut echo;

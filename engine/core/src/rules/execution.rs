@@ -14,7 +14,7 @@ use crate::rules::outbox::Outbox;
 use crate::state::extension::{Draw, Extensions};
 use crate::state::firm::Firms;
 use crate::state::guard::Guarded;
-use crate::state::machine::StateMachine;
+use crate::state::machine::{LastNumbers, StateMachine};
 use crate::state::order::Detail;
 use crate::state::peg::{Pegs, PricedPeg};
 use crate::state::price::{Grid, OptionalPrice};
@@ -24,9 +24,10 @@ use crate::state::session::{Sessions, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_prefetch::prefetch;
 use lockstep_record::event::{
-    CancelReason, Canceled, Event, EventSink, Executed, Restated, SelfMatchCanceled,
+    BookEvent, CancelReason, Canceled, DisplayedOrder, Event, EventSink, Executed, Restated,
+    SelfMatchCanceled,
 };
-use lockstep_record::{Locate, MatchNumber, Price, Side};
+use lockstep_record::{Locate, MatchNumber, OrderReference, Price, Side};
 
 impl StateMachine {
     pub(crate) fn would_take(&self, order: &Aggressor) -> bool {
@@ -111,7 +112,7 @@ struct Executions<'a, 'b, S> {
     firms: &'a Firms,
     details: &'a mut [Detail],
     extensions: &'a mut Extensions,
-    last_match: &'a mut u64,
+    last: &'a mut LastNumbers,
     pegs: &'a mut Pegs,
     risk: &'a mut Risk,
     out: &'a mut Outbox<'b, S>,
@@ -160,6 +161,9 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
         } else {
             self.prevent(fill);
         }
+        if self.out.sink.wants_book() {
+            self.publish(fill);
+        }
         let counted = self.risk.tracking.then(|| self.resting(fill));
         if let Some(order) = &counted {
             self.risk.reduced(order, fill.resting_loss);
@@ -191,6 +195,32 @@ impl<S: EventSink> Executions<'_, '_, S> {
     #[inline(always)]
     fn price(&self, fill: &Fill) -> Price {
         Price(self.grid.price(fill.tick))
+    }
+
+    /// Reports what the market sees of a fill. The aggressor is not in the book, so it does not appear.
+    fn publish(&mut self, fill: &Fill) {
+        let detail = &self.details[fill.slot as usize];
+        let reference = self.extensions.display_reference(detail);
+        let (quantity, match_number) = (fill.resting_loss, MatchNumber(self.last.match_number));
+        let event = match fill.action {
+            MatchAction::Trade if fill.hidden => BookEvent::HiddenTrade {
+                quantity,
+                price: self.price(fill),
+                match_number,
+            },
+            MatchAction::Trade => BookEvent::Executed {
+                reference,
+                quantity,
+                match_number,
+            },
+            _ if fill.hidden || quantity == 0 => return,
+            _ if fill.resting_open == 0 => BookEvent::Deleted(reference),
+            _ => BookEvent::Reduced {
+                reference,
+                quantity,
+            },
+        };
+        self.out.sink.book(self.instrument, &event);
     }
 
     /// The resting order's contribution to the risk totals.
@@ -259,7 +289,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
                 client_order_id: detail.client_order_id,
             };
             self.risk.traded(&Trade {
-                match_number: *self.last_match,
+                match_number: self.last.match_number,
                 instrument: self.instrument,
                 quantity: fill.quantity,
                 side: self.side,
@@ -285,7 +315,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
 
     #[inline(always)]
     fn trade(&mut self, fill: &Fill) {
-        *self.last_match += 1;
+        self.last.match_number += 1;
         self.account(fill);
         if self.traded == 0 {
             self.first_tick = fill.tick;
@@ -297,7 +327,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             quantity: fill.quantity,
             price: self.price(fill),
             liquidity: if fill.hidden { ADDED_HIDDEN } else { ADDED },
-            match_number: MatchNumber(*self.last_match),
+            match_number: MatchNumber(self.last.match_number),
         };
         if self.sessions.have_levels() {
             return self.deliver_by_level(fill, executed);
@@ -334,14 +364,13 @@ impl<S: EventSink> Executions<'_, '_, S> {
         let shown = if whole {
             0
         } else {
-            {
-                let draw = Draw {
-                    seed: self.random_seed,
-                    reference: self.details[fill.slot as usize].reference,
-                    lot_size: self.lot_size,
-                };
-                self.extensions.refresh(extension, &draw)
-            }
+            let draw = Draw {
+                seed: self.random_seed,
+                reference: self.details[fill.slot as usize].reference,
+                lot_size: self.lot_size,
+            };
+            self.extensions
+                .refresh(extension, &draw, &mut self.last.reference)
         };
         if shown == 0 {
             if self.pegs.holds(extension) {
@@ -351,14 +380,16 @@ impl<S: EventSink> Executions<'_, '_, S> {
             self.details[fill.slot as usize].extension = NONE;
             return 0;
         }
-        let restated = Restated {
-            user_ref: owner_ref(fill.owner, fill.number),
-            reason: b'R',
-            display_quantity: Some(shown),
-            display_price: None,
-            secondary_reference: None,
-            open_quantity: None,
+        let refreshed = DisplayedOrder {
+            reference: OrderReference(self.last.reference),
+            side: self.side.opposite(),
+            price: self.price(fill),
+            quantity: shown,
         };
+        self.out
+            .book(self.instrument, || BookEvent::Added(refreshed));
+        let user_ref = owner_ref(fill.owner, fill.number);
+        let restated = Restated::display(user_ref, shown, Some(refreshed.reference));
         let session = owner_session(fill.owner);
         self.out
             .deliver(self.sessions, session, Event::Restated(&restated));
@@ -427,13 +458,13 @@ impl StateMachine {
         if !pegged && !instrument.book.would_match(side, limit) {
             return Outcome::untraded(order);
         }
-        let first_match = self.last_match;
+        let first_match = self.last.match_number;
         let mut executions = Executions {
             sessions: &mut self.sessions,
             firms: &self.firms,
             details: &mut self.details,
             extensions: &mut self.extensions,
-            last_match: &mut self.last_match,
+            last: &mut self.last,
             pegs: &mut self.pegs,
             risk: &mut self.risk,
             out,
@@ -488,7 +519,7 @@ impl StateMachine {
         let executions_left = executions.executions_left;
         self.work.done += self.features.work_max - executions_left;
         if traded != 0 {
-            let trades = (self.last_match - first_match) as u32;
+            let trades = (self.last.match_number - first_match) as u32;
             let prices = [first, last].map(|tick| instrument.grid().price(tick));
             instrument
                 .statistics

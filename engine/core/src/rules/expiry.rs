@@ -33,10 +33,10 @@ impl StateMachine {
             session: SessionId(1),
             filter: OrderFilter::ALL,
             reason: CancelReason::Closed,
-            last_reference: self.last_reference,
+            last_reference: self.last.reference,
             slot: self.sessions.get(SessionId(1)).first_order,
         });
-        self.expiry.day_reference = self.last_reference;
+        self.expiry.day_reference = self.last.reference;
         self.update_pending_expiry();
     }
 

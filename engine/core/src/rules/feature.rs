@@ -307,6 +307,7 @@ impl StateMachine {
             assert!(is_set, "the capacity was checked");
         }
         self.update_derived_features();
+        self.publish_limits(feature, instrument, out);
         out.control(&Control::FeatureChanged {
             feature: feature.number,
             instrument,
@@ -498,6 +499,7 @@ impl StateMachine {
         });
         let planned = None;
         self.set_feature_state(feature, FeatureState { active, planned });
+        self.publish_limits(feature, InstrumentId(0), out);
         out.control(&Control::FeatureChanged {
             feature: feature.number,
             instrument: InstrumentId(0),

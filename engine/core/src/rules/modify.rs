@@ -37,7 +37,7 @@ impl StateMachine {
         };
         match new_open {
             Some(0) => return self.cancel_live(slot, CancelReason::User, out),
-            Some(open) => self.lower(slot, open),
+            Some(open) => self.lower(slot, open, out),
             None if changes_side => {}
             None => {
                 self.counters.silent += 1;

@@ -3,8 +3,8 @@
 
 use crate::state::digest::Digest;
 use crate::state::session::Sessions;
-use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{SessionId, StreamNumber, Timestamp};
+use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
+use lockstep_record::{Locate, SessionId, StreamNumber, Timestamp};
 
 /// Sends the events of one batch.
 #[derive(Debug)]
@@ -39,6 +39,14 @@ impl<S: EventSink> Outbox<'_, S> {
     pub fn control(&mut self, control: &Control) {
         self.digest.control(control);
         self.sink.control(control);
+    }
+
+    /// Reports a book event, if the sink wants them. `event` must have no side effect.
+    #[inline(always)]
+    pub fn book(&mut self, locate: Locate, event: impl FnOnce() -> BookEvent) {
+        if self.sink.wants_book() {
+            self.sink.book(locate, &event());
+        }
     }
 
     /// Sets the midnight from which times in messages count.

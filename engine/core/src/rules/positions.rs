@@ -5,7 +5,7 @@ use crate::state::machine::StateMachine;
 use crate::state::risk::trade::Trade;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::command::{ArchivedBreakTrade, ArchivedSetPosition};
-use lockstep_record::event::{Broken, Event, EventSink, Refusal};
+use lockstep_record::event::{BookEvent, Broken, Event, EventSink, Refusal};
 use lockstep_record::{FirmId, Locate, MatchNumber, Record};
 
 /// Slots of the position table that one batch purges: 128 KiB of memory.
@@ -49,7 +49,7 @@ impl StateMachine {
         let trade = *self
             .risk
             .trades
-            .find(body.match_number.to_native(), self.last_match)?;
+            .find(body.match_number.to_native(), self.last.match_number)?;
         let sides = [
             (trade.resting, trade.side.opposite()),
             (trade.aggressor, trade.side),
@@ -92,6 +92,8 @@ impl StateMachine {
             let session = owner_session(side.owner);
             out.deliver(&mut self.sessions, session, Event::Broken(&broken));
         }
+        let match_number = MatchNumber(trade.match_number);
+        out.book(trade.instrument, || BookEvent::Broken(match_number));
         self.report_settlement(trade.instrument, out);
         Ok(())
     }
@@ -102,7 +104,9 @@ impl StateMachine {
         let (is_roll, instruments) = (self.day.has_rolled, &self.instruments);
         let locates = (1..instruments.id_end()).map(Locate);
         let free = locates.filter(|locate| !instruments.is_defined(*locate));
-        self.risk.trades.begin_day(self.last_match, is_roll, free);
+        self.risk
+            .trades
+            .begin_day(self.last.match_number, is_roll, free);
         self.risk.positions.begin_day();
         self.purge_positions(if is_roll { PURGE_SLICE } else { usize::MAX });
     }

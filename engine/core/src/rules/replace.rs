@@ -21,8 +21,8 @@ use crate::state::session::{owner, owner_session};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::command::ArchivedReplaceOrder;
-use lockstep_record::event::{CancelReason, Event, EventSink, RejectReason, Replaced};
-use lockstep_record::{Locate, PartTag, Parts, SessionId, Timestamp};
+use lockstep_record::event::{BookEvent, CancelReason, Event, EventSink, RejectReason, Replaced};
+use lockstep_record::{Locate, OrderReference, PartTag, Parts, SessionId, Timestamp};
 
 impl StateMachine {
     pub(crate) fn replace_order<S: EventSink>(
@@ -73,6 +73,10 @@ impl StateMachine {
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
         }
+        self.publish_order(slot, out, |original| BookEvent::Replaced {
+            original,
+            replacement: OrderReference(self.last.reference + 1),
+        });
         self.remove_live(slot);
         let detail = Detail::new(&request, original.firm(), body.client_order_id);
         let replacing = Replacing {
@@ -227,8 +231,8 @@ impl StateMachine {
             executed,
             instrument,
         } = *replacing;
-        self.last_reference += 1;
-        detail.reference = self.last_reference;
+        self.last.reference += 1;
+        detail.reference = self.last.reference;
         options.keep(&mut detail);
         let open = request.quantity - executed;
         // Written only if there is something to echo.

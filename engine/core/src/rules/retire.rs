@@ -47,6 +47,7 @@ impl StateMachine {
         self.instruments.get_mut(id).retired = true;
         self.expire_orders_of(id);
         self.end_instrument(id, out);
+        self.publish_listing(id, out);
     }
 
     pub(crate) fn check_retire(

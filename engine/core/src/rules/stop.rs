@@ -166,8 +166,8 @@ impl StateMachine {
         let extension = *self.extensions.get(detail.extension);
         let deadline = self.deadline_at(slot);
         let order = self.remove_live(slot);
-        self.last_reference += 1;
-        detail.reference = self.last_reference;
+        self.last.reference += 1;
+        detail.reference = self.last.reference;
         detail.extension = NONE;
         let update = PriorityUpdate {
             user_ref: owner_ref(order.owner, order.number),

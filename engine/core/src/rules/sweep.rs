@@ -37,7 +37,7 @@ impl StateMachine {
             session,
             filter: *filter,
             reason,
-            last_reference: self.last_reference,
+            last_reference: self.last.reference,
             slot: self.sessions.get(session).first_order,
         };
         let sliced = self.sessions.sweeps.has_capacity(session, &self.features);

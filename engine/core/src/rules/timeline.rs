@@ -31,9 +31,9 @@ impl StateMachine {
         if timeline == self.day.timeline {
             timeline = timeline % TIMELINE_MAX + 1;
         }
-        self.last_reference = last_before(first_reference, self.last_reference, timeline);
-        let last_match = last_before(first_match, self.last_match, timeline);
-        self.last_match = self.risk.trades.align(self.last_match, last_match);
+        self.last.reference = last_before(first_reference, self.last.reference, timeline);
+        let last_match = last_before(first_match, self.last.match_number, timeline);
+        self.last.match_number = self.risk.trades.align(self.last.match_number, last_match);
         let day = &mut self.day;
         (day.timeline, day.forked_from) = (timeline, day.session_name);
         if day.open {
@@ -43,6 +43,8 @@ impl StateMachine {
                 midnight: day.midnight,
                 session_name: day.session_name,
             });
+            self.publish_books(out);
+            self.publish_opened(out);
             self.sessions.begin_streams();
             self.carry_orders(out);
         }

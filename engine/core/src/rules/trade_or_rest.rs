@@ -11,8 +11,9 @@ use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::state::risk::Counted;
 use crate::state::session::{owner_ref, owner_session};
+use crate::state::trading_state::TradingState;
 use lockstep_record::FirmId;
-use lockstep_record::event::{CancelReason, Canceled, Event, EventSink};
+use lockstep_record::event::{BookEvent, CancelReason, Canceled, Event, EventSink};
 
 impl StateMachine {
     /// Matches an order, then rests or cancels the remainder.
@@ -60,6 +61,9 @@ impl StateMachine {
                 self.cancel_remainder(order, outcome.left, reason, out);
             }
             Remainder::Auction => {
+                // The remainder crosses the book, so subscribers must learn of the auction first.
+                let auction = BookEvent::State(TradingState::VolatilityAuction as u8);
+                out.book(order.instrument, || auction);
                 self.rest_remainder(order, outcome, CancelReason::MarketCollar, detail, out);
                 if self.active.is_guarded {
                     self.count_order_event(
@@ -125,6 +129,7 @@ impl StateMachine {
         if order.admitted.is_extended() {
             self.extend(slot, order, left - shown);
         }
+        self.publish_added(slot, out);
         if self.extensions.first.is_kept {
             self.record_initial_quantity(slot);
         }
@@ -171,6 +176,7 @@ impl StateMachine {
             max_floor,
             random: random_reserves,
             reserve,
+            exposed: self.pool.order(slot).open.saturating_sub(max_floor),
             ..Extension::NONE
         };
         let detail = &mut self.details[slot as usize];

@@ -105,6 +105,7 @@ impl StateMachine {
             self.hide_reserves(id, out);
         }
         self.instruments.get_mut(id).state = to;
+        self.publish_state(id, out);
         out.control(&Control::InstrumentState {
             instrument: self.instruments.id(id),
             state: to as u8,

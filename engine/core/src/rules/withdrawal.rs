@@ -43,7 +43,7 @@ impl StateMachine {
             session: SessionId::NONE,
             filter: OrderFilter::ALL,
             reason: CancelReason::Withdrawn,
-            last_reference: self.last_reference,
+            last_reference: self.last.reference,
             slot: NONE,
         };
         if !self.run_sweep(&mut sweep, self.features.sweep_first, 1, out) {

@@ -5,10 +5,11 @@
 
 use crate::state::deadlines::Deadlines;
 use crate::state::initial_quantity::InitialQuantities;
+use crate::state::order::Detail;
 use crate::table::{NONE, Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
 use lockstep_random::{mix, scale};
-use lockstep_record::Locate;
+use lockstep_record::{Locate, OrderReference};
 
 /// Additional data of an order with a reserve, a trigger or a peg.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,6 +22,11 @@ pub(crate) struct Extension {
     pub refreshed: u32,
     /// Open quantity that is not displayed.
     pub reserve: u32,
+    /// The part of the order's quantity in the book that is not displayed: its reserve, while that is exposed to an
+    /// auction. `reserve` is 0 then.
+    pub exposed: u32,
+    /// The order reference that the last refresh drew, under which the market sees the order; 0 = its own.
+    pub display_reference: u64,
     /// The price at which a waiting stop or a pegged order counts against limits; 0 for other orders.
     pub valuation: u32,
     /// Slot of its order.
@@ -31,7 +37,7 @@ pub(crate) struct Extension {
     pub prev: u32,
 }
 
-const _: () = assert!(size_of::<Extension>() == 32);
+const _: () = assert!(size_of::<Extension>() == 48);
 
 impl Extension {
     pub const NONE: Self = Self {
@@ -39,6 +45,8 @@ impl Extension {
         random: 0,
         refreshed: 0,
         reserve: 0,
+        exposed: 0,
+        display_reference: 0,
         valuation: 0,
         slot: NONE,
         next: NONE,
@@ -58,6 +66,11 @@ impl Extension {
         let lots = draw.below(2 * random + 1, number) as u32;
         let least = self.max_floor - self.random / draw.lot_size * draw.lot_size;
         least.saturating_add(lots.saturating_mul(draw.lot_size))
+    }
+
+    /// Returns whether a field is set that only a resting reserve order may have.
+    pub fn has_reserve_state(&self) -> bool {
+        self.reserve != 0 || self.exposed != 0 || self.display_reference != 0
     }
 
     /// Returns whether the random deviation is smaller than the display quantity.
@@ -232,28 +245,57 @@ impl Extensions {
         }
     }
 
-    /// Moves quantity into an order's reserve, which must be empty.
-    pub fn hold_back(&mut self, index: u32, reserve: u32) {
+    /// The reference under which the market sees an order.
+    pub fn display_reference(&self, detail: &Detail) -> OrderReference {
+        match self.of(detail.extension).display_reference {
+            0 => OrderReference(detail.reference),
+            drawn => OrderReference(drawn),
+        }
+    }
+
+    /// Exposes an order's reserve to an auction. Returns the quantity that the caller must add to the book.
+    pub fn expose(&mut self, index: u32) -> u32 {
+        let extension = &mut self.table[index as usize];
+        extension.exposed += extension.reserve;
+        core::mem::take(&mut extension.reserve)
+    }
+
+    /// The inverse of [`Self::expose`]. Returns the quantity that the caller must remove from the book.
+    pub fn hold_back(&mut self, index: u32) -> u32 {
         let extension = &mut self.table[index as usize];
         debug_assert!(extension.reserve == 0 && extension.max_floor != 0);
-        extension.reserve = reserve;
+        extension.reserve = core::mem::take(&mut extension.exposed);
+        extension.reserve
     }
 
-    /// Reduces a reserve to `reserve`.
-    pub fn set_reserve(&mut self, index: u32, reserve: u32) {
-        self.table[index as usize].reserve = reserve;
+    /// Reduces an order that has `in_book` in the book to `open` in total. What is not displayed goes first.
+    pub fn lower(&mut self, index: u32, in_book: u32, open: u32) {
+        let extension = &mut self.table[index as usize];
+        extension.reserve = open.saturating_sub(in_book);
+        let lost = in_book.saturating_sub(open);
+        extension.exposed = extension.exposed.saturating_sub(lost);
     }
 
-    /// Takes the next display quantity out of a reserve and returns it; 0 if the reserve is empty.
-    pub fn refresh(&mut self, index: u32, draw: &Draw) -> u32 {
+    /// Records that an auction has left `open` of an order. What is displayed trades first.
+    pub fn filled_in_auction(&mut self, index: u32, open: u32) {
+        let extension = &mut self.table[index as usize];
+        extension.exposed = extension.exposed.min(open);
+    }
+
+    /// Takes the next display quantity out of a reserve and returns it; 0 if the reserve is empty. The quantity gets the
+    /// next order reference, so that the market cannot tell it from a new order.
+    pub fn refresh(&mut self, index: u32, draw: &Draw, last_reference: &mut u64) -> u32 {
         let extension = &mut self.table[index as usize];
         let size = extension.next_size(draw, 1);
         let shown = size.min(extension.reserve);
         if extension.random != 0 {
             extension.refreshed = extension.refreshed.wrapping_add(1);
         }
-        let extension = &self.table[index as usize];
-        self.set_reserve(index, extension.reserve - shown);
+        if shown != 0 {
+            extension.reserve -= shown;
+            *last_reference += 1;
+            extension.display_reference = *last_reference;
+        }
         shown
     }
 }

@@ -10,6 +10,7 @@ use crate::state::session::owner_session;
 use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
 use lockstep_record::Locate;
+use lockstep_record::OrderReference;
 use lockstep_record::Price;
 use lockstep_record::Side;
 use lockstep_record::Timestamp;
@@ -20,6 +21,22 @@ impl StateMachine {
     pub(crate) fn open_of(&self, slot: u32) -> u32 {
         let extension = self.details[slot as usize].extension;
         self.pool.order(slot).open + self.extensions.of(extension).reserve
+    }
+
+    /// The quantity of a live order that the market sees; 0 for hidden, held and auction-only orders.
+    pub(crate) fn displayed_of(&self, slot: u32) -> u32 {
+        let order = self.pool.order(slot);
+        if order.is_hidden() || order.is_held() || order.book_kind() != BookKind::Continuous {
+            return 0;
+        }
+        let extension = self.details[slot as usize].extension;
+        order.open - self.extensions.of(extension).exposed
+    }
+
+    /// The reference under which the market sees a live order.
+    pub(crate) fn display_reference(&self, slot: u32) -> OrderReference {
+        self.extensions
+            .display_reference(&self.details[slot as usize])
     }
 
     /// When a live order expires; 0 = it has no expiry time.

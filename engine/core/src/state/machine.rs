@@ -100,6 +100,13 @@ pub(crate) struct Position {
     pub timestamp: Timestamp,
 }
 
+/// The last order reference and the last match number assigned.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LastNumbers {
+    pub reference: u64,
+    pub match_number: u64,
+}
+
 /// Counts of records that had no other effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counters {
@@ -153,10 +160,7 @@ pub struct StateMachine {
     /// Seed for the random refresh sizes of reserve orders. It comes from the record that opens the
     /// day.
     pub(crate) random_seed: u64,
-    /// The last order reference assigned.
-    pub(crate) last_reference: u64,
-    /// The last match number assigned.
-    pub(crate) last_match: u64,
+    pub(crate) last: LastNumbers,
     pub(crate) counters: Counters,
     pub(crate) digest: Digest,
     /// True if a batch failed half-way. The state must then not be used.
@@ -211,8 +215,7 @@ impl StateMachine {
             ticks: TickTables::new(),
             directory: Directory::default(),
             random_seed: 0,
-            last_reference: 0,
-            last_match: 0,
+            last: LastNumbers::default(),
             counters: Counters::default(),
             digest: Digest::START,
             stopped: false,

@@ -42,6 +42,14 @@ impl InstrumentView {
     }
 }
 
+/// The limits of a new order, from the instrument's definition and the active features, in the instrument's units.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OrderLimits {
+    pub price_min: Price,
+    pub price_max: Price,
+    pub quantity_max: u32,
+}
+
 /// The current trading state of an instrument and its auction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AuctionView {
@@ -113,6 +121,16 @@ impl StateMachine {
             settlement_price: contract.settlement_price,
             state: instrument.state,
             allocation: instrument.allocation,
+        }
+    }
+
+    /// `view` must be of the current state.
+    pub fn order_limits(&self, view: &InstrumentView) -> OrderLimits {
+        let price_max = Price(self.price_max_at(view.locate).cast_signed());
+        OrderLimits {
+            price_min: Price(view.price_min.map_or(view.tick_size.into(), i64::from)),
+            price_max: view.price_ceiling.min(price_max),
+            quantity_max: self.quantity_max_at(view.locate),
         }
     }
 

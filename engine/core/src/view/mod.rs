@@ -2,6 +2,7 @@
 //!
 //! Nothing here runs on the hot path or changes the state.
 
+mod displayed;
 mod dry_run;
 mod instruments;
 pub(crate) mod invariants;
@@ -16,7 +17,7 @@ pub use crate::state::schedule::{AuctionRules, Schedule};
 pub use crate::state::statistics::Statistics;
 pub use crate::state::trading_state::TradingState;
 pub use dry_run::DryRunResult;
-pub use instruments::{AuctionView, InstrumentView, OutcomeView};
+pub use instruments::{AuctionView, InstrumentView, OrderLimits, OutcomeView};
 pub use orders::{DepthView, LevelView, OrderView};
 pub use risk::{PositionView, ProtectionView, ThrottleView, TradeSideView, TradeView};
 pub use venue::{DayView, FirmView, SessionView};

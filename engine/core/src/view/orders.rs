@@ -44,9 +44,10 @@ pub struct OrderView {
     /// Open quantity that can trade now; the rest is the reserve.
     pub shown: u32,
     /// Quantity that is visible to the market: 0 for hidden, auction-only and market orders and for
-    /// waiting stops. For a reserve order it is at most the display size, even during an auction in
-    /// which its full quantity takes part.
+    /// waiting stops. A reserve is not displayed even during an auction, in which it takes part.
     pub displayed: u32,
+    /// The reference on the market data feed. It differs from `reference` once an iceberg order has been refreshed.
+    pub display_reference: OrderReference,
     /// Maximum displayed quantity; 0 = fully displayed.
     pub max_floor: u32,
     /// Executed quantity, cumulative over the replace chain.
@@ -247,7 +248,8 @@ impl StateMachine {
             price: Price(self.price_of(slot)),
             open: self.open_of(slot),
             shown: order.open,
-            displayed: self.displayed_of(slot, max_floor),
+            displayed: self.displayed_of(slot),
+            display_reference: self.display_reference(slot),
             max_floor,
             executed: order.executed,
             time_in_force: detail.time_in_force,
@@ -259,18 +261,6 @@ impl StateMachine {
             outlives_day: detail.outlives_day(),
             has_expired: self.is_expired(slot),
             trigger: self.trigger_price(slot),
-        }
-    }
-
-    fn displayed_of(&self, slot: u32, max_floor: u32) -> u32 {
-        let order = self.pool.order(slot);
-        if order.is_hidden() || order.is_held() || order.book_kind() != BookKind::Continuous {
-            return 0;
-        }
-        let accumulates = self.instruments.get(order.instrument()).state.accumulates();
-        match max_floor {
-            floor if floor != 0 && accumulates => order.open.min(floor),
-            _ => order.open,
         }
     }
 }

@@ -224,7 +224,10 @@ impl StateMachine {
 
     /// A trade that can be broken, or why it cannot.
     pub fn breakable_trade(&self, match_number: MatchNumber) -> Result<TradeView, Refusal> {
-        let trade = self.risk.trades.find(match_number.0, self.last_match)?;
+        let trade = self
+            .risk
+            .trades
+            .find(match_number.0, self.last.match_number)?;
         let side = |side: &TradeSide| TradeSideView {
             session: owner_session(side.owner),
             firm: side.firm,

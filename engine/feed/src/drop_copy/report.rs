@@ -75,9 +75,6 @@ impl Order {
             Event::PriorityUpdate(it) => {
                 (self.price, self.reference) = (it.price, it.order_reference)
             }
-            Event::Restated(it) => {
-                self.reference = it.secondary_reference.unwrap_or(self.reference)
-            }
             _ => {}
         }
     }

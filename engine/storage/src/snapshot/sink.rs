@@ -5,7 +5,7 @@ use crate::replay::Replayer;
 use lockstep_core::StateMachine;
 use lockstep_feed::{Checkpoint, Discard, Feed};
 use lockstep_journal::BatchView;
-use lockstep_record::event::{Control, Delivery, Event, EventSink};
+use lockstep_record::event::{BookEvent, Control, Delivery, Event, EventSink};
 use lockstep_record::{FirmId, InstrumentId, Locate, Record, Sequence};
 use lockstep_runtime::fatal::Fatal;
 
@@ -56,6 +56,14 @@ impl EventSink for SnapshotSink {
 
     fn final_position(&mut self, instrument: InstrumentId, firm: FirmId, net: i128) {
         self.feed.final_position(instrument, firm, net);
+    }
+
+    fn wants_book(&self) -> bool {
+        self.feed.wants_book()
+    }
+
+    fn book(&mut self, locate: Locate, event: &BookEvent) {
+        self.feed.book(locate, event);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {

@@ -4,9 +4,11 @@
 //! Events are independent of the wire protocol; an encoder turns each into an OUCH message. They
 //! exist only on the engine's stack and are never stored. Letter codes are those of OUCH 5.0.
 
+mod book;
 mod control;
 mod refusal;
 
+pub use book::{BookEvent, DisplayedOrder, Listing};
 pub use control::{ConnectionEnd, Control, FeatureChange, LoginRejectReason};
 pub use refusal::Refusal;
 
@@ -404,10 +406,25 @@ pub struct Restated {
     pub display_quantity: Option<u32>,
     /// Set when the order is carried into a new trading session.
     pub display_price: Option<Price>,
-    /// The order's reference; set when it is carried into a new trading session.
+    /// With `display_price`: the order's reference. Without: the new reference under which the market data feed shows
+    /// a refreshed iceberg order.
     pub secondary_reference: Option<OrderReference>,
     /// The whole open quantity, if it is not the displayed one and a recovery may have lost messages about the order.
     pub open_quantity: Option<u32>,
+}
+
+impl Restated {
+    /// States what an iceberg order displays, and its reference on the market data feed if it has drawn one.
+    pub const fn display(user_ref: UserRef, quantity: u32, drawn: Option<OrderReference>) -> Self {
+        Self {
+            user_ref,
+            reason: b'R',
+            display_quantity: Some(quantity),
+            display_price: None,
+            secondary_reference: drawn,
+            open_quantity: None,
+        }
+    }
 }
 
 /// A Mass Cancel was accepted. One Canceled per matching order follows.
@@ -556,6 +573,16 @@ pub trait EventSink {
     /// instrument's quantity units; a negative value is a short position.
     #[inline(always)]
     fn final_position(&mut self, _instrument: InstrumentId, _firm: FirmId, _net: i128) {}
+    /// Returns whether the sink receives [`Self::book`]. The result must not change. If it is a constant, and the sink's
+    /// type is known, book events cost no instruction.
+    #[inline(always)]
+    fn wants_book(&self) -> bool {
+        false
+    }
+    /// Receives a change of what the market may see, in order with the controls. A sink that wraps another must forward
+    /// this and [`Self::wants_book`].
+    #[inline(always)]
+    fn book(&mut self, _locate: Locate, _event: &BookEvent) {}
     /// Receives the next event of a session's stream. Borrowed data is valid only during the call.
     fn deliver(&mut self, to: &Delivery, event: Event<'_>);
     /// Receives a control, in order with the events.
@@ -582,6 +609,14 @@ impl EventSink for &mut dyn EventSink {
 
     fn final_position(&mut self, instrument: InstrumentId, firm: FirmId, net: i128) {
         (**self).final_position(instrument, firm, net);
+    }
+
+    fn wants_book(&self) -> bool {
+        (**self).wants_book()
+    }
+
+    fn book(&mut self, locate: Locate, event: &BookEvent) {
+        (**self).book(locate, event);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {

@@ -17,7 +17,7 @@ fn ids_continue_and_daily_statistics_saturate() {
     let mut machine = empty();
     guard(&mut machine);
     let last = (1 << PARTITION_SHIFT) - 1;
-    (machine.last_reference, machine.last_match) = (last, last);
+    (machine.last.reference, machine.last.match_number) = (last, last);
     machine.sessions.get_mut(SessionId(1)).next_outbound = u32::MAX.into();
     let trade = |machine: &mut StateMachine, number| {
         apply(machine, 1, &order(number, b'B', 5, 100), &[]);
@@ -28,7 +28,7 @@ fn ids_continue_and_daily_statistics_saturate() {
     (statistics.trade_count, statistics.volume) = (u32::MAX, u64::MAX - 1);
     trade(&mut machine, 3);
     assert_eq!(
-        (machine.last_reference, machine.last_match),
+        (machine.last.reference, machine.last.match_number),
         (last + 4, last + 2)
     );
     assert!(machine.risk.trades.get(last + 1).is_some());

@@ -14,7 +14,7 @@ impl StateMachine {
         if reference != self.expiry.day_reference || sweep.is_some() != (reference != 0) {
             return Err("the expired day orders and their sweep disagree");
         }
-        if reference > self.last_reference || (sweep.is_some() && !self.day.open) {
+        if reference > self.last.reference || (sweep.is_some() && !self.day.open) {
             return Err("an expiry sweep covers future orders, or outlived the day");
         }
         let listed = self.expiry.retired().filter(|&id| self.is_draining(id));

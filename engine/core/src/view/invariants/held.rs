@@ -26,7 +26,7 @@ impl StateMachine {
             return Err("a pegged order has an invalid limit");
         }
         let extension = self.extensions.get(index);
-        if extension.max_floor != 0 || extension.reserve != 0 || detail.display != b'N' {
+        if extension.max_floor != 0 || extension.has_reserve_state() || detail.display != b'N' {
             return Err("a pegged order is displayed or has a reserve");
         }
         Ok(())
@@ -76,7 +76,7 @@ impl StateMachine {
         if (detail.display == b'N') != order.is_hidden() {
             return Err(wrong("a waiting order's display flags disagree"));
         }
-        if extension.reserve != 0 || !extension.has_valid_display() {
+        if extension.has_reserve_state() || !extension.has_valid_display() {
             return Err(wrong(
                 "a waiting order has a reserve or an invalid display size",
             ));

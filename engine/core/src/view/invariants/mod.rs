@@ -205,21 +205,21 @@ impl StateMachine {
                 let order = self.pool.order(slot);
                 let detail = &self.details[slot as usize];
                 let extension = self.extensions.of(detail.extension);
-                // A reserve order moves to the back of its level on each refresh.
-                let in_time = detail.reference > last_reference || extension.max_floor != 0;
-                if !in_time || detail.reference > self.last_reference {
+                // A reserve order draws a reference when it moves to the back of its level.
+                let reference = self.display_reference(slot).0;
+                if reference <= last_reference
+                    || !(detail.reference..=self.last.reference).contains(&reference)
+                {
                     return Err("time priority is not by order reference");
                 }
-                if extension.max_floor == 0 {
-                    last_reference = detail.reference;
-                }
+                last_reference = reference;
                 if (detail.side == b'B') != (side_of(lane) == Side::Buy) {
                     return Err("an order's side is not the book's");
                 }
                 if (detail.display == b'N') != order.is_hidden() {
                     return Err("an order's display is not its ladder's");
                 }
-                if extension.max_floor == 0 && extension.reserve != 0 {
+                if extension.max_floor == 0 && extension.has_reserve_state() {
                     return Err("an order without a display size has a reserve");
                 }
                 let for_auction = detail.cross_type != b'N' || at_market;
@@ -229,11 +229,14 @@ impl StateMachine {
                 if !folded && extension.reserve != 0 {
                     return Err("a reserve is held back from an auction");
                 }
+                if (folded && extension.exposed != 0) || extension.exposed >= order.open {
+                    return Err("a reserve is exposed outside an auction, or nothing is displayed");
+                }
                 if !extension.has_valid_display() {
                     return Err("an order's display varies by more than its size");
                 }
                 let shows_max = extension.max_floor.saturating_add(extension.random);
-                if extension.max_floor != 0 && folded && order.open > shows_max {
+                if extension.max_floor != 0 && order.open - extension.exposed > shows_max {
                     return Err("an order displays more than its display size");
                 }
                 let open = u64::from(order.open) + u64::from(extension.reserve);

@@ -167,6 +167,9 @@ impl Oracle {
                 let order = &mut self.orders[at];
                 order.open -= shares as u32;
                 order.shown = order.shown.saturating_sub(shares as u32);
+                if let Some(displayed) = &mut order.displayed_in_call {
+                    *displayed = displayed.saturating_sub(shares as u32);
+                }
                 order.executed += shares as u32;
                 let executed = Executed {
                     user_ref: order.terms.user_ref,
@@ -218,34 +221,31 @@ impl Oracle {
     pub(super) fn unfold(&mut self, id: u32) {
         for order in &mut self.orders {
             if order.terms.instrument == id && order.floor != 0 && !order.waits() {
+                order.displayed_in_call.get_or_insert(order.shown);
                 order.shown = order.open;
             }
         }
     }
 
+    /// Each reserve order keeps what is left of its display, or is refreshed.
     pub(super) fn fold(&mut self, id: u32) {
         let own =
-            |order: &Order| order.terms.instrument == id && order.floor != 0 && !order.waits();
-        let mut restated = Vec::new();
-        for order in self.orders.iter_mut().filter(|order| own(order)) {
-            order.shown = order.floor.min(order.open);
-            restated.push(order.clone());
-        }
-        restated.retain(|order| !self.is_expired(order));
-        restated.sort_by_key(|order| order.terms.order_reference);
-        if !self.day_open {
-            return;
-        }
-        for order in restated {
-            let restated = Restated {
-                user_ref: order.terms.user_ref,
-                reason: b'R',
-                display_quantity: Some(order.shown),
-                display_price: None,
-                secondary_reference: None,
-                open_quantity: None,
-            };
-            self.emit(order.session, Message::Restated(restated));
+            |order: &&Order| order.terms.instrument == id && order.floor != 0 && !order.waits();
+        let orders = self.orders.iter().filter(own);
+        let mut references: Vec<_> = orders.map(|order| order.terms.order_reference).collect();
+        references.sort_unstable();
+        for reference in references {
+            let at = self.at(reference);
+            let order = &mut self.orders[at];
+            let displayed = order.displayed_in_call.take().unwrap_or(order.shown);
+            order.shown = displayed.min(order.open);
+            let order = order.clone();
+            if order.shown == 0 {
+                self.refresh(at);
+            } else if self.day_open && !self.is_expired(&order) {
+                let restated = Restated::display(order.terms.user_ref, order.shown, None);
+                self.emit(order.session, Message::Restated(restated));
+            }
         }
     }
 

@@ -209,6 +209,7 @@ impl Oracle {
         order.only = self.only(&order.terms);
         if state != b'T' || order.only != Only::Any {
             order.shown = order.open;
+            order.displayed_in_call = Some(order.floor);
             return self.rest_remainder(order);
         }
         if !self.clear_for(&order) {
@@ -404,12 +405,14 @@ impl Oracle {
         let size = self.display_size(&self.orders[at], self.orders[at].refreshed);
         let order = &mut self.orders[at];
         order.shown = size.min(order.open);
+        self.references += 1;
+        order.drawn = Some(self.references);
         let restated = Restated {
             user_ref: order.terms.user_ref,
             reason: b'R',
             display_quantity: Some(order.shown),
             display_price: None,
-            secondary_reference: None,
+            secondary_reference: order.drawn.map(OrderReference),
             open_quantity: None,
         };
         let session = order.session;

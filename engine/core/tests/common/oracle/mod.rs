@@ -120,6 +120,10 @@ struct Order {
     refreshed: u64,
     /// Currently displayed quantity of a reserve order.
     shown: u32,
+    /// What the market sees of a reserve order while all of it is `shown` to an auction, before capping by `open`.
+    displayed_in_call: Option<u32>,
+    /// The order reference of its last refresh.
+    drawn: Option<u64>,
     /// 0 = none.
     deadline: u64,
     by_date: bool,

@@ -448,21 +448,24 @@ impl Oracle {
                 .entry(self.key(order.session, index))
                 .or_default();
             *last = u64::from(number).max(*last);
-            let called = accumulates(self.instruments[&order.terms.instrument].state);
+            let displayed = match order.displayed_in_call {
+                _ if hidden(&order.terms) || order.waits() => 0,
+                Some(displayed) if order.floor != 0 => displayed.min(order.open),
+                _ => order.shown(),
+            };
             let restated = Restated {
                 user_ref: order.terms.user_ref,
                 reason: b'R',
-                display_quantity: Some(match order.floor {
-                    _ if hidden(&order.terms) || order.waits() => 0,
-                    0 => order.open,
-                    floor if called => order.open.min(floor),
-                    _ => order.shown(),
-                }),
+                display_quantity: Some(displayed),
                 display_price: Some(Price(order.price())),
                 secondary_reference: Some(OrderReference(order.terms.order_reference)),
                 open_quantity: None,
             };
             self.emit(order.session, Message::Restated(restated));
+            if let Some(drawn) = order.drawn.map(OrderReference) {
+                let refreshed = Restated::display(order.terms.user_ref, displayed, Some(drawn));
+                self.emit(order.session, Message::Restated(refreshed));
+            }
         }
     }
 

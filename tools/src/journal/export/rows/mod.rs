@@ -16,7 +16,7 @@ use lockstep_core::StateMachine;
 use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder};
 use lockstep_journal::BatchHeader;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed};
-use lockstep_record::{FirmId, InstrumentId, Price, Record, Sequence};
+use lockstep_record::{FirmId, InstrumentId, Locate, Price, Record, Sequence};
 use lockstep_runtime::notation::Decimal;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -340,6 +340,10 @@ impl EventSink for Rows {
             &self.definitions,
             &mut self.out,
         );
+    }
+
+    fn listed(&mut self, instrument: InstrumentId, locate: Locate) {
+        self.ledger.listed(instrument, locate);
     }
 
     fn defined(&mut self, record: &Record<'_>) {

@@ -1,0 +1,103 @@
+//! Snapshots for subscribers that join late: the displayed book (GLIMPSE 5.0) and the reference data.
+
+use crate::itch::{Encoder, SystemCode, narrow};
+use crate::{Feed, Output, StreamId};
+use lockstep_core::inspect::InstrumentView;
+use lockstep_core::{StateMachine, TICK_BANDS_MAX};
+use lockstep_record::Side;
+use lockstep_record::event::BookEvent;
+use lockstep_wire::itch::{EndOfSnapshot, Header, InstrumentReference, TICK_BANDS, TickBands};
+
+const _: () = assert!(TICK_BANDS == TICK_BANDS_MAX);
+
+impl<O: Output> Feed<O> {
+    /// Passes a GLIMPSE snapshot to `write`, one message per call: the system events so far, the directory, the trading
+    /// states, the displayed orders in priority order, and End of Snapshot. `machine` must be the state after the last
+    /// batch. Between sessions there is only End of Snapshot.
+    pub fn glimpse(&self, machine: &StateMachine, mut write: impl FnMut(&[u8])) {
+        let write = &mut write;
+        if self.checkpoint().is_open {
+            let mut encoder = snapshot_encoder(machine);
+            encoder.system(SystemCode::StartOfMessages, write);
+            encoder.system(SystemCode::StartOfSystemHours, write);
+            encoder.system(SystemCode::StartOfMarketHours, write);
+            for view in machine.instruments() {
+                let listed = BookEvent::Listed(machine.listing(view.locate));
+                encoder.encode(view.locate, &listed, write);
+            }
+            for view in machine.instruments() {
+                encoder.encode(view.locate, &BookEvent::State(view.state as u8), write);
+            }
+            for view in machine.instruments() {
+                for side in [Side::Buy, Side::Sell] {
+                    for order in machine.displayed_orders(view.instrument, side) {
+                        encoder.encode(view.locate, &BookEvent::Added(order), write);
+                    }
+                }
+            }
+        }
+        self.end_snapshot(write);
+    }
+
+    /// Passes the reference data of each instrument to `write`, by id, then End of Snapshot. `machine` must be the state
+    /// after the last batch.
+    pub fn reference_data(&self, machine: &StateMachine, mut write: impl FnMut(&[u8])) {
+        let encoder = snapshot_encoder(machine);
+        let mut message = [0; InstrumentReference::LENGTH];
+        for view in machine.instruments() {
+            reference(machine, &view, encoder.header(view.locate)).encode(&mut message);
+            write(&message);
+        }
+        self.end_snapshot(&mut write);
+    }
+
+    fn end_snapshot(&self, write: &mut impl FnMut(&[u8])) {
+        let next_number = self.checkpoint().mark(StreamId::ITCH).count + 1;
+        let mut message = [0; EndOfSnapshot::LENGTH];
+        EndOfSnapshot { next_number }.encode(&mut message);
+        write(&message);
+    }
+}
+
+/// An encoder that has reported nothing, at the time of the last batch.
+fn snapshot_encoder(machine: &StateMachine) -> Encoder {
+    let mut encoder = Encoder::default();
+    let midnight = machine.day().midnight;
+    encoder.time_ns = machine.last_timestamp().0.saturating_sub(midnight);
+    encoder
+}
+
+fn reference(machine: &StateMachine, view: &InstrumentView, header: Header) -> InstrumentReference {
+    let data = machine.reference_data(view.instrument).unwrap_or_default();
+    let (limits, day) = (machine.order_limits(view), machine.day());
+    let mut tick_bands = TickBands::default();
+    for (entry, band) in tick_bands
+        .0
+        .iter_mut()
+        .zip(machine.tick_bands(view.instrument))
+    {
+        *entry = (band.from_price, band.tick_size);
+    }
+    InstrumentReference {
+        header,
+        instrument: view.instrument.0,
+        stock: view.symbol,
+        name: data.name.padded(),
+        base_currency: data.base_currency.padded(),
+        quote_currency: data.quote_currency.padded(),
+        isin: data.isin.padded(),
+        price_decimals: view.scale.price_decimals(),
+        quantity_exponent: view.scale.quantity_exponent(),
+        tick_size: view.tick_size,
+        lot_size: view.lot_size,
+        price_min: narrow(limits.price_min),
+        price_max: narrow(limits.price_max),
+        quantity_max: limits.quantity_max,
+        state: view.state as u8,
+        retired: if view.retired { b'Y' } else { b'N' },
+        expires_at: view.expires_at.map_or(0, |time| time.0),
+        date: day.date,
+        midnight: day.midnight,
+        tick_bands,
+    }
+}

@@ -23,6 +23,7 @@ use lockstep_testkit::flow::{Flow, FlowError, Totals};
 use lockstep_testkit::standby::StandbyError;
 use lockstep_testkit::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
 use std::io::{IsTerminal, Write};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -56,11 +57,11 @@ pub struct DemoArguments {
     /// Also keep the directories of the latency measurements
     #[arg(long)]
     keep: bool,
-    /// Keep a venue running with live order flow until Ctrl-C
+    /// Keep a venue running with live order flow and market data until Ctrl-C; with --cluster, three nodes
     #[arg(long)]
     stay: bool,
     /// Run a three-node cluster, kill its leader and fail over
-    #[arg(long, conflicts_with_all = ["stay", "keep"])]
+    #[arg(long, conflicts_with = "keep")]
     cluster: bool,
     /// Run a three-node cluster, and activate and revert matching features under load
     #[arg(long, conflicts_with_all = ["stay", "keep", "cluster"])]
@@ -145,6 +146,20 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
         ));
     }
     result.map_err(failed)
+}
+
+/// For `--stay`. `feeds` are the addresses of the nodes' TCP feeds.
+fn print_how_to_watch(binary: &Path, directory: &VenueDir, feeds: &[SocketAddr]) {
+    let (binary, config) = (binary.display(), directory.config());
+    let feeds = Vec::from_iter(feeds.iter().map(ToString::to_string)).join(",");
+    print_line(&format!(
+        "market data: ITCH 5.0 over SoupBinTCP at {feeds}, with any user name (docs/market-data.md)\n\
+         to serve it as JSON over WebSocket and REST, run this in another terminal, and open http://127.0.0.1:9180/products:\n  \
+         {binary} feed --upstream {feeds}\n\
+         trading until Ctrl-C; to see the order book, run this in another terminal:\n  \
+         {binary} admin --config {} show book AAPL",
+        config.display()
+    ));
 }
 
 /// Prints a line, ignoring a broken pipe.
@@ -247,13 +262,11 @@ impl<'a> Demo<'a> {
 
     /// Keeps trading until Ctrl-C.
     fn trade_until_interrupted(&mut self, flow: &mut Flow) -> Result<(), DemoError> {
+        self.directory.plan.feed = Some(String::new());
         let venue = self.start("durable")?;
         self.connect(flow, &venue)?;
-        print_line(&format!(
-            "trading until Ctrl-C; to see the order book, run this in another terminal:\n  {} admin --config {} show book AAPL",
-            self.binary.display(),
-            self.directory.config().display()
-        ));
+        venue.wait_feed_live(&self.directory)?;
+        print_how_to_watch(self.binary, &self.directory, venue.feed().as_slice());
         while !signals::stop_requested() {
             flow.trade(Duration::from_secs(60), STAY_RATE_PER_S, &mut |_| {
                 !signals::stop_requested()

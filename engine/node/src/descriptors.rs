@@ -6,6 +6,7 @@
 //! failing to open a journal or stream file is fatal.
 
 use lockstep_api::config::{Config, SPARE_CONNECTIONS};
+use lockstep_publisher::{server, store};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::streams::OPEN_READERS_MAX;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -15,8 +16,8 @@ use std::io;
 /// socket with its eight connections, and the standard streams. Half of them are a reserve for
 /// tools in the same process.
 const BASE: u64 = 128;
-/// Descriptors of the feed besides its subscribers: the store, and sockets, spare connections, segments and a snapshot.
-const FEED_BASE: u64 = lockstep_publisher::store::DESCRIPTORS_MAX as u64 + 48;
+/// Descriptors for the publisher's multicast socket, segment and snapshots, and the wakers of the feed's threads.
+const PUBLISHER: usize = 16;
 /// Descriptors for a session's stream file and its index.
 const FILES_PER_SESSION: u64 = 2;
 /// Number of sessions whose stream files always stay open for writing.
@@ -40,7 +41,8 @@ impl Requirement {
     pub fn of(config: &Config) -> Self {
         let mut required = Self::new(config.network.connections_max, config.sessions.len());
         if let Some(feed) = &config.feed {
-            required.files += FEED_BASE + u64::from(feed.connections_max);
+            required.files +=
+                (PUBLISHER + store::DESCRIPTORS_MAX + server::descriptors_max(feed)) as u64;
         }
         required
     }

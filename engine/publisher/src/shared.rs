@@ -5,7 +5,7 @@
 use lockstep_net::Waker;
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_sequenced_header};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// One for each node, in an `Arc`. The default has no wakers, for agents that do not park.
@@ -13,7 +13,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 pub struct Shared {
     publisher: Option<Waker>,
     server: Option<Waker>,
-    is_live: AtomicBool,
+    live_until_ns: AtomicU64,
     snapshots: [SnapshotSlot; SnapshotKind::ALL.len()],
     addresses: OnceLock<Addresses>,
 }
@@ -68,14 +68,15 @@ impl Shared {
     }
 
     /// Whether the node has a leader and the publisher has caught up. False at the start.
-    pub fn is_live(&self) -> bool {
-        self.is_live.load(Ordering::Acquire)
+    pub fn is_live(&self, now_ns: u64) -> bool {
+        now_ns < self.live_until_ns.load(Ordering::Acquire)
     }
 
-    /// Called by the publisher. Wakes the server if the value changes.
-    pub fn set_live(&self, is_live: bool) {
-        if self.is_live() != is_live {
-            self.is_live.store(is_live, Ordering::Release);
+    /// Called by the publisher in each duty cycle; 0 = not live. It is a lease, so that a publisher that hangs does not
+    /// look alive. Wakes the server if it begins or is revoked.
+    pub fn set_live_until(&self, until_ns: u64) {
+        let before_ns = self.live_until_ns.swap(until_ns, Ordering::AcqRel);
+        if (before_ns == 0) != (until_ns == 0) {
             self.wake_server();
         }
     }

@@ -120,7 +120,7 @@ counter_ids! {
 }
 
 /// The counters file as the node writes it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Counters {
     map: Arc<MmapMut>,
 }

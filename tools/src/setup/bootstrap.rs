@@ -115,7 +115,7 @@ fn plan(
         if !standbys.is_empty() {
             file.set("cluster", "standbys", standbys.clone());
         }
-        file.listen_at(this);
+        file.listen_at(this, &nodes);
         file.apply(&arguments.set);
         let config = file.config()?;
         let is_neighbour =
@@ -154,7 +154,7 @@ mod tests {
     }
 
     fn init(line: &str, parent: &Path) -> Result<String, Fatal> {
-        let template = "[data]\ndirectory = \"data\"\n[network]\nlisten = \"127.0.0.1:7000\"\n";
+        let template = "[data]\ndirectory = \"data\"\n[network]\nlisten = \"127.0.0.1:7000\"\n[feed]\nlisten = \"127.0.0.1:9100\"\n";
         let line = Line::parse_from(line.split(' '));
         write(&line.cluster, &NodeFile::parse(template).unwrap(), parent)
     }
@@ -177,6 +177,15 @@ mod tests {
         for (node, listen) in (1..).zip(listens) {
             let config = load(node).unwrap();
             assert_eq!(config.network.listen.to_string(), listen);
+            let feed = config.feed.as_ref().unwrap().listen.to_string();
+            assert_eq!(
+                feed,
+                if node == 2 {
+                    "127.0.0.1:9101"
+                } else {
+                    "127.0.0.1:9100"
+                }
+            );
             let cluster = &config.cluster;
             assert_eq!((cluster.node, cluster.heartbeat_ms), (node, 20));
             assert_eq!(cluster.listen.is_some(), node <= 2, "localhost stays local");

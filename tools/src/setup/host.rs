@@ -9,6 +9,8 @@ use std::str::FromStr;
 pub const PEER_PORT: u16 = 9501;
 /// The default port for clients, as in the example configuration.
 pub const CLIENT_PORT: u16 = 9001;
+/// The default port of the feed, and those for further nodes on the same host. `lockstep feed` has the next one.
+pub const FEED_PORTS: std::ops::Range<u16> = 9100..9180;
 
 /// The addresses of a node, whose ports may still be open.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -26,6 +26,9 @@ const DEFAULT_FILE: &str = "\
 [data]
 directory = \"data\"
 
+[feed]
+listen = \"127.0.0.1:9100\"
+
 [snapshot]
 every = \"1h\"
 ";
@@ -192,7 +195,7 @@ fn new_file(
             let this = host
                 .node(node, file.client_port(), peers)
                 .map_err(refused)?;
-            file.listen_at(&this);
+            file.listen_at(&this, peers);
             this
         }
     };

@@ -1,6 +1,6 @@
 //! Edits a configuration file, and keeps its comments and all other settings.
 
-use super::host::{CLIENT_PORT, bound};
+use super::host::{CLIENT_PORT, FEED_PORTS, bound};
 use super::{io_fatal, refused};
 use lockstep_api::config::{ClusterNode, Config};
 use lockstep_runtime::fatal::Fatal;
@@ -59,10 +59,14 @@ impl NodeFile {
 
     /// The port of `network.listen`, or the default.
     pub fn client_port(&self) -> u16 {
-        let listen = self.0.get("network").and_then(|it| it.get("listen"));
-        let listen = listen.and_then(|it| it.as_str()?.parse::<SocketAddr>().ok());
-        let port = listen.map(|address| address.port());
+        let port = self
+            .address("network", "listen")
+            .map(|address| address.port());
         port.filter(|port| *port != 0).unwrap_or(CLIENT_PORT)
+    }
+
+    fn address(&self, section: &str, key: &str) -> Option<SocketAddr> {
+        self.0.get(section)?.get(key)?.as_str()?.parse().ok()
     }
 
     pub fn set(&mut self, section: &str, key: &str, value: impl Into<Value>) {
@@ -103,12 +107,40 @@ impl NodeFile {
         self.set("cluster", "nodes", entries);
     }
 
-    /// Sets the bound addresses from the advertised ones.
-    pub fn listen_at(&mut self, this: &ClusterNode) {
+    /// Sets the bound addresses from the advertised ones. `nodes` are the cluster's.
+    pub fn listen_at(&mut self, this: &ClusterNode, nodes: &[ClusterNode]) {
+        self.place_feed(this, nodes);
         self.set("network", "listen", bound(&this.clients).to_string());
         self.remove_from_cluster("listen");
         if this.address.socket_addr().is_none() && bound(&this.address).ip().is_loopback() {
             self.set("cluster", "listen", bound(&this.address).to_string());
+        }
+    }
+
+    /// Keeps the feeds of nodes on one host apart. The ports depend on the node's id, because the peers' are not known here.
+    fn place_feed(&mut self, this: &ClusterNode, nodes: &[ClusterNode]) {
+        let is_neighbour =
+            |it: &ClusterNode| it.node != this.node && it.clients.host() == this.clients.host();
+        let offset = (this.node.saturating_sub(1) % FEED_PORTS.len() as u64) as u16;
+        let clients = bound(&this.clients).ip();
+        for key in ["listen", "drop_copy_listen"] {
+            let Some(mut address) = self.address("feed", key) else {
+                continue;
+            };
+            if address.ip().is_loopback() && clients.is_loopback() {
+                address.set_ip(clients);
+            }
+            if address.port() != 0 && nodes.iter().any(is_neighbour) {
+                // The file may be a copy of a neighbour's.
+                let is_default = key == "listen" && FEED_PORTS.contains(&address.port());
+                let first = if is_default {
+                    FEED_PORTS.start
+                } else {
+                    address.port()
+                };
+                address.set_port(first.saturating_add(offset));
+            }
+            self.set("feed", key, address.to_string());
         }
     }
 

@@ -62,6 +62,7 @@ fn documented_example_configuration_serves() {
     // Uses a free port of this machine, and allows a data directory in memory.
     let text = example
         .replace("127.0.0.1:9001", "127.0.0.1:0")
+        .replace("127.0.0.1:9100", "127.0.0.1:0")
         .replace("[acknowledge]", "[acknowledge]\nallow_volatile = true");
     std::fs::write(fixture.directory.config(), text).expect("write");
     format(binary(), &fixture.directory).expect("format");

@@ -49,6 +49,11 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
     let shown = Command::new(words[0]).args(&words[1..]).output_in_time();
     let book = String::from_utf8(shown.expect("the command runs").stdout).expect("UTF-8");
     assert!(book.contains("bid"), "{book}");
+    let upstream = text
+        .lines()
+        .find_map(|line| line.split_once(" feed --upstream "));
+    std::net::TcpStream::connect(upstream.expect("a command for the feed").1)
+        .expect("the feed listens");
     lockstep_runtime::signals::terminate(demo.id()).expect("signal");
     assert_eq!(demo.finish().expect("an exit").status.code(), Some(0));
     assert!(

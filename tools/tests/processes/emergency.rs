@@ -206,6 +206,7 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
     let text = std::fs::read_to_string(file)
         .expect("read")
         .replace(":9001", ":0")
+        .replace(":9100", ":0")
         .replace("[acknowledge]", "[acknowledge]\nallow_volatile = true")
         .replace("[data]", &log_buffer);
     std::fs::write(file, format!("{text}\n{LAYOUT}")).expect("write");

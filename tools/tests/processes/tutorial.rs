@@ -46,7 +46,7 @@ pub fn run_as_written(shell: &[&str], directory: &Path, port: &str) -> String {
                 let _ = writeln!(script, "{init} | tee init.txt");
                 let _ = writeln!(
                     script,
-                    "sed -i 's/:9001/:{port}/; s/^\\[acknowledge\\]/&\\nallow_volatile = true/' venue.toml"
+                    "sed -i 's/:9001/:{port}/; s/:9100/:0/; s/^\\[acknowledge\\]/&\\nallow_volatile = true/' venue.toml"
                 );
             }
             _ => script += &format!("{line}\n"),

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 pub struct ClusterConfig {
     /// The id of this node, which must be listed in `nodes`; 0 for a standalone node.
     pub node: u64,
-    /// This node and its peers; at most 7 voters: `[{ node = 1, address = "node1:9100", clients = "10.1.0.1:9001" }]`. A new cluster
+    /// This node and its peers; at most 7 voters: `[{ node = 1, address = "node1:9501", clients = "10.1.0.1:9001" }]`. A new cluster
     /// lists all its nodes. After that only this node's own entry must be kept up to date: it learns and stores where its peers are.
     pub nodes: Vec<ClusterNode>,
     /// The entries of `nodes` that begin as standbys; at most 7. Used only at bootstrap.

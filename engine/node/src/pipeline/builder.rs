@@ -35,6 +35,7 @@ use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::queries::{QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
 use lockstep_publisher::publisher::{Log, MulticastSocket, PublisherAgent, PublisherParts};
+use lockstep_publisher::server::{FeedServerAgent, FeedServerSetup};
 use lockstep_publisher::shared::Shared;
 use lockstep_publisher::store::FeedStore;
 use lockstep_raft::NodeId;
@@ -318,7 +319,7 @@ impl<'a> Builder<'a> {
                 meta: log.meta,
                 buffer: Arc::clone(&log.buffer),
             },
-            store,
+            store: store.clone(),
             shared: Arc::clone(&shared),
             status: Arc::clone(&self.status),
             platform: Arc::clone(&self.platform),
@@ -329,7 +330,29 @@ impl<'a> Builder<'a> {
             AgentName::Publisher,
             PublisherAgent::new(publisher, multicast, self.counters),
         );
+        self.add_feed_server(FeedServerSetup {
+            config: config.clone(),
+            network: parts.network.for_nodes(),
+            store: store.reader(),
+            shared,
+            authenticator: None,
+        });
         Ok(())
+    }
+
+    fn add_feed_server<S: Storage, N: Network + 'static>(&mut self, setup: FeedServerSetup<S, N>) {
+        let (counters, status) = (self.counters.clone(), Arc::clone(&self.status));
+        let make: MakeAgent = Box::new(move || {
+            let shared = Arc::clone(&setup.shared);
+            let agent = FeedServerAgent::new(setup, &counters)?;
+            if let Some(bound) = shared.addresses()
+                && let Some(public) = bound.public
+            {
+                status.feed.set_addresses(public, bound.drop_copy);
+            }
+            Ok(Box::new(agent))
+        });
+        self.agents.push((AgentName::FeedServer, make));
     }
 
     fn has_snapshots(&self) -> bool {

@@ -249,7 +249,7 @@ impl<S: Storage> PublisherAgent<S> {
             report.messages = checkpoint.mark(StreamId::ITCH).count;
             (report.index, report.checksum) = (follower.index(), checkpoint.checksum());
         }
-        self.parts.shared.set_live(is_live);
+        self.parts.shared.set_live_until(report.expires_ns);
         self.parts.status.feed.set_report(*report);
         self.counters.index.set(report.index);
         self.counters.messages.set(report.messages);
@@ -306,7 +306,6 @@ impl<S: Storage> Agent for PublisherAgent<S> {
         let is_done =
             !has_work || self.is_suppressed() || now.monotonic_ns - began_ns >= STOP_NS_MAX;
         if is_done {
-            self.parts.shared.set_live(false);
             self.counters.live.set(0);
         }
         Ok(is_done)

@@ -111,7 +111,7 @@ impl<S: Storage> FeedServer<S> {
     fn begin_cycle(&mut self, now_ns: u64) {
         self.now_ns = now_ns;
         self.not_live_since_ns =
-            (!self.shared.is_live()).then(|| self.not_live_since_ns.unwrap_or(now_ns));
+            (!self.shared.is_live(now_ns)).then(|| self.not_live_since_ns.unwrap_or(now_ns));
     }
 
     fn do_work(&mut self, out: &mut Connections) -> usize {

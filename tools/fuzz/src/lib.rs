@@ -10,6 +10,7 @@ pub mod bypass;
 pub mod bytes;
 pub mod cluster;
 pub mod feed;
+pub mod feed_server;
 pub mod follower;
 pub mod journal;
 pub mod machine;
@@ -44,6 +45,7 @@ targets! {
     wire::ouch_outbound
     wire::proxy_header
     feed::mold_packet
+    feed_server::feed_server
     record::record
     machine::apply_raw
     machine::apply_orders

@@ -48,7 +48,7 @@ pub fn descriptors_max(config: &FeedConfig) -> usize {
 }
 
 pub struct FeedServerAgent<S: Storage, N: Network> {
-    server: FeedServer<S>,
+    pub(super) server: FeedServer<S>,
     driver: N::Driver,
     retransmission: Option<(DatagramSocket, Retransmitter)>,
     was_idle: bool,

@@ -54,6 +54,7 @@ struct FeedServer<S: Storage> {
     next_timers_ns: u64,
     /// Number of replay chunks so far, which orders the subscribers that wait for one.
     replay_chunks: u64,
+    snapshot_bytes_max: usize,
     read_warnings: Bucket,
     counters: ServerCounters,
 }
@@ -102,6 +103,7 @@ impl<S: Storage> FeedServer<S> {
             is_stopping: false,
             next_timers_ns: 0,
             replay_chunks: 0,
+            snapshot_bytes_max: snapshots::SNAPSHOT_BYTES_MAX,
             read_warnings: Bucket::new(3, 10 * SECOND_NS),
             counters: ServerCounters::new(counters),
         }

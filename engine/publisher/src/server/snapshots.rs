@@ -9,8 +9,10 @@ use lockstep_net::Connections;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most snapshots of one kind that are being sent. All readers of a snapshot share its memory.
-pub(super) const SNAPSHOTS_HELD_MAX: usize = 4;
+/// The most bytes in snapshots of one kind that are being sent. All readers of a snapshot share its memory.
+pub(super) const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
+/// So many snapshots may be held whatever their length, so that a large book can still be served.
+const SNAPSHOTS_HELD_MIN: usize = 4;
 
 impl<S: Storage> FeedServer<S> {
     pub(super) fn take_snapshots(&mut self, out: &mut Connections) -> usize {
@@ -45,27 +47,36 @@ impl<S: Storage> FeedServer<S> {
         work
     }
 
-    /// Frees the snapshot whose readers have been stalled for longest, if there is one too many.
+    /// Disconnects the readers of the snapshots that have been stalled for longest, until the rest is within the limit.
     fn limit_snapshots(&mut self, kind: SnapshotKind, out: &mut Connections) {
-        let build_of = |phase: &Phase| match phase {
-            Phase::SendingSnapshot { ticket, .. } if ticket.kind == kind => Some(ticket.number),
-            _ => None,
-        };
-        let mut progress_ns = BTreeMap::new();
+        // For each build, the last progress of any of its readers, and its length.
+        let mut held = BTreeMap::<u64, (u64, usize)>::new();
         for subscriber in self.subscribers.values() {
-            if let Some(build) = build_of(&subscriber.phase) {
-                let newest_ns: &mut u64 = progress_ns.entry(build).or_default();
-                *newest_ns = subscriber.progress_ns.max(*newest_ns);
+            if let Some((build, length)) = held_build(&subscriber.phase, kind) {
+                let (progress_ns, _) = held.entry(build).or_insert((0, length));
+                *progress_ns = subscriber.progress_ns.max(*progress_ns);
             }
         }
-        if progress_ns.len() <= SNAPSHOTS_HELD_MAX {
-            return;
-        }
-        let evicted = progress_ns.into_iter().min_by_key(|&(_, ns)| ns);
-        for subscriber in self.subscribers.values_mut() {
-            if build_of(&subscriber.phase) == evicted.map(|(build, _)| build) {
-                (self.counters).end(subscriber, &Reason::Stalled, self.now_ns, out);
+        while held.len() > SNAPSHOTS_HELD_MIN
+            && held.values().map(|(_, length)| length).sum::<usize>() > self.snapshot_bytes_max
+            && let Some((&stalled, _)) = held.iter().min_by_key(|(_, (ns, _))| *ns)
+        {
+            held.remove(&stalled);
+            for subscriber in self.subscribers.values_mut() {
+                if held_build(&subscriber.phase, kind).is_some_and(|(build, _)| build == stalled) {
+                    (self.counters).end(subscriber, &Reason::Stalled, self.now_ns, out);
+                }
             }
         }
+    }
+}
+
+/// The ticket number and the length of the snapshot that a subscriber holds, if it is of this kind.
+fn held_build(phase: &Phase, kind: SnapshotKind) -> Option<(u64, usize)> {
+    match phase {
+        Phase::SendingSnapshot {
+            ticket, snapshot, ..
+        } if ticket.kind == kind => Some((ticket.number, snapshot.packets().len())),
+        _ => None,
     }
 }

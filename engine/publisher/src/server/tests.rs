@@ -1,1 +1,0 @@
-//! Tests of the feed server on the memory network, with a real store.

@@ -1,4 +1,4 @@
-//! The `lockstep` binary: `serve`, `format`, `order`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`,
+//! The `lockstep` binary: `serve`, `format`, `order`, `feed`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`,
 //! `counters`.
 //!
 //! Every command exits with an `ExitCode`. A fatal error is printed once, here.
@@ -12,6 +12,7 @@ mod config_file;
 mod convention;
 mod demo;
 mod doctor;
+mod feed;
 mod init;
 mod journal;
 mod order;
@@ -60,6 +61,11 @@ enum Command {
     /// Exit codes: 0 accepted or cancelled; 1 rejected, no such order, or no day is open; 2 invalid value, nothing was sent;
     /// 24 venue unreachable; 25 wrong user or password; 26 sent, result unknown.
     Order(order::OrderArguments),
+    /// Serve the market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed
+    ///
+    /// It follows the TCP feed of any live node, and switches nodes without a gap. It reads no configuration file, and
+    /// leaves TLS to a reverse proxy (docs/nginx-feed.conf). SIGTERM stops it cleanly.
+    Feed(feed::FeedArguments),
     /// Measure: load generator, order book, journal, market replay
     Bench(Box<lockstep_bench::cli::BenchArgs>),
     /// Trade on a temporary venue, kill it under load, restart it and verify that nothing was lost
@@ -97,11 +103,17 @@ fn main() -> std::process::ExitCode {
             let message = "`bench`, `demo` and `sim` read no configuration: omit --config";
             Err(Fatal::new(ExitCode::Usage, message))
         }
+        Command::Feed(_) if arguments.config.is_some() => {
+            let message =
+                "`feed` reads no configuration: omit --config, and name the nodes with --upstream";
+            Err(Fatal::new(ExitCode::Usage, message))
+        }
         Command::Init(a) => init::run(&a),
         Command::Join(a) => setup::join::run(&a),
         Command::Serve(a) => serve::serve(&a),
         Command::Format(a) => serve::format(&a),
         Command::Order(a) => order::run(&a),
+        Command::Feed(a) => feed::run(&a),
         Command::Bench(c) => bench(&c),
         Command::Demo(a) => demo::run(&a),
         Command::Journal(c) => journal::run(&c),

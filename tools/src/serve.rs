@@ -90,7 +90,7 @@ fn mark_poison(why: &str) -> Option<String> {
 /// Makes a panic abort the process, as in release builds. A failed assertion is a bug, and a venue
 /// that has lost a thread must not continue. The message goes through the event log, so that a
 /// stalled reader cannot block the abort.
-fn abort_on_panic() {
+pub fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("<unnamed>").to_owned();

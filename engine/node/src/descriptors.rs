@@ -132,7 +132,7 @@ pub fn prepare(config: &Config, report: fn(&str)) -> Result<Allocation, Fatal> {
 }
 
 /// Raises the soft limit of open files to `wanted`, or to the hard limit if that is lower. Returns the limit.
-fn raise(wanted: u64) -> io::Result<u64> {
+pub fn raise(wanted: u64) -> io::Result<u64> {
     let mut limit = getrlimit(Resource::Nofile);
     let current = limit.current.unwrap_or(u64::MAX);
     if current >= wanted {

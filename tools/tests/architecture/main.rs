@@ -34,6 +34,7 @@ const CRATES: &[Crate] = &[
     ("net/client",         "lockstep-client",      "record wire net"),
     ("engine/feed",        "lockstep-feed",        "record core wire"),
     ("engine/runtime",     "lockstep-runtime",     "random record core journal net xdp"),
+    ("net/web",            "lockstep-web",         "record wire net client runtime"),
     ("engine/api",         "lockstep-api",         "record core raft journal wire runtime"),
     ("engine/pipeline",    "lockstep-pipeline",    "record core raft journal wire net runtime api"),
     ("engine/storage",     "lockstep-storage",     "random record core journal wire feed runtime api pipeline"),

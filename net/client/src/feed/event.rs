@@ -112,6 +112,8 @@ pub struct FeedStats {
     pub messages: u64,
     /// GLIMPSE snapshots delivered.
     pub snapshots: u64,
+    /// Times that a node has named its current session. Between sessions, it shows that a node is live.
+    pub probes: u64,
     /// Connections that failed, were refused or fell silent.
     pub failures: u64,
     /// Retransmission requests.

@@ -130,6 +130,7 @@ impl FeedHandler {
         emit: &mut impl FnMut(FeedEvent<'_>),
     ) -> Result<(), String> {
         self.check_session(&session)?;
+        self.stats.probes += 1;
         self.wants_probe = false;
         let is_same = session == self.session;
         let is_multicast = self.subscription.is_multicast();

@@ -1,0 +1,357 @@
+//! One product's four channels: their subscribers, their numbers and their messages.
+
+use crate::definition::{Definition, Time};
+use crate::limits::Now;
+use crate::messages::{Body, Match, Numbered, Ticker, side};
+use crate::outbox::{Memory, Outbox};
+use crate::request::Channel;
+use crate::subscribers::SubscriberId;
+use crate::trades::{Trade, Trades};
+use axum::body::Bytes;
+use lockstep_client::feed::{Book, InstrumentBook, Level, Update};
+use lockstep_record::Side;
+use lockstep_runtime::notation::Decimal;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What every message needs.
+#[derive(Clone, Copy)]
+pub(crate) struct Context<'a> {
+    pub book: &'a Book,
+    pub memory: &'a Memory,
+    pub now: Now,
+    /// The last ITCH message that was applied.
+    pub itch_number: u64,
+    pub time: Time,
+}
+
+type Outboxes = BTreeMap<SubscriberId, Arc<Outbox>>;
+
+#[derive(Debug, Default)]
+struct Topic {
+    /// Of the last message, whether or not it had subscribers.
+    sequence: u64,
+    subscribers: Outboxes,
+}
+
+#[derive(Debug)]
+pub(crate) struct Product {
+    pub definition: Definition,
+    pub trades: Trades,
+    /// By [`Channel`].
+    topics: [Topic; 4],
+    /// Level 2 subscribers that get no updates before their snapshot.
+    awaiting_snapshot: Outboxes,
+    /// The new sizes since the last update, by (is a bid, price).
+    changes: BTreeMap<(bool, i64), u64>,
+    has_traded: bool,
+}
+
+impl Product {
+    /// `time` is the time from which it sees every trade.
+    pub fn new(definition: Definition, time: Time) -> Self {
+        Self {
+            definition,
+            trades: Trades::new(time.0),
+            topics: Default::default(),
+            awaiting_snapshot: Outboxes::new(),
+            changes: BTreeMap::new(),
+            has_traded: false,
+        }
+    }
+
+    /// The state of ITCH's Stock Trading Action.
+    pub fn state(&self, book: &Book) -> u8 {
+        self.instrument(book).map_or(b'H', |it| it.state)
+    }
+
+    fn instrument<'a>(&self, book: &'a Book) -> Option<&'a InstrumentBook> {
+        let symbol = str::from_utf8(self.definition.reference.stock.trim_ascii_end()).ok()?;
+        book.find(symbol).filter(|it| self.definition.describes(it))
+    }
+
+    fn levels<'a>(&self, book: &'a Book, side: Side) -> impl Iterator<Item = Level> + use<'a> {
+        self.instrument(book)
+            .into_iter()
+            .flat_map(move |it| it.levels(side))
+    }
+
+    /// Adds a subscriber and sends it the channel's first message. That of level 2 follows in [`Self::send_snapshots`].
+    pub fn subscribe(
+        &mut self,
+        channel: Channel,
+        id: SubscriberId,
+        outbox: &Arc<Outbox>,
+        is_live: bool,
+        cx: Context<'_>,
+    ) {
+        if channel == Channel::Level2 {
+            self.awaiting_snapshot.insert(id, Arc::clone(outbox));
+            return;
+        }
+        self.topics[channel as usize]
+            .subscribers
+            .insert(id, Arc::clone(outbox));
+        let text = match (channel, self.trades.last()) {
+            (Channel::Matches, Some(trade)) => {
+                let body = Body::LastMatch(Match::new(trade, self.definition.units()));
+                let (itch_number, time) = (trade.itch_number, Time(trade.time));
+                self.serialise(
+                    channel,
+                    body,
+                    Context {
+                        itch_number,
+                        time,
+                        ..cx
+                    },
+                )
+            }
+            (Channel::Ticker, _) if is_live => {
+                let body = Body::Ticker(Box::new(self.ticker(cx.book, cx.now)));
+                self.serialise(channel, body, cx)
+            }
+            _ => return,
+        };
+        outbox.push(&text, cx.now.monotonic_ns);
+    }
+
+    pub fn unsubscribe(&mut self, channel: Channel, id: SubscriberId) {
+        self.topics[channel as usize].subscribers.remove(&id);
+        if channel == Channel::Level2 {
+            self.awaiting_snapshot.remove(&id);
+        }
+    }
+
+    /// Sends a trade at once, and keeps level changes for [`Self::flush`].
+    pub fn handle_update(&mut self, update: &Update, cx: Context<'_>) {
+        for change in update.levels() {
+            let key = (change.side == Side::Buy, change.level.price.0);
+            self.changes.insert(key, change.level.quantity);
+        }
+        if let Some(trade) = update.trade {
+            let trade = Trade {
+                match_number: trade.match_number.0,
+                price: trade.price.0,
+                size: trade.quantity,
+                maker: trade
+                    .maker
+                    .map(|(order, side)| (order.0, side == Side::Buy)),
+                time: cx.time.0,
+                itch_number: cx.itch_number,
+            };
+            self.trades.push(trade);
+            self.has_traded = true;
+            self.publish(Channel::Matches, cx, |it| {
+                Body::Match(Match::new(&trade, it.definition.units()))
+            });
+        }
+    }
+
+    pub fn handle_broken_trade(&mut self, trade_id: u64, cx: Context<'_>) {
+        self.trades.remove(trade_id);
+        self.publish(Channel::Matches, cx, |_| Body::BrokenMatch { trade_id });
+    }
+
+    pub fn needs_flush(&self) -> bool {
+        self.has_traded || !self.changes.is_empty()
+    }
+
+    /// Sends the level changes and the ticker, if they are due.
+    pub fn flush(&mut self, cx: Context<'_>) {
+        let (changes, units) = (std::mem::take(&mut self.changes), self.definition.units());
+        if !changes.is_empty() {
+            // Removals go first, so that a client that applies the changes one by one never sees a crossed book.
+            let (removed, others) = (
+                changes.iter().filter(|it| *it.1 == 0),
+                changes.iter().filter(|it| *it.1 != 0),
+            );
+            let changes = (removed.chain(others)).map(|(&(is_bid, price), &size)| {
+                (side(is_bid), units.price(price), units.size(size))
+            });
+            self.publish(Channel::Level2, cx, |_| Body::L2update {
+                changes: changes.collect(),
+            });
+        }
+        if std::mem::take(&mut self.has_traded) {
+            self.publish(Channel::Ticker, cx, |it| {
+                Body::Ticker(Box::new(it.ticker(cx.book, cx.now)))
+            });
+        }
+    }
+
+    pub fn send_heartbeat(&mut self, cx: Context<'_>) {
+        let last_trade_id = self.trades.last().map_or(0, |trade| trade.match_number);
+        let time = Time(cx.now.unix_ns);
+        self.publish(Channel::Heartbeat, Context { time, ..cx }, |_| {
+            Body::Heartbeat { last_trade_id }
+        });
+    }
+
+    pub fn awaits_snapshot(&self) -> usize {
+        self.awaiting_snapshot.len()
+    }
+
+    /// Sends one snapshot to all that await it and can take it. Returns the number of levels that it has serialised.
+    pub fn send_snapshots(&mut self, cx: Context<'_>) -> usize {
+        let ready = self
+            .awaiting_snapshot
+            .extract_if(.., |_, outbox| outbox.accepts_snapshot());
+        let ready: Vec<_> = ready.collect();
+        if ready.is_empty() {
+            return 0;
+        }
+        self.flush(cx);
+        let units = self.definition.units();
+        let [bids, asks] = [Side::Buy, Side::Sell].map(|side| {
+            let levels = self.levels(cx.book, side);
+            levels
+                .map(|it| [units.price(it.price.0), units.size(it.quantity)])
+                .collect::<Vec<_>>()
+        });
+        let level_count = bids.len() + asks.len();
+        let text = self.serialise(Channel::Level2, Body::Snapshot { bids, asks }, cx);
+        for (id, outbox) in ready {
+            outbox.push_snapshot(&text, cx.now.monotonic_ns);
+            self.topics[Channel::Level2 as usize]
+                .subscribers
+                .insert(id, outbox);
+        }
+        level_count
+    }
+
+    /// The book was replaced: every level 2 subscriber needs a new snapshot.
+    pub fn restart_level2(&mut self) {
+        self.changes.clear();
+        let topic = &mut self.topics[Channel::Level2 as usize];
+        topic.sequence += 1;
+        self.awaiting_snapshot.append(&mut topic.subscribers);
+    }
+
+    /// Trades may have been missed. The caller restarts [`Self::trades`] once it knows the time.
+    pub fn report_gap(&mut self, cx: Context<'_>) {
+        self.has_traded = false;
+        self.publish(Channel::Matches, cx, |it| Body::Error {
+            message: "Matches may have been missed",
+            reason: format!(
+                "the feed of {} was interrupted: trades may be missing, or lost by the venue; the channel continues",
+                it.definition.id
+            ),
+            channel: Channel::Matches,
+        });
+    }
+
+    /// The id is no longer in the reference data. Empties the subscribers' books, and ends their subscriptions.
+    pub fn end(mut self, cx: Context<'_>) {
+        (self.topics[Channel::Level2 as usize].subscribers).append(&mut self.awaiting_snapshot);
+        let (bids, asks) = (Vec::new(), Vec::new());
+        self.publish(Channel::Level2, cx, |_| Body::Snapshot { bids, asks });
+        for channel in Channel::ALL {
+            self.publish(channel, cx, |it| Body::Error {
+                message: "Subscription ended",
+                reason: format!(
+                    "{} was deleted or renamed; GET /products lists the products",
+                    it.definition.id
+                ),
+                channel,
+            });
+        }
+    }
+
+    /// The subscribers of every channel.
+    pub fn subscriptions(&self) -> impl Iterator<Item = (Channel, SubscriberId)> {
+        let ids = |channel: Channel| {
+            self.topics[channel as usize]
+                .subscribers
+                .keys()
+                .map(move |id| (channel, *id))
+        };
+        let waiting = self
+            .awaiting_snapshot
+            .keys()
+            .map(|id| (Channel::Level2, *id));
+        Channel::ALL.into_iter().flat_map(ids).chain(waiting)
+    }
+
+    pub fn ticker(&self, book: &Book, now: Now) -> Ticker {
+        let (units, last) = (self.definition.units(), self.trades.last());
+        let [bid, ask] = [Side::Buy, Side::Sell].map(|side| self.levels(book, side).next());
+        let (window_start, summary) = self.trades.window(now.unix_ns);
+        Ticker {
+            trade_id: last.map(|it| it.match_number),
+            price: last.map(|it| units.price(it.price)),
+            last_size: last.map(|it| units.size(it.size)),
+            side: last
+                .and_then(|it| it.maker)
+                .map(|(_, is_buy)| side(!is_buy)),
+            best_bid: bid.map(|it| units.price(it.price.0)),
+            best_bid_size: bid.map(|it| units.size(it.quantity)),
+            best_ask: ask.map(|it| units.price(it.price.0)),
+            best_ask_size: ask.map(|it| units.size(it.quantity)),
+            open_24h: summary.map(|it| units.price(it.open)),
+            low_24h: summary.map(|it| units.price(it.low)),
+            high_24h: summary.map(|it| units.price(it.high)),
+            volume_24h: units.size(summary.map_or(0, |it| it.volume)),
+            window_start: Time(window_start),
+        }
+    }
+
+    /// Copies the best `depth` levels of each side. It flushes first, so that the copy's `sequence` is exact.
+    pub fn copy_book(&mut self, depth: usize, cx: Context<'_>) -> BookCopy {
+        self.flush(cx);
+        let units = self.definition.units();
+        let [bids, asks] = [Side::Buy, Side::Sell].map(|side| {
+            let levels = self.levels(cx.book, side).take(depth);
+            levels
+                .map(|it| {
+                    (
+                        units.price(it.price.0),
+                        units.size(it.quantity),
+                        it.order_count,
+                    )
+                })
+                .collect()
+        });
+        BookCopy {
+            bids,
+            asks,
+            sequence: self.topics[Channel::Level2 as usize].sequence,
+            itch_sequence: cx.itch_number,
+            time: cx.time,
+            auction_mode: self.state(cx.book) == b'Q',
+        }
+    }
+
+    /// Numbers a message, serialises it once if it has subscribers, and queues it for each.
+    fn publish(&mut self, channel: Channel, cx: Context<'_>, body: impl FnOnce(&Self) -> Body) {
+        self.topics[channel as usize].sequence += 1;
+        let subscribers = &self.topics[channel as usize].subscribers;
+        if !subscribers.is_empty() {
+            let text = self.serialise(channel, body(self), cx);
+            for outbox in subscribers.values() {
+                outbox.push(&text, cx.now.monotonic_ns);
+            }
+        }
+    }
+
+    fn serialise(&self, channel: Channel, body: Body, cx: Context<'_>) -> Bytes {
+        cx.memory.serialise(&Numbered {
+            body,
+            product_id: &self.definition.id,
+            sequence: self.topics[channel as usize].sequence,
+            itch_sequence: cx.itch_number,
+            time: cx.time,
+        })
+    }
+}
+
+/// The response of `/products/{id}/book`. A level is price, size and number of orders.
+#[derive(Serialize)]
+pub(crate) struct BookCopy {
+    bids: Vec<(Decimal, Decimal, usize)>,
+    asks: Vec<(Decimal, Decimal, usize)>,
+    sequence: u64,
+    itch_sequence: u64,
+    time: Time,
+    auction_mode: bool,
+}

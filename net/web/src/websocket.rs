@@ -1,0 +1,137 @@
+//! One WebSocket connection: passes its requests to the hub, and sends its queue.
+//!
+//! It uses `tokio-tungstenite` directly, because axum's wrapper cannot send a message in fragments (decision 0091).
+
+use crate::hub::SharedHub;
+use crate::limits::Now;
+use crate::outbox::{FRAGMENT_BYTES, Frame, Outbox, close_code};
+use crate::request::{REQUEST_BYTES_MAX, Request};
+use crate::subscribers::SubscriberId;
+use crate::throttle::Throttle;
+use axum::body::Bytes;
+use futures_util::stream::{SplitSink, SplitStream};
+use futures_util::{SinkExt, StreamExt};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tokio_tungstenite::WebSocketStream;
+use tungstenite::error::ProtocolError;
+use tungstenite::protocol::frame::Frame as WireFrame;
+use tungstenite::protocol::frame::coding::{Data, OpCode};
+use tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tungstenite::{Error, Message};
+
+/// A client that has sent nothing for this long is pinged.
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// After so many pings without any response it is closed.
+const PINGS_MAX: u32 = 3;
+/// How long a closed subscriber has to read up to the Close frame.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same after a framing error. Its input can no longer be read, so its own Close frame cannot be awaited.
+const ERROR_LINGER: Duration = Duration::from_secs(1);
+
+/// The work of a request grows with its length, so each further unit counts as another request.
+const REQUEST_UNIT_BYTES: usize = 512;
+
+type Socket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Runs until the connection has ended.
+pub(crate) async fn serve(upgraded: Upgraded, hub: &SharedHub) {
+    let config = WebSocketConfig::default()
+        .read_buffer_size(1024)
+        .write_buffer_size(2 * FRAGMENT_BYTES)
+        .max_write_buffer_size(8 * FRAGMENT_BYTES)
+        .max_message_size(Some(REQUEST_BYTES_MAX))
+        .max_frame_size(Some(REQUEST_BYTES_MAX));
+    let socket = Socket::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
+    let (sink, stream) = socket.split();
+    let (id, outbox) = hub.lock().connect();
+    tokio::select! {
+        () = receive(stream, hub, id, &outbox) => {}
+        _ = send(sink, &outbox) => {}
+        () = async { outbox.closed().await; sleep(CLOSE_TIMEOUT).await } => {}
+    }
+    hub.lock().disconnect(id);
+}
+
+async fn receive(
+    mut stream: SplitStream<Socket>,
+    hub: &SharedHub,
+    id: SubscriberId,
+    outbox: &Outbox,
+) {
+    let (mut throttle, mut pings) = (Throttle::new(), 0);
+    loop {
+        throttle.admit().await;
+        let Ok(received) = timeout(PING_INTERVAL, stream.next()).await else {
+            if pings == PINGS_MAX {
+                let reason = format!("no response to {PINGS_MAX} pings");
+                outbox.close(close_code::POLICY_VIOLATION, reason);
+            }
+            pings += 1;
+            outbox.ping();
+            continue;
+        };
+        pings = 0;
+        let (code, reason) = match received {
+            Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => {
+                let bytes = message.into_data();
+                let request = Request::parse(&bytes);
+                hub.lock().handle_request(id, request, Now::read());
+                for _ in 0..bytes.len() / REQUEST_UNIT_BYTES {
+                    throttle.admit().await;
+                }
+                continue;
+            }
+            // The library responds to Ping and Close.
+            Some(Ok(_)) => continue,
+            None | Some(Err(Error::Io(_))) => return,
+            Some(Err(Error::Capacity(_))) => (
+                close_code::TOO_BIG,
+                format!("a request has at most {REQUEST_BYTES_MAX} bytes; split it"),
+            ),
+            Some(Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) => return,
+            Some(Err(_)) => (
+                close_code::PROTOCOL_ERROR,
+                "invalid WebSocket frame".to_owned(),
+            ),
+        };
+        outbox.close(code, reason);
+        return sleep(ERROR_LINGER).await;
+    }
+}
+
+/// Returns only with an error. Each batch of frames is one write.
+async fn send(mut sink: SplitSink<Socket, Message>, outbox: &Outbox) -> Result<(), Error> {
+    let mut frames = Vec::new();
+    loop {
+        outbox.take(&mut frames);
+        if frames.is_empty() {
+            outbox.filled().await;
+            continue;
+        }
+        for frame in frames.drain(..) {
+            sink.feed(message(frame)).await?;
+        }
+        sink.flush().await?;
+    }
+}
+
+fn message(frame: Frame) -> Message {
+    match frame {
+        Frame::Text {
+            bytes,
+            is_first,
+            is_last,
+        } => {
+            let data = if is_first { Data::Text } else { Data::Continue };
+            Message::Frame(WireFrame::message(bytes, OpCode::Data(data), is_last))
+        }
+        Frame::Ping => Message::Ping(Bytes::new()),
+        Frame::Close { code, reason } => Message::Close(Some(CloseFrame {
+            code: code.into(),
+            reason: reason.into(),
+        })),
+    }
+}

@@ -1,0 +1,121 @@
+//! `lockstep feed`: the market data as JSON over WebSocket and REST.
+
+use clap::Args;
+use lockstep_api::config::units::{Bytes, Unit};
+use lockstep_runtime::event_log::{self, LogConfig};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::host_port::HostPort;
+use lockstep_runtime::platform::ThisMachine;
+use lockstep_runtime::signals;
+use lockstep_web::{Limits, Server, SharedHub, Upstream};
+use std::net::SocketAddr;
+
+/// Descriptors other than the subscribers': standard streams, the listener, upstream connections, the runtime's.
+const DESCRIPTORS_RESERVED: u32 = 32;
+/// A queue must hold at least the longest response to a request.
+const SIZE_MIN: u64 = 64 << 10;
+
+#[derive(Args)]
+pub struct FeedArguments {
+    /// `feed.listen` of one or more nodes, separated by commas; names are resolved once, at the start
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        default_value = "127.0.0.1:9100"
+    )]
+    upstream: Vec<HostPort>,
+    /// IP address and port for WebSocket and REST; port 0 picks a free one
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9180")]
+    listen: SocketAddr,
+    /// Maximum number of connections; further ones get status 503
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = Limits::default().connections_max,
+        value_parser = clap::value_parser!(u32).range(1..=1_000_000)
+    )]
+    connections_max: u32,
+    /// Close a subscriber that has more than this unsent
+    #[arg(long, value_name = "SIZE", default_value = size(Limits::default().backlog_bytes_max), value_parser = parse_size)]
+    backlog_max: usize,
+    /// Close the slowest subscribers when all together have more than this unsent
+    #[arg(long, value_name = "SIZE", default_value = size(Limits::default().memory_bytes_max), value_parser = parse_size)]
+    memory_max: usize,
+}
+
+fn size(bytes: usize) -> &'static str {
+    Bytes::format(bytes as u64).leak()
+}
+
+fn parse_size(text: &str) -> Result<usize, String> {
+    let bytes = Bytes::parse(text)?;
+    if bytes < SIZE_MIN {
+        return Err(format!("the minimum is {}", Bytes::format(SIZE_MIN)));
+    }
+    usize::try_from(bytes).map_err(|error| error.to_string())
+}
+
+/// Runs until SIGTERM or SIGINT. The calling thread follows the upstream feed.
+pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
+    let nodes = resolve(&arguments.upstream)?;
+    signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
+    event_log::start(&LogConfig::default())?;
+    crate::serve::abort_on_panic();
+    let hub = SharedHub::new(Limits {
+        connections_max: reserve_descriptors(arguments.connections_max)?,
+        backlog_bytes_max: arguments.backlog_max,
+        memory_bytes_max: arguments.memory_max,
+    });
+    let mut upstream = Upstream::new(&nodes, &hub)
+        .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+    let server = Server::start(arguments.listen, &hub).map_err(|error| {
+        let what = format!("cannot listen on {} (--listen): {error}", arguments.listen);
+        Fatal::new(ExitCode::Bind, what)
+    })?;
+    event_log::print(&format!("listening on {}", server.address()));
+    while !signals::stop_requested() {
+        upstream.poll();
+    }
+    server.stop();
+    event_log::print("stopped cleanly");
+    event_log::finish(event_log::FLUSH_TIMEOUT);
+    Ok(())
+}
+
+fn resolve(names: &[HostPort]) -> Result<Vec<SocketAddr>, Fatal> {
+    let platform = ThisMachine::shared();
+    let mut nodes = Vec::new();
+    for name in names {
+        nodes.extend(name.resolve(&*platform).map_err(|error| {
+            Fatal::new(
+                ExitCode::Usage,
+                format!("cannot resolve {name} (--upstream): {error}"),
+            )
+        })?);
+    }
+    Ok(nodes)
+}
+
+/// Raises the limit of open files. Returns how many connections it allows, so that they cannot displace the upstream's.
+fn reserve_descriptors(connections_max: u32) -> Result<u32, Fatal> {
+    let wanted = connections_max + DESCRIPTORS_RESERVED;
+    let limit = lockstep_node::descriptors::raise(wanted.into()).map_err(|error| {
+        Fatal::new(
+            ExitCode::Setup,
+            format!("cannot raise the open files limit: {error}"),
+        )
+    })?;
+    let allowed = (limit.min(wanted.into()) as u32).saturating_sub(DESCRIPTORS_RESERVED);
+    if allowed < connections_max {
+        let what = format!(
+            "open files: the host allows {limit}, so at most {allowed} connections are served, not {connections_max}: \
+             ulimit -n {wanted} (systemd: LimitNOFILE={wanted})"
+        );
+        if allowed == 0 {
+            return Err(Fatal::new(ExitCode::Setup, what));
+        }
+        event_log::print(&what);
+    }
+    Ok(allowed)
+}

@@ -9,7 +9,7 @@ use crate::request::{
 };
 use crate::session::{CURRENT_SESSION, SessionEnd};
 use crate::trader::{Phase, Trader, TraderError, TraderLimits};
-use lockstep_net::{Driver, NetError};
+use lockstep_net::{Driver, EpollDriver, Limits, NetError};
 use lockstep_record::{Price, Side, StreamNumber};
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
@@ -50,6 +50,19 @@ pub struct NewOrder {
     pub time_in_force: TimeInForce,
 }
 
+impl NewOrder {
+    /// A day order.
+    pub fn day(side: Side, quantity: u32, symbol: [u8; 8], price: Price) -> Self {
+        Self {
+            side,
+            quantity,
+            symbol,
+            price,
+            time_in_force: TimeInForce::Day,
+        }
+    }
+}
+
 /// A set of traders on one driver.
 #[allow(missing_debug_implementations)]
 pub struct Traders<D, C = Clock> {
@@ -57,6 +70,24 @@ pub struct Traders<D, C = Clock> {
     traders: Vec<Trader>,
     limits: TraderLimits,
     retains_ended: bool,
+}
+
+impl Traders<EpollDriver> {
+    /// One trader, with index 0, that begins to log in over the kernel's network and follows the
+    /// leader among `nodes`.
+    ///
+    /// Panics if `nodes` is empty.
+    pub fn open(nodes: &[SocketAddr], login: Login) -> Result<Self, NetError> {
+        let limits = Limits {
+            connections_max: 8,
+            ..Limits::default()
+        };
+        let mut traders = Self::new(EpollDriver::new(&limits)?, TraderLimits::default(), false);
+        traders.add(login);
+        traders.follow_leader(nodes);
+        traders.connect(nodes[0])?;
+        Ok(traders)
+    }
 }
 
 impl<D: Driver> Traders<D> {
@@ -232,6 +263,46 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         );
         self.send(trader, &message[..length])?;
         Ok(self.traders[trader].take_user_ref())
+    }
+
+    /// Makes `quotes` the trader's only live orders in `symbol`: cancels the others, and enters those
+    /// that have no live order of their side and price. A partly filled order keeps its priority.
+    ///
+    /// Call it in every duty cycle. It does nothing until the trader is ready and all its requests are
+    /// settled, so it never acts on an outdated order table. Its time is linear in the size of that table.
+    pub fn quote(
+        &mut self,
+        trader: usize,
+        symbol: [u8; 8],
+        quotes: &[NewOrder],
+    ) -> Result<(), RequestError> {
+        let state = &self.traders[trader];
+        if state.phase() != Phase::Ready || !state.outbox().is_empty() {
+            return Ok(());
+        }
+        // The symbol of an order that is known only from a restatement is blank, so it is left alone.
+        let mut live: Vec<_> = (state.orders().iter())
+            .filter(|(id, order)| id.index == 0 && order.symbol == symbol && order.open > 0)
+            .map(|(id, order)| (id.user_ref, order.side, order.price))
+            .collect();
+        live.sort_unstable();
+        let mut missing = quotes.to_vec();
+        live.retain(|&(_, side, price)| {
+            let wanted = (missing.iter()).position(|it| (it.side, it.price) == (side, price));
+            wanted.map(|at| missing.remove(at)).is_none()
+        });
+        for &(user_ref, ..) in &live {
+            self.cancel(trader, user_ref, 0)?;
+        }
+        for order in &missing {
+            self.enter(trader, order)?;
+        }
+        if !live.is_empty() {
+            // The cancel of an order that has just been filled gets no response.
+            self.settle(trader)?;
+        }
+        self.flush();
+        Ok(())
     }
 
     /// Sends an Account Query. Its response settles all earlier requests: those without a response

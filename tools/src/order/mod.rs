@@ -9,10 +9,11 @@ mod terms;
 
 use crate::admin::{parse_timeout, password};
 use crate::config_file::ConfigFile;
-use clap::{Args, Subcommand, ValueEnum};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
 use link::Link;
 use lockstep_client::CURRENT_SESSION;
-use lockstep_client::request::{encode_cancel, encode_open_orders_query};
+use lockstep_client::request::{TimeInForce, encode_cancel, encode_open_orders_query};
 use lockstep_record::Price;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Decimal, utc};
@@ -83,23 +84,26 @@ struct NewOrder {
     #[arg(long, conflicts_with = "price")]
     market: bool,
     /// How long the order stays in the book
-    #[arg(long, value_name = "KIND", value_enum, default_value_t = TimeInForce::Day)]
+    #[arg(long, value_name = "KIND", value_parser = time_in_force_parser(), default_value = "day")]
     time_in_force: TimeInForce,
     /// A GTD order that expires at this time in UTC, such as 2030-01-31T17:00Z
     #[arg(long, value_name = "TIME", value_parser = utc::parse, conflicts_with = "time_in_force")]
     good_till: Option<utc::Utc>,
 }
 
-/// The value is the letter in OUCH.
-#[derive(Clone, Copy, ValueEnum)]
-#[repr(u8)]
-enum TimeInForce {
-    /// Until the day closes or rolls
-    Day = b'0',
-    /// Until it is cancelled
-    Gtc = b'1',
-    /// Immediate or cancel
-    Ioc = b'3',
+/// The name, the help text and the value of each `--time-in-force`.
+const TIMES_IN_FORCE: [(&str, &str, TimeInForce); 3] = [
+    ("day", "Until the day closes or rolls", TimeInForce::Day),
+    ("gtc", "Until it is cancelled", TimeInForce::Gtc),
+    ("ioc", "Immediate or cancel", TimeInForce::Ioc),
+];
+
+fn time_in_force_parser() -> impl TypedValueParser<Value = TimeInForce> {
+    let names = TIMES_IN_FORCE.map(|(name, help, _)| PossibleValue::new(name).help(help));
+    PossibleValuesParser::new(names).map(|given| {
+        let found = TIMES_IN_FORCE.iter().find(|(name, ..)| *name == given);
+        found.expect("one of the possible values").2
+    })
 }
 
 /// A request that is ready to be sent.

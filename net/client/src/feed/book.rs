@@ -5,7 +5,9 @@
 use super::event::FeedEvent;
 use super::instrument::{InstrumentBook, Level, Position, RestingOrder};
 use lockstep_record::{MatchNumber, OrderReference, Price, Side};
-use lockstep_wire::itch::{Header, ItchError, Message, StockDirectory, parse_scale_field};
+use lockstep_wire::itch::{
+    Header, InstrumentReference, ItchError, Message, StockDirectory, parse_scale_field,
+};
 use std::collections::{BTreeMap, HashMap};
 use thiserror::Error;
 
@@ -96,6 +98,7 @@ pub enum BookError {
 pub struct Book {
     instruments: BTreeMap<u16, InstrumentBook>,
     locates: BTreeMap<[u8; 8], u16>,
+    reference_data: BTreeMap<[u8; 8], InstrumentReference>,
     orders: HashMap<OrderReference, Position>,
     arrival_count: u64,
 }
@@ -109,6 +112,12 @@ impl Book {
     /// The instrument that has this symbol.
     pub fn find(&self, symbol: &str) -> Option<&InstrumentBook> {
         self.instrument(*self.locates.get(&crate::request::symbol(symbol)?)?)
+    }
+
+    /// The tick size, limits, name and currencies of the instrument that has this symbol, from the
+    /// last [`FeedEvent::ReferenceData`].
+    pub fn reference_data(&self, symbol: &str) -> Option<&InstrumentReference> {
+        self.reference_data.get(&crate::request::symbol(symbol)?)
     }
 
     /// All instruments, by locate. ITCH has no delisting: one stays until its locate or symbol is reused.
@@ -134,6 +143,9 @@ impl Book {
                 return self.apply(payload).map(Some);
             }
             FeedEvent::Reset { .. } => *self = Self::default(),
+            FeedEvent::ReferenceData { instruments, .. } => {
+                self.reference_data = instruments.iter().map(|it| (it.stock, *it)).collect();
+            }
             _ => {}
         }
         Ok(None)
@@ -156,6 +168,11 @@ impl Book {
                 self.change_orders(&message, &mut update)?;
                 update.trade = update.trade.or(self.unattributed_trade(&message)?);
             }
+        }
+        if let Some(trade) = update.trade
+            && let Some(instrument) = self.instruments.get_mut(&update.header.locate)
+        {
+            instrument.last_price = Some(trade.price);
         }
         Ok(update)
     }

@@ -71,6 +71,8 @@ pub struct InstrumentBook {
     pub lot_size: u32,
     /// From Trading Action: `T` trading, `Q` quotation only, `P` paused, `H` halted; `H` before the first.
     pub state: u8,
+    /// The price of the last trade since the snapshot, even if that trade was broken.
+    pub last_price: Option<Price>,
     /// By `Side`, then by [`rank`].
     sides: [BTreeMap<i64, Queue>; 2],
 }
@@ -92,6 +94,7 @@ impl InstrumentBook {
             is_signed: false,
             lot_size: 1,
             state: b'H',
+            last_price: None,
             sides: Default::default(),
         }
     }

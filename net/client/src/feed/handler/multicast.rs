@@ -35,8 +35,9 @@ impl FeedHandler {
             (Phase::Locating | Phase::Joining, _) => self.backlog.push(datagram, bytes_max),
             (Phase::Following | Phase::Ended, false) => {
                 self.stats.ignored += 1;
-                let is_over = matches!(self.status, Status::Stale | Status::Ended);
-                if is_over && !self.is_past(&packet.session()) {
+                // A recovery begins a session without ending the last one. An open gap is filled first.
+                let may_leave = !self.reorder.has_gap() || self.status == Status::Stale;
+                if may_leave && !self.is_past(&packet.session()) {
                     self.wants_probe = true;
                     self.backlog.push(datagram, bytes_max);
                 }

@@ -1,0 +1,260 @@
+//! SoupBinTCP: joins, failover, sessions, reference data and drop copy.
+
+use crate::node::Session;
+use crate::world::Seen::{End, InSync, Lost, Reset, Stale};
+use crate::world::{FIRST, HOST, SECOND, World};
+use lockstep_client::Login;
+use lockstep_client::feed::{Start, Subscription};
+use lockstep_net::Link;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+fn drop_copy(password: &str) -> impl FnOnce(&[SocketAddr]) -> Subscription {
+    let login = Login::new("CLEAR", password, 1).unwrap();
+    move |nodes| Subscription::drop_copy(nodes, login)
+}
+
+/// Neither node serves the subscriber while `count` messages are published.
+fn miss(world: &mut World, count: u64) {
+    let open: usize = world.nodes.iter_mut().map(|node| node.disconnect()).sum();
+    assert_eq!(open, 1);
+    world.publish(count);
+}
+
+/// <https://github.com/bmoscon/cryptofeed/issues/1016>
+#[test]
+fn join_under_load_leaves_no_hole_after_the_snapshot() {
+    let mut world = World::new(1, Subscription::tcp);
+    world.network.set_default_link(Link {
+        delay: Duration::from_millis(5),
+        segment_bytes_max: 40,
+        ..Link::default()
+    });
+    world.run_loaded(200, 7);
+    world.run(50);
+    world.assert_current();
+    let seen = world.seen();
+    assert!(matches!(seen[..], [Reset(FIRST, 50..), InSync]), "{seen:?}");
+}
+
+#[test]
+fn failover_resumes_at_the_exact_number_without_an_event() {
+    let faults: [fn(&mut World); 3] = [
+        |world| assert_eq!(world.nodes[0].disconnect(), 1),
+        |world| world.nodes[0].is_live = false,
+        |world| world.network.cut(world.nodes[0].address.ip(), HOST),
+    ];
+    for fault in faults {
+        let mut world = World::joined(Subscription::tcp);
+        world.run_loaded(10, 1);
+        world.run(5);
+        fault(&mut world);
+        world.run_loaded(2600, 1);
+        world.run(5);
+        world.assert_current();
+        assert_eq!(world.seen(), []);
+        assert_eq!(world.nodes[1].logins, [("ITCH".to_owned(), 21)]);
+    }
+}
+
+#[test]
+fn node_that_lags_repeats_no_message() {
+    let mut world = World::joined(Subscription::tcp);
+    world.nodes[1].lagging = Some(world.sessions.clone());
+    world.run_loaded(10, 1);
+    world.run(5);
+    miss(&mut world, 5);
+    world.run(50);
+    assert_eq!(world.nodes[1].logins.len(), 1);
+    world.nodes[1].lagging = None;
+    world.run(50);
+    world.assert_current();
+    assert_eq!(world.seen(), []);
+}
+
+#[test]
+fn cluster_without_a_leader_is_stale_and_is_retried_with_backoff() {
+    let mut world = World::joined(Subscription::tcp);
+    (world.nodes.iter_mut()).for_each(|node| node.is_live = false);
+    world.run(10_000);
+    assert_eq!(world.seen(), [Stale]);
+    assert!((5..20).contains(&world.nodes[1].logins.len()));
+    let failure = world.subscriber.handler().last_failure().unwrap();
+    assert!(
+        failure
+            .to_string()
+            .ends_with(":9100: login rejected (S) this node is not live")
+    );
+    // Slowly enough that the subscriber is seen catching up.
+    world.network.set_default_link(Link {
+        bytes_per_second: 100_000,
+        segment_bytes_max: 200,
+        ..Link::default()
+    });
+    world.publish(1000);
+    (world.nodes.iter_mut()).for_each(|node| node.is_live = true);
+    for _ in 0..2000 {
+        world.run(1);
+        let is_current = world.application.next_number == 1011;
+        assert_eq!(world.subscriber.is_in_sync(), is_current);
+    }
+    assert_eq!(world.seen(), [InSync]);
+}
+
+#[test]
+fn snapshot_replaces_only_messages_that_no_node_retains() {
+    for (retained_from, expected) in [(1, &[][..]), (50, &[Stale, Reset(FIRST, 111), InSync])] {
+        let mut world = World::joined(Subscription::tcp);
+        (
+            world.nodes[0].first_available,
+            world.nodes[1].first_available,
+        ) = (retained_from, 50);
+        miss(&mut world, 100);
+        world.run(200);
+        world.assert_current();
+        assert_eq!(world.seen(), expected);
+    }
+}
+
+#[test]
+fn incomplete_or_outdated_snapshot_is_never_delivered() {
+    let mut world = World::joined(Subscription::tcp);
+    world.nodes[1].lagging = Some(world.sessions.clone());
+    world.run_loaded(10, 1);
+    world.run(5);
+    world.nodes[0].snapshots_to_cut = 2;
+    world.subscriber.resync();
+    world.run(200);
+    assert_eq!(world.nodes[0].snapshots_to_cut, 0);
+    assert_eq!(world.nodes[1].logins.len(), 2);
+    assert_eq!(world.seen(), [Stale, Reset(FIRST, 21), InSync]);
+}
+
+#[test]
+fn snapshot_above_the_limit_is_refused() {
+    let mut world = World::new(1, |nodes| {
+        let mut subscription = Subscription::tcp(nodes);
+        subscription.limits.snapshot_bytes_max = 10;
+        subscription
+    });
+    world.run(4100);
+    assert_eq!(world.seen(), [Stale]);
+    let failure = world.subscriber.handler().last_failure().unwrap();
+    assert!(failure.reason.contains("snapshot_bytes_max"), "{failure}");
+}
+
+#[test]
+fn next_session_is_read_from_its_first_message() {
+    let mut world = World::joined(Subscription::tcp);
+    world.session().has_ended = true;
+    world.run(6000);
+    assert_eq!(world.seen(), [End(11)]);
+    world.sessions.push(Session::new(SECOND));
+    world.run_loaded(1100, 1);
+    world.run(5);
+    world.assert_current();
+    assert_eq!(world.seen(), [Reset(SECOND, 1), InSync]);
+}
+
+#[test]
+fn recovery_with_data_loss_is_reported_by_the_end_of_the_session() {
+    let mut world = World::joined(Subscription::tcp);
+    miss(&mut world, 0);
+    world.session().next_number = 8;
+    world.sessions.push(Session::new(*b"BZX01K7Q2X"));
+    world.publish(3);
+    world.run(200);
+    world.assert_current();
+    assert_eq!(world.seen(), [End(8), Reset(*b"BZX01K7Q2X", 1), InSync]);
+}
+
+#[test]
+fn node_with_an_older_session_is_not_followed() {
+    let mut world = World::new(1, Subscription::tcp);
+    world.nodes[1].lagging = Some(world.sessions.clone());
+    world.sessions.push(Session::new(SECOND));
+    world.run(100);
+    assert_eq!(world.seen(), [Reset(SECOND, 1), InSync]);
+    world.nodes[0].is_live = false;
+    world.run(6000);
+    assert_eq!(world.seen(), [Stale]);
+    assert!(world.nodes[1].logins.iter().any(|it| it.0 == "GLIMPS"));
+    world.nodes[1].lagging = None;
+    world.run(1100);
+    assert_eq!(world.seen(), [Reset(SECOND, 1), InSync]);
+}
+
+#[test]
+fn subscription_begins_at_a_number() {
+    let (session, number) = (FIRST, 4);
+    for (start, first, is_reset) in [
+        (Start::Number(4), 4, true),
+        (Start::Number(0), 11, true),
+        (Start::Resume { session, number }, 4, false),
+    ] {
+        let mut world = World::new(1, |nodes| Subscription {
+            start,
+            ..Subscription::tcp(nodes)
+        });
+        if !is_reset {
+            (world.application.session, world.application.next_number) = (session, number);
+        }
+        world.run(100);
+        world.assert_current();
+        let expected = [Reset(FIRST, first), InSync];
+        assert_eq!(world.seen(), expected[usize::from(!is_reset)..]);
+        assert_eq!(world.stats().messages, 11 - first);
+    }
+}
+
+#[test]
+fn burst_of_listings_shares_few_fetches_of_reference_data() {
+    let mut world = World::joined(Subscription::tcp);
+    world.run_loaded(200, 1);
+    assert_eq!(world.application.reference_numbers, [11]);
+    world.session().listings.extend(211..361);
+    world.run_loaded(150, 1);
+    world.run(1000);
+    let numbers = &world.application.reference_numbers;
+    assert!(numbers.len() <= 4, "{numbers:?}");
+    assert_eq!(numbers.last(), Some(&361));
+}
+
+#[test]
+fn drop_copy_fails_over_and_reports_what_is_lost() {
+    let mut world = World::joined(drop_copy("secret"));
+    assert_eq!(world.stats().messages, 10);
+    miss(&mut world, 10);
+    world.run(100);
+    assert_eq!(world.seen(), []);
+
+    (
+        world.nodes[0].first_available,
+        world.nodes[1].first_available,
+    ) = (60, 50);
+    miss(&mut world, 100);
+    world.run(200);
+    world.assert_current();
+    assert_eq!(world.seen(), [Lost(21, 50)]);
+
+    miss(&mut world, 0);
+    world.sessions.push(Session::new(SECOND));
+    for node in &mut world.nodes {
+        (node.first_session, node.first_available) = (1, 1);
+    }
+    world.publish(5);
+    world.run(200);
+    world.assert_current();
+    assert_eq!(world.seen(), [Stale, Reset(SECOND, 1), InSync]);
+    let mut logins = world.nodes.iter().flat_map(|node| &node.logins);
+    assert!(logins.all(|(user, _)| user == "CLEAR"));
+}
+
+#[test]
+fn wrong_password_is_reported_and_retried_slowly() {
+    let mut world = World::new(1, drop_copy("wrong"));
+    world.run(4500);
+    assert_eq!((world.seen(), world.stats().failures), (vec![Stale], 5));
+    let failure = world.subscriber.handler().last_failure().unwrap();
+    assert_eq!(failure.rejection, Some(b'A'));
+}

@@ -51,7 +51,7 @@ impl Oracle {
         orders.map(|order| order.terms.order_reference).collect()
     }
 
-    fn at(&self, reference: u64) -> usize {
+    pub(super) fn at(&self, reference: u64) -> usize {
         let of = |order: &Order| order.terms.order_reference == reference;
         self.orders.iter().position(of).unwrap()
     }

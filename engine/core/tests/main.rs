@@ -17,6 +17,7 @@ mod days;
 mod definitions;
 mod differential;
 mod disconnect;
+mod drop_copy;
 mod expiry;
 mod expiry_property;
 mod features;

@@ -116,7 +116,7 @@ impl<S: Storage> Pipeline<S> {
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
         node.add_archiver(&path.log, archiver, streams.root().clone())?;
         node.add_backup(&path.log);
-        node.add_feed(&path.log, &data, &parts)?;
+        node.add_feed(&path.log, &data, &parts, &venue.control.passwords)?;
         node.add_repair(&path.log, streams.live(), repaired_files);
         node.add_worker(SegmentWorker::new(
             path.log.preparer,

@@ -1,5 +1,6 @@
 //! Live market data and drop copy.
 #![forbid(unsafe_code)]
+pub mod drop_copy_logins;
 pub mod publisher;
 pub mod server;
 pub mod shared;

@@ -116,6 +116,8 @@ counter_ids! {
     FeedRetransmits = 157, "feed_retransmits_total", "Retransmission requests answered";
     FeedRetransmitsLimited = 158, "feed_retransmits_rate_limited_total", "Retransmission requests dropped by a rate limit";
     FeedRetransmitsIgnored = 159, "feed_retransmits_ignored_total", "Retransmission requests that were malformed, from another network, or for a message that is not stored";
+    DropCopyLoginsDenied = 164, "drop_copy_logins_denied_total", "Drop copy logins rejected for wrong credentials or by a login limit";
+    DropCopyRevoked = 165, "drop_copy_connections_revoked_total", "Drop copy connections ended by a changed credential, an operator or the limit per user";
     LogLinesLost = 82, "log_lines_dropped_total", "Event log lines that could not be written";
 }
 

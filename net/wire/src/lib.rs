@@ -6,7 +6,8 @@
 //! the response to each input, with a test for each row.
 //!
 //! Each decoder is one function, which accepts any bytes: [`soup::split_client`], [`soup::split_server`],
-//! [`ouch::Inbound::parse`], [`ouch::Outbound::parse`], [`itch::Message::parse`], [`proxy::ProxyHeader::parse`],
+//! [`ouch::Inbound::parse`], [`ouch::Outbound::parse`], [`itch::Message::parse`], [`drop_copy::Message::parse`],
+//! [`proxy::ProxyHeader::parse`],
 //! [`mold::Packet::parse`], [`mold::Request::parse`].
 //!
 //! This is how order entry handles the bytes of a connection:

@@ -37,3 +37,25 @@ pub mod mold_packet {
         ]
     }
 }
+
+/// A message that is accepted encodes to the bytes of its known fields.
+pub mod drop_copy_message {
+    use lockstep_wire::drop_copy::{Message, Report, SystemEvent};
+
+    pub fn run(data: &[u8]) {
+        match Message::parse(data) {
+            Ok(Message::Report(view)) => assert!(data.starts_with(&view.values().encode())),
+            Ok(Message::SystemEvent(view)) => assert!(data.starts_with(&view.values().encode())),
+            Ok(Message::Unknown(letter)) => assert_eq!(letter, data[0]),
+            Err(_) => assert!(data.len() < Report::LENGTH),
+        }
+    }
+
+    pub fn seeds() -> Vec<Vec<u8>> {
+        vec![
+            vec![Report::TYPE; Report::LENGTH],
+            vec![Report::TYPE; Report::LENGTH + 8],
+            vec![SystemEvent::TYPE; SystemEvent::LENGTH],
+        ]
+    }
+}

@@ -46,6 +46,7 @@ targets! {
     wire::proxy_header
     feed::mold_packet
     feed_server::feed_server
+    feed::drop_copy_message
     record::record
     machine::apply_raw
     machine::apply_orders

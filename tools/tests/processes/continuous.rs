@@ -13,7 +13,7 @@ use lockstep_record::Price;
 use std::net::SocketAddr;
 
 /// Only the test rolls the day: the calendar's roll is 12 hours away.
-fn continuous(options: VenueOptions) -> VenueOptions {
+pub fn continuous(options: VenueOptions) -> VenueOptions {
     let hour = (jiff::Timestamp::now().as_second() / 3600 + 12) % 24;
     let day = format!("[day]\nopen_at = \"{hour:02}:00\"\nclose_at = \"never\"");
     VenueOptions {
@@ -22,7 +22,7 @@ fn continuous(options: VenueOptions) -> VenueOptions {
     }
 }
 
-fn roll(directory: &VenueDir) {
+pub fn roll(directory: &VenueDir) {
     let date = json(directory, &["show", "day"])["date"]
         .as_u64()
         .expect("a date");

@@ -23,6 +23,7 @@ mod definition_files;
 mod demo;
 mod denial_of_service;
 mod directory;
+mod drop_copy;
 mod emergency;
 mod event_log;
 mod feature;

@@ -7,6 +7,7 @@ mod driver;
 mod events;
 pub mod flow;
 mod flow_contracts;
+mod flow_drop_copy;
 mod flow_protection;
 mod notation;
 pub mod options;
@@ -22,6 +23,8 @@ pub mod signed;
 pub use builders::*;
 pub use driver::*;
 pub use events::*;
+#[allow(unused_imports)]
+pub use flow_drop_copy::*;
 pub use notation::*;
 pub use records::*;
 

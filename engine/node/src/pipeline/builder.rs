@@ -8,7 +8,7 @@ use super::venue::{Control, Sessions};
 use crate::path::LogAccess;
 use crate::replica;
 use crate::stage::{MakeAgent, prebuilt};
-use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS};
+use lockstep_api::config::{AgentName, Config, FeedConfig, SPARE_CONNECTIONS};
 use lockstep_cluster::AdminRequester;
 use lockstep_cluster::ReplicaClient;
 use lockstep_cluster::keys::ClusterKeys;
@@ -22,7 +22,7 @@ use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext};
 use lockstep_control::run::{Commands, OperatorParts, OperatorWorker, Skips};
 use lockstep_journal::storage::Storage;
 use lockstep_net::{Limits, Waker};
-use lockstep_order_entry::passwords::Verifier;
+use lockstep_order_entry::passwords::{LoginCache, Passwords, Verifier, VerifierParts};
 use lockstep_order_entry::{
     Network, OrderEntry, OrderEntryAgent, OrderEntryParts, OrderEntrySetup, Redirector,
 };
@@ -34,8 +34,11 @@ use lockstep_pipeline::pages::StatePages;
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::queries::{QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
+use lockstep_publisher::drop_copy_logins::DropCopyLogins;
 use lockstep_publisher::publisher::{Log, MulticastSocket, PublisherAgent, PublisherParts};
-use lockstep_publisher::server::{FeedServerAgent, FeedServerSetup};
+use lockstep_publisher::server::{
+    Authenticator, FeedServerAgent, FeedServerSetup, connection_slots,
+};
 use lockstep_publisher::shared::Shared;
 use lockstep_publisher::store::FeedStore;
 use lockstep_raft::NodeId;
@@ -282,6 +285,7 @@ impl<'a> Builder<'a> {
         log: &LogAccess<S>,
         data: &S,
         parts: &Parts<N>,
+        passwords: &Passwords,
     ) -> Result<(), Fatal> {
         let Some(config) = &self.config.feed else {
             return Ok(());
@@ -330,14 +334,41 @@ impl<'a> Builder<'a> {
             AgentName::Publisher,
             PublisherAgent::new(publisher, multicast, self.counters),
         );
+        let authenticator = self.add_drop_copy_logins(config, passwords)?;
         self.add_feed_server(FeedServerSetup {
             config: config.clone(),
             network: parts.network.for_nodes(),
             store: store.reader(),
             shared,
-            authenticator: None,
+            authenticator,
         });
         Ok(())
+    }
+
+    /// Adds the password workers of the drop copy port, if there is one.
+    fn add_drop_copy_logins(
+        &mut self,
+        config: &FeedConfig,
+        passwords: &Passwords,
+    ) -> Result<Option<Box<dyn Authenticator>>, Fatal> {
+        if config.drop_copy_listen.is_none() {
+            return Ok(None);
+        }
+        let cache = LoginCache::ephemeral(Arc::clone(&self.platform));
+        let verifier = VerifierParts {
+            passwords: passwords.clone(),
+            cache: cache.map_err(setup_fatal("login cache key"))?,
+            connections_max: connection_slots(config) as usize,
+            hash_threads: 1,
+            waker: self.status.wakers.of(AgentName::FeedServer),
+        };
+        let hash_key = self.platform.random_id();
+        let hash = KeyedHash(hash_key.map_err(setup_fatal("random numbers"))?);
+        let (limits, status) = (self.config.logins.clone(), Arc::clone(&self.status));
+        let (logins, workers) =
+            DropCopyLogins::new(verifier, (limits, hash), status, self.counters);
+        self.workers.extend(workers);
+        Ok(Some(Box::new(logins)))
     }
 
     fn add_feed_server<S: Storage, N: Network + 'static>(&mut self, setup: FeedServerSetup<S, N>) {

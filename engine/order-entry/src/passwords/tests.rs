@@ -30,13 +30,13 @@ fn groups_ipv6_by_prefix_and_unmaps_ipv4() {
 #[test]
 fn user_that_moves_to_another_session_keeps_its_login() {
     let logged = |session, user: &[u8; 6], hash: &[u8]| lockstep_core::Credential {
-        access: lockstep_core::Access::OrderEntry,
+        access: Access::OrderEntry,
         other_user_until: 0,
         session: lockstep_record::SessionId(session),
         user: *user,
         password: lockstep_core::PasswordHash::new(hash)
             .unwrap_or(lockstep_core::PasswordHash::NONE),
-        sequence: lockstep_record::Sequence(1),
+        sequence: Sequence(1),
     };
     let passwords = Passwords::default();
     let session_of = |user| Some(passwords.find(&User::new(user).unwrap())?.session);

@@ -18,7 +18,7 @@ pub(super) struct Admission {
 }
 
 /// The driver's connection slots: those of each port, and spare ones for refused connections.
-pub(super) fn slots(config: &FeedConfig) -> u32 {
+pub fn slots(config: &FeedConfig) -> u32 {
     let ports = 1 + u32::from(config.drop_copy_listen.is_some());
     ports * config.connections_max + 2 * REFUSED_MAX as u32
 }

@@ -17,6 +17,7 @@ mod subscriber;
 #[cfg(test)]
 mod tests;
 
+pub use admission::slots as connection_slots;
 pub use agent::{FeedServerAgent, FeedServerSetup, descriptors_max};
 pub use authenticator::{Authenticator, Verdict};
 

@@ -1,0 +1,474 @@
+//! The drop copy streams against the private streams and the state, for random and for scripted logs.
+
+#[path = "../../core/tests/common/mod.rs"]
+mod common;
+
+use common::flow::{Mix, step};
+use common::oracle::fault::Fault;
+use common::pair::{BOUNDS, Pair};
+use common::*;
+use lockstep_core::{Capacity, DropCopy, StateMachine};
+use lockstep_feed::{Checkpoint, Feed, FeedDay, StreamId};
+use lockstep_record::command::BreakTrade;
+use lockstep_record::{BatchInfo, MatchNumber, OrderReference, PartTag, Price, SessionId};
+use lockstep_wire::drop_copy::{self, Report, event};
+use proptest::strategy::{Strategy, ValueTree};
+use proptest::test_runner::TestRunner;
+use std::collections::BTreeMap;
+
+/// The session that receives the whole venue from the first order on.
+const VENUE: u32 = 8;
+
+/// The drop copy messages of one batch: stream, number, bytes.
+#[derive(Default, PartialEq, Debug)]
+struct Sent(Vec<(u32, u64, Vec<u8>)>);
+
+impl lockstep_feed::Output for Sent {
+    fn begin_day(&mut self, _: &FeedDay) {}
+    fn end_session(&mut self) {}
+    fn message(&mut self, stream: StreamId, number: u64, message: &[u8]) {
+        if stream != StreamId::ITCH {
+            self.0.push((stream.0, number, message.to_vec()));
+        }
+    }
+}
+
+impl Sent {
+    fn of(&self, stream: u32) -> impl Iterator<Item = (u64, drop_copy::Message<'_>)> {
+        let own = self.0.iter().filter(move |it| it.0 == stream);
+        own.map(|(_, number, bytes)| (*number, drop_copy::Message::parse(bytes).unwrap()))
+    }
+
+    fn reports(&self, stream: u32) -> Vec<Report> {
+        let report = |(_, message)| match message {
+            drop_copy::Message::Report(view) => Some(view.values()),
+            _ => None,
+        };
+        self.of(stream).filter_map(report).collect()
+    }
+
+    /// Each message as its number and its event; `s` and `e` are the System Events.
+    fn outline(&self, stream: u32) -> String {
+        let letter = |message| match message {
+            drop_copy::Message::Report(view) => view.event(),
+            drop_copy::Message::SystemEvent(view) => view.code().to_ascii_lowercase(),
+            drop_copy::Message::Unknown(letter) => panic!("type {letter}"),
+        };
+        let all = self
+            .of(stream)
+            .map(|(number, it)| format!("{number}{}", char::from(letter(it))));
+        all.collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Two nodes: one runs without interruption, and the other resumes its feed before every batch.
+struct Nodes {
+    machines: [StateMachine; 2],
+    feed: Feed<Sent>,
+}
+
+impl Nodes {
+    fn new() -> Self {
+        let machines = [(); 2].map(|()| StateMachine::new(Capacity::default()));
+        let feed = Feed::resume(&machines[0], Checkpoint::default(), Sent::default());
+        Self { machines, feed }
+    }
+
+    fn apply(&mut self, (batch, records): &(BatchInfo, Records)) -> Sent {
+        let checkpoint = self.feed.checkpoint().clone();
+        let mut resumed = Feed::resume(&self.machines[1], checkpoint, Sent::default());
+        for (machine, feed) in self.machines.iter_mut().zip([&mut self.feed, &mut resumed]) {
+            feed.batch(batch.timestamp.0);
+            records
+                .with(|bytes| machine.apply(batch, bytes, feed))
+                .unwrap();
+            feed.batch_applied(machine);
+        }
+        let sent = std::mem::take(self.feed.output_mut());
+        assert_eq!(sent.reports(VENUE), resumed.output().reports(VENUE));
+        assert_eq!(sent, *resumed.output());
+        sent
+    }
+}
+
+/// The codes of the firms that a drop copy session covers.
+fn covered(machine: &StateMachine, session: u32) -> Vec<[u8; 4]> {
+    let view = machine.session(SessionId(session));
+    let permitted = machine.session_permitted_firms(SessionId(session));
+    let covers = |firm| match view.and_then(|view| view.drop_copy) {
+        Some(DropCopy::Venue) => true,
+        Some(DropCopy::Firms) => view.unwrap().firm == firm || permitted.contains(&firm),
+        Some(DropCopy::Off) | None => false,
+    };
+    let firms = machine.firms().filter(|firm| covers(firm.firm));
+    firms.map(|firm| firm.code).collect()
+}
+
+/// What a private message and its report share: session, UserRefNum, UserRefIdx, event, and the quantity, price and
+/// match number where the message has them.
+type Shared = (u32, u32, u8, u8, u32, i64, u64);
+
+fn shared_of_private(output: &Output) -> Option<Shared> {
+    let Output::Event {
+        session, message, ..
+    } = output
+    else {
+        return None;
+    };
+    let (id, letter, quantity, price, number) = match message {
+        Message::Accepted(it) => (it.user_ref, event::ACCEPTED, it.quantity, 0, 0),
+        Message::Replaced(_, it) => (it.user_ref, event::REPLACED, it.quantity, 0, 0),
+        Message::Modified(it) => (it.user_ref, event::MODIFIED, it.quantity, 0, 0),
+        Message::Canceled(it) => (it.user_ref, event::CANCELED, it.quantity, 0, 0),
+        Message::SelfMatchCanceled(it) => (it.user_ref, event::CANCELED, it.decrement, 0, 0),
+        Message::Executed(it)
+        | Message::ExecutedWith(lockstep_record::event::ExecutedWith { executed: it, .. }) => (
+            it.user_ref,
+            event::EXECUTED,
+            it.quantity,
+            it.price.0,
+            it.match_number.0,
+        ),
+        Message::Broken(it) => (
+            it.user_ref,
+            event::BROKEN,
+            it.quantity,
+            0,
+            it.match_number.0,
+        ),
+        Message::PriorityUpdate(it) => (it.user_ref, event::RESTATED, 0, 0, 0),
+        Message::Restated(it) => (it.user_ref, event::RESTATED, 0, 0, 0),
+        _ => return None,
+    };
+    Some((
+        *session, id.number, id.index, letter, quantity, price, number,
+    ))
+}
+
+fn shared_of_report(it: &Report) -> Shared {
+    let (letter, quantity) = match it.event {
+        event::RESTATED | event::OPEN => (event::RESTATED, 0),
+        letter => (letter, it.quantity),
+    };
+    let (price, number) = (it.execution_price.0, it.match_number.0);
+    (
+        it.session,
+        it.user_ref_num,
+        it.user_ref_idx,
+        letter,
+        quantity,
+        price,
+        number,
+    )
+}
+
+/// A risk desk's view: the last report of each live order, by order reference.
+#[derive(Default)]
+struct Desk(BTreeMap<OrderReference, Report>);
+
+impl Desk {
+    fn follow(&mut self, report: &Report) {
+        self.0.remove(&report.previous_reference);
+        self.0.remove(&report.order_reference);
+        if report.leaves != 0 {
+            self.0.insert(report.order_reference, *report);
+        }
+    }
+
+    /// Checks that it has each live order of these firms. Returns their number.
+    fn check(&self, machine: &StateMachine, firms: &[[u8; 4]]) -> usize {
+        let orders = machine
+            .sessions()
+            .flat_map(|it| machine.open_orders(it.session));
+        let own = orders.filter(|it| firms.contains(&machine.firm_of(it.firm.0).unwrap().code));
+        own.inspect(|order| {
+            let report = self
+                .0
+                .get(&order.reference)
+                .unwrap_or_else(|| panic!("no {order:?}"));
+            let scale = machine.instrument(order.instrument).unwrap().scale;
+            let price = if order.price.is_market() {
+                Price::market(scale)
+            } else {
+                order.price
+            };
+            assert_eq!(
+                (
+                    report.instrument,
+                    report.scale,
+                    report.side,
+                    report.order_price,
+                    report.leaves,
+                    report.executed
+                ),
+                (
+                    order.instrument.0,
+                    scale.to_bytes(),
+                    order.side,
+                    price,
+                    order.open,
+                    order.executed
+                )
+            );
+        })
+        .count()
+    }
+}
+
+/// A random log. Batches have up to `batch_max` records.
+fn random_log(
+    runner: &mut TestRunner,
+    mix: Mix,
+    batch_max: usize,
+    at: usize,
+) -> Vec<(BatchInfo, Records)> {
+    let allocation = if mix == Mix::Allocations {
+        at as u16 % 5
+    } else {
+        7
+    };
+    let mut pair = Pair::with(Driver::logging(), Fault::None, BOUNDS[at % 2], allocation);
+    pair.send(&define_drop_copy(VENUE, b'V', &[1])).unwrap();
+    pair.send(&risk_bounds(8, 9, 3)).unwrap();
+    if at % 3 == 2 {
+        pair.send(&continuous_calendar()).unwrap();
+    }
+    let steps = proptest::collection::vec(step(), 400)
+        .new_tree(runner)
+        .unwrap()
+        .current();
+    for batch in steps.chunks(batch_max) {
+        pair.pass_time(&batch[0]).unwrap();
+        pair.begin_batch();
+        for step in batch {
+            let step = if at % 4 < 2 {
+                step.about_depth()
+            } else {
+                *step
+            };
+            let command = match step.pick % 23 {
+                0 => step.drop_copy_command(),
+                _ => step.command_of(&pair.oracle, mix),
+            };
+            pair.add(&command);
+        }
+        pair.end_batch().unwrap();
+    }
+    pair.driver.log.take().unwrap()
+}
+
+/// Counts the venue's reports by event, and under `?` the reports without a session.
+fn check_log(log: &[(BatchInfo, Records)], counts: &mut BTreeMap<char, usize>) {
+    let (mut nodes, mut desks) = (Nodes::new(), BTreeMap::<u32, Desk>::new());
+    let mut reference = StateMachine::new(Capacity::default());
+    for entry @ (batch, records) in log {
+        let revision = reference.definition_revision();
+        let mut private = Recorder::default();
+        records
+            .with(|bytes| reference.apply(batch, bytes, &mut private))
+            .unwrap();
+        let sent = nodes.apply(entry);
+        let all = sent.reports(VENUE);
+        let wanted: Vec<_> = private.0.iter().filter_map(shared_of_private).collect();
+        assert_eq!(all.iter().map(shared_of_report).collect::<Vec<_>>(), wanted);
+        for report in &all {
+            *counts.entry(char::from(report.event)).or_default() += 1;
+        }
+        for stream in 5..=VENUE {
+            let (reports, firms) = (sent.reports(stream), covered(&reference, stream));
+            if reference.definition_revision() == revision {
+                let entitled = all.iter().filter(|it| firms.contains(&it.firm));
+                let wanted: Vec<_> = entitled
+                    .map(|it| as_shown(&reference, it, &firms))
+                    .collect();
+                assert_eq!(reports, wanted, "stream {stream}");
+            }
+            *counts.entry('?').or_default() += reports.iter().filter(|it| it.session == 0).count();
+            let desk = desks.entry(stream).or_default();
+            reports.iter().for_each(|report| desk.follow(report));
+            if reference.day().open {
+                let live = desk.check(&reference, &firms);
+                assert!(stream != VENUE || live == desk.0.len());
+            }
+        }
+    }
+}
+
+/// A report of the whole venue's stream, as a session that covers `firms` must get it.
+fn as_shown(machine: &StateMachine, report: &Report, firms: &[[u8; 4]]) -> Report {
+    let session = machine.session(SessionId(report.session)).unwrap();
+    assert_eq!(report.user, session.user);
+    if firms.contains(&machine.firm_of(session.firm.0).unwrap().code) {
+        return *report;
+    }
+    Report {
+        session: 0,
+        user: [b' '; 6],
+        ..*report
+    }
+}
+
+#[test]
+fn streams_equal_the_private_streams_of_the_entitled_firms_from_any_checkpoint() {
+    let operations = std::env::var("LOCKSTEP_OPERATIONS");
+    let logs = operations.map_or(12, |text| text.parse::<usize>().unwrap() / 2_000);
+    let (mut runner, mut counts) = (TestRunner::deterministic(), BTreeMap::new());
+    for mix in [
+        Mix::All,
+        Mix::Stops,
+        Mix::Auctions,
+        Mix::Allocations,
+        Mix::Pegs,
+    ] {
+        for at in 0..logs {
+            let batch_max = [1, 1, 3, 5, 20][at % 5];
+            check_log(&random_log(&mut runner, mix, batch_max, at), &mut counts);
+        }
+    }
+    println!("{counts:?}");
+    assert!(
+        "AUMROCEB?".chars().all(|it| counts.get(&it) > Some(&0)),
+        "{counts:?}"
+    );
+}
+
+/// The small venue, where session 1 of ACME may trade for BEST. Streams 5 and 6 are those of ACME and of BEST.
+struct Script {
+    driver: Driver,
+    nodes: Nodes,
+}
+
+impl Script {
+    fn new() -> Self {
+        let mut script = Self {
+            driver: venue_of(Driver::logging()),
+            nodes: Nodes::new(),
+        };
+        let sent = script.send(&[
+            risk_bounds(8, 8, 2),
+            define_drop_copy(5, b'F', &[1]),
+            define_drop_copy(6, b'F', &[2]),
+        ]);
+        assert_eq!([sent.outline(5), sent.outline(6)], ["1s", "1s"]);
+        script
+    }
+
+    fn send(&mut self, commands: &[Command]) -> Sent {
+        self.driver.send(commands);
+        assert_eq!(self.driver.machine.counters().refused, 0);
+        self.follow()
+    }
+
+    fn follow(&mut self) -> Sent {
+        let log = self.driver.log.replace(Vec::new()).unwrap();
+        Sent(
+            log.iter()
+                .flat_map(|entry| self.nodes.apply(entry).0)
+                .collect(),
+        )
+    }
+}
+
+fn order(session: u32, number: u32, side: u8, quantity: u32) -> Command {
+    let mut order = enter(number, side, quantity, 10_000);
+    order.time_in_force = b'1';
+    command(session, 1, order)
+}
+
+#[test]
+fn execution_and_break_can_be_booked_without_other_messages() {
+    let mut script = Script::new();
+    script.send(&[order(2, 7, b'T', 100)]);
+    let sent = script.send(&[order(1, 9, b'B', 30)]);
+    assert_eq!([sent.outline(5), sent.outline(6)], ["2A 3E", "3E"]);
+    let executed = Report {
+        timestamp: script.driver.timestamp,
+        event: event::EXECUTED,
+        date: 20_250_101,
+        firm: *b"BEST",
+        session: 2,
+        user: *b"BOB   ",
+        instrument: 1,
+        symbol: *b"AAAA    ",
+        scale: [4, 0],
+        side: b'T',
+        order_reference: OrderReference(1),
+        previous_reference: OrderReference(0),
+        user_ref_num: 7,
+        user_ref_idx: 0,
+        client_order_id: *b"CLIENT ORDER  ",
+        order_price: Price(10_000),
+        quantity: 30,
+        leaves: 70,
+        execution_price: Price(10_000),
+        match_number: MatchNumber(1),
+        liquidity: b'A',
+        reason: b' ',
+        time_in_force: b'1',
+        executed: 30,
+        previous_user_ref_num: 0,
+    };
+    assert_eq!(sent.reports(6), [executed]);
+    let sent = script.send(&[operator(BreakTrade {
+        match_number: 1,
+        reason: b'E',
+        _reserved: [0; 7],
+    })]);
+    let broken = Report {
+        timestamp: script.driver.timestamp,
+        event: event::BROKEN,
+        side: b'S',
+        order_reference: OrderReference(0),
+        order_price: Price(0),
+        leaves: 0,
+        execution_price: Price(0),
+        liquidity: b' ',
+        reason: b'E',
+        time_in_force: b' ',
+        executed: 0,
+        ..executed
+    };
+    assert_eq!(sent.reports(6), [broken]);
+    assert_eq!(sent.outline(5), "4B");
+}
+
+#[test]
+fn order_for_another_firm_goes_to_that_firm_without_the_session() {
+    let mut script = Script::new();
+    let sent = script.send(&[order(1, 1, b'B', 10).option(PartTag::FIRM, "BEST")]);
+    assert_eq!(sent.outline(5), "");
+    let [report] = sent.reports(6)[..] else {
+        panic!("{sent:?}");
+    };
+    assert_eq!(
+        (&report.firm, report.session, &report.user),
+        (b"BEST", 0, b"      ")
+    );
+}
+
+#[test]
+fn entitlement_narrows_at_its_record_and_widens_with_the_live_orders() {
+    let mut script = Script::new();
+    let widen = define_drop_copy(5, b'F', &[1, 2]);
+    let sent = script.send(&[order(1, 1, b'B', 10), order(2, 1, b'B', 10), widen]);
+    assert_eq!(sent.outline(5), "2A 3O");
+    assert_eq!(&sent.reports(5)[1].firm, b"BEST");
+    let narrow = define_drop_copy(5, b'F', &[1]);
+    let sent = script.send(&[order(2, 2, b'B', 10), narrow, order(2, 3, b'B', 10)]);
+    assert_eq!(sent.outline(5), "4A");
+    let sent = script.send(&[define_drop_copy(5, b'O', &[1]), order(1, 2, b'B', 10)]);
+    assert_eq!(sent.outline(5), "");
+    let sent = script.send(&[define_drop_copy(5, b'F', &[1])]);
+    assert_eq!(sent.outline(5), "5s 6O 7O");
+}
+
+#[test]
+fn numbers_continue_over_a_roll_and_restart_with_a_session() {
+    let mut script = Script::new();
+    script.send(&[order(1, 1, b'B', 10)]);
+    assert_eq!(script.send(&[roll_day(20_250_102)]).outline(5), "3s");
+    assert_eq!(script.send(&[close_day()]).outline(5), "4e");
+    assert_eq!(script.send(&[open_day(20_250_103)]).outline(5), "1s 2O");
+    script.driver.start_timeline(1, 1 << 40);
+    assert_eq!(script.follow().outline(5), "1s 2O");
+}

@@ -6,13 +6,14 @@ use crate::fixture::{ClosedJournal, OpenJournal, begin, copy, patch, run_tool};
 use crate::itch_reader::messages;
 use crate::selection::rolled_days;
 use lockstep_core::Capacity;
-use lockstep_feed::{Feed, Mark, StreamId};
+use lockstep_feed::{Checkpoint, Feed, Mark, StreamId};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{BootId, snapshot};
 use lockstep_publisher::store::{Cursor, FeedStore, ReadError, StoreError, StoreWriter};
 use lockstep_record::event::NullSink;
 use lockstep_storage::replay::Replayer;
+use lockstep_storage::snapshot::{load, save};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -295,4 +296,36 @@ fn messages_of_a_lost_or_another_log_are_never_served() {
     assert!(node.stream(SESSION).unwrap().len() > whole(&other, SESSION).len());
     assert_eq!(node.publish(&other), 0);
     assert!(node.stream(SESSION).unwrap() == whole(&other, SESSION));
+}
+
+#[test]
+fn snapshot_verify_finds_a_wrong_checkpoint() {
+    let fixture = log(1, |_, open_journal| take_snapshot(open_journal));
+    let journal = DirectStorage::open(&fixture.journal()).unwrap();
+    let file =
+        snapshot::SnapshotFile::open(&journal, snapshots(&fixture)[0], fixture.meta().cluster_id);
+    let loaded = load(&file.unwrap(), Capacity::default()).unwrap();
+    let verify = |checkpoint: &Checkpoint| {
+        let info = &loaded.header.info;
+        let (marks, ids) = (
+            (&loaded.streams, checkpoint),
+            (info.cluster_id, info.timeline_id),
+        );
+        save(&journal, &loaded.machine, marks, &info.tail, ids).unwrap();
+        let output = run_tool(
+            fixture.directory.path(),
+            &["snapshot", "verify", "{dir}", "--replay"],
+        );
+        (output.code, output.out)
+    };
+    assert_eq!(verify(&loaded.checkpoint).0, 0);
+    let mut longer = loaded.checkpoint.clone();
+    longer.add(StreamId::ITCH, b"one more");
+    for (wrong, words) in [
+        (longer, "feed checksum"),
+        (Checkpoint::default(), "feed checkpoint"),
+    ] {
+        let (code, out) = verify(&wrong);
+        assert!(code == 1 && out.contains(words), "{out}");
+    }
 }

@@ -1,7 +1,7 @@
 use super::*;
 use clap::Parser;
 use lockstep_api::admin::protocol::JoinPeer;
-use lockstep_api::config::stream_directory;
+use lockstep_api::config::{feed_directory, stream_directory};
 use lockstep_cluster::fencing::{marker, timeline};
 use lockstep_journal::directory::{HardStateFile, JournalMeta, read_meta};
 use lockstep_journal::storage::DirectStorage;
@@ -60,6 +60,7 @@ impl Machine {
         old.cluster.join = Some(cluster.parse().unwrap());
         lockstep_node::format_journal(&old).unwrap();
         fs::create_dir(stream_directory(&old)).unwrap();
+        fs::create_dir(feed_directory(&old)).unwrap();
         fs::write(directory.path().join("buffer"), "orders").unwrap();
         let view = JoinView {
             cluster,
@@ -128,7 +129,13 @@ fn interrupted_join_resumes() {
             (old.cluster_id, old.timeline_id)
         );
         assert_eq!(new.segment_data_length, 8 << 20);
-        for kept in ["data/journal", "data/streams", "buffer", "venue.toml"] {
+        for kept in [
+            "data/journal",
+            "data/streams",
+            "data/feed",
+            "buffer",
+            "venue.toml",
+        ] {
             let kept = machine.directory.path().join(format!("{kept}.aside-3"));
             assert!(kept.exists(), "{kept:?} after crash {crashes_at}");
         }

@@ -58,7 +58,7 @@ pub mod feed_server {
                 3 => *client = Client::new(&network),
                 4 => client.stream.finish_sending(),
                 5 => network.advance(network.now() + Duration::from_millis(250) * length.into()),
-                6 => shared.set_live(length % 2 == 0),
+                6 => shared.set_live_until(if length % 2 == 0 { u64::MAX } else { 0 }),
                 _ => {
                     for _ in 0..length {
                         published += 1;
@@ -121,7 +121,7 @@ fn start(
         date: 20_261_217,
         ..FeedDay::default()
     });
-    shared.set_live(true);
+    shared.set_live_until(u64::MAX);
     let setup = FeedServerSetup {
         config: FeedConfig {
             connections_max: 3,

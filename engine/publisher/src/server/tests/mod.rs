@@ -108,7 +108,7 @@ impl Harness {
         configure(&mut config);
         let (network, shared) = (MemoryNetwork::new(1), Arc::<Shared>::default());
         let logins = Arc::<Mutex<Logins>>::default();
-        shared.set_live(true);
+        shared.set_live_until(u64::MAX);
         let setup = FeedServerSetup {
             config,
             network: MemoryHost {

@@ -102,17 +102,17 @@ fn a_node_that_is_not_live_is_silent_and_then_disconnects() {
     node.run_ms(1_100);
     assert_eq!(client.take(), [accepted(FIRST, 1), Heartbeat]);
 
-    node.shared.set_live(false);
+    node.shared.set_live_until(0);
     for user in ["ANY", "GLIMPS"] {
         assert_refused(&node.login(user, "", 1).take(), "this node has no leader");
     }
     node.run_ms(2_500);
     assert_eq!(client.take(), []);
-    node.shared.set_live(true);
+    node.shared.set_live_until(u64::MAX);
     node.run_ms(100);
     assert_eq!(client.take(), [Heartbeat]);
 
-    node.shared.set_live(false);
+    node.shared.set_live_until(0);
     node.run_ms(2_500);
     assert_eq!(client.take(), []);
     node.run_ms(600);

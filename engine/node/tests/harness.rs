@@ -260,7 +260,11 @@ impl Cluster {
 
     /// Advances time by a millisecond, and runs everything that is due.
     pub fn step(&mut self) {
-        self.advance(STEP);
+        self.step_by(STEP);
+    }
+
+    pub fn step_by(&mut self, time: Duration) {
+        self.advance(time);
         self.nodes.iter_mut().for_each(Node::cycle);
     }
 

@@ -14,6 +14,7 @@ mod disks;
 mod encryption;
 mod failures;
 mod features;
+mod feed;
 mod fencing;
 mod forwarding;
 mod harness;

@@ -20,7 +20,7 @@ const BLANK: [u8; 10] = [b' '; 10];
 const NAME: [u8; 10] = *b"  20261217";
 const DAY: Duration = Duration::from_secs(86_400);
 /// Their log is longer than a segment, and their responses are longer than the buffers of a connection.
-const ORDERS: u32 = 14_000;
+pub const ORDERS: u32 = 14_000;
 const USER_CHANGE: &str = r#"{"define_session":{"id":1,"rename":true,"user":"dora"}}"#;
 
 fn never_close(config: &mut Config) {
@@ -29,7 +29,7 @@ fn never_close(config: &mut Config) {
     config.network.peer_timeout_ms = 100 * DAY.as_millis() as u64;
 }
 
-fn single_node(change: impl Fn(&mut Config)) -> Cluster {
+pub fn single_node(change: impl Fn(&mut Config)) -> Cluster {
     Cluster::of(&[1], |config| {
         config.cluster = ClusterConfig::default();
         config.network.send_buffer_bytes = 16 << 10;
@@ -47,7 +47,7 @@ fn stream_days(node: &Node) -> Vec<String> {
 }
 
 /// Lets a day pass, and then as long as the workers need to seal, take a snapshot and trim.
-fn roll(cluster: &mut Cluster) {
+pub fn roll(cluster: &mut Cluster) {
     let newest = |cluster: &Cluster| {
         let running = cluster.nodes.iter().filter(|node| node.running.is_some());
         running.map(|node| stream_days(node).pop()).min()
@@ -62,7 +62,7 @@ fn roll(cluster: &mut Cluster) {
 }
 
 /// Sends orders with these UserRefNums, and reads the responses.
-fn flood(cluster: &mut Cluster, client: &mut Client, numbers: std::ops::RangeInclusive<u32>) {
+pub fn flood(cluster: &mut Cluster, client: &mut Client, numbers: std::ops::RangeInclusive<u32>) {
     let until = client.poll().len() + numbers.clone().count();
     numbers.for_each(|number| client.order(number, b'B'));
     cluster.run("responses", |_| client.poll().len() >= until);

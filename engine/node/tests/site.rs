@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, NodeRole, Outcome, PromoteNode, PromotionView,
     RemoveNode, SwitchView,
 };
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::counters::CounterId;
@@ -30,7 +30,12 @@ pub struct Venue {
 impl Venue {
     /// Three nodes, and node 4 as their standby. Clients have traded.
     pub fn with_standby() -> Self {
-        let mut cluster = Cluster::new();
+        Self::with_standby_and(|_| ())
+    }
+
+    /// `change` is applied to the configurations of the three voters.
+    pub fn with_standby_and(change: impl Fn(&mut Config)) -> Self {
+        let mut cluster = Cluster::with(change);
         let mut clients = cluster.log_in(Default::default());
         let mut trades = 1;
         cluster.trade(&mut clients, trades);

@@ -5,6 +5,7 @@
 use super::harness::{Cluster, Node};
 use lockstep_api::config::{AgentName, Idle, ThreadConfig};
 use lockstep_net::Interests;
+use lockstep_runtime::counters::CounterId;
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ fn cluster_of(nodes: &[u8]) -> Cluster {
     };
     Cluster::of(nodes, |config| {
         config.threads = AgentName::ALL.map(thread).to_vec();
+        super::feed::enable(config);
     })
 }
 
@@ -51,6 +53,7 @@ fn expect_acknowledgement(mut cluster: Cluster, polling: &[AgentName]) {
             .iter_mut()
             .for_each(|node| run_woken(node, &[]));
     }
+    let published = cluster.nodes[leader].counter(CounterId::FeedMessages);
     client.order(1, b'B');
     client.poll();
     cluster.advance(Duration::from_millis(1));
@@ -63,6 +66,8 @@ fn expect_acknowledgement(mut cluster: Cluster, polling: &[AgentName]) {
             .for_each(|node| run_woken(node, polling));
     }
     assert!(client.poll().contains(&b'A'), "an agent was not woken");
+    let now = cluster.nodes[leader].counter(CounterId::FeedMessages);
+    assert_eq!(now, published + 1, "the publisher was not woken");
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod key_rotation;
 mod login_storm;
 mod logins;
 mod memory;
+mod multicast;
 mod operator;
 mod order;
 mod packets;

@@ -260,3 +260,26 @@ fn restatement_sets_open_quantity() {
         assert_eq!(order, Some((100, 0)), "{restated:?}");
     }
 }
+
+/// Its reference is the one on the market data feed, and it has neither the price nor the open quantity.
+#[test]
+fn the_refresh_of_an_unknown_iceberg_order_opens_nothing() {
+    use lockstep_record::event::{Delivery, Event, Restated, UserRef};
+    use lockstep_record::{SessionId, StreamNumber};
+    let to = Delivery {
+        session: SessionId(1),
+        number: StreamNumber(1),
+        time_ns: 0,
+    };
+    let user_ref = UserRef {
+        number: 1,
+        index: 0,
+    };
+    let refresh = Restated::display(user_ref, 10, Some(OrderReference(7)));
+    let mut bytes = [0; lockstep_wire::ouch::OUTBOUND_LENGTH_MAX];
+    let length = lockstep_wire::ouch::encode_event(&to, &Event::Restated(&refresh), &mut bytes);
+    let mut orders = Orders::new(10);
+    let response = Outbound::parse(&bytes[..length]).expect("own encoding");
+    orders.handle_response(&response).expect("consistent");
+    assert!(orders.get(ID).is_none());
+}

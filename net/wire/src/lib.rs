@@ -7,7 +7,7 @@
 //!
 //! Each decoder is one function, which accepts any bytes: [`soup::split_client`], [`soup::split_server`],
 //! [`ouch::Inbound::parse`], [`ouch::Outbound::parse`], [`itch::Message::parse`], [`drop_copy::Message::parse`],
-//! [`proxy::ProxyHeader::parse`],
+//! [`itch::EndOfSnapshot::parse`], [`itch::InstrumentReference::parse`], [`proxy::ProxyHeader::parse`],
 //! [`mold::Packet::parse`], [`mold::Request::parse`].
 //!
 //! This is how order entry handles the bytes of a connection:

@@ -59,3 +59,33 @@ pub mod drop_copy_message {
         ]
     }
 }
+
+/// An ITCH or snapshot message that is accepted encodes to the bytes of its known fields.
+pub mod itch_message {
+    use lockstep_wire::itch::{AddOrder, EndOfSnapshot, InstrumentReference, Message};
+
+    pub fn run(data: &[u8]) {
+        let mut out = [0; InstrumentReference::LENGTH];
+        if let Ok(message) = Message::parse(data) {
+            let length = message.encode(&mut out);
+            assert_eq!(&out[..length], data);
+        }
+        if let Ok(reference) = InstrumentReference::parse(data) {
+            reference.encode(&mut out);
+            assert!(data.starts_with(&out));
+        }
+        if let Ok(end) = EndOfSnapshot::parse(data) {
+            // The padding may differ.
+            let length = end.encode(&mut out);
+            assert_eq!(EndOfSnapshot::parse(&out[..length]), Ok(end));
+        }
+    }
+
+    pub fn seeds() -> Vec<Vec<u8>> {
+        vec![
+            vec![AddOrder::TYPE; AddOrder::LENGTH],
+            vec![InstrumentReference::TYPE; InstrumentReference::LENGTH + 8],
+            b"G                  42".to_vec(),
+        ]
+    }
+}

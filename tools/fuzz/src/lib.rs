@@ -45,6 +45,7 @@ targets! {
     wire::ouch_outbound
     wire::proxy_header
     feed::mold_packet
+    feed::itch_message
     feed_server::feed_server
     feed::drop_copy_message
     record::record

@@ -3,7 +3,8 @@
 use crate::{concat, many_cases};
 use lockstep_record::OrderReference;
 use lockstep_wire::itch::{
-    AddOrder, Header, ItchError, MESSAGE_LENGTH_MAX, Message, OrderReplace, OrderReplaceView,
+    AddOrder, EndOfSnapshot, Header, InstrumentReference, ItchError, MESSAGE_LENGTH_MAX, Message,
+    OrderReplace, OrderReplaceView,
 };
 use proptest::prelude::*;
 
@@ -59,6 +60,26 @@ fn rejects_wrong_length_or_type() {
         Some(ItchError::UnknownType(b'?'))
     );
     assert_eq!(Message::parse(b"").err(), Some(ItchError::Empty));
+}
+
+#[test]
+fn end_of_snapshot_is_padded_left_and_read_with_any_padding() {
+    let (end, mut out) = (EndOfSnapshot { next_number: 42 }, [0; 21]);
+    assert_eq!((end.encode(&mut out), &out), (21, b"G                  42"));
+    assert_eq!(EndOfSnapshot::parse(b"G42                  "), Ok(end));
+    assert!(EndOfSnapshot::parse(b"G42").is_err());
+    assert!(EndOfSnapshot::parse(b"G4x                  ").is_err());
+}
+
+#[test]
+fn reference_data_may_be_longer_but_not_shorter() {
+    let mut bytes: Vec<u8> = (0..300).map(|at| at as u8).collect();
+    bytes[0] = b'r';
+    let reference = InstrumentReference::parse(&bytes).unwrap();
+    assert_eq!(reference.tick_bands.0[0], (0x7F80_8182, 0x8384_8586));
+    let mut out = [0; 287];
+    assert_eq!((reference.encode(&mut out), &out[..]), (287, &bytes[..287]));
+    assert!(InstrumentReference::parse(&bytes[..286]).is_err());
 }
 
 proptest! {

@@ -1,4 +1,4 @@
-//! Fuzz targets for market data: MoldUDP64 packets, and what a subscriber does with them.
+//! Fuzz targets for market data: MoldUDP64 packets.
 
 use lockstep_wire::mold::{self, Packet, PacketBuilder, Request};
 

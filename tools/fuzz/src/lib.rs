@@ -17,6 +17,7 @@ pub mod machine;
 pub mod node;
 pub mod record;
 pub mod snapshot;
+pub mod subscriber;
 pub mod wire;
 
 use std::path::Path;
@@ -46,6 +47,8 @@ targets! {
     wire::proxy_header
     feed::mold_packet
     feed::itch_message
+    subscriber::feed_handler
+    subscriber::itch_book
     feed_server::feed_server
     feed::drop_copy_message
     record::record

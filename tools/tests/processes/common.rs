@@ -3,6 +3,7 @@
 use crate::venue::{Ended, VenueDir, VenueOptions, VenueProcess, format};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_wire::soup::Login;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -64,6 +65,34 @@ impl Fixture {
         let fixture = Self::new(plan);
         format(binary(), &fixture.directory).expect("format");
         fixture
+    }
+
+    /// Creates a directory with the configuration of `lockstep init` and an empty journal. Returns the logins of ALFA01
+    /// and BETA01.
+    pub fn initialized() -> (Self, [Login; 2]) {
+        let fixture = Self::new(plan());
+        let file = fixture.directory.config();
+        std::fs::remove_file(&file).expect("remove");
+        let printed = succeed(Command::new(binary()).args(["init", "--config"]).arg(&file));
+        // Only host-specific settings are changed: ports, disk, shared memory and cores.
+        let log_buffer = format!("[data]\nlog_buffer = {:?}", fixture.directory.log_buffer());
+        let text = std::fs::read_to_string(&file)
+            .expect("read")
+            .replace(":9001", ":0")
+            .replace(":9100", ":0")
+            .replace("[acknowledge]", "[acknowledge]\nallow_volatile = true")
+            .replace("[data]", &log_buffer);
+        std::fs::write(&file, format!("{text}\n{LAYOUT}")).expect("write");
+        succeed(
+            Command::new(binary())
+                .args(["format", "--config"])
+                .arg(&file),
+        );
+        let logins = ["ALFA01", "BETA01"].map(|user| {
+            let mut words = printed.split_whitespace().skip_while(|word| *word != user);
+            Login::new(user, words.nth(1).expect("a password"), 1).expect("login")
+        });
+        (fixture, logins)
     }
 
     /// Creates a directory with an empty journal and starts a venue on it.

@@ -2,11 +2,10 @@
 //! under pressure.
 
 use crate::admin::{admin, bad, good, json, socket};
-use crate::common::{Fixture, LAYOUT, plan, run, stop_cleanly, wait_until};
+use crate::common::{Fixture, plan, run, stop_cleanly, wait_until};
 use crate::raw::{Packet, Raw, bid, login_packet, order};
 use crate::venue::VenueOptions;
 use lockstep_record::Side;
-use lockstep_wire::soup::Login;
 use std::os::unix::net::UnixStream;
 use std::process::Output;
 
@@ -195,28 +194,12 @@ fn runbook_commands() -> Vec<String> {
 /// protections failed too: their capacities were 0 by default. All tests had set them.
 #[test]
 fn every_command_of_the_runbook_works_on_a_default_venue() {
-    let fixture = Fixture::new(plan());
+    let (fixture, logins) = Fixture::initialized();
     let directory = &fixture.directory;
     let file = directory.config();
-    std::fs::remove_file(&file).expect("remove");
     let file = file.to_str().expect("UTF-8");
-    let (passwords, _) = stdout_and_stderr(&run(&["init", "--config", file]));
-    // Only host-specific settings are changed: port, disk, shared memory and cores.
-    let log_buffer = format!("[data]\nlog_buffer = {:?}", directory.log_buffer());
-    let text = std::fs::read_to_string(file)
-        .expect("read")
-        .replace(":9001", ":0")
-        .replace(":9100", ":0")
-        .replace("[acknowledge]", "[acknowledge]\nallow_volatile = true")
-        .replace("[data]", &log_buffer);
-    std::fs::write(file, format!("{text}\n{LAYOUT}")).expect("write");
-    assert!(run(&["format", "--config", file]).status.success());
     let venue = fixture.start();
-    let [mut buyer, mut seller] = ["ALFA01", "BETA01"].map(|user| {
-        let mut words = passwords
-            .split_whitespace()
-            .skip_while(|word| *word != user);
-        let login = Login::new(user, words.nth(1).expect("a password"), 1).expect("login");
+    let [mut buyer, mut seller] = logins.map(|login| {
         let mut client = Raw::connect(venue.address);
         client.send(&login_packet(&login));
         assert!(matches!(client.next_packet(), Packet::Accepted(_)));

@@ -32,6 +32,7 @@ mod full_disk;
 mod key_rotation;
 mod login_storm;
 mod logins;
+mod market_maker;
 mod memory;
 mod multicast;
 mod operator;

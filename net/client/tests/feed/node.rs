@@ -222,6 +222,10 @@ impl Node {
                 let text = format!("first available sequence number {first} of session {name}");
                 (refusal(&text), None)
             }
+            _ if number > head && session.has_ended => {
+                let text = format!("unknown session at number {number}: it ended before {head}");
+                (refusal(&text), None)
+            }
             _ => {
                 let next = if number == 0 { head } else { number.min(head) };
                 (accepted(session, next), Some((index, next)))

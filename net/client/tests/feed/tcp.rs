@@ -158,14 +158,17 @@ fn next_session_is_read_from_its_first_message() {
 
 #[test]
 fn recovery_with_data_loss_is_reported_by_the_end_of_the_session() {
-    let mut world = World::joined(Subscription::tcp);
-    miss(&mut world, 0);
-    world.session().next_number = 8;
-    world.sessions.push(Session::new(*b"BZX01K7Q2X"));
-    world.publish(3);
-    world.run(200);
-    world.assert_current();
-    assert_eq!(world.seen(), [End(8), Reset(*b"BZX01K7Q2X", 1), InSync]);
+    // This venue refuses a number beyond the end. Other servers accept it at a lower number.
+    for refuses in [true, false] {
+        let mut world = World::joined(drop_copy("secret"));
+        miss(&mut world, 0);
+        (world.session().next_number, world.session().has_ended) = (8, refuses);
+        world.sessions.push(Session::new(*b"BZX01K7Q2X"));
+        world.publish(3);
+        world.run(200);
+        world.assert_current();
+        assert_eq!(world.seen(), [End(8), Reset(*b"BZX01K7Q2X", 1), InSync]);
+    }
 }
 
 #[test]

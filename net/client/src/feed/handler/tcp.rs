@@ -92,7 +92,12 @@ impl FeedHandler {
                 LinkId::Main => self.handle_snapshot(&snapshot, now_ns, emit)?,
                 LinkId::Reference => self.handle_reference_data(&snapshot, now_ns, emit)?,
             },
-            Input::Rejected { code, debug } => self.handle_rejected(link, code, &debug, now_ns),
+            Input::Rejected { code, debug } => match parse_end(&debug) {
+                Some(end) if link == LinkId::Main && self.phase == Phase::Following => {
+                    self.end_session(end, emit);
+                }
+                _ => self.handle_rejected(link, code, &debug, now_ns),
+            },
             Input::Failed(reason) => return Err(reason),
         }
         Ok(())
@@ -275,6 +280,13 @@ impl FeedHandler {
             None => self.enter(Phase::Locating),
         }
     }
+}
+
+/// The last number in `unknown session 20261217 at sequence number 9: it ended before 7`, which a node
+/// sends if a recovery has lost messages that the subscriber received.
+fn parse_end(debug: &str) -> Option<u64> {
+    let rest = debug.strip_prefix("unknown session")?;
+    rest.split_once(": it ended before ")?.1.parse().ok()
 }
 
 fn name(session: &[u8; 10]) -> impl std::fmt::Display {

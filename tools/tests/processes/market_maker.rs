@@ -1,0 +1,89 @@
+//! The Rust client's market-maker example, on the venue that `lockstep init` writes.
+
+#[expect(dead_code, reason = "its `main` only reads the command line")]
+#[path = "../../../net/client/examples/market_maker.rs"]
+mod example;
+
+use crate::admin::good;
+use crate::common::{Fixture, stop_cleanly, wait_until};
+use lockstep_client::feed::{Book, Subscriber, Subscription};
+use lockstep_client::{NewOrder, Price, Side, Traders};
+use lockstep_net::EpollDriver;
+
+/// One tick of AAPL, 0.01.
+const CENT: i64 = 100;
+
+/// Another participant, who sees the market maker only on the feed.
+struct Customer {
+    orders: Traders<EpollDriver>,
+    feed: Subscriber,
+    book: Book,
+}
+
+impl Customer {
+    /// Waits until the book has exactly these bids and offers, as (cents, quantity).
+    fn sees(&mut self, bids: &[(i64, u32)], offers: &[(i64, u32)]) {
+        wait_until(&format!("bids {bids:?} and offers {offers:?}"), || {
+            self.orders.poll(&mut |_, _| {}).expect("valid responses");
+            self.feed.poll_book(&mut self.book).expect("a valid feed");
+            let side = |side| -> Vec<_> {
+                let orders = self
+                    .book
+                    .find("AAPL")
+                    .into_iter()
+                    .flat_map(|it| it.orders(side));
+                orders.map(|it| (it.price.0 / CENT, it.quantity)).collect()
+            };
+            let is_ready = self.orders.are_ready() && self.feed.is_in_sync();
+            is_ready && side(Side::Buy) == bids && side(Side::Sell) == offers
+        });
+    }
+
+    fn buy(&mut self, quantity: u32, cents: i64) {
+        let order = NewOrder::day(Side::Buy, quantity, *b"AAPL    ", Price(cents * CENT));
+        self.orders.enter(0, &order).expect("a ready session");
+    }
+}
+
+#[test]
+fn rust_example_follows_the_market_and_keeps_its_position_limit() {
+    let (fixture, [maker, customer]) = Fixture::initialized();
+    let venue = fixture.start();
+    let (orders, feed) = (venue.address, venue.feed().expect("init enables the feed"));
+    let example = std::thread::spawn(move || {
+        example::run(maker, "AAPL", orders, feed).map_err(|error| error.to_string())
+    });
+    let subscribe = || Subscriber::open(Subscription::tcp(&[feed])).expect("a driver");
+    let mut customer = Customer {
+        orders: Traders::open(&[orders], customer).expect("a driver"),
+        feed: subscribe(),
+        book: Book::default(),
+    };
+    customer.sees(&[(9_995, 100)], &[(10_005, 100)]);
+    customer.buy(99, 10_005);
+    customer.sees(&[(10_000, 100)], &[(10_010, 100)]);
+
+    good(&fixture.directory, &["halt", "AAPL"]);
+    customer.sees(&[], &[]);
+    good(&fixture.directory, &["resume", "AAPL"]);
+    customer.sees(&[(10_000, 100)], &[(10_010, 100)]);
+
+    for (quantity, cents) in [(98, 10_010), (97, 10_015)] {
+        customer.buy(quantity, cents);
+        customer.sees(&[(cents - 5, 100)], &[(cents + 5, 100)]);
+    }
+    // It is now short 300, and only bids.
+    customer.buy(6, 10_020);
+    customer.sees(&[(10_015, 100)], &[]);
+    // A late join has the same book, from a snapshot.
+    customer.feed = subscribe();
+    customer.sees(&[(10_015, 100)], &[]);
+    assert_eq!(customer.feed.handler().stats().snapshots, 1);
+
+    stop_cleanly(venue);
+    let error = example
+        .join()
+        .expect("no panic")
+        .expect_err("it runs until the end");
+    assert!(error.starts_with("order session ended"), "{error}");
+}

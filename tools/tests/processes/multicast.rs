@@ -2,10 +2,12 @@
 
 use crate::common::{Fixture, assert_exit, plan, run, stop_cleanly, wait_until};
 use crate::venue::VenueOptions;
+use lockstep_client::feed::{Book, MulticastSockets, Start, Status, Subscriber, Subscription};
 use lockstep_net::{DatagramSocket, Endpoint};
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::mold::{PACKET_LENGTH_MAX, Packet};
 use lockstep_xdp::VirtualWire;
+use std::time::Duration;
 
 const GROUP: &str = "239.1.1.1:9110";
 
@@ -74,6 +76,63 @@ fn a_receiver_on_another_host_gets_the_whole_session() {
     );
     stop_cleanly(venue);
     assert_eq!(fixture.counter(CounterId::FeedMessages), kinds.len() as u64);
+}
+
+#[test]
+fn the_rust_subscriber_joins_late_by_snapshot_and_by_retransmission() {
+    let wire = match VirtualWire::new(1) {
+        Ok(wire) => wire,
+        Err(error) => {
+            return eprintln!("SKIP: a namespace for multicast needs root and `ip`: {error}");
+        }
+    };
+    let mut options = multicast_from(VirtualWire::VENUE);
+    options.feed_listen = format!("{}:9100", VirtualWire::VENUE);
+    let networks = format!("\nretransmit_networks = [\"{}/32\"]", VirtualWire::CLIENT);
+    options.feed = options.feed.map(|lines| lines + &networks);
+    let (fixture, venue) = Fixture::serving(options);
+    (venue.wait_feed_live(&fixture.directory)).expect("a live feed");
+    let nodes = [venue.feed().expect("a feed")];
+    let subscribe = |start| {
+        let groups = [GROUP.parse().expect("a group")];
+        let interface = VirtualWire::CLIENT.parse().expect("an address");
+        let sockets = MulticastSockets::join(&groups, interface).expect("sockets");
+        let subscription = Subscription {
+            start,
+            ..Subscription::multicast(&nodes)
+        };
+        let feed = Subscriber::open(subscription).expect("a driver");
+        (feed.with_multicast(sockets), Book::default())
+    };
+    let both = wire.as_client(|| [Start::Snapshot, Start::Number(1)].map(subscribe));
+    let mut both = both.expect("the namespace");
+    let mut reach = |status: Status| {
+        let mut poll = || {
+            for (feed, book) in &mut both {
+                feed.wait(Duration::from_millis(5));
+                feed.poll_book(book).expect("a valid feed");
+            }
+            (both.iter()).all(|(feed, _)| feed.handler().status() == status)
+        };
+        (wire.as_client(|| wait_until(&format!("{status:?}"), &mut poll))).expect("the namespace");
+    };
+    reach(Status::InSync);
+    crate::admin::good(&fixture.directory, &["--yes", "close-day"]);
+    reach(Status::Ended);
+    stop_cleanly(venue);
+
+    let next_number = fixture.counter(CounterId::FeedMessages) + 1;
+    for (feed, book) in &both {
+        assert_eq!(feed.handler().next_number(), next_number);
+        assert_eq!(
+            book.instruments().count(),
+            fixture.directory.plan.symbols.len()
+        );
+    }
+    let [by_snapshot, by_request] = both.map(|(feed, _)| *feed.handler().stats());
+    assert!(by_snapshot.snapshots > 0, "{by_snapshot:?}");
+    assert!(by_request.requests > 0, "{by_request:?}");
+    assert_eq!(by_request.messages, next_number - 1, "{by_request:?}");
 }
 
 /// Nothing is sent, so this needs no namespace. 203.0.113.0/24 is reserved for documentation.

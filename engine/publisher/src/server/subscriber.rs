@@ -171,7 +171,7 @@ impl Subscriber {
         self.close_within(STALL_NS_MAX, now_ns, out);
     }
 
-    /// Sends the reason, and Login Rejected unless a login was accepted, and closes.
+    /// Sends the reason, then Login Rejected if a login is pending or still expected, and closes.
     pub fn end(&mut self, reason: &Reason, now_ns: u64, out: &mut Connections) {
         if matches!(
             self.phase,

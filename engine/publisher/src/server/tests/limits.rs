@@ -87,7 +87,7 @@ fn silent_clients_time_out() {
     node.run_ms(4_000);
     no_login.send(&soup::CLIENT_HEARTBEAT);
     node.run_ms(1_100);
-    assert_refused(&no_login.take(), "no login in time");
+    assert_disconnected(&no_login.take(), "no login in time");
     node.run_ms(20_000);
     assert!(!idle.take().contains(&Closed));
     node.run_ms(5_000);
@@ -98,18 +98,28 @@ fn silent_clients_time_out() {
 fn bad_input_closes_only_its_connection() {
     let mut node = Harness::new();
     let mut honest = node.login("ANY", "", 1);
-    let before_login: [&[u8]; 6] = [
+    let before_login: [&[u8]; 4] = [
         b"GET / HTTP/1.1\r\n\r\n",
         b"\0\0",
         b"\xFF\xFF+",
         b"\0\x02Ux",
-        &login_packet("ANY", "", "99999999999999999999"),
-        &login_packet("ANY", "\x01\n\0", "1"),
     ];
     for bytes in before_login {
         let mut client = node.connect(3, PUBLIC);
         client.send(bytes);
-        assert_refused(&node.drain(&mut client), "");
+        assert_disconnected(&node.drain(&mut client), "");
+    }
+    for (session, number, text) in [
+        (
+            "",
+            "99999999999999999999",
+            "the requested sequence number is not",
+        ),
+        ("\x01\n\x01", "1", "unknown session \\x01\\n\\x01"),
+    ] {
+        let mut client = node.connect(3, PUBLIC);
+        client.send(&login_packet("ANY", session, number));
+        assert_refused(&node.drain(&mut client), text);
     }
     for (bytes, text) in [
         (&b"\0\x02Ux"[..], "the feed accepts no Unsequenced Data"),

@@ -258,9 +258,9 @@ fn a_contract_is_exported_from_its_listing_to_its_settlement() {
     let first = itch(&fixture, "20250101");
     let of_contract = first.iter().filter(|m| m.number(1, 2) == 3);
     let mut kinds: Vec<_> = of_contract.map(Message::kind).collect();
-    // The halt and the deletion of the resting order come at the same time.
+    // The halt, the deletion of the resting order and the changed directory entry come at the same time.
     kinds[5..].sort_unstable();
-    assert_eq!(kinds, b"RHAEADH");
+    assert_eq!(kinds, b"RHAEADHR");
     // The next contract has the same locate code, and is alone with it.
     let second = directory(&itch(&fixture, "20250102"));
     assert_eq!(second[2..], [(3, *b"SNOW    ", [b'U', 2, 0, 0])]);

@@ -220,7 +220,7 @@ fn result_without_trimmed_records_is_marked_incomplete() {
     assert!(code == 0 && whole["trades.csv"].len() > 1_000);
     let orders = String::from_utf8(whole["orders.csv"].clone()).unwrap();
     let accepted = orders.lines().find(|line| line.contains(",accepted,"));
-    let reference = accepted.unwrap().split(',').nth(11).unwrap();
+    let reference = accepted.unwrap().split(',').nth(12).unwrap();
     let history = fixture.run(&["trace", "{dir}", reference]);
     assert_eq!(history.code, 0, "{}", history.err);
     let logins = ["inspect", "{dir}", "--show=records", "--kind", "login"];

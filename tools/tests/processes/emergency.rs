@@ -196,8 +196,6 @@ fn runbook_commands() -> Vec<String> {
 fn every_command_of_the_runbook_works_on_a_default_venue() {
     let (fixture, logins) = Fixture::initialized();
     let directory = &fixture.directory;
-    let file = directory.config();
-    let file = file.to_str().expect("UTF-8");
     let venue = fixture.start();
     let [mut buyer, mut seller] = logins.map(|login| {
         let mut client = Raw::connect(venue.address);

@@ -18,6 +18,7 @@ pub mod node;
 pub mod record;
 pub mod snapshot;
 pub mod subscriber;
+pub mod web;
 pub mod wire;
 
 use std::path::Path;
@@ -65,6 +66,7 @@ targets! {
     node::config
     node::egress
     admin::admin_request
+    web::web_request
     bypass::bypass_frame
     bypass::bypass_flow
     cluster::peer_link

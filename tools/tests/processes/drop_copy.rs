@@ -99,7 +99,7 @@ fn outline(messages: &[(u64, Vec<u8>)]) -> String {
 }
 
 /// Waits until one of the running voters serves clients.
-fn leader(cluster: &Cluster) -> usize {
+pub fn leader(cluster: &Cluster) -> usize {
     let mut found = None;
     wait_until("a serving leader", || {
         let is_serving = |at: &usize| {

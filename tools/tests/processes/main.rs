@@ -29,6 +29,7 @@ mod event_log;
 mod feature;
 mod forwarding;
 mod full_disk;
+mod json_feed;
 mod key_rotation;
 mod login_storm;
 mod logins;

@@ -1,0 +1,305 @@
+//! Requests, and the messages of each channel.
+
+use crate::harness::{BTC, HOUR, SECOND, Venue, encode, instrument, padded, subscribe, text};
+use lockstep_web::{Limits, Request, SUBSCRIPTIONS_MAX};
+use lockstep_wire::itch;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+#[test]
+fn messages_have_coinbases_shapes() {
+    let mut venue = Venue::live();
+    let order = venue.add(b'S', 10_050, 2_000);
+    venue.add(b'B', -25, 1);
+    let mut client = venue.connect();
+    let request = r#"{"type":"subscribe","product_ids":["BTC-USD"],"key":"k","signature":"s","timestamp":1,
+        "channels":["level2_batch","matches",{"name":"ticker","product_ids":["ETH-USD"]}]}"#;
+    venue.request(&client, request);
+    venue.tick();
+    let first = client.read();
+    let channels = json!([
+        {"name": "level2", "product_ids": [BTC]},
+        {"name": "matches", "product_ids": [BTC]},
+        {"name": "ticker", "product_ids": [BTC, "ETH-USD"]},
+    ]);
+    assert_eq!(
+        first[0],
+        json!({"type": "subscriptions", "channels": channels})
+    );
+    assert_eq!(
+        (&first[1]["type"], &first[1]["price"]),
+        (&json!("ticker"), &Value::Null)
+    );
+    let start = "2026-01-02T10:00:00.000000Z";
+    let snapshot = json!({"type": "snapshot", "product_id": BTC, "sequence": 1, "itch_sequence": 101, "time": start,
+        "bids": [["-0.25", "0.001"]], "asks": [["100.50", "2.000"]]});
+    assert_eq!(first[3..], [snapshot]);
+
+    venue.time_ns += SECOND + 1_999;
+    venue.execute(order, 500);
+    venue.tick();
+    let time = "2026-01-02T10:00:01.000001Z";
+    let expected = [
+        json!({"type": "match", "product_id": BTC, "sequence": 1, "itch_sequence": 102, "time": time, "trade_id": 1,
+            "maker_order_id": "1", "taker_order_id": "0", "side": "sell", "price": "100.50", "size": "0.500"}),
+        json!({"type": "l2update", "product_id": BTC, "sequence": 2, "itch_sequence": 102, "time": time,
+            "changes": [["sell", "100.50", "1.500"]]}),
+        json!({"type": "ticker", "product_id": BTC, "sequence": 1, "itch_sequence": 102, "time": time, "trade_id": 1,
+            "price": "100.50", "last_size": "0.500", "side": "buy", "best_bid": "-0.25", "best_bid_size": "0.001",
+            "best_ask": "100.50", "best_ask_size": "1.500", "open_24h": "100.50", "low_24h": "100.50",
+            "high_24h": "100.50", "volume_24h": "0.500", "window_start": start}),
+    ];
+    assert_eq!(client.read(), expected);
+}
+
+#[test]
+fn a_bad_request_gets_an_error_and_changes_nothing() {
+    let mut venue = Venue::live();
+    let mut client = venue.subscriber(&["matches"]);
+    let many = json!({"type": "subscribe", "channels": ["ticker"], "product_ids": vec![BTC; SUBSCRIPTIONS_MAX + 1]});
+    for (request, reason) in [
+        ("{".to_owned(), "EOF while parsing"),
+        (
+            r#"{"type":"order","channels":["ticker"]}"#.to_owned(),
+            "unknown variant `order`",
+        ),
+        (
+            r#"{"type":"subscribe","channels":[]}"#.to_owned(),
+            "`channels` is empty",
+        ),
+        (
+            r#"{"type":"subscribe","channels":[7]}"#.to_owned(),
+            "a channel must be a name",
+        ),
+        (
+            r#"{"type":"subscribe","channels":["ticker"]}"#.to_owned(),
+            "`product_ids` is empty",
+        ),
+        (
+            subscribe(BTC, &["ticker", "full"]),
+            "full is not a valid channel",
+        ),
+        (
+            subscribe(BTC, &["ticker"]).replace(BTC, "BTC-USD\",\"NO-PE"),
+            "NO-PE is not a valid product",
+        ),
+        (many.to_string(), "at most 1024"),
+    ] {
+        venue.request(&client, &request);
+        let [error] = &client.read()[..] else {
+            panic!("{request}")
+        };
+        assert_eq!(error["type"], "error");
+        assert!(text(&error["reason"]).contains(reason), "{error}");
+    }
+    venue.trade_hidden(100, 1);
+    venue.tick();
+    assert_eq!(client.read_types(), ["match"]);
+}
+
+#[test]
+fn unsubscribing_ends_only_the_named_channels() {
+    let mut venue = Venue::live();
+    let mut client = venue.subscriber(&["level2", "matches", "ticker"]);
+    venue.request(&client, r#"{"type":"unsubscribe","channels":["level2",{"name":"ticker","product_ids":["BTC-USD"]}]}"#);
+    assert_eq!(
+        client.read()[0]["channels"],
+        json!([{"name": "matches", "product_ids": [BTC]}])
+    );
+    let order = venue.add(b'B', 100, 2);
+    venue.execute(order, 1);
+    venue.tick();
+    assert_eq!(client.read_types(), ["match"]);
+    venue.hub.lock().disconnect(client.id);
+    venue.execute(order, 1);
+    assert!(client.read().is_empty());
+}
+
+#[test]
+fn hidden_trades_and_auctions_count_once_and_a_bust_is_reported() {
+    let mut venue = Venue::live();
+    let mut client = venue.subscriber(&["level2", "matches", "ticker"]);
+    venue.trade_hidden(9_900, 1_000);
+    venue.send(&venue.action(b'Q'));
+    let orders = [
+        venue.add(b'B', 10_100, 3_000),
+        venue.add(b'S', 9_900, 3_000),
+    ];
+    venue.tick();
+    assert_eq!(client.read()[0]["side"], Value::Null);
+    assert_eq!(client.view.book(), ["buy 101.00 3.000", "sell 99.00 3.000"]);
+
+    let (header, stock, match_number, price) =
+        (venue.header(), venue.stock(), venue.match_number(), 10_000);
+    for order_reference in orders {
+        let (shares, printable) = (3_000, b'N');
+        venue.send(&encode!(itch::OrderExecutedWithPrice {
+            header,
+            order_reference,
+            shares,
+            match_number,
+            printable,
+            price
+        }));
+    }
+    venue.send(&encode!(itch::CrossTrade {
+        header,
+        shares: 3_000,
+        stock,
+        price,
+        match_number,
+        cross_type: b'O'
+    }));
+    venue.tick();
+    let [trade, _, ticker] = &client.read()[..] else {
+        panic!("one match, an update and a ticker")
+    };
+    assert_eq!(
+        (&trade["price"], &trade["size"]),
+        (&json!("100.00"), &json!("3.000"))
+    );
+    assert_eq!(ticker["volume_24h"], "4.000");
+    assert!(client.view.levels.is_empty());
+
+    venue.send(&encode!(itch::BrokenTrade {
+        header,
+        match_number
+    }));
+    let bust = &client.read()[0];
+    assert_eq!(
+        (&bust["type"], &bust["trade_id"]),
+        (&json!("broken_match"), &json!(2))
+    );
+    let mut late = venue.connect();
+    venue.request(&late, &subscribe(BTC, &["matches"]));
+    let last = &late.read()[1];
+    assert_eq!(
+        (&last["type"], &last["trade_id"]),
+        (&json!("last_match"), &json!(1))
+    );
+    venue.trade_hidden(1, 1);
+    assert_eq!(late.read_types(), ["match"]);
+}
+
+#[test]
+fn the_ticker_covers_24_hours() {
+    let mut venue = Venue::live();
+    let mut client = venue.subscriber(&["ticker"]);
+    for (hours, price) in [(1, 900), (1, 300), (1, 100), (23, 200)] {
+        venue.time_ns += hours * HOUR;
+        venue.trade_hidden(price, 1_000);
+    }
+    venue.tick();
+    let ticker = &client.read()[0];
+    let fields = [
+        "open_24h",
+        "low_24h",
+        "high_24h",
+        "volume_24h",
+        "window_start",
+    ]
+    .map(|name| text(&ticker[name]));
+    assert_eq!(
+        fields,
+        [
+            "3.00",
+            "1.00",
+            "3.00",
+            "3.000",
+            "2026-01-02T12:00:00.000000Z"
+        ]
+    );
+}
+
+#[test]
+fn product_ids_have_a_dash_and_are_unique() {
+    let mut instruments = ["AAPL", "MSFT", "C1", "MSFT-USD"]
+        .map(|symbol| instrument(0, symbol))
+        .to_vec();
+    for (id, it) in (1u16..).zip(&mut instruments) {
+        (it.instrument, it.header.locate) = (id.into(), id);
+    }
+    instruments[1].quote_currency = padded("USD");
+    instruments[2].name = padded("BTC-27DEC26-100000-C");
+    let venue = Venue::live_with(Limits::default(), instruments);
+    let mut client = venue.connect();
+    for id in ["AAPL-XXX", "MSFT-USD", "BTC-27DEC26-100000-C", "MSFT-USD-4"] {
+        venue.request(&client, &subscribe(id, &["matches"]));
+        assert_eq!(client.read_types(), ["subscriptions"], "{id}");
+    }
+}
+
+#[test]
+fn a_message_is_serialised_once_for_all_subscribers() {
+    let mut venue = Venue::live();
+    let mut clients: Vec<_> = (0..50).map(|_| venue.subscriber(&["matches"])).collect();
+    assert_eq!(venue.hub.lock().unsent_bytes(), 0);
+    venue.trade_hidden(100, 1);
+    assert!((100..1000).contains(&venue.hub.lock().unsent_bytes()));
+    clients
+        .iter_mut()
+        .for_each(|client| assert_eq!(client.read().len(), 1));
+    assert_eq!(venue.hub.lock().unsent_bytes(), 0);
+}
+
+#[test]
+fn snapshots_held_by_stalled_subscribers_are_limited_in_total() {
+    let limits = Limits {
+        memory_bytes_max: 200 << 10,
+        ..Limits::default()
+    };
+    let mut venue = Venue::live_with(limits, vec![instrument(1, BTC)]);
+    for price in 1..2_000 {
+        venue.add(b'B', price, 1);
+    }
+    let mut healthy = venue.subscriber(&["level2"]);
+    let mut stalled = Vec::new();
+    for _ in 0..12 {
+        venue.add(b'B', 1, 1);
+        stalled.push(venue.connect());
+        venue.request(stalled.last().unwrap(), &subscribe(BTC, &["level2"]));
+        venue.advance(SECOND);
+        healthy.read();
+        assert!(venue.hub.lock().unsent_bytes() < 300 << 10);
+    }
+    assert_eq!((&healthy.close, healthy.view.levels.len()), (&None, 1_999));
+    assert!(stalled[0].outbox.is_closed() && !stalled[11].outbox.is_closed());
+    stalled[0].read();
+    assert!(stalled[0].close.as_ref().unwrap().1.contains("memory"));
+}
+
+#[test]
+fn repeated_subscriptions_cannot_keep_the_hub_building_snapshots() {
+    let mut venue = Venue::live();
+    for price in 1..=10_000 {
+        venue.add(b'B', price, 1);
+    }
+    let (mut greedy, mut other) = (venue.connect(), venue.connect());
+    venue.request(&other, &subscribe("ETH-USD", &["level2"]));
+    let mut snapshot_count = 0;
+    for _ in 0..20 {
+        venue.request(&greedy, r#"{"type":"unsubscribe","channels":["level2"]}"#);
+        venue.request(&greedy, &subscribe(BTC, &["level2"]));
+        venue.tick();
+        snapshot_count += greedy
+            .read_types()
+            .iter()
+            .filter(|it| *it == "snapshot")
+            .count();
+    }
+    assert!((3..=7).contains(&snapshot_count), "{snapshot_count}");
+    assert_eq!(other.read_types(), ["subscriptions", "snapshot"]);
+}
+
+proptest! {
+    #[test]
+    fn any_request_gets_exactly_one_response(at in 0..80usize, length in 0..4usize, noise in ".{0,6}") {
+        let venue = Venue::live();
+        let mut bytes = subscribe(BTC, &["matches", "heartbeat"]).into_bytes();
+        let at = at.min(bytes.len());
+        bytes.splice(at..bytes.len().min(at + length), noise.bytes());
+        let mut client = venue.connect();
+        venue.hub.lock().handle_request(client.id, Request::parse(&bytes), venue.now());
+        prop_assert_eq!(client.read().len(), 1);
+    }
+}

@@ -1,0 +1,35 @@
+//! The fuzz target for the requests of `lockstep feed`'s subscribers.
+
+/// Any request gets exactly one short response, and the connection stays open.
+pub mod web_request {
+    use lockstep_web::{Frame, Hub, Limits, Now, Request, SUBSCRIPTIONS_MAX};
+
+    pub fn run(data: &[u8]) {
+        let request = Request::parse(data);
+        match &request {
+            Ok(Request::Subscribe(pairs)) => {
+                assert!((1..=SUBSCRIPTIONS_MAX).contains(&pairs.len()))
+            }
+            Ok(Request::Unsubscribe(pairs)) => {
+                assert!((1..=SUBSCRIPTIONS_MAX).contains(&pairs.len()))
+            }
+            Err(_) => {}
+        }
+        let mut hub = Hub::new(Limits::default());
+        let (id, outbox) = hub.connect();
+        hub.handle_request(id, request, Now::default());
+        let mut frames = Vec::new();
+        outbox.take(&mut frames);
+        assert!(matches!(frames[..], [Frame::Text { is_last: true, .. }]));
+    }
+
+    pub fn seeds() -> Vec<Vec<u8>> {
+        [
+            r#"{"type":"subscribe","product_ids":["BTC-USD"],"channels":["level2","matches"],"timestamp":1}"#,
+            r#"{"type":"subscribe","channels":[{"name":"ticker","product_ids":["A-B","\u00e4"]}]}"#,
+            r#"{"type":"unsubscribe","channels":["heartbeat","level2_batch"]}"#,
+        ]
+        .map(Vec::from)
+        .to_vec()
+    }
+}

@@ -1,6 +1,6 @@
 //! `lockstep feed` in front of real nodes.
 
-use crate::admin::{good, json};
+use crate::admin::good;
 use crate::cluster::Cluster;
 use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, wait_until};
 use crate::continuous::{continuous, roll};
@@ -179,9 +179,8 @@ fn subscribers_stay_over_close_and_open() {
     let directory = &fixture.directory;
     let mut gateway = Gateway::start(&[venue.feed().expect("a feed")]);
     gateway.trade(venue.address, directory, 1);
-    let date = json(directory, &["show", "day"])["date"].to_string();
     good(directory, &["--yes", "close-day"]);
-    good(directory, &["--yes", "open-day", "--date", &date]);
+    good(directory, &["reopen-day"]);
     assert_eq!(gateway.expect("snapshot")["bids"], json!([]));
     gateway.trade(venue.address, directory, 1);
     gateway.stop();

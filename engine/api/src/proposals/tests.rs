@@ -124,6 +124,22 @@ fn ids_are_matched_by_name_or_allocated() {
 }
 
 #[test]
+fn drop_copy_entitlement_is_kept_changed_and_pruned() {
+    let mut venue = Venue::new();
+    let scope = |venue: &Venue| venue.0.session(SessionId(3)).unwrap().drop_copy;
+    let file = |more| format!("session = [{{ user = \"CLEAR\", firm = \"ACME\"{more} }}]");
+    venue.apply(&file(", drop_copy = \"firms\""), false);
+    assert_eq!(venue.apply(&file(""), false), [""; 0]);
+    assert_eq!(
+        venue.apply(&file(", drop_copy = \"venue\""), false),
+        ["Change session CLEAR (id 3) drop_copy firms -> venue"]
+    );
+    assert_eq!(scope(&venue), Some(lockstep_core::DropCopy::Venue));
+    venue.apply("session = [{ user = \"BOB\", firm = \"BETA\" }]", true);
+    assert_eq!(scope(&venue), Some(lockstep_core::DropCopy::Off));
+}
+
+#[test]
 fn omitted_keys_keep_their_values_and_empty_ones_remove_them() {
     let mut venue = Venue::new();
     let bare = "firm = [{ code = \"BETA\" }]\ninstrument = [{ symbol = \"A\" }, { symbol = \"B\" }]\n\

@@ -1,6 +1,7 @@
 //! Black-box tests of this crate, with one file per property.
 
 mod document;
+mod drop_copy;
 mod events;
 mod golden_inbound;
 mod golden_outbound;

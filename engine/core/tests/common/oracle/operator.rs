@@ -14,7 +14,7 @@ impl Oracle {
                 || (270..=275).contains(&tag)
                 || (330..=332).contains(&tag)
                 || (335..=342).contains(&tag)
-                || [280, 290, 291, 292, 293, 294, 300, 310, 350].contains(&tag)
+                || [280, 290, 291, 292, 293, 294, 300, 310, 350, 366].contains(&tag)
         };
         let unknown = |part: &&(u16, Policy, Vec<u8>)| !known(part.0) && part.1 == Policy::Reject;
         if command.parts.iter().any(|part| unknown(&part)) {

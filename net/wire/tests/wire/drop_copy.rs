@@ -1,0 +1,67 @@
+//! The drop copy messages against their tables in docs/drop-copy.md.
+
+use lockstep_wire::drop_copy::{DropCopyError, Message, Report, SystemEvent};
+
+const GUIDE: &str = include_str!("../../../../docs/drop-copy.md");
+
+/// The offset, the width and the name of each field after the type, in the table under this heading.
+fn fields(heading: &str) -> Vec<(usize, usize, &'static str)> {
+    let section = GUIDE.split("### ").find(|it| it.starts_with(heading));
+    let row = |line: &'static str| {
+        let mut cells = line.split('|').skip(1).map(str::trim);
+        let (offset, width) = (cells.next()?.parse().ok()?, cells.next()?.parse().ok()?);
+        Some((offset, width, cells.next()?))
+    };
+    section.unwrap().lines().filter_map(row).skip(1).collect()
+}
+
+fn values(bytes: &[u8]) -> String {
+    match Message::parse(bytes).unwrap() {
+        Message::Report(view) => {
+            assert_eq!(view.values().encode(), bytes[..Report::LENGTH]);
+            format!("{:?}", view.values())
+        }
+        Message::SystemEvent(view) => format!("{:?}", view.values()),
+        Message::Unknown(letter) => panic!("type {letter}"),
+    }
+}
+
+#[test]
+fn each_byte_belongs_to_the_documented_field() {
+    for (heading, letter, length) in [
+        ("Report", Report::TYPE, Report::LENGTH),
+        ("System Event", SystemEvent::TYPE, SystemEvent::LENGTH),
+    ] {
+        let zeros = [vec![letter], vec![0; length - 1]].concat();
+        let mut end = 1;
+        for (offset, width, name) in fields(heading) {
+            assert_eq!(offset, end, "{name}");
+            end += width;
+            for at in offset..end {
+                let mut bytes = zeros.clone();
+                bytes[at] = 1;
+                let (before, after) = (values(&zeros), values(&bytes));
+                let same = before
+                    .bytes()
+                    .zip(after.bytes())
+                    .take_while(|(a, b)| a == b);
+                let (start, _) = after[..same.count()].rsplit_once(':').unwrap();
+                assert!(start.ends_with(&format!(" {name}")), "byte {at}: {after}");
+            }
+        }
+        assert_eq!(end, length);
+    }
+}
+
+#[test]
+fn longer_and_unknown_messages_are_accepted_and_shorter_ones_are_not() {
+    let bytes = [Report::TYPE; Report::LENGTH + 8];
+    assert_eq!(values(&bytes), values(&bytes[..Report::LENGTH]));
+    assert!(matches!(Message::parse(b"?"), Ok(Message::Unknown(b'?'))));
+    assert_eq!(Message::parse(b"").unwrap_err(), DropCopyError::Empty);
+    let short = Message::parse(&bytes[..Report::LENGTH - 1]).unwrap_err();
+    assert_eq!(
+        short.to_string(),
+        "drop copy message 'X' of 120 bytes; it must have at least 121"
+    );
+}

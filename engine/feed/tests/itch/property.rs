@@ -11,8 +11,8 @@ use crate::common::{
 };
 use crate::replay::Replay;
 use lockstep_core::StateMachine;
-use lockstep_record::command::StartTimeline;
-use lockstep_record::{BatchInfo, Side};
+use lockstep_record::command::{BreakTrade, RetireInstrument, StartTimeline};
+use lockstep_record::{BatchInfo, Locate, Side};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -31,7 +31,6 @@ impl Reached {
     }
 
     fn require(&self, names: &[&str]) {
-        println!("{self:?}");
         for name in names {
             let count = self.0.get(*name).copied().unwrap_or(0);
             assert!(count != 0, "the flow never reached `{name}`: {self:?}");
@@ -93,6 +92,20 @@ fn between_batches(pair: &mut Pair, step: &Step) -> Result<(), String> {
                 }
                 .about_units(),
             );
+        }
+        10..=17 => {
+            return pair.send(&operator(BreakTrade {
+                match_number: pair.oracle.last_match(),
+                reason: b'E',
+                _reserved: [0; 7],
+            }));
+        }
+        18 => {
+            let second = pair.driver.machine.instrument_at(Locate(2));
+            return pair.send(&operator(RetireInstrument {
+                instrument: second.map_or(0, |id| id.0),
+                _reserved: [0; 4],
+            }));
         }
         _ => return Ok(()),
     }
@@ -170,6 +183,7 @@ fn check(mix: Mix, seed: &[u8; 32]) -> Reached {
         }
         reached.add("orders compared", replay.compared);
     }
+    println!("{mix:?}: {reached:?}");
     assert!(reached.0["orders compared"] > 10_000, "{reached:?}");
     reached.require(&["A", "D", "E", "U", "X", "P", "refreshed iceberg", "roll"]);
     reached

@@ -387,5 +387,8 @@ fn the_bytes_of_every_message_type_are_frozen() {
         checkpoint.checksum(),
         snapshots.checksum
     );
-    assert_eq!(found, "GOLDEN");
+    assert_eq!(
+        found,
+        "34 1594f6e25d8ea8c8 d722dcd0b122e211 33a999737c516884"
+    );
 }

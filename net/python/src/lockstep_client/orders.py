@@ -23,11 +23,10 @@ MARKET_PRICE = 0x7FFFFFFF
 REF_MAX = 0xFFFFFFFF
 NO_CLIENT_ORDER_ID = b" " * 14
 # Option tags.
-SECONDARY_REFERENCE, MAX_FLOOR, POST_ONLY, CHANNEL = 1, 5, 12, 28
+MAX_FLOOR, POST_ONLY, CHANNEL = 5, 12, 28
 STOP_PRICE, STOP_KIND, OPEN_ORDERS, INSTRUMENT = 200, 201, 208, 209
 #: The offset of the options' length field, in the messages that are decoded here.
-OPTIONS_AT = {"A": 62, "U": 66, "O": 64, "E": 34, "C": 18, "D": 32, "M": 18, "T": 30, "J": 29, "B": 36,
-              "R": 14, "Q": 13}
+OPTIONS_AT = {"A": 62, "U": 66, "O": 64, "E": 34, "C": 18, "D": 32, "M": 18, "T": 30, "J": 29, "B": 36, "Q": 13}
 #: The offset of the symbol, in the messages that describe a whole order.
 SYMBOL_AT = {"A": 18, "O": 18, "U": 22}
 
@@ -41,7 +40,7 @@ class Order:
     #: None for a market order.
     price: Decimal | None
     open_quantity: Decimal
-    #: The number by which the feed refers to it. An iceberg order gets a new one with each refresh.
+    #: The order reference, as in the feed and the drop copy. The feed shows an iceberg's refreshes under other numbers.
     reference: int
     #: The OUCH letters, which a replacement keeps.
     time_in_force: bytes
@@ -237,9 +236,6 @@ class Orders:
             return Event("modified", ref, replace(order, price=limit_price(scale, price), display=display, reference=reference))
         if kind == "M":
             return Event("modified", ref, replace(order, open_quantity=scale.quantity(int.from_bytes(message[14:18]))))
-        if kind == "R":
-            reference = int.from_bytes(_decode_options(message).get(SECONDARY_REFERENCE, b""))
-            return Event("modified", ref, replace(order, reference=reference or order.reference))
         quantity = scale.quantity(int.from_bytes(message[13:17]))
         order = replace(order, open_quantity=order.open_quantity - quantity)
         if kind == "E":

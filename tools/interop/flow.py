@@ -15,7 +15,7 @@ class Flow:
         self.sessions, self.random = sessions, random.Random(1)
         #: (session, UserRefNum) of each new order, and how often the venue accepted or rejected it.
         self.entered, self.responses = [], Counter()
-        self.events = []
+        self.events, self.stops = [], set()
         for session in sessions:
             tasks(self._read(session))
 
@@ -44,12 +44,16 @@ class Flow:
         if order and action == "cancel":
             session.cancel(order.ref)
         elif order:
-            session.replace(order, quantity, price)
+            ref = session.replace(order, quantity, price)
+            if (session, order.ref) in self.stops:
+                self.stops.add((session, ref))
         else:
             options = {"iceberg": {"display_quantity": 7 * terms.lot_size}, "hidden": {"hidden": True},
                        "stop": {"stop_price": CENTERS[symbol] + draw.randint(0, 2) * tick}}.get(action, {})
             ref = session.enter(side, quantity, symbol, None if action == "market" else price, **options)
             self.entered.append((session, ref))
+            if action == "stop":
+                self.stops.add((session, ref))
 
     async def settle(self):
         """Waits until each order has exactly one response."""

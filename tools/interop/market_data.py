@@ -120,6 +120,17 @@ class Run:
         except aiohttp.ClientConnectionError as error:
             raise AssertionError(f"{url}: {error}") from error
 
+    async def await_datagrams(self, count):
+        """Waits until each surviving node has multicast a datagram with this message count."""
+        for node in self.followers:
+            with socket.socket(type=socket.SOCK_DGRAM) as receiver:
+                receiver.bind((group := f"239.1.1.{node}", FEED_PORT))
+                membership = socket.inet_aton(group) + socket.inet_aton("127.0.0.1")
+                receiver.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
+                receiver.setblocking(False)
+                while (await asyncio.get_running_loop().sock_recv(receiver, 2048))[18:20] != count.to_bytes(2):
+                    pass
+
     async def receivers_join_a_trading_cluster(self):
         cluster, enter = self.cluster, self.stack.enter_async_context
         self.capture = Capture(cluster.directory, FEED_PORT, "multicast", "udp")
@@ -131,11 +142,11 @@ class Run:
         nodes = self.addresses(ORDER_PORT)[::-1]
         self.flow = Flow([await enter(Orders(nodes, user, PASSWORD, ["AAPL", "BTC-USD", "OIL-EUR"]))
                           for user in ("ALFA01", "BETA01")], self.spawn)
+        for address in self.addresses(FEED_PORT):     # this waits until each node's feed is live
+            self.instruments = await reference_data(address)
         await self.flow.trade(3)
         self.joined_after = self.flow.trades()[-1][0]
 
-        for address in self.addresses(FEED_PORT):
-            self.instruments = await reference_data(address)
         self.soup = await SoupReceiver.connect(self.followers[0], "nasdaq")
         self.feed, self.updates, self.reports = await enter(Feed(self.addresses(FEED_PORT))), [], []
         self.spawn(self.collect(self.feed, self.updates))
@@ -208,13 +219,15 @@ class Run:
         expect(books, self.books, "books")
         expect(stats["messages"], len(self.soup.messages), "decoded messages")
         kinds = {chr(message[0]) for message in self.soup.messages}
-        assert kinds >= set("SRHAEDPB"), f"the flow has only {kinds}"
-        added = next(message for message in self.soup.messages if message[:1] == b"A")
+        assert kinds >= set("SRHAEUDPB"), f"the flow has only {kinds}"
+        executed = next(message[11:19] for message in self.soup.messages if message[:1] == b"E")
+        damaged = [message for message in self.soup.messages if message[:1] + message[11:19] != b"A" + executed]
         try:
-            rebuild(self.cluster.directory / "wrong.itch", [it for it in self.soup.messages if it != added], self.instruments)
-        except AssertionError:
-            return
-        raise AssertionError("itch-book does not notice a missing Add Order")
+            rebuild(self.cluster.directory / "damaged.itch", damaged, self.instruments)
+        except AssertionError as error:
+            assert "missing_ref" in str(error), error
+        else:
+            raise AssertionError("itch-book does not notice a missing Add Order")
 
     async def itch_book_rebuilds_the_glimpse_that_nasdaq_protocols_received(self):
         glimpse = await SoupReceiver.connect(self.followers[0], "GLIMPS")
@@ -227,9 +240,9 @@ class Run:
         for symbol, market in MARKETS.items():
             book = without_counts(self.books[symbol])
             trades = [trade[1:] for trade in self.flow.trades(symbol, self.joined_after)]
-            await eventually(lambda: expect(ccxt_levels(self.ccxt.books[symbol]), book, f"book of {market}"))
-            await eventually(lambda: expect(self.ccxt.trades[symbol], trades, f"trades of {market}"))
-            await eventually(lambda: expect(decimal(self.ccxt.tickers[symbol]["last"]), trades[-1][0], f"ticker of {market}"))
+            await eventually(lambda: expect(self.ccxt.book(symbol), book, f"book of {market}"))
+            await eventually(lambda: expect(self.ccxt.trades(symbol), trades, f"trades of {market}"))
+            await eventually(lambda: expect(self.ccxt.last_price(symbol), trades[-1][0], f"ticker of {market}"))
             expect(ccxt_levels(await exchange.fetch_order_book(market)), book, f"REST book of {market}")
             ticker = await exchange.fetch_ticker(market)
             expect([decimal(ticker[key]) for key in ("bid", "ask", "last")], [book[0][0][0], book[1][0][0], trades[-1][0]],
@@ -257,6 +270,34 @@ class Run:
         expect([[tuple(map(Decimal, level)) for level in message[side]] for side in ("bids", "asks")],
                without_counts(self.books["XBT"]), "book")
 
+    async def an_auction_is_one_trade_for_every_receiver(self):
+        await self.cluster.admin("set-state", "volatility-auction", "XBT")
+        before = self.flow.trades()[-1][0]
+        seen = len(self.ccxt.trades("XBT"))
+        # Stops would trade after the auction.
+        for session in self.flow.sessions:
+            for order in session.open.values():
+                if (session, order.ref) in self.flow.stops:
+                    session.cancel(order.ref)
+        for session, side, price in zip(self.flow.sessions, ["buy", "sell"], ["250001", "249999"]):
+            self.flow.entered.append((session, session.enter(side, "0.002" if side == "buy" else "0.001", "XBT", price)))
+        await self.flow.settle()
+        await self.cluster.admin("set-state", "trading", "XBT")
+        self.books = {symbol: await self.cluster.book(symbol) for symbol in CENTERS}
+
+        def check():
+            matches = self.flow.trades(after=before)
+            assert len(matches) > 1, matches
+            cross = [(matches[0][1], sum(quantity for _, _, quantity in matches))]
+            expect([(it.price, it.quantity) for it in self.updates if it.kind == "trade" and it.match_number > before], cross,
+                   "trades of the Python feed")
+            expect(self.ccxt.trades("XBT")[seen:], cross, "trades of ccxt")
+            expect(levels(self.feed.books["XBT"]), self.books["XBT"], "book of the Python feed")
+            expect(self.ccxt.book("XBT"), without_counts(self.books["XBT"]), "book of ccxt")
+            expect(rebuild(self.cluster.directory / "live.itch", self.soup.messages, self.instruments)[0], self.books, "books")
+
+        await eventually(check)
+
     async def a_new_order_client_has_the_open_orders_restated(self):
         old = self.flow.sessions[0]
         async with Orders(self.addresses(ORDER_PORT), "ALFA01", PASSWORD) as new:
@@ -266,16 +307,9 @@ class Run:
             expect((event.kind, event.ref, event.reason), ("rejected", ref, "0x001D"), "a price off the tick")
 
     async def the_export_equals_the_live_stream(self):
-        # A request for more than fits into one datagram.
-        with socket.socket(type=socket.SOCK_DGRAM) as requester:
-            self.session = self.soup.session.session_id.session.strip()
-            header = self.session.rjust(10).encode() + pack(">Q", 5)
-            requester.settimeout(STEP_SECONDS_MAX)
-            requester.sendto(header + pack(">H", 500), (f"127.0.0.{self.followers[0]}", FEED_PORT))
-            await asyncio.to_thread(requester.recv, 2048)
-            for body in [pack(">HH", 1, 30) + b"too short", pack(">HH", 3, 3) + b"one", pack(">H", END_OF_SESSION) + b"extra"]:
-                requester.sendto(header + body, (DECOY, FEED_PORT))
+        await self.await_datagrams(count=0)     # the capture must have heartbeats
         await self.cluster.admin("close-day")
+        await self.await_datagrams(count=END_OF_SESSION)
         await eventually(lambda: expect([it[:1] + it[11:] for it in self.soup.messages[-1:]], [b"SC"], "last message"))
         await self.cluster.lockstep("journal", "export", f"node-{await self.cluster.leader()}/data", "--format", "itch",
                                     "--out", "export")
@@ -283,12 +317,21 @@ class Run:
         assert export.read_bytes() == binary_file([*self.soup.messages, b""]), f"{export} differs from the live stream"
 
     async def tshark_decodes_the_multicast_and_flags_only_the_invalid_datagrams(self):
+        # A request for more than fits into one datagram.
+        with socket.socket(type=socket.SOCK_DGRAM) as requester:
+            session = self.soup.session.session_id.session.strip()
+            header = session.rjust(10).encode() + pack(">Q", 5)
+            requester.settimeout(STEP_SECONDS_MAX)
+            requester.sendto(header + pack(">H", 500), (f"127.0.0.{self.followers[0]}", FEED_PORT))
+            await asyncio.to_thread(requester.recv, 2048)
+            for body in [pack(">HH", 1, 30) + b"too short", pack(">HH", 3, 3) + b"one", pack(">H", END_OF_SESSION) + b"extra"]:
+                requester.sendto(header + body, (DECOY, FEED_PORT))
         await asyncio.to_thread(self.capture.stop)
         datagrams = await asyncio.to_thread(list, mold_datagrams(self.capture))
         stream = self.soup.messages
         expect([bool(it.complaint) for it in datagrams if it.destination == DECOY], [True] * 3, "flagged invalid datagrams")
         datagrams = [it for it in datagrams if it.destination != DECOY]
-        expect([it for it in datagrams if it.complaint or it.session != self.session], [], "invalid datagrams")
+        expect([it for it in datagrams if it.complaint or it.session != session], [], "invalid datagrams")
         for it in datagrams:
             expect(it.messages, stream[it.number - 1:][:len(it.messages)], f"messages from {it.number} to {it.destination}")
         for node in self.followers:
@@ -310,8 +353,9 @@ SETUP = [Run.receivers_join_a_trading_cluster, Run.orders_in_doubt_survive_the_d
 CHECKS = [Run.python_feed_has_the_engines_books_and_trades, Run.python_drop_copy_has_both_sides_of_each_trade,
           Run.itch_book_rebuilds_what_nasdaq_protocols_received,
           Run.itch_book_rebuilds_the_glimpse_that_nasdaq_protocols_received, Run.ccxt_follows_books_trades_and_tickers,
-          Run.nginx_serves_https_and_wss_with_the_documented_example, Run.a_new_order_client_has_the_open_orders_restated,
-          Run.the_export_equals_the_live_stream, Run.tshark_decodes_the_multicast_and_flags_only_the_invalid_datagrams]
+          Run.nginx_serves_https_and_wss_with_the_documented_example, Run.an_auction_is_one_trade_for_every_receiver,
+          Run.a_new_order_client_has_the_open_orders_restated, Run.the_export_equals_the_live_stream,
+          Run.tshark_decodes_the_multicast_and_flags_only_the_invalid_datagrams]
 
 
 async def passes(step, *arguments, afterwards=lambda: None):

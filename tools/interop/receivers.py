@@ -68,27 +68,34 @@ class Ccxt:
         self.exchange = ccxt.pro.coinbaseexchange({
             "apiKey": "dummy", "secret": "ZHVtbXk=", "password": "dummy",
             "urls": {"api": {"public": f"http://{address}", "private": f"http://{address}", "ws": f"ws://{address}"}}})
-        self.books, self.tickers, self.trades = {}, {}, {symbol: [] for symbol in MARKETS}
 
-    async def subscribe(self, tasks):
-        await self.exchange.load_markets()
-        for symbol in MARKETS:
-            tasks(self._follow_trades(symbol))
-            tasks(self._follow(self.exchange.watch_ticker, self.tickers, symbol))
+    async def subscribe(self, spawn):
+        exchange = self.exchange
+        await exchange.load_markets()
+        for market in MARKETS.values():
+            spawn(_watch_for_ever(exchange.watch_trades, market))
+            spawn(_watch_for_ever(exchange.watch_ticker, market))
         await asyncio.sleep(0)
         # Requests are handled in order, so the snapshots confirm the subscriptions above.
-        for symbol, market in MARKETS.items():
-            self.books[symbol] = await self.exchange.watch_order_book(market)
-            tasks(self._follow(self.exchange.watch_order_book, self.books, symbol))
+        for market in MARKETS.values():
+            await exchange.watch_order_book(market)
+            spawn(_watch_for_ever(exchange.watch_order_book, market))
 
-    async def _follow(self, watch, latest, symbol):
-        while True:
-            latest[symbol] = await watch(MARKETS[symbol])
+    # These read ccxt's caches, because `watch_*` does not return what arrives between two calls.
 
-    async def _follow_trades(self, symbol):
-        while True:
-            trades = await self.exchange.watch_trades(MARKETS[symbol])
-            self.trades[symbol] += [(decimal(trade["price"]), decimal(trade["amount"])) for trade in trades]
+    def book(self, symbol):
+        return ccxt_levels(self.exchange.orderbooks[MARKETS[symbol]])
+
+    def trades(self, symbol):
+        return [(decimal(it["price"]), decimal(it["amount"])) for it in self.exchange.trades.get(MARKETS[symbol], [])]
+
+    def last_price(self, symbol):
+        return decimal(self.exchange.tickers[MARKETS[symbol]]["last"] or 0)
+
+
+async def _watch_for_ever(watch, market):
+    while True:
+        await watch(market)
 
 
 def ccxt_levels(book):

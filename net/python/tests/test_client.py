@@ -71,12 +71,13 @@ class Streams(unittest.IsolatedAsyncioTestCase):
             accepted(1, DIRECTORY, add(1, 10_000), b"G%20d" % 7),
             accepted(7, add(2, 20_000)) + packet(b"S" + add(3, 30_000))[:-1],
             refused(b"no leader"),
-            accepted(8, add(3, 30_000)),
+            accepted(8, itch(b"X", "QI", 2, 4)),
             refused(b"first available sequence number 50 of session DAY1"),
             accepted(1, DIRECTORY, add(9, -5), b"G%20d" % 60))
         async with Feed(node) as feed:
-            steps = [((await anext(feed)).kind, list(feed.books["AAPL"].orders)) for _ in range(4)]
-            self.assertEqual(steps, [("snapshot", [1]), ("book", [1, 2]), ("book", [1, 2, 3]), ("snapshot", [9])])
+            for kind, orders in [("snapshot", {1: 10}), ("book", {1: 10, 2: 10}), ("book", {1: 10, 2: 6}), ("snapshot", {9: 10})]:
+                self.assertEqual((await anext(feed)).kind, kind)
+                self.assertEqual({key: order.quantity for key, order in feed.books["AAPL"].orders.items()}, orders)
             self.assertEqual(feed.books["AAPL"].levels("buy"), [(Decimal("-0.0005"), 10, 1)])
         resumed = [login[1:] for login in self.logins if login[0] == b"ITCH"]
         self.assertEqual(resumed, [(b"DAY1", 7), (b"DAY1", 8), (b"DAY1", 8), (b"DAY1", 9)])

@@ -4,7 +4,7 @@ use crate::node::Session;
 use crate::world::Seen::{End, InSync, Lost, Reset, Stale};
 use crate::world::{FIRST, HOST, SECOND, World};
 use lockstep_client::Login;
-use lockstep_client::feed::{Start, Subscription};
+use lockstep_client::feed::{Book, Start, Subscription};
 use lockstep_net::Link;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -128,6 +128,20 @@ fn incomplete_or_outdated_snapshot_is_never_delivered() {
     assert_eq!(world.nodes[0].snapshots_to_cut, 0);
     assert_eq!(world.nodes[1].logins.len(), 2);
     assert_eq!(world.seen(), [Stale, Reset(FIRST, 21), InSync]);
+}
+
+/// The scripted messages are not ITCH, so every snapshot contradicts the book.
+#[test]
+fn book_error_makes_the_feed_stale_and_snapshots_are_rate_limited() {
+    let mut world = World::joined(Subscription::tcp);
+    world.publish(1);
+    let (mut book, mut error_count) = (Book::default(), 0);
+    for _ in 0..2500 {
+        world.step_nodes();
+        error_count += u32::from(world.subscriber.poll_book(&mut book).is_err());
+        assert_eq!(world.subscriber.is_in_sync(), error_count == 0);
+    }
+    assert_eq!(error_count, 4);
 }
 
 #[test]

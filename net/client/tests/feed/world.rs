@@ -143,13 +143,18 @@ impl World {
         self.session().next_number += count;
     }
 
+    /// Advances the time by 1 ms, without polling the subscriber.
+    pub fn step_nodes(&mut self) {
+        self.now_ms += 1;
+        self.network.advance(Duration::from_millis(self.now_ms));
+        for node in &mut self.nodes {
+            node.step(&self.sessions, self.now_ms);
+        }
+    }
+
     pub fn run(&mut self, duration_ms: u64) {
         for _ in 0..duration_ms {
-            self.now_ms += 1;
-            self.network.advance(Duration::from_millis(self.now_ms));
-            for node in &mut self.nodes {
-                node.step(&self.sessions, self.now_ms);
-            }
+            self.step_nodes();
             (self.subscriber).poll(|event| self.application.handle(event, &self.sessions));
         }
     }

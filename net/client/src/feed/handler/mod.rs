@@ -58,6 +58,8 @@ pub struct FeedHandler {
     /// The next connection of `main` asks for the current session and number.
     wants_probe: bool,
     gone: Option<Gone>,
+    /// No snapshot of the book is fetched before this time.
+    snapshot_ns: u64,
     /// The number of the last reference data in this session; 0 = none.
     reference_number: u64,
     /// Reference data with a lower number is out of date.
@@ -99,6 +101,7 @@ impl FeedHandler {
             is_confirmed: false,
             wants_probe: !subscription.is_multicast(),
             gone: None,
+            snapshot_ns: 0,
             reference_number: 0,
             reference_number_min: next_number,
             main: Link::new(LinkId::Main, &subscription),
@@ -120,7 +123,11 @@ impl FeedHandler {
 
     /// Whether the application's state is current.
     pub fn status(&self) -> Status {
-        self.status
+        match self.status {
+            // After `resync`, the event follows only in the next duty cycle.
+            Status::InSync if self.phase != Phase::Following => Status::Stale,
+            status => status,
+        }
     }
 
     /// The session's name, padded left with spaces; `None` before the first join.
@@ -219,6 +226,9 @@ impl FeedHandler {
     fn enter(&mut self, phase: Phase) {
         self.phase = phase;
         self.main.close();
+        if phase == Phase::Joining {
+            self.main.pause(self.snapshot_ns);
+        }
         self.reorder.clear();
         (self.wants_probe, self.gone, self.request) = (false, None, None);
     }

@@ -9,6 +9,8 @@ use lockstep_wire::itch::InstrumentReference;
 
 /// The shortest time between two fetches of reference data, so that a burst of listings shares one.
 const REFERENCE_INTERVAL_NS: u64 = 100_000_000;
+/// The shortest time between two snapshots of the book, so that a persistent fault does not load the nodes.
+const SNAPSHOT_INTERVAL_NS: u64 = 1_000_000_000;
 /// The pause after wrong credentials. Each attempt costs the node a password hash.
 const UNAUTHORIZED_PAUSE_NS: u64 = 1_000_000_000;
 
@@ -174,6 +176,7 @@ impl FeedHandler {
             return Err(format!("snapshot ends at message {theirs}, before {ours}"));
         }
         self.stats.snapshots += 1;
+        self.snapshot_ns = now_ns + SNAPSHOT_INTERVAL_NS;
         self.main.handle_success();
         self.join(snapshot, now_ns, emit);
         Ok(())

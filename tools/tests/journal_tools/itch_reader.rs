@@ -1,9 +1,8 @@
-//! A small reader of ITCH files, written from the specification only. It builds the order book and uses none of the
-//! venue's code.
+//! Reads ITCH files into the client's order book, and panics if a file is inconsistent.
 //!
-//! It panics if the file is inconsistent: an unknown order, an order that is added twice, or a
-//! reduction by more than the displayed quantity.
+//! The reader that is independent of the venue's code is in `engine/feed/tests/itch`.
 
+use lockstep_client::feed::Book;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::path::Path;
@@ -88,8 +87,7 @@ pub type Side = BTreeMap<u64, u64>;
 /// The state that a reader of the feed builds up.
 #[derive(Default)]
 pub struct Reader {
-    /// Maps an order reference to locate code, side, quantity and price.
-    orders: HashMap<u64, (u64, u8, u64, u64)>,
+    orders: Book,
     /// Trading state by locate code.
     pub states: HashMap<u64, u8>,
     pub events: Vec<u8>,
@@ -131,54 +129,17 @@ impl Reader {
         let (locate, time) = (m.number(1, 2), m.number(5, 6));
         assert!(time >= self.last_ns, "time goes back");
         self.last_ns = time;
-        let reference = m.number(11, 8.min(m.bytes.len() - 11));
-        match m.kind() {
-            b'S' => self.events.push(m.bytes[11]),
-            b'H' => drop(self.states.insert(locate, m.bytes[19])),
-            b'A' => {
-                let order = (locate, m.bytes[19], m.number(20, 4), m.number(32, 4));
-                assert!(order.2 > 0, "an order with quantity 0");
-                assert!(
-                    self.orders.insert(reference, order).is_none(),
-                    "{reference} added twice"
-                );
-            }
-            b'E' | b'C' => {
-                self.take_away(reference, m.number(19, 4));
-                self.matches.insert(m.number(23, 8));
-                if m.kind() == b'E' || m.bytes[31] == b'Y' {
-                    self.volume += m.number(19, 4);
-                }
-            }
-            b'X' => self.take_away(reference, m.number(19, 4)),
-            b'D' => assert!(
-                self.orders.remove(&reference).is_some(),
-                "{reference} is not there"
-            ),
-            b'U' => {
-                let (locate, side, ..) = self.orders.remove(&reference).expect("an original");
-                let order = (locate, side, m.number(27, 4), m.number(31, 4));
-                assert!(self.orders.insert(m.number(19, 8), order).is_none());
-            }
-            b'P' => {
-                self.volume += m.number(20, 4);
-                self.matches.insert(m.number(36, 8));
-            }
-            b'Q' => self.crossed += m.number(11, 8),
-            b'B' => self.broken.push(reference),
-            _ => {}
+        let update = self.orders.apply(&m.bytes).unwrap();
+        match (m.kind(), update.trade) {
+            (b'S', _) => self.events.push(m.bytes[11]),
+            (b'H', _) => drop(self.states.insert(locate, m.bytes[19])),
+            (b'B', _) => self.broken.push(m.number(11, 8)),
+            (b'Q', Some(trade)) => self.crossed += trade.quantity,
+            (_, Some(trade)) => self.volume += trade.quantity,
+            (_, None) => {}
         }
-    }
-
-    fn take_away(&mut self, reference: u64, quantity: u64) {
-        let order = self.orders.get_mut(&reference).expect("a known order");
-        order.2 = order
-            .2
-            .checked_sub(quantity)
-            .expect("at most the open quantity");
-        if order.2 == 0 {
-            self.orders.remove(&reference);
-        }
+        self.matches
+            .extend(update.trade.map(|it| it.match_number.0));
     }
 
     /// Number of messages read.
@@ -186,22 +147,25 @@ impl Reader {
         self.kinds.values().sum::<u64>() as usize
     }
 
-    /// Returns the quantity by locate code, side and price.
+    /// Returns the quantity by locate code, side and price in two's complement.
     pub fn book(&self) -> BTreeMap<(u64, u8, u64), u64> {
+        use lockstep_record::Side::{Buy, Sell};
         let mut book = BTreeMap::new();
-        for (locate, side, quantity, price) in self.orders.values() {
-            *book.entry((*locate, *side, *price)).or_default() += quantity;
+        for instrument in self.orders.instruments() {
+            for (side, letter) in [(Buy, b'B'), (Sell, b'S')] {
+                for level in instrument.levels(side) {
+                    let price = u64::from(level.price.0 as u32);
+                    book.insert((instrument.locate.into(), letter, price), level.quantity);
+                }
+            }
         }
         book
     }
 
     pub fn side(&self, locate: u64, wanted: u8) -> Side {
-        let mut side = Side::new();
-        for (of, letter, quantity, price) in self.orders.values() {
-            if (*of, *letter) == (locate, wanted) {
-                *side.entry(*price).or_default() += quantity;
-            }
-        }
-        side
+        let levels = self.book().into_iter();
+        (levels.filter(|((of, letter, _), _)| (*of, *letter) == (locate, wanted)))
+            .map(|((.., price), quantity)| (price, quantity))
+            .collect()
     }
 }

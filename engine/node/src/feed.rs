@@ -1,10 +1,12 @@
 //! Checks that this host can use the addresses of `[feed]`, before a node writes anything.
 
-use lockstep_api::config::Config;
+use lockstep_api::config::{Config, journal_directory};
+use lockstep_journal::storage::DirectStorage;
 use lockstep_net::{Endpoint, ReservedAddress};
 use lockstep_order_entry::{Network, Sockets};
 use lockstep_publisher::publisher::MulticastSocket;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_storage::drill::Drill;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
@@ -18,7 +20,14 @@ pub enum Ports {
 
 /// Binds each socket of the feed and closes it again. The error names the key.
 pub fn check_addresses(config: &Config, ports: Ports) -> Result<(), Fatal> {
-    let Some(feed) = &config.feed else {
+    // A drill has production's file and publishes nothing. Recovery reports a marker that cannot be read.
+    let is_drill = || {
+        matches!(
+            Drill::read(&DirectStorage::at(&journal_directory(config))),
+            Ok(Some(_))
+        )
+    };
+    let Some(feed) = config.feed.as_ref().filter(|_| !is_drill()) else {
         return Ok(());
     };
     let probed = |address: SocketAddr| match ports {

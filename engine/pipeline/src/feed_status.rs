@@ -21,8 +21,10 @@ pub struct FeedReport {
     pub checksum: u64,
 }
 
-/// Each value has one writer. Consensus takes no lock.
+/// Each value has one writer. Consensus takes no lock. The publisher writes in every duty cycle, so this shares no cache
+/// line with the values of the order path.
 #[derive(Debug, Default)]
+#[repr(align(128))]
 pub struct FeedStatus {
     /// Cluster only: the feed's checksum after recent batches.
     pub checksums: DigestHistory,

@@ -99,6 +99,7 @@ impl FeedComparison {
     }
 
     /// Sends the newest checksum if it is due. A node without a feed has none.
+    #[inline]
     pub fn send(
         &mut self,
         now_ns: u64,
@@ -106,11 +107,15 @@ impl FeedComparison {
         peers: &mut Peers,
         to: &mut Connections,
     ) {
-        let index = feed.index();
-        if now_ns < self.due_ns || index == self.sent_index && !self.reports.is_searching() {
+        // Reading the publisher's index in every duty cycle would cost a cache miss each time.
+        if now_ns < self.due_ns {
             return;
         }
-        (self.due_ns, self.sent_index) = (now_ns + SEND_NS, index);
+        self.due_ns = now_ns + SEND_NS;
+        let index = feed.index();
+        if std::mem::replace(&mut self.sent_index, index) == index && !self.reports.is_searching() {
+            return;
+        }
         peers.send_control(to, |node| {
             let checksum = self.reports.state_for(node, &feed.checksums, index);
             checksum.map(ControlMessage::FeedChecksum)

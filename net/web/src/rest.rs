@@ -236,14 +236,15 @@ impl Api {
         sleep_until(builder.next_build).await;
         // The task owns the guard, so a client that disconnects does not escape the pause.
         let task = tokio::task::spawn_blocking(move || {
-            if self.check_memory().is_err() {
-                builder.built.clear();
-                self.check_memory()?;
-            }
+            self.check_memory()?;
             let began = Instant::now();
             let text = self.build(&what)?;
             builder.next_build = Instant::now() + began.elapsed() * PAUSE_FACTOR;
             builder.built.insert(what, (began, text.clone()));
+            // Only responses that clients have not read may exhaust the memory.
+            if self.memory.bytes() > self.memory_bytes_max / 2 {
+                builder.built.clear();
+            }
             Ok(Json(text))
         });
         task.await

@@ -284,3 +284,16 @@ fn stalled_subscribers_are_closed_and_the_others_miss_nothing() {
         );
     }
 }
+
+/// The kept copy of a large response once counted as unsent, so that `/trades` was refused from then on.
+#[test]
+fn a_book_larger_than_the_memory_limit_does_not_block_later_requests() {
+    let (mut venue, server) = start(Limits {
+        memory_bytes_max: 64 << 10,
+        ..Limits::default()
+    });
+    let orders: Vec<_> = (1..=2_000).map(|price| (b'B', price, 1)).collect();
+    venue.join(SESSION, 100, &orders);
+    assert_eq!(get(&server, "/products/BTC-USD/book?level=2").0, 200);
+    assert_eq!(get(&server, "/products/BTC-USD/trades").0, 200);
+}

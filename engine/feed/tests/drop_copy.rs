@@ -1,4 +1,5 @@
 //! The drop copy streams against the private streams and the state, for random and for scripted logs.
+//! `LOCKSTEP_OPERATIONS` sets the number of random commands (default 24,000).
 
 #[path = "../../core/tests/common/mod.rs"]
 mod common;

@@ -102,7 +102,7 @@ impl Machine {
         let why = self.join(previous).unwrap_err().message;
         assert!(why.contains(reason), "{why}");
         assert_eq!(fs::read_to_string(&self.path).unwrap(), OLD_FILE);
-        assert_eq!(set_aside::leftovers(&self.old).len(), 3);
+        assert_eq!(set_aside::leftovers(&self.old).len(), 4);
     }
 }
 
@@ -148,7 +148,7 @@ fn interrupted_join_resumes() {
         let text = fs::read_to_string(&machine.path).unwrap();
         assert!(text.starts_with("# A comment of the operator."), "{text}");
         if first.is_ok() {
-            assert_eq!(crashes_at, 6, "a step was not tried");
+            assert_eq!(crashes_at, 7, "a step was not tried");
             return;
         }
     }

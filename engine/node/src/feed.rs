@@ -19,6 +19,7 @@ pub enum Ports {
 }
 
 /// Binds each socket of the feed and closes it again. The error names the key.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn check_addresses(config: &Config, ports: Ports) -> Result<(), Fatal> {
     // A drill has production's file and publishes nothing. Recovery reports a marker that cannot be read.
     let is_drill = || {

@@ -14,6 +14,7 @@ pub mod compare;
 pub mod echo;
 pub mod engine;
 pub mod failover;
+pub mod feed;
 pub mod flow;
 mod harness;
 pub mod html;

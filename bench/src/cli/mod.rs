@@ -8,8 +8,8 @@ use crate::micro::{codec, ring};
 use crate::runner::{Output, OutputArgs, Verdict, exit_status, progress};
 use crate::start::restore;
 use crate::{
-    activation, book, bypass, catch_up, cluster, compare, engine, failover, flow, jitter, journal,
-    layout, migration, replay, snapshots, start,
+    activation, book, bypass, catch_up, cluster, compare, engine, failover, feed, flow, jitter,
+    journal, layout, migration, replay, snapshots, start,
 };
 use anyhow::Result;
 use args::{EchoArgs, FlowArgs, OrderArgs, ReplayMarketArgs};
@@ -62,6 +62,9 @@ enum BenchCommand {
     /// Measure the commit latency of a cluster, and the leader's cost per record
     #[command(hide = true)]
     Cluster(cluster::ClusterArgs),
+    /// Check the market data feed against its design targets
+    #[command(hide = true)]
+    Feed(feed::FeedArgs),
     /// Check kernel bypass against its design targets, on virtual NICs
     #[command(hide = true)]
     BypassTargets(bypass::targets::TargetsArgs),
@@ -110,6 +113,7 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::Order(args) => order::order(args, out),
         BenchCommand::Echo(args) => order::echo(args, out),
         BenchCommand::ReplayMarket(args) => market::replay_market(args, out),
+        BenchCommand::Feed(args) => feed::run(args, out),
         BenchCommand::Jitter(args) => out.report("jitter", &jitter::run(args)?),
         BenchCommand::Journal(args) => out.report("journal", &journal::run(args)?),
         BenchCommand::Failover(args) => out.report("failover", &failover::run(args)?),

@@ -1,4 +1,4 @@
-//! Records the responses during a run. It allocates nothing and reads no clock.
+//! Records the responses during a run. It reads no clock, and allocates only if a trace outgrows its capacity.
 
 use super::intervals::Intervals;
 use super::recovery::Recovery;
@@ -44,6 +44,17 @@ impl Span {
     }
 }
 
+/// A request and its times, in ns of the run's clock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Completion {
+    pub request: Pending,
+    pub sent_ns: u64,
+    /// 0 if there was no response.
+    pub response_ns: u64,
+    /// False during the warm-up and the clean-up.
+    pub is_measured: bool,
+}
+
 /// State of a session's login.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ready {
@@ -65,6 +76,8 @@ pub struct Recorder {
     send_delay: Latency,
     intervals: Intervals,
     pub(super) counts: Counts,
+    /// Every request, after [`run_traced`](super::run::run_traced) with one session.
+    pub trace: Option<Vec<Completion>>,
     span: Span,
     /// Number of requests in flight over all sessions.
     outstanding: usize,
@@ -86,6 +99,7 @@ impl Recorder {
             send_delay: Latency::new(),
             intervals: Intervals::new(duration_ns),
             counts: Counts::default(),
+            trace: None,
             span: Span::default(),
             outstanding: 0,
             ended: None,
@@ -142,6 +156,14 @@ impl Recorder {
         self.counts.sent += 1;
         self.outstanding += 1;
         self.in_flight[session].push(pending);
+        if let Some(trace) = &mut self.trace {
+            trace.push(Completion {
+                request: pending,
+                sent_ns: now_ns,
+                response_ns: 0,
+                is_measured: self.span.holds(pending.due_ns),
+            });
+        }
         if self.span.holds(pending.due_ns) {
             self.send_delay
                 .record(now_ns.saturating_sub(pending.due_ns));
@@ -151,6 +173,10 @@ impl Recorder {
     #[inline]
     fn end(&mut self, pending: Pending, now_ns: u64) {
         self.outstanding -= 1;
+        if let Some(trace) = &mut self.trace {
+            let oldest = trace.len() - self.outstanding - 1;
+            trace[oldest].response_ns = now_ns;
+        }
         if self.span.holds(pending.due_ns) {
             let latency = &mut self.latencies[pending.class as usize];
             let latency_ns = now_ns.saturating_sub(pending.due_ns);

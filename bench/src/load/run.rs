@@ -7,7 +7,7 @@
 use super::entry;
 use super::idle::IdleSessions;
 use super::neighbours::{self, NeighbourOptions, Neighbours};
-use super::recorder::{Ready, Recorder, Span};
+use super::recorder::{Completion, Ready, Recorder, Span};
 use super::recovery::SentRequests;
 use super::report::{LoadOutcome, LoadReport, Observed};
 use super::schedule::{Profile, Schedule};
@@ -202,6 +202,28 @@ pub fn run_with_neighbours(
     options: &LoadOptions,
     neighbours: &NeighbourOptions,
 ) -> Result<LoadOutcome, LoadError> {
+    run_on(Clock::start(), options, neighbours, None)
+}
+
+/// Like `run`, on the caller's clock, and fills [`Recorder::trace`], for which it reserves `capacity` entries.
+///
+/// Panics unless there is one session, whose responses come in the order of its requests.
+pub fn run_traced(
+    options: &LoadOptions,
+    clock: Clock,
+    capacity: usize,
+) -> Result<LoadOutcome, LoadError> {
+    assert_eq!(options.logins.len(), 1, "a trace has one session");
+    let trace = Some(Vec::with_capacity(capacity));
+    run_on(clock, options, &NeighbourOptions::default(), trace)
+}
+
+fn run_on(
+    clock: Clock,
+    options: &LoadOptions,
+    neighbours: &NeighbourOptions,
+    trace: Option<Vec<Completion>>,
+) -> Result<LoadOutcome, LoadError> {
     options.check()?;
     if !neighbours.is_empty() {
         neighbours::check(options)?;
@@ -215,7 +237,8 @@ pub fn run_with_neighbours(
     };
     let driver = AnyDriver::new(options.driver, &limits)?;
     let driver_name = driver.kind().name();
-    let mut load = Load::log_in(options, driver)?;
+    let mut load = Load::log_in(options, driver, clock)?;
+    load.recorder.trace = trace;
     if !options.idle_logins.is_empty() {
         load.idle = Some(IdleSessions::enter(options)?);
     }
@@ -263,8 +286,7 @@ struct Held {
 }
 
 impl Load {
-    fn log_in(options: &LoadOptions, driver: AnyDriver) -> Result<Self, LoadError> {
-        let clock = Clock::start();
+    fn log_in(options: &LoadOptions, driver: AnyDriver, clock: Clock) -> Result<Self, LoadError> {
         let mut client = Client::new(driver, clock);
         let logins = &options.logins;
         let mut recorder =

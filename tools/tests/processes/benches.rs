@@ -52,3 +52,46 @@ fn restore_bench_runs() {
     assert!(report["records"].as_u64() >= Some(5_000), "{report}");
     assert!(report["start_ms"].as_u64() > Some(0), "{report}");
 }
+
+const SHORT: [&str; 4] = ["--duration", "200ms", "--rounds", "1"];
+
+#[test]
+fn feed_bench_counts_instructions() {
+    if Command::new("valgrind").arg("--version").output().is_err() {
+        return eprintln!("SKIP: valgrind is not installed");
+    }
+    let report = bench(&[&["feed", "instructions"][..], &SHORT].concat());
+    for feed in ["feed_off", "feed_on"] {
+        assert!(
+            report["windows"][0][feed][0].as_u64() > Some(1_000),
+            "{report}"
+        );
+    }
+}
+
+#[test]
+fn feed_bench_measures_the_publisher() {
+    let report = bench(&[&["feed", "rate"][..], &SHORT].concat());
+    assert!(
+        report["runs"][0]["publisher_per_cpu_s"].as_u64() > Some(0),
+        "{report}"
+    );
+}
+
+#[test]
+fn feed_bench_pairs_datagrams_with_acknowledgements() {
+    let report = bench(&[&["feed", "datagrams", "--rate", "200"][..], &SHORT].concat());
+    for placement in 0..3 {
+        assert_eq!(report["placements"][placement]["requests"], 40, "{report}");
+    }
+}
+
+/// The run is invalid unless the stalled subscriber was closed.
+#[test]
+fn feed_bench_stalls_a_subscriber_without_a_gap_for_the_others() {
+    let few = ["--subscribers", "5", "--backlog-max", "64KiB"];
+    let report = bench(&[&["feed", "websocket", "--duration", "2s"][..], &few].concat());
+    assert_eq!(report["verdict"], "ok", "{report}");
+    assert_eq!(report["level2"]["count"], 4 * 100, "{report}");
+    assert!(report["matches"]["count"].as_u64() > Some(0), "{report}");
+}

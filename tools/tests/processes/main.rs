@@ -27,6 +27,7 @@ mod drop_copy;
 mod emergency;
 mod event_log;
 mod feature;
+mod feed_replay;
 mod forwarding;
 mod full_disk;
 mod json_feed;

@@ -34,6 +34,11 @@ const PARTS: &[Step] = &[
         about: "the soak test and the crash loops, for longer",
         run: soak,
     },
+    Step {
+        name: "feed",
+        about: "a whole recorded day through the feed, with datagram loss and a leader kill",
+        run: feed,
+    },
 ];
 
 pub fn parts() -> Vec<Step> {
@@ -66,5 +71,14 @@ fn soak(sh: &Shell) -> Result<()> {
     )
     .env("LOCKSTEP_SOAK_SECONDS", "300")
     .env("LOCKSTEP_CYCLES", "100");
+    Transcript::of(command)?.check_tests(&expected_skips(sh)?)
+}
+
+fn feed(sh: &Shell) -> Result<()> {
+    let command = cmd!(
+        sh,
+        "cargo test --profile sim --locked --test processes -- --show-output feed_replay::"
+    )
+    .env("LOCKSTEP_FEED_ROWS", "57515");
     Transcript::of(command)?.check_tests(&expected_skips(sh)?)
 }

@@ -6,6 +6,7 @@
 //! When a feature is reverted, the auditor reloads its state from an image, as a restarting node
 //! would. That exposes anything the feature left behind in the tables of running nodes.
 
+use crate::feed::Reference;
 use crate::invariant::{Invariant, Violation};
 use crate::lifetimes::Lifetimes;
 use crate::machine::Recovery;
@@ -209,14 +210,17 @@ pub struct Auditor {
     /// The messages that were in `unproven` when a timeline started, since the last
     /// [`Auditor::take_fork_tail`].
     fork_tail: Vec<StreamMessage>,
+    pub feed: Reference,
     pub compared_messages: u64,
     pub compared_states: u64,
 }
 
 impl Default for Auditor {
     fn default() -> Self {
+        let machine = StateMachine::new(Capacity::default());
         Self {
-            replayer: Replayer::new(StateMachine::new(Capacity::default())),
+            feed: Reference::new(&machine),
+            replayer: Replayer::new(machine),
             digests: Vec::new(),
             tail: LogTail::EMPTY,
             streams: Streams::default(),
@@ -300,8 +304,8 @@ impl Auditor {
             }
             self.tail = LogTail::after(&batch.header, batch.position);
             let (timeline, known) = (self.day().timeline, self.streams.new.len());
-            self.replayer
-                .apply(&batch, &mut self.streams)
+            self.feed
+                .apply(&mut self.replayer, &batch, &mut self.streams)
                 .map_err(|fatal| {
                     let invariant = match fatal.code {
                         ExitCode::Diverged => Invariant::Replay,
@@ -311,7 +315,9 @@ impl Auditor {
                 })?;
             let committed = batch.header.commit_index;
             self.unproven.retain(|(index, _)| *index > committed);
-            if self.day().timeline != timeline {
+            let is_fork = self.day().timeline != timeline;
+            (self.feed).check_batch(&self.replayer.machine, &batch.header, is_fork)?;
+            if is_fork {
                 let tail = self.unproven.drain(..).map(|(_, message)| message);
                 self.fork_tail.extend(tail);
             }

@@ -295,7 +295,7 @@ fn report(total: &Summary, begun: (Instant, Option<Duration>)) -> String {
     format!(
         "simulated {simulated:.0} s in {:.1} s, {seconds:.1} s of CPU time: {:.0} s a minute on one core\n\
          {:.1} requests a simulated second, a start each {:.0} s\n\
-         compared: {} messages, {} states; {} records, {} admin commands, {} events, {} steps\n\
+         compared: {} messages, {} states, {} feed messages; {} records, {} admin commands, {} events, {} steps\n\
          faults fired: {}\n",
         elapsed.as_secs_f64(),
         simulated * 60.0 / seconds,
@@ -303,6 +303,7 @@ fn report(total: &Summary, begun: (Instant, Option<Duration>)) -> String {
         simulated / total.starts.max(1) as f64,
         total.messages,
         total.states,
+        total.feed_messages,
         total.records,
         total.commands,
         total.events,

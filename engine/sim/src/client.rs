@@ -6,16 +6,16 @@ use crate::random::Random;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_client::request::{
-    LimitOrder, REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, encode_enter,
-    encode_replace, symbol,
+    REQUEST_LENGTH_MAX, TimeInForce, encode_account_query, encode_cancel, encode_replace, symbol,
 };
 use lockstep_client::{
     Change, Client, Listener, OrderId, Phase, SessionEnd, TimeSource, Trader, TraderError,
     TraderLimits,
 };
 use lockstep_net::{Limits, MemoryDriver, MemoryNetwork};
-use lockstep_record::{Price, SessionName, Side, StreamNumber};
-use lockstep_wire::ouch::Outbound;
+use lockstep_record::{Price, SessionName, StreamNumber};
+use lockstep_wire::ouch::inbound::EnterOrder;
+use lockstep_wire::ouch::{AppendageBuffer, OptionTag, Outbound};
 use lockstep_wire::soup::Login;
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// Clients use the network's time.
 #[derive(Clone, Debug)]
-pub struct NetworkClock(MemoryNetwork);
+pub struct NetworkClock(pub MemoryNetwork);
 
 impl TimeSource for NetworkClock {
     fn now_ns(&self) -> u64 {
@@ -50,11 +50,11 @@ const TRADER_LIMITS: TraderLimits = TraderLimits {
     messages_max: 1 << 22,
     requests_max: 256,
 };
-/// The position of ClOrdID in an Enter Order message, and the value that aborts a node
-/// (`lockstep_pipeline::poison::mark`).
-const CLIENT_ORDER_ID: std::ops::Range<usize> = 31..45;
+/// An Enter Order message with the option MaxFloor.
+const ORDER_LENGTH_MAX: usize = REQUEST_LENGTH_MAX + 6;
 /// A client cancels a GTC order after it has entered this many later ones, which takes several days.
 const GTC_ORDERS_MAX: usize = 30;
+/// The ClOrdID that aborts a node (`lockstep_pipeline::poison::mark`).
 const POISON: &[u8; 14] = b"poison-planted";
 /// Requests whichever trading session is current.
 const NO_DAY: [u8; 10] = lockstep_client::CURRENT_SESSION;
@@ -472,7 +472,7 @@ impl SimClient {
         if !self.is_ready() || self.trader.outbox().len() > 200 {
             return;
         }
-        let mut message = [0; REQUEST_LENGTH_MAX];
+        let mut message = [0; ORDER_LENGTH_MAX];
         let surplus = self
             .gtc_orders
             .as_mut()
@@ -539,38 +539,41 @@ impl SimClient {
     }
 
     fn enter(&mut self, message: &mut [u8], trace: &Trace) -> usize {
-        let side = if self.random.happens(50) {
-            Side::Buy
-        } else {
-            Side::Sell
-        };
-        let name: &&str = self.random.pick(&venue::SYMBOLS);
-        let Some(symbol) = symbol(name) else {
-            unreachable!("a constant");
-        };
-        let mut order = LimitOrder {
-            user_ref: self.trader.next_user_ref(),
-            side,
-            quantity: 100 * (1 + self.random.below(9) as u32),
-            symbol,
-            price: self.price(),
-            time_in_force: TimeInForce::ioc_if(self.random.happens(15)),
-        };
-        trace.note(format_args!(
-            "session {} enters {}",
-            self.session, order.user_ref
-        ));
+        let user_ref = self.trader.next_user_ref();
+        trace.note(format_args!("session {} enters {user_ref}", self.session));
+        let mut time_in_force = TimeInForce::ioc_if(self.random.happens(15));
         if let Some(orders) = &mut self.gtc_orders
             && self.random.happens(15)
         {
-            order.time_in_force = TimeInForce::Gtc;
-            orders.push_back(order.user_ref);
+            time_in_force = TimeInForce::Gtc;
+            orders.push_back(user_ref);
         }
-        let length = encode_enter(&order, message);
-        if std::mem::take(&mut self.is_poisonous) {
-            message[CLIENT_ORDER_ID].copy_from_slice(POISON);
+        let (mut display, mut options) = (b'Y', AppendageBuffer::new());
+        match self.random.below(20) {
+            0 => display = b'N',
+            1..=3 if time_in_force != TimeInForce::Ioc => {
+                let max_floor = *self.random.pick(&[100u32, 200]);
+                let pushed = options.push(OptionTag::MAX_FLOOR, max_floor);
+                pushed.expect("one option fits");
+            }
+            _ => {}
         }
-        length
+        let name: &&str = self.random.pick(&venue::SYMBOLS);
+        let is_poisonous = std::mem::take(&mut self.is_poisonous);
+        let order = EnterOrder {
+            user_ref_num: user_ref,
+            side: *self.random.pick(b"BS"),
+            quantity: 100 * (1 + self.random.below(9) as u32),
+            symbol: symbol(name).expect("a constant"),
+            price: self.price(),
+            time_in_force: time_in_force as u8,
+            display,
+            capacity: b'P',
+            intermarket_sweep: b'N',
+            cross_type: b'N',
+            client_order_id: if is_poisonous { *POISON } else { [b' '; 14] },
+        };
+        order.encode(options.appendage(), message)
     }
 
     fn send(&mut self, message: &[u8], now_ns: u64) {

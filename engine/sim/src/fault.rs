@@ -42,6 +42,12 @@ pub enum FaultKind {
     RollPartition,
     RollOutage,
     RollStateSync,
+    DatagramLoss,
+    DatagramDuplication,
+    DatagramReordering,
+    Subscribers,
+    DamagedFeed,
+    Isolation,
 }
 
 impl FaultKind {
@@ -81,6 +87,21 @@ impl FaultKind {
         Self::RollPartition,
         Self::RollOutage,
         Self::RollStateSync,
+        Self::DatagramLoss,
+        Self::DatagramDuplication,
+        Self::DatagramReordering,
+        Self::Subscribers,
+        Self::DamagedFeed,
+        Self::Isolation,
+    ];
+
+    /// The faults that any run with the feed may have, whatever its scenario.
+    pub const FEED: &[Self] = &[
+        DatagramLoss,
+        DatagramDuplication,
+        DatagramReordering,
+        Subscribers,
+        DamagedFeed,
     ];
 
     pub fn name(self) -> &'static str {
@@ -120,6 +141,12 @@ impl FaultKind {
             Self::RollPartition => "roll-partition",
             Self::RollOutage => "roll-outage",
             Self::RollStateSync => "roll-state-sync",
+            Self::DatagramLoss => "datagram-loss",
+            Self::DatagramDuplication => "datagram-duplication",
+            Self::DatagramReordering => "datagram-reordering",
+            Self::Subscribers => "subscribers",
+            Self::DamagedFeed => "damaged-feed",
+            Self::Isolation => "isolation",
         }
     }
 
@@ -175,6 +202,18 @@ impl FaultKind {
             Self::RollOutage => {
                 "all nodes are killed at a step of a day roll, and stay down for days"
             }
+            Self::DatagramLoss => {
+                "multicast datagrams, retransmissions and their requests are lost"
+            }
+            Self::DatagramDuplication => "they arrive twice",
+            Self::DatagramReordering => "they overtake each other",
+            Self::Subscribers => {
+                "subscribers of the feed restart, join late, and lose their path to a node"
+            }
+            Self::DamagedFeed => "files of the feed store are silently corrupted or deleted",
+            Self::Isolation => {
+                "a node is cut off from its peers for seconds, but not from subscribers"
+            }
             Self::RollStateSync => {
                 "a spare host copies the leader's state from a step of a day roll on"
             }
@@ -225,6 +264,11 @@ impl FaultKind {
             Self::Moves => 9,
             Self::Names => 5,
             Self::ClientInterface => 12,
+            Self::DatagramLoss => 3,
+            Self::DatagramDuplication | Self::DatagramReordering => 5,
+            Self::Subscribers => 2,
+            Self::DamagedFeed => 11,
+            Self::Isolation => 15,
             Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
             Self::StaleFile | Self::RollOutage | Self::RollStateSync => return None,
             Self::RollCrash | Self::RollPowerLoss | Self::RollPartition => return None,

@@ -8,6 +8,7 @@ pub enum Invariant {
     TotalOrder,
     Durability,
     Streams,
+    Feed,
     Replay,
     Consistency,
     Definition,
@@ -23,6 +24,7 @@ impl Invariant {
         Self::TotalOrder,
         Self::Durability,
         Self::Streams,
+        Self::Feed,
         Self::Replay,
         Self::Consistency,
         Self::Definition,
@@ -39,6 +41,7 @@ impl Invariant {
             Self::TotalOrder => "total-order",
             Self::Durability => "durability",
             Self::Streams => "streams",
+            Self::Feed => "feed",
             Self::Replay => "replay",
             Self::Consistency => "consistency",
             Self::Definition => "definition",
@@ -55,6 +58,9 @@ impl Invariant {
             Self::TotalOrder => "records have one total order, which never changes",
             Self::Durability => "nothing that was acknowledged is lost or executed twice",
             Self::Streams => "each session's stream has no gap and never changes",
+            Self::Feed => {
+                "market data and drop copy are what the log yields, on every node and for every subscriber"
+            }
             Self::Replay => "the node's state is what an independent replay of the log gives",
             Self::Consistency => "books, sessions and the totals between them agree",
             Self::Definition => "once the venue is seeded, only operators change its definition",

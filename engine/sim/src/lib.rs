@@ -10,6 +10,7 @@
 //! | `world` | the clock, the steps, fault injection, and the fault-free end of a run |
 //! | `machine`, `client`, `operator` | a host with its disk and node; a trading client; random admin commands |
 //! | `auditor`, `forks`, `log_observer` | the checkers |
+//! | `feed` | subscribers, the feed that follows from the log, and their comparison |
 //! | `invariant`, `trace` | what must hold; the events of a run |
 //! | `journals` | a separate simulation of three journals without a venue |
 #![forbid(unsafe_code)]
@@ -19,6 +20,7 @@ mod auditor;
 pub mod cli;
 mod client;
 mod fault;
+mod feed;
 mod forks;
 mod invariant;
 mod journals;

@@ -23,7 +23,7 @@ use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::addresses::NodeAddress;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_record::Term;
-use lockstep_runtime::counters::Counters;
+use lockstep_runtime::counters::{CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::{Platform, SimulatedHost, SimulatedMachine};
 use std::any::Any;
@@ -85,6 +85,8 @@ pub struct Machine {
     pub binary: Installed,
     /// `None` while the node is down.
     pub node: Option<SteppedNode<FaultyStorage>>,
+    /// Those of the last node that was started.
+    counters: Option<Counters>,
     /// Whether a start may meet damage. Otherwise that is an exit, which the run must explain.
     pub may_repair: bool,
     /// Runs instead of the node after its recovery has failed.
@@ -188,6 +190,7 @@ impl Machine {
             disk: FaultyStorage::with_plan(storage, plan.clone()),
             binary: Installed::default(),
             node: None,
+            counters: None,
             may_repair: false,
             repairing: None,
             log: None,
@@ -380,10 +383,37 @@ impl Machine {
         let node = SteppedNode::new(pipeline)?;
         self.busy_until_ns = vec![0; node.agents.len() + node.workers.len()];
         self.idle_cycles = vec![0; node.agents.len()];
-        self.node = Some(node);
+        (self.node, self.counters) = (Some(node), Some(counters));
         self.log = self.config.cluster.is_enabled().then_some(log);
         (self.preempted, self.awaits_leadership) = (None, false);
         Ok(Some(recovery))
+    }
+
+    /// A counter of the running node.
+    pub fn count_of(&self, id: CounterId) -> u64 {
+        let counters = self.counters.as_ref().filter(|_| self.node.is_some());
+        counters.map_or(0, |counters| counters.counter(id).get())
+    }
+
+    /// The last batch that the node's publisher has applied, and its checksum after that. `None` without a publisher.
+    pub fn feed_position(&self) -> Option<(u64, u64)> {
+        let status = &self.node.as_ref()?.status;
+        let view = status.feed.view(self.config.feed.as_ref()?, 0, 0)?;
+        let checksum = u64::from_str_radix(&view.checksum, 16).expect("a hexadecimal number");
+        Some((view.index, checksum))
+    }
+
+    /// Runs only the publisher, until it is idle.
+    pub fn run_publisher(&mut self) -> Result<(), Fatal> {
+        let Some(node) = &mut self.node else {
+            return Ok(());
+        };
+        for agent in &mut node.agents {
+            while agent.name() == AgentName::Publisher
+                && agent.do_work(self.platform.now(), &node.stop)? > 0
+            {}
+        }
+        Ok(())
     }
 
     pub fn is_repairing(&self) -> bool {
@@ -632,7 +662,7 @@ mod tests {
     /// violated no invariant.
     #[test]
     fn only_the_injected_panic_counts_as_a_poison_record() {
-        let config = venue::config(AcknowledgementPolicy::Durable);
+        let config = venue::config(AcknowledgementPolicy::Durable, false);
         let (network, random) = (MemoryNetwork::new(1), Random::new(1, "machine"));
         let machine = Machine::new(1, config, &network, FaultPlan::default(), random).unwrap();
         let record = skip_record(1, "any record");

@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 /// The version of the simulator. Raise it with every change after which an old seed gives a
 /// different run.
-pub const VERSION: u32 = 14;
+pub const VERSION: u32 = 15;
 
 /// Everything on which a run depends.
 #[derive(Clone, Debug)]
@@ -87,6 +87,8 @@ pub struct Summary {
     pub records: u64,
     /// Messages that clients received and that the auditor found in the log.
     pub messages: u64,
+    /// Feed messages that nodes multicast or subscribers received, all compared with the log.
+    pub feed_messages: u64,
     /// How often the node's state was the same as in the auditor's replay.
     pub states: u64,
     pub commands: u64,
@@ -112,6 +114,7 @@ impl Summary {
         self.requests += other.requests;
         self.records += other.records;
         self.messages += other.messages;
+        self.feed_messages += other.feed_messages;
         self.states += other.states;
         self.commands += other.commands;
         self.deduplicated += other.deduplicated;

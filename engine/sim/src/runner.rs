@@ -49,6 +49,7 @@ fn summary(world: &World) -> Summary {
         requests: world.clients.iter().map(|client| client.requests).sum(),
         records: world.auditor.records(),
         messages: world.auditor.compared_messages,
+        feed_messages: world.feed_messages(),
         states: world.auditor.compared_states,
         commands: world.operator.completed,
         deduplicated: world.operator.deduplicated,

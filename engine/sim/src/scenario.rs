@@ -29,6 +29,8 @@ pub struct Scenario {
     pub is_journals_only: bool,
     /// If above 0, the venue never closes, and a run lasts at least this many days.
     pub days_min: u32,
+    /// The nodes publish the feed if the seed is a multiple of this; `None` = never.
+    pub feed_every: Option<u64>,
 }
 
 const PLAIN: Scenario = Scenario {
@@ -43,6 +45,7 @@ const PLAIN: Scenario = Scenario {
     standbys: 0,
     is_journals_only: false,
     days_min: 0,
+    feed_every: Some(4),
 };
 
 use FaultKind::*;
@@ -133,6 +136,7 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "trading and a kill each 100 s: measures the simulator's speed",
         faults: &[Kill],
         kill_interval: Some(Duration::from_secs(100)),
+        feed_every: None,
         ..PLAIN
     },
     Scenario {
@@ -259,6 +263,54 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "feed",
+        about: "three nodes publish market data and drop copy, with a random subset of the faults of nodes, disks, links and datagrams",
+        faults: &[
+            Kill,
+            PowerCut,
+            Stop,
+            Disk,
+            SlowDisk,
+            FullDisk,
+            Clock,
+            Network,
+            Clients,
+            Operator,
+            Days,
+            Transfers,
+            DatagramLoss,
+            DatagramDuplication,
+            DatagramReordering,
+            Subscribers,
+            DamagedFeed,
+            Isolation,
+        ],
+        is_mixed: true,
+        nodes: 3,
+        feed_every: Some(1),
+        ..PLAIN
+    },
+    Scenario {
+        name: "feed-sites",
+        about: "subscribers follow two sites through switchovers and forced promotions that lose published messages",
+        faults: &[
+            Kill,
+            PowerCut,
+            Clients,
+            Operator,
+            Sites,
+            DatagramLoss,
+            DatagramDuplication,
+            DatagramReordering,
+            Subscribers,
+        ],
+        essential: &[Sites, DatagramLoss],
+        nodes: 5,
+        standbys: 2,
+        feed_every: Some(1),
+        ..PLAIN
+    },
+    Scenario {
         name: "journals",
         about: "three journals without a venue: log tails are truncated and replaced, and replicas crash at any moment",
         faults: &[Kill, PowerCut, Stop],
@@ -276,6 +328,20 @@ impl Scenario {
             (!self.is_mixed || is_drawn) && !without.contains(kind)
         };
         self.faults.iter().copied().filter(is_enabled).collect()
+    }
+
+    pub fn has_feed(&self, seed: u64) -> bool {
+        self.feed_every
+            .is_some_and(|every| seed.is_multiple_of(every))
+    }
+
+    /// The further faults of a run with the feed: a random subset of those that the scenario does not list.
+    pub fn choose_for_feed(&self, seed: u64, without: &[FaultKind]) -> Vec<FaultKind> {
+        let is_enabled = |kind: &FaultKind| {
+            let is_drawn = self.has_feed(seed) && Random::new(seed, kind.name()).happens(50);
+            is_drawn && !self.faults.contains(kind) && !without.contains(kind)
+        };
+        FaultKind::FEED.iter().copied().filter(is_enabled).collect()
     }
 
     pub fn named(name: &str) -> Option<&'static Self> {

@@ -2,11 +2,11 @@
 
 use lockstep_api::config::{
     AcknowledgementPolicy, CloseAt, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening,
-    TimeOfDay,
+    FeedConfig, TimeOfDay,
 };
 use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 /// 2026-12-17, 10:00 UTC.
 pub const BEGIN_NS: u64 = 1_797_501_600_000_000_000;
@@ -18,6 +18,10 @@ pub const LATE_NS: u64 = BEGIN_NS + (14 * 3_600 - 30) * 1_000_000_000;
 pub const STATE_BYTES_MAX: u64 = 5 << 18;
 
 pub const CLIENTS: u32 = 4;
+/// The drop copy sessions of a venue with the feed: one for the venue, and one for a firm.
+pub const DROP_COPIES: [u32; 2] = [CLIENTS + 1, CLIENTS + 2];
+pub const FEED_PORT: u16 = 9100;
+pub const DROP_COPY_PORT: u16 = 9101;
 pub const SYMBOLS: [&str; 2] = ["AAAA", "BBBB"];
 pub const PASSWORD: &str = "secret";
 /// The hash of [`PASSWORD`], with the lowest possible cost.
@@ -79,6 +83,26 @@ fn address(number: u8, port: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], port))
 }
 
+/// The multicast group of host `number`.
+pub fn feed_group(number: u8) -> SocketAddrV4 {
+    SocketAddrV4::new(Ipv4Addr::new(239, 1, 1, number), 9110)
+}
+
+/// Makes host `number` publish the feed on this address, if the venue has a feed.
+pub fn bind_feed(config: &mut Config, number: u8, host: IpAddr) {
+    let (Some(feed), IpAddr::V4(interface)) = (&mut config.feed, host) else {
+        return;
+    };
+    *feed = FeedConfig {
+        retransmit_networks: vec!["10.2.0.0/16".parse().expect("a constant")],
+        multicast: Some(feed_group(number)),
+        multicast_interface: Some(interface),
+        drop_copy_listen: Some(SocketAddr::new(host, DROP_COPY_PORT)),
+        connections_max: 24,
+        ..FeedConfig::new(SocketAddr::new(host, FEED_PORT))
+    };
+}
+
 /// The node with this number, on host `host`.
 pub fn member(node: u64, host: u8) -> ClusterNode {
     ClusterNode {
@@ -91,6 +115,7 @@ pub fn member(node: u64, host: u8) -> ClusterNode {
 /// The configuration of host `number`, if the venue has this number of nodes.
 pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Config) -> Config {
     let mut config = config.clone();
+    bind_feed(&mut config, number, address(number, 0).ip());
     if nodes == 1 {
         return config;
     }
@@ -111,7 +136,7 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Co
 }
 
 /// The configuration of a venue with one node, in the form that an operator writes.
-pub fn config(policy: AcknowledgementPolicy) -> Config {
+pub fn config(policy: AcknowledgementPolicy, has_feed: bool) -> Config {
     let policy = match policy {
         AcknowledgementPolicy::Local => "local",
         // `replicated` needs a cluster: see `on_host`.
@@ -136,6 +161,17 @@ pub fn config(policy: AcknowledgementPolicy) -> Config {
              password_argon2id = \"{PASSWORD_HASH}\"\n",
             session == 1
         );
+    }
+    if has_feed {
+        for (session, scope) in DROP_COPIES.into_iter().zip(["venue", "firms"]) {
+            text += &format!(
+                "[[session]]\nid = {session}\nuser = \"{}\"\nfirm = \"ACME\"\ndrop_copy = \"{scope}\"\n\
+                 password_argon2id = \"{PASSWORD_HASH}\"\n",
+                user(session)
+            );
+        }
+        // `bind_feed` completes it.
+        text += &format!("[feed]\nlisten = \"10.0.0.1:{FEED_PORT}\"\n");
     }
     for (id, symbol) in (1..).zip(SYMBOLS) {
         text += &format!("[[instrument]]\nid = {id}\nsymbol = \"{symbol}\"\n");

@@ -7,6 +7,7 @@ mod addresses;
 mod cluster;
 mod commands;
 pub mod faults;
+mod feed;
 mod finish;
 mod links;
 mod poison;
@@ -89,6 +90,8 @@ pub struct World {
     cluster_operator: Option<commands::ClusterOperator>,
     /// `None` if the venue has opening hours.
     rolls: Option<rolls::Rolls>,
+    /// `None` if the nodes publish no feed.
+    feed: Option<feed::FeedWorld>,
 }
 
 impl World {
@@ -100,7 +103,11 @@ impl World {
     ) -> std::io::Result<Self> {
         let mut random = Random::new(seed, "world");
         let network = MemoryNetwork::new(random.next());
-        let chosen = scenario.choose(seed, without);
+        let chosen = [
+            scenario.choose(seed, without),
+            scenario.choose_for_feed(seed, without),
+        ]
+        .concat();
         let names: Vec<_> = chosen.iter().map(|kind| kind.name()).collect();
         trace.note(format_args!("faults: {}", names.join(", ")));
         // In a cluster, `replicated` is safe if no host loses power.
@@ -115,7 +122,7 @@ impl World {
             scenario.policy
         };
         let has_power = policy != AcknowledgementPolicy::Durable;
-        let mut config = venue::config(scenario.policy);
+        let mut config = venue::config(scenario.policy, scenario.has_feed(seed));
         // With the usual limit, hardly any batch is full.
         if seed.is_multiple_of(7) {
             config.journal.batch_records_max = 16;
@@ -172,6 +179,9 @@ impl World {
             commands::ClusterOperator::new(random, &chosen, machines.len())
         });
         let mut world = Self {
+            feed: scenario
+                .has_feed(seed)
+                .then(|| feed::FeedWorld::new(&network, &machines, &chosen)),
             now_ns: 0,
             start_ns: vec![0; machines.len()],
             is_stopping: vec![false; machines.len()],
@@ -272,6 +282,7 @@ impl World {
             self.manage_sites()?;
         }
         work += self.step_clients()?;
+        work += self.step_feed()?;
         let nodes = self.machines.iter().filter_map(|m| m.node.as_ref());
         self.operator
             .poll(nodes.map(|node| &node.commands), &self.trace);
@@ -312,6 +323,8 @@ impl World {
         let moments = clients.chain(starts).chain(faults).chain(network);
         let roll = self.rolls.as_ref().map(|it| it.next_ns(self.begin_ns));
         let moments = moments.chain([self.request_ns, self.audit_ns]).chain(roll);
+        let subscriber = (self.feed.as_ref()).and_then(|it| it.deadline_ns(self.now_ns));
+        let moments = moments.chain(subscriber);
         // An overdue event is waiting for something else.
         let next_ns = moments.filter(|at| *at > self.now_ns).min();
         let idle = self.machines.iter().filter_map(Machine::idle_ns).min();
@@ -393,6 +406,7 @@ impl World {
                     // What clients have received beyond this log is only checked for forks.
                     self.lost_after = Some(recovery.index);
                     self.meanings.check(&mut self.auditor)?;
+                    self.collect_logged_facts();
                     self.auditor = Auditor::default();
                 } else {
                     self.compare_clients(&recovery)?;
@@ -615,7 +629,7 @@ impl World {
                 auditor.compare_running(applied)?;
             }
         }
-        Ok(())
+        self.audit_feed()
     }
 
     fn make_requests(&mut self) {

@@ -42,8 +42,10 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("upgrades", 4, Part::Cluster, 200),
     ("addresses", 2, Part::Cluster, 120),
     ("bit-rot", 2, Part::Cluster, 120),
+    ("feed", 4, Part::Cluster, 150),
     ("sites", 8, Part::Sites, 400),
     ("poison-sites", 2, Part::Sites, 200),
+    ("feed-sites", 2, Part::Sites, 100),
     // From 400 seeds on, the simulator requires every aimed fault at every step.
     ("membership", 8, Part::Membership, 400),
 ];

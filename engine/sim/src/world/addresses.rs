@@ -72,6 +72,7 @@ impl World {
         self.machines[at].host = new;
         let moved = self.machines[at].configure(|config| {
             config.network.listen = SocketAddr::new(new, 7000);
+            crate::venue::bind_feed(config, at as u8 + 1, new);
             let (node, nodes) = (config.cluster.node, &mut config.cluster.nodes);
             for own in nodes.iter_mut().filter(|entry| entry.node == node) {
                 let address = |port| format!("{host}:{port}").parse().expect("a valid address");
@@ -79,6 +80,7 @@ impl World {
             }
         });
         self.configure_hosts();
+        self.redirect_subscribers();
         let own_files = |e| {
             Violation::new(
                 Invariant::ExpectedExit,

@@ -8,7 +8,7 @@ use crate::operator::Operator;
 use crate::random::Random;
 use crate::scenario::Scenario;
 use lockstep_api::admin::protocol::{ApplyDefinition, Command, OpenDay, TransferLeadership};
-use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_api::config::{FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, MemoryStorage};
 use lockstep_net::Link;
 use std::time::Duration;
@@ -91,6 +91,7 @@ pub fn disk_plan(seed: u64, chosen: &[FaultKind], has_power: bool) -> FaultPlan 
             // Much more often than in the journal: nothing is lost, because these files are rebuilt
             // from the log.
             FaultKind::DamagedStreams => add(&lying(1_000), STREAM_DIRECTORY),
+            FaultKind::DamagedFeed => add(&lying(200), FEED_DIRECTORY),
             _ => {}
         }
     }
@@ -119,6 +120,7 @@ pub fn count_disk_faults(world: &World) {
             {
                 FaultKind::LyingDisk
             }
+            _ if hit.path.starts_with(FEED_DIRECTORY) => FaultKind::DamagedFeed,
             Fault::Flip | Fault::Misdirect | Fault::Lost => FaultKind::DamagedStreams,
         });
     }
@@ -251,6 +253,14 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
         FaultKind::Moves => world.move_node(at, random)?,
         FaultKind::Names => world.fail_name_server(at, random),
         FaultKind::ClientInterface => world.fail_client_interface(random),
+        FaultKind::DatagramLoss
+        | FaultKind::DatagramDuplication
+        | FaultKind::DatagramReordering => world.change_datagram_rate(kind, random),
+        FaultKind::Subscribers => world.disturb_subscriber(at, random),
+        FaultKind::DamagedFeed => {
+            world.damage_feed(at, random);
+        }
+        FaultKind::Isolation => world.isolate(at, random),
         FaultKind::Preemption => preempt_order_entry(world),
         FaultKind::Transfers => {
             let command = Command::TransferLeadership(TransferLeadership::default());
@@ -415,6 +425,7 @@ pub fn end(world: &mut World) {
     world.faults.clear();
     world.network.intercept(|_, _, _| ());
     world.end_address_faults();
+    world.end_feed_faults();
     world.end_of_sites();
     world.end_cluster_commands();
     world.network.heal_all();

@@ -35,6 +35,10 @@ impl World {
         self.step_until(until_ns, "every request has a response", |world| {
             world.clients.iter().all(has_no_pending)
         })?;
+        let feed_began_ns = self.now_ns;
+        self.converge_feed()?;
+        // The feed has its own deadline.
+        let until_ns = until_ns + (self.now_ns - feed_began_ns);
         if self.is_cluster() {
             let what = "all nodes and clients have the whole log";
             self.step_until(until_ns, what, Self::has_settled)?;
@@ -112,6 +116,7 @@ impl World {
     /// Checks that the log has every message that a client received, and that each client's open
     /// orders match the state.
     fn compare_final_state(&mut self) -> Result<(), Violation> {
+        self.check_feed()?;
         self.auditor.check_all_received("the final log")?;
         self.check_rolls()?;
         for client in &self.clients {

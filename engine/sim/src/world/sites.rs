@@ -541,6 +541,7 @@ impl World {
             "host {at} is promoted; the old cluster had committed batch {}",
             self.auditor.index()
         ));
+        self.collect_logged_facts();
         let before = std::mem::take(&mut self.auditor);
         self.sites.before = Some((before, false));
         self.sites.history += 1;

@@ -8,6 +8,7 @@ use crate::fault::FaultKind;
 use crate::invariant::{Invariant, Violation};
 use crate::machine::{Machine, SEGMENT_BYTES};
 use crate::random::Random;
+use crate::world::feed::compare_checksum;
 use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::state_sync::{StateSyncReceiver, StateSyncSender};
@@ -105,6 +106,16 @@ impl World {
         }
         self.auditor
             .compare_cluster_node(spare.disk.inner(), &recovery)?;
+        spare.run_publisher().map_err(failed)?;
+        if let Some(position) = spare.feed_position() {
+            if position.0 != recovery.index {
+                return Err(failed(format!(
+                    "the publisher stops at batch {}",
+                    position.0
+                )));
+            }
+            compare_checksum(position, &self.auditor, "the spare host")?;
+        }
         self.trace.count_fault(FaultKind::RollStateSync);
         Ok(None)
     }

@@ -14,7 +14,7 @@ use lockstep_storage::replay::Replayer;
 use std::collections::BTreeMap;
 
 /// Locate, side, reference, price and quantity.
-type Row = (u16, Side, u64, i64, u32);
+type Row = (u32, Side, u64, i64, u32);
 
 const SIDES: [Side; 2] = [Side::Buy, Side::Sell];
 
@@ -23,7 +23,15 @@ pub(super) fn book_rows(book: &Book) -> Vec<Row> {
     let sides = (book.instruments()).flat_map(|it| SIDES.map(|side| it.orders(side)));
     let orders = sides.flatten();
     orders
-        .map(|it| (it.locate, it.side, it.reference.0, it.price.0, it.quantity))
+        .map(|it| {
+            (
+                it.locate.into(),
+                it.side,
+                it.reference.0,
+                it.price.0,
+                it.quantity,
+            )
+        })
         .collect()
 }
 

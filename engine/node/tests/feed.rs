@@ -372,6 +372,19 @@ fn a_follower_whose_engine_lags_is_not_live() {
     assert_eq!(count(&stream(&mut cluster, follower).1, b'E'), 1);
 }
 
+/// Regression: the publisher relied on the last report of consensus for ever, and sent heartbeats for a stale book.
+#[test]
+fn a_node_whose_consensus_hangs_is_not_live() {
+    let mut cluster = Cluster::with(enable);
+    let follower = (cluster.await_leader() + 1) % 3;
+    await_published(&mut cluster, follower);
+    cluster.nodes[follower].hanging = Some(AgentName::Consensus);
+    cluster.run_for(1_100 * MS);
+    assert_eq!(cluster.nodes[follower].counter(CounterId::FeedLive), 0);
+    cluster.nodes[follower].hanging = None;
+    await_published(&mut cluster, follower);
+}
+
 #[test]
 fn a_forced_promotion_starts_a_new_session() {
     let mut venue = venue_with_feeds();

@@ -31,6 +31,7 @@ pub struct FeedStatus {
     index: AtomicU64,
     /// [`Self::leader_index`] plus 1; 0 = none.
     leader_index: AtomicU64,
+    leader_checked_ns: AtomicU64,
     is_outvoted: AtomicBool,
     addresses: OnceLock<(SocketAddr, Option<SocketAddr>)>,
     report: Mutex<FeedReport>,
@@ -48,15 +49,19 @@ impl FeedStatus {
         self.index.load(Ordering::Acquire)
     }
 
-    /// Only cluster consensus calls this.
-    pub fn set_leader_index(&self, index: Option<u64>) {
+    /// Only cluster consensus calls this, in each health check.
+    pub fn set_leader_index(&self, index: Option<u64>, now_ns: u64) {
         let stored = index.map_or(0, |index| index.saturating_add(1));
         self.leader_index.store(stored, Ordering::Relaxed);
+        self.leader_checked_ns.store(now_ns, Ordering::Release);
     }
 
-    /// Cluster only: the last batch that the leader is known to have applied. `None` without a working leader.
-    pub fn leader_index(&self) -> Option<u64> {
-        self.leader_index.load(Ordering::Relaxed).checked_sub(1)
+    /// Cluster only: the last batch that the leader is known to have applied, and when consensus last checked that, on the
+    /// monotonic clock. `None` without a working leader.
+    pub fn leader_index(&self) -> Option<(u64, u64)> {
+        let checked_ns = self.leader_checked_ns.load(Ordering::Acquire);
+        let index = self.leader_index.load(Ordering::Relaxed).checked_sub(1)?;
+        Some((index, checked_ns))
     }
 
     /// Only cluster consensus calls this. It holds until the process ends.

@@ -250,7 +250,7 @@ impl HealthMonitor {
         self.feed.check(&self.status.feed);
         self.status
             .feed
-            .set_leader_index(self.leader_index(log, applied));
+            .set_leader_index(self.leader_index(log, applied), now.monotonic_ns);
         let (published, durable) = log.positions();
         let is_start_stored = self.is_start_stored(now, log.raft.membership());
         if is_start_stored {

@@ -1,7 +1,7 @@
 //! Measures the publisher's lag as time, without comparing the clocks of two nodes.
 
 /// The feed is current if it has published what was committed this long ago.
-pub(super) const LAG_NS_MAX: u64 = 1_000_000_000;
+const LAG_NS_MAX: u64 = 1_000_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Lag {
@@ -12,16 +12,16 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    /// Takes the indices of the last published and the last committed batch.
-    pub fn update(&mut self, now_ns: u64, published: u64, committed: u64) {
+    /// Takes the indices of the last published batch, and of the last one that was committed at `known_ns`.
+    pub fn update(&mut self, known_ns: u64, published: u64, committed: u64) {
         if published >= committed {
-            (self.complete_ns, self.target) = (Some(now_ns), None);
+            (self.complete_ns, self.target) = (Some(known_ns), None);
             return;
         }
         if let Some((_, seen_ns)) = self.target.take_if(|(index, _)| published >= *index) {
             self.complete_ns = Some(seen_ns);
         }
-        self.target.get_or_insert((committed, now_ns));
+        self.target.get_or_insert((committed, known_ns));
     }
 
     /// The time until which the feed is current without further progress. `None` if it is not current.

@@ -114,15 +114,16 @@ impl<S: Storage> PublisherAgent<S> {
         self.parts.status.is_silent() || self.parts.status.feed.is_outvoted()
     }
 
-    /// The last batch that is known to be committed anywhere. `None` without a working leader.
-    fn committed_index(&self) -> Option<u64> {
+    /// The last batch that is known to be committed anywhere, and the time of that knowledge, which stops if consensus
+    /// hangs. `None` without a working leader, and while a single node starts.
+    fn committed(&self) -> Option<(u64, u64)> {
         let status = &self.parts.status;
-        let leader = if self.parts.is_clustered {
+        let (index, known_ns) = if self.parts.is_clustered {
             status.feed.leader_index()
         } else {
-            status.is_started().then_some(0)
-        };
-        Some(leader?.max(status.commit_index().0))
+            status.is_started().then_some((0, self.now_ns))
+        }?;
+        Some((index.max(status.commit_index().0), known_ns))
     }
 
     fn resume(&mut self) -> Result<usize, Fatal> {
@@ -137,7 +138,7 @@ impl<S: Storage> PublisherAgent<S> {
     }
 
     fn publish(&mut self) -> Result<usize, Fatal> {
-        let (now_ns, committed) = (self.now_ns, self.committed_index());
+        let (now_ns, committed) = (self.now_ns, self.committed());
         let Some(follower) = &mut self.follower else {
             return self.resume();
         };
@@ -161,8 +162,8 @@ impl<S: Storage> PublisherAgent<S> {
         let flushed = follower.flush();
         self.published_index = self.published_index.max(follower.index());
         flushed?;
-        if let Some(committed) = committed {
-            self.lag.update(now_ns, follower.index(), committed);
+        if let Some((committed, known_ns)) = committed {
+            self.lag.update(known_ns, follower.index(), committed);
         }
         if batches != 0 {
             self.parts.shared.wake_server();
@@ -213,7 +214,7 @@ impl<S: Storage> PublisherAgent<S> {
             FeedState::Suppressed
         } else if self.follower.is_none() && self.backoff.is_pending() {
             FeedState::Failed
-        } else if self.committed_index().is_none() {
+        } else if self.parts.is_clustered && self.committed().is_none() {
             FeedState::NoLeader
         } else if self.lag.current_until_ns(self.now_ns).is_none() {
             FeedState::CatchingUp

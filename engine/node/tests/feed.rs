@@ -237,6 +237,30 @@ fn a_stalled_publisher_does_not_slow_trading_and_catches_up_from_segments() {
     assert!(steps[0] == steps[1]);
 }
 
+/// Regression: filling the store used up the space that is reserved for cancels, and then the journal's.
+#[test]
+fn a_catch_up_leaves_the_last_disk_space_to_trading() {
+    const RESERVE: u64 = 64 << 20;
+    let mut cluster = single_node(|config| {
+        enable(config);
+        config.disk.cancel_only_bytes = Some(RESERVE);
+    });
+    let mut alice = log_in(&mut cluster, 0, "ALICE", (BLANK, 1));
+    cluster.nodes[0].hanging = Some(AgentName::Publisher);
+    flood(&mut cluster, &mut alice, 1..=ORDERS);
+    cluster.advance(2 * SECOND);
+    let space = cluster.nodes[0].disk.space().unwrap();
+    let used = space.size - space.free;
+    cluster.nodes[0].disk.set_size(used + 2 * RESERVE);
+    cluster.nodes[0].hanging = None;
+    cluster.run_for(20 * MS);
+    assert_eq!(view(&mut cluster, 0).state, FeedState::Failed);
+    flood(&mut cluster, &mut alice, ORDERS + 1..=ORDERS + 1);
+    cluster.nodes[0].disk.set_size(space.size);
+    cluster.advance(SECOND);
+    assert_eq!(count(&stream(&mut cluster, 0).1, b'A'), 1_000);
+}
+
 #[test]
 fn a_publisher_that_hangs_is_not_live_and_multicasts_no_old_messages() {
     let mut cluster = single_node(enable);

@@ -19,6 +19,7 @@ use lockstep_control::admin::BypassControl;
 use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
 use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext};
+use lockstep_control::disk_space::Levels;
 use lockstep_control::run::{Commands, OperatorParts, OperatorWorker, Skips};
 use lockstep_journal::storage::Storage;
 use lockstep_net::{Limits, Waker};
@@ -317,6 +318,7 @@ impl<'a> Builder<'a> {
             data,
             self.platform.boot_id().map_err(setup_fatal("boot id"))?,
         );
+        let levels = Levels::new(&self.config.disk, log.meta.segment_data_length);
         let publisher = PublisherParts {
             log: Log {
                 journal: log.storage.clone(),
@@ -328,6 +330,7 @@ impl<'a> Builder<'a> {
             status: Arc::clone(&self.status),
             platform: Arc::clone(&self.platform),
             is_clustered: self.config.cluster.is_enabled(),
+            catch_up_free_bytes_min: levels.cancel_only.saturating_mul(2),
         };
         let multicast = MulticastSocket::bind(config, &parts.network)?;
         self.add_agent(

@@ -178,6 +178,21 @@ impl<S: Storage> Follower<S> {
         outputs.store.flush().map_err(failure)
     }
 
+    /// A catch-up writes much faster than trading does, and would use up the space that is reserved for cancels.
+    pub fn check_free_space(&self, bytes_min: u64) -> Result<(), Fatal> {
+        let free = self.feed.output().store.free_bytes();
+        let Some(free) = free.filter(|free| *free < bytes_min) else {
+            return Ok(());
+        };
+        let what = format!(
+            "the feed store's disk has {} MiB free, and a catch-up must leave {} MiB for trading; free space \
+             (operations.md, \"Alarm: disk space\")",
+            free >> 20,
+            bytes_min >> 20
+        );
+        Err(Fatal::new(ExitCode::Io, what))
+    }
+
     /// Builds a snapshot of the state after the last batch.
     pub fn snapshot(&self, kind: SnapshotKind) -> Snapshot {
         let day = self.checkpoint().day;

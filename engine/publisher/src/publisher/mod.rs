@@ -50,6 +50,8 @@ pub struct PublisherParts<S: Storage> {
     pub status: Arc<Status>,
     pub platform: SharedPlatform,
     pub is_clustered: bool,
+    /// A catch-up fails if the store's disk has less free space.
+    pub catch_up_free_bytes_min: u64,
 }
 
 #[derive(Debug)]
@@ -143,9 +145,10 @@ impl<S: Storage> PublisherAgent<S> {
             return self.resume();
         };
         // The clock matters only during a catch-up, so a wrong one cannot mute a publisher that keeps up.
-        let before_ns = match self.lag.current_until_ns(now_ns) {
-            Some(_) => 0,
-            None => self
+        let is_catching_up = self.lag.current_until_ns(now_ns).is_none();
+        let before_ns = match is_catching_up {
+            false => 0,
+            true => self
                 .parts
                 .platform
                 .wall_ns()
@@ -162,6 +165,10 @@ impl<S: Storage> PublisherAgent<S> {
         let flushed = follower.flush();
         self.published_index = self.published_index.max(follower.index());
         flushed?;
+        if is_catching_up && batches != 0 && follower.index() < self.parts.status.applied_index().0
+        {
+            follower.check_free_space(self.parts.catch_up_free_bytes_min)?;
+        }
         if let Some((committed, known_ns)) = committed {
             self.lag.update(known_ns, follower.index(), committed);
         }

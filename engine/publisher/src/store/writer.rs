@@ -64,6 +64,11 @@ impl<S: Storage> StoreWriter<S> {
         }
     }
 
+    /// The free space of the store's disk. `None` if it cannot be read.
+    pub fn free_bytes(&self) -> Option<u64> {
+        Some(self.catalog.root.space().ok()?.free)
+    }
+
     #[inline]
     fn write(&mut self, write: impl FnOnce(&mut OpenDay<S>) -> Result<(), StoreError>) {
         if let State::Open(open) = &mut self.state

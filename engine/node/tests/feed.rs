@@ -16,7 +16,7 @@ use lockstep_net::{DatagramSocket, Endpoint};
 use lockstep_runtime::counters::CounterId;
 use lockstep_storage::drill::Drill;
 use lockstep_storage::snapshot::{open_newest, save};
-use lockstep_wire::mold::{PACKET_LENGTH_MAX, Packet};
+use lockstep_wire::mold::{PACKET_LENGTH_MAX, Packet, Request};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
@@ -508,6 +508,39 @@ fn a_feed_that_differs_is_reported_and_stops_if_it_is_outvoted() {
         );
         assert_eq!(view(&mut cluster, leader).state, FeedState::Live);
     }
+}
+
+/// Regression: a node whose feed had been outvoted still retransmitted its wrong messages.
+#[test]
+fn a_suppressed_node_retransmits_nothing() {
+    let mut cluster = single_node(|config| {
+        enable(config);
+        config.feed.as_mut().unwrap().retransmit_networks =
+            vec![CLIENTS.to_string().parse().unwrap()];
+    });
+    log_in(&mut cluster, 0, "ALICE", (BLANK, 1));
+    let request = Request {
+        session: stream(&mut cluster, 0).0,
+        number: 1,
+        count: 1,
+    };
+    let endpoint = Endpoint::Unicast((CLIENTS, 5000).into());
+    let receiver = Receiver(
+        cluster
+            .network
+            .bind_datagram(CLIENTS, endpoint, 1 << 16)
+            .unwrap(),
+    );
+    let responses = [false, true, false].map(|is_silent| {
+        cluster.nodes[0].status().unwrap().set_silent(is_silent);
+        cluster.run_for(5 * MS);
+        receiver
+            .0
+            .send_to(&request.encode(), address(&cluster.nodes[0]))
+            .unwrap();
+        receiver.after(&mut cluster, 20 * MS).messages.len()
+    });
+    assert_eq!(responses, [1, 0, 1]);
 }
 
 /// Consensus sets this flag on a fenced node, and on one whose state may have diverged.

@@ -237,6 +237,12 @@ impl<S: Storage> PublisherAgent<S> {
         if state != before && (is_live || before == FeedState::Live) && !self.is_stopping {
             tracing::info!(?state, "feed: the state has changed");
         }
+        if (state == FeedState::Suppressed) != (before == FeedState::Suppressed) {
+            // Its last messages may be wrong, and must not be retransmitted either.
+            self.parts
+                .store
+                .set_withheld(state == FeedState::Suppressed);
+        }
         let report = &mut self.report;
         report.state = state;
         report.expires_ns = self

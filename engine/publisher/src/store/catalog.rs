@@ -3,7 +3,7 @@
 use lockstep_feed::StreamId;
 use lockstep_journal::stream::{StreamDay, StreamMarks, StreamProgress};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// One day directory.
@@ -50,6 +50,7 @@ pub(super) struct Catalog<S> {
 pub(super) struct Shared<S> {
     /// `None` while the store is being resumed.
     catalog: Mutex<Option<Catalog<S>>>,
+    is_withheld: AtomicBool,
     version: AtomicU64,
     /// The first damaged file that a reader has found since the last resume.
     damage: Mutex<Option<(StreamDay, StreamId)>>,
@@ -59,6 +60,7 @@ impl<S: Clone> Shared<S> {
     pub fn new() -> Self {
         Self {
             catalog: Mutex::new(None),
+            is_withheld: AtomicBool::new(false),
             version: AtomicU64::new(0),
             damage: Mutex::new(None),
         }
@@ -70,7 +72,13 @@ impl<S: Clone> Shared<S> {
         self.version.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Changes with each [`Self::publish`].
+    pub fn set_withheld(&self, is_withheld: bool) {
+        let _current = lock(&self.catalog);
+        self.is_withheld.store(is_withheld, Ordering::Relaxed);
+        self.version.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Changes whenever [`Self::catalog`] does.
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::SeqCst)
     }
@@ -78,7 +86,8 @@ impl<S: Clone> Shared<S> {
     /// The catalog with its version.
     pub fn catalog(&self) -> (u64, Option<Catalog<S>>) {
         let current = lock(&self.catalog);
-        (self.version(), current.clone())
+        let is_withheld = self.is_withheld.load(Ordering::Relaxed);
+        (self.version(), current.clone().filter(|_| !is_withheld))
     }
 
     pub fn damage(&self) -> MutexGuard<'_, Option<(StreamDay, StreamId)>> {

@@ -65,6 +65,11 @@ impl<S: Storage> FeedStore<S> {
         }
     }
 
+    /// While the store is withheld, every read fails with [`ReadError::Unavailable`].
+    pub fn set_withheld(&self, is_withheld: bool) {
+        self.shared.set_withheld(is_withheld);
+    }
+
     /// Creates a reader, which remains valid across all later calls of [`Self::resume`].
     pub fn reader(&self) -> StoreReader<S> {
         StoreReader::new(Arc::clone(&self.shared))

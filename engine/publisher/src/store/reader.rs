@@ -54,7 +54,7 @@ impl<'a> Packets<'a> {
 /// Why messages cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ReadError {
-    /// The store is being resumed. This is temporary.
+    /// The store is being resumed, or is withheld.
     #[error("the feed is starting")]
     Unavailable,
     #[error("the session is unknown or no longer retained")]
@@ -108,7 +108,7 @@ impl<S: Storage> StoreReader<S> {
         }
     }
 
-    /// The newest session. `None` before the first one, and while the store is being resumed.
+    /// The newest session. `None` before the first one, and while the store is being resumed or is withheld.
     pub fn session(&mut self) -> Option<Session> {
         self.refresh();
         let catalog = self.catalog.as_ref()?;

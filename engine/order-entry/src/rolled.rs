@@ -10,7 +10,7 @@ use lockstep_record::SessionId;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_runtime::event_log::LoginRefusal;
 use lockstep_storage::streams::{StreamCursor, StreamDay, Unavailable};
-use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, encode_debug};
+use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, PermanentRefusal, encode_debug};
 use std::collections::VecDeque;
 
 /// Most chunks that are being read at a time.
@@ -172,18 +172,18 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 }
 
-/// Sends the Debug packet that names the first available message (docs/wire-protocol.md). Clients parse its text.
+/// Sends the Debug packet that names the first available message (docs/wire-protocol.md).
 pub(super) fn send_first_available(
     id: ConnectionId,
     session_name: &[u8; 10],
     first: u64,
     out: &mut impl Out,
 ) {
-    let name = session_name.trim_ascii().escape_ascii();
+    let refusal = PermanentRefusal::Trimmed {
+        session: *session_name,
+        first_available: first,
+    };
     let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
-    let length = encode_debug(
-        &format_args!("first available sequence number {first} of session {name}"),
-        &mut packet,
-    );
+    let length = encode_debug(&refusal, &mut packet);
     out.send_all(id, &packet[..length]);
 }

@@ -18,7 +18,7 @@ use lockstep_record::StreamNumber;
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
 use lockstep_wire::soup::{
     ClientSession, ClientState, ClientTimerAction, ClientTiming, ClientViolation,
-    FRAME_HEADER_LENGTH, Login, ServerInput, encode_unsequenced,
+    FRAME_HEADER_LENGTH, Login, PermanentRefusal, ServerInput, encode_unsequenced,
 };
 use std::io;
 
@@ -171,9 +171,13 @@ impl Session {
                 Some(SessionEvent::LoggedIn { day, number })
             }
             Some(ServerInput::LoginRejected(reason)) => {
-                if let Some((first_available, name)) = self.redirect().and_then(parse_trimmed) {
+                if let Some(PermanentRefusal::Trimmed {
+                    session,
+                    first_available,
+                }) = self.redirect().and_then(PermanentRefusal::parse)
+                {
                     // End of Session may have meant only that a newer login superseded this one.
-                    self.has_ended &= name.as_bytes() != self.login.session.trim_ascii();
+                    self.has_ended &= session.trim_ascii() != self.login.session.trim_ascii();
                     return Err(SessionEnd::Trimmed { first_available });
                 }
                 // The leader no longer has this trading session.
@@ -270,13 +274,6 @@ impl Session {
             next => next,
         }
     }
-}
-
-/// The number and the name in `first available sequence number 1234 of session 20261217`.
-pub(crate) fn parse_trimmed(debug: &str) -> Option<(u64, &str)> {
-    let rest = debug.strip_prefix("first available sequence number ")?;
-    let (number, name) = rest.split_once(" of session ")?;
-    Some((number.parse().ok()?, name.trim()))
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 
 use super::FeedServer;
 use super::authenticator::Verdict;
-use super::reason::{Name, Reason};
+use super::reason::Reason;
 use super::subscriber::{Phase, Port, SECOND_NS};
 use crate::shared::SnapshotKind;
 use crate::store::{Cursor, ReadError, StoreReader};
 use lockstep_feed::StreamId;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{ConnectionId, Connections};
-use lockstep_wire::soup::LoginRequest;
+use lockstep_wire::soup::{LoginRequest, PermanentRefusal};
 
 /// How long a login waits for a position that this node has not reached, as after a switch from a faster node.
 const AHEAD_NS_MAX: u64 = 3 * SECOND_NS;
@@ -148,15 +148,16 @@ fn seeking(session: [u8; 10], stream: StreamId, number: u64) -> Phase {
 
 /// Returns the number of the first message to send. It does no I/O for a login that has to wait.
 fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, Refusal> {
-    let (session, number) = (Name(wanted.session), wanted.number);
+    let (session, number) = (wanted.session, wanted.number);
+    let unknown = || Reason::Permanent(PermanentRefusal::UnknownSession(session));
     let current = store.session().ok_or(Refusal::NotYet(Reason::NotLive))?;
     let refusal = |error| match error {
         ReadError::Unavailable => Refusal::NotYet(Reason::NotLive),
         // Names sort in the order in which their sessions begin.
         ReadError::UnknownSession if wanted.session.trim_ascii() > current.name.trim_ascii() => {
-            Refusal::NotYet(Reason::UnknownSession(session))
+            Refusal::NotYet(unknown())
         }
-        ReadError::UnknownSession => Refusal::Final(Reason::UnknownSession(session)),
+        ReadError::UnknownSession => Refusal::Final(unknown()),
         error => Refusal::Final(Reason::Read(error)),
     };
     let next = (store.next_number(&wanted.session, wanted.stream)).map_err(refusal)?;
@@ -164,11 +165,11 @@ fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, 
         let is_earlier = wanted.session.trim_ascii() < current.name.trim_ascii();
         let has_ended = is_earlier || wanted.session == current.name && current.has_ended;
         return Err(if has_ended {
-            Refusal::Final(Reason::BeyondEnd {
+            Refusal::Final(Reason::Permanent(PermanentRefusal::BeyondEnd {
                 session,
                 number,
                 end: next,
-            })
+            }))
         } else {
             Refusal::NotYet(Reason::Ahead { number, next })
         });
@@ -177,9 +178,11 @@ fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, 
     match number {
         0 => Ok(next),
         _ if number >= retained.start => Ok(number),
-        _ => Err(Refusal::Final(Reason::NotRetained {
-            first: retained.start,
-            session,
-        })),
+        _ => Err(Refusal::Final(Reason::Permanent(
+            PermanentRefusal::Trimmed {
+                session,
+                first_available: retained.start,
+            },
+        ))),
     }
 }

@@ -1,34 +1,14 @@
 //! Why the server refuses a login or ends a connection.
 
 use crate::store::ReadError;
-use lockstep_wire::soup::Violation;
-use std::fmt;
+use lockstep_wire::soup::{PermanentRefusal, Violation};
 use thiserror::Error;
 
-/// A session name, displayed without padding and with other than printable bytes escaped.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Name(pub [u8; 10]);
-
-impl fmt::Display for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0.trim_ascii().escape_ascii())
-    }
-}
-
-/// The text of the Debug packet. Clients recognize a refusal as permanent by its first words, `first available sequence
-/// number` or `unknown session` (docs/market-data.md), so no other text may begin with them.
+/// The text of the Debug packet.
 #[derive(Clone, Debug, Error)]
 pub(super) enum Reason {
-    #[error("first available sequence number {first} of session {session}")]
-    NotRetained { first: u64, session: Name },
-    #[error("unknown session {0}")]
-    UnknownSession(Name),
-    #[error("unknown session {session} at sequence number {number}: it ended before {end}")]
-    BeyondEnd {
-        session: Name,
-        number: u64,
-        end: u64,
-    },
+    #[error("{0}")]
+    Permanent(PermanentRefusal),
     #[error("sequence number {number} is ahead of this node, whose next is {next}; try again")]
     Ahead { number: u64, next: u64 },
     #[error("the requested sequence number is not a decimal number below 2^64")]

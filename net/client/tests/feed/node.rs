@@ -3,7 +3,7 @@
 use lockstep_net::{DatagramSocket, Endpoint, MemoryListener, MemoryNetwork, MemoryStream};
 use lockstep_wire::itch::{EndOfSnapshot, InstrumentReference};
 use lockstep_wire::mold::{self, PacketBuilder, Request};
-use lockstep_wire::soup::{self, ClientPacket, LoginRequest};
+use lockstep_wire::soup::{self, ClientPacket, LoginRequest, PermanentRefusal};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, SocketAddrV4};
 
@@ -88,8 +88,12 @@ fn frame(packet_type: u8, payload: &[u8]) -> Vec<u8> {
     [&length[..], &[packet_type], payload].concat()
 }
 
-fn refusal(reason: &str) -> Vec<u8> {
-    [frame(b'+', reason.as_bytes()), frame(b'J', b"S")].concat()
+fn refusal(reason: impl ToString) -> Vec<u8> {
+    [
+        frame(b'+', reason.to_string().as_bytes()),
+        frame(b'J', b"S"),
+    ]
+    .concat()
 }
 
 fn accepted(session: &Session, number: u64) -> Vec<u8> {
@@ -206,7 +210,10 @@ impl Node {
         let is_named = |it: &Session| [it.name, [b' '; 10]].contains(&login.session());
         let index = sessions.iter().rposition(is_named);
         let Some(index) = index.filter(|index| *index >= self.first_session) else {
-            return (refusal("unknown session"), None);
+            return (
+                refusal(PermanentRefusal::UnknownSession(login.session())),
+                None,
+            );
         };
         let session = &sessions[index];
         let head = session.next_number;
@@ -218,13 +225,19 @@ impl Node {
                 (self.snapshot(session, &message), None)
             }
             (_, 1..) if number < self.first_available => {
-                let (first, name) = (self.first_available, session.name.escape_ascii());
-                let text = format!("first available sequence number {first} of session {name}");
-                (refusal(&text), None)
+                let reason = PermanentRefusal::Trimmed {
+                    session: session.name,
+                    first_available: self.first_available,
+                };
+                (refusal(reason), None)
             }
             _ if number > head && session.has_ended => {
-                let text = format!("unknown session at number {number}: it ended before {head}");
-                (refusal(&text), None)
+                let reason = PermanentRefusal::BeyondEnd {
+                    session: session.name,
+                    number,
+                    end: head,
+                };
+                (refusal(reason), None)
             }
             _ => {
                 let next = if number == 0 { head } else { number.min(head) };

@@ -19,6 +19,7 @@ mod encode;
 mod frame;
 mod login;
 mod number;
+mod refusal;
 mod server;
 
 pub use client::{
@@ -37,6 +38,7 @@ pub use frame::{
 };
 pub use login::{Credential, CredentialError, Login, LoginRequest, Password, User};
 pub use number::{NUMBER_WIDTH, NumberError, parse_number, write_number};
+pub use refusal::PermanentRefusal;
 pub use server::{
     Decoded, Input, ServerSession, State, TimerAction, Timing, Violation, ViolationResponse,
 };

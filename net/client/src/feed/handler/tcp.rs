@@ -4,8 +4,8 @@ use super::{FeedHandler, Phase};
 use crate::CURRENT_SESSION;
 use crate::feed::event::{Failure, FeedEvent, LinkId, Status};
 use crate::feed::link::{Input, Snapshot};
-use crate::session::parse_trimmed;
 use lockstep_wire::itch::InstrumentReference;
+use lockstep_wire::soup::PermanentRefusal;
 
 /// The shortest time between two fetches of reference data, so that a burst of listings shares one.
 const REFERENCE_INTERVAL_NS: u64 = 100_000_000;
@@ -94,12 +94,9 @@ impl FeedHandler {
                 LinkId::Main => self.handle_snapshot(&snapshot, now_ns, emit)?,
                 LinkId::Reference => self.handle_reference_data(&snapshot, now_ns, emit)?,
             },
-            Input::Rejected { code, debug } => match parse_end(&debug) {
-                Some(end) if link == LinkId::Main && self.phase == Phase::Following => {
-                    self.end_session(end, emit);
-                }
-                _ => self.handle_rejected(link, code, &debug, now_ns),
-            },
+            Input::Rejected { code, debug } => {
+                self.handle_rejected(link, code, &debug, now_ns, emit)
+            }
             Input::Failed(reason) => return Err(reason),
         }
         Ok(())
@@ -220,14 +217,22 @@ impl FeedHandler {
         Ok(())
     }
 
-    /// Two texts of the Debug packet make a rejection permanent. Any other is retried.
-    fn handle_rejected(&mut self, link: LinkId, code: u8, debug: &str, now_ns: u64) {
-        if link == LinkId::Main && self.phase == Phase::Following {
-            if let Some((first_available, _)) = parse_trimmed(debug) {
-                self.note_gone(Some(first_available));
-            } else if debug.starts_with("unknown session") {
-                self.note_gone(None);
-            }
+    fn handle_rejected(
+        &mut self,
+        link: LinkId,
+        code: u8,
+        debug: &str,
+        now_ns: u64,
+        emit: &mut impl FnMut(FeedEvent<'_>),
+    ) {
+        let is_stream = link == LinkId::Main && self.phase == Phase::Following;
+        match PermanentRefusal::parse(debug).filter(|_| is_stream) {
+            Some(PermanentRefusal::BeyondEnd { end, .. }) => return self.end_session(end, emit),
+            Some(PermanentRefusal::Trimmed {
+                first_available, ..
+            }) => self.note_gone(Some(first_available)),
+            Some(PermanentRefusal::UnknownSession(_)) => self.note_gone(None),
+            None => {}
         }
         let reason = format!("login rejected ({}) {debug}", code.escape_ascii());
         self.fail(link, reason.trim_end().to_owned(), now_ns);
@@ -283,13 +288,6 @@ impl FeedHandler {
             None => self.enter(Phase::Locating),
         }
     }
-}
-
-/// The last number in `unknown session 20261217 at sequence number 9: it ended before 7`, which a node
-/// sends if a recovery has lost messages that the subscriber received.
-fn parse_end(debug: &str) -> Option<u64> {
-    let rest = debug.strip_prefix("unknown session")?;
-    rest.split_once(": it ended before ")?.1.parse().ok()
 }
 
 fn name(session: &[u8; 10]) -> impl std::fmt::Display {

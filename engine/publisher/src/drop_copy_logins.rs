@@ -38,7 +38,7 @@ pub struct DropCopyLogins {
     unverified: VecDeque<Request>,
     verdicts: VecDeque<(ConnectionId, Verdict)>,
     /// The connections that have sent a login and have no verdict yet.
-    pending: Vec<ConnectionId>,
+    pending: Vec<(ConnectionId, User, IpAddr)>,
     /// Oldest first.
     grants: Vec<Grant>,
     /// [`Passwords::copied`] when the grants were last checked.
@@ -99,9 +99,16 @@ impl DropCopyLogins {
         }
     }
 
+    fn take_pending(&mut self, id: ConnectionId) -> Option<(ConnectionId, User, IpAddr)> {
+        let at = self.pending.iter().position(|it| it.0 == id)?;
+        Some(self.pending.swap_remove(at))
+    }
+
     fn handle_verdict(&mut self, verdict: &passwords::Verdict, now_ns: u64) {
         let (id, user) = (ConnectionId(verdict.connection), verdict.user);
-        // A guess counts even if its connection is closed.
+        if self.take_pending(id).is_none() {
+            return;
+        }
         let outcome = match verdict.finding {
             Finding::Right(session) | Finding::Cached(session) => {
                 (self.limits).record_success(user.padded(), verdict.address, now_ns);
@@ -127,10 +134,6 @@ impl DropCopyLogins {
             }
             Finding::Limited => Err("too many failed logins"),
         };
-        let Some(at) = self.pending.iter().position(|it| *it == id) else {
-            return;
-        };
-        self.pending.swap_remove(at);
         match outcome {
             Ok(session) => self.grant(verdict, session),
             Err(why) => self.deny(id, (user, verdict.address), why, now_ns),
@@ -206,7 +209,7 @@ impl Authenticator for DropCopyLogins {
         if allowance == Allowance::Nothing {
             return self.deny(id, (user, address), "too many logins", now_ns);
         }
-        self.pending.push(id);
+        self.pending.push((id, user, address));
         self.unverified.push_back(Request {
             connection: id.0,
             address,
@@ -216,10 +219,16 @@ impl Authenticator for DropCopyLogins {
         });
     }
 
-    fn handle_closed(&mut self, id: ConnectionId) {
+    fn handle_closed(&mut self, id: ConnectionId, now_ns: u64) {
         self.verifier.cancel(id);
         self.unverified.retain(|request| request.connection != id.0);
-        self.pending.retain(|it| *it != id);
+        // The cache confirms a password at once, so a client can recognize a wrong guess without waiting for its hash.
+        if let Some((_, user, address)) = self.take_pending(id)
+            && self.verifier.is_cache_miss(id)
+        {
+            let is_known = self.passwords.contains(&user);
+            (self.limits).record_failure(user.padded(), is_known, address, now_ns);
+        }
         self.grants.retain(|grant| grant.connection != id);
     }
 

@@ -137,6 +137,11 @@ impl Passwords {
         credential.is_some_and(|credential| credential.sequence == sequence)
     }
 
+    /// Whether the user exists and may log in.
+    pub fn contains(&self, user: &User) -> bool {
+        self.lock().by_user.contains_key(user.padded())
+    }
+
     fn find(&self, user: &User) -> Option<Credential> {
         self.lock().by_user.get(user.padded()).cloned()
     }

@@ -117,17 +117,22 @@ fn every_wrong_login_gets_the_same_verdict() {
 
 #[test]
 fn guesses_are_limited_even_if_their_connections_are_closed() {
-    let mut harness = Harness::new();
-    for slot in 0..2 {
-        harness.send(slot, "CLEAR", "wrong");
-        assert_eq!(harness.logins.poll_verdict(0), None);
-        for worker in &mut harness.workers {
-            worker.do_work(Now { monotonic_ns: 0 });
+    // The first worker looks the login up in the cache, and the second hashes it.
+    for workers_before_close in [1, 2] {
+        let mut harness = Harness::new();
+        for slot in 0..2 {
+            harness.send(slot, "CLEAR", "wrong");
+            assert_eq!(harness.logins.poll_verdict(0), None);
+            for worker in &mut harness.workers[..workers_before_close] {
+                worker.do_work(Now { monotonic_ns: 0 });
+            }
+            harness
+                .logins
+                .handle_closed(ConnectionId(1 << 32 | slot), 0);
+            assert_eq!(harness.verdicts(), []);
         }
-        harness.logins.handle_closed(ConnectionId(1 << 32 | slot));
-        assert_eq!(harness.verdicts(), []);
+        assert_eq!(harness.log_in(2, "CLEAR", "secret"), [(2, Verdict::Denied)]);
     }
-    assert_eq!(harness.log_in(2, "CLEAR", "secret"), [(2, Verdict::Denied)]);
 }
 
 #[test]
@@ -169,7 +174,7 @@ fn login_above_the_limit_ends_the_oldest_connection() {
             [(slot, GRANTED)]
         );
     }
-    harness.logins.handle_closed(ConnectionId(1 << 32));
+    harness.logins.handle_closed(ConnectionId(1 << 32), 0);
     assert_eq!(harness.log_in(10, "CLEAR", "secret"), [(10, GRANTED)]);
     assert_eq!(
         harness.log_in(11, "CLEAR", "secret"),

@@ -18,7 +18,7 @@ pub trait Authenticator: Send + Debug {
     );
 
     /// Called for every connection of the drop copy port, whether or not it has sent a login.
-    fn handle_closed(&mut self, connection: ConnectionId);
+    fn handle_closed(&mut self, connection: ConnectionId, now_ns: u64);
 
     /// Called in each duty cycle until it returns `None`, before any message is read from the store.
     fn poll_verdict(&mut self, now_ns: u64) -> Option<(ConnectionId, Verdict)>;

@@ -244,7 +244,7 @@ impl<S: Storage> Handler for FeedServer<S> {
         if subscriber.is_some_and(|subscriber| subscriber.port == Port::DropCopy)
             && let Some(authenticator) = &mut self.authenticator
         {
-            authenticator.handle_closed(id);
+            authenticator.handle_closed(id, self.now_ns);
         }
     }
 }

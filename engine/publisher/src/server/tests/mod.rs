@@ -65,7 +65,7 @@ impl Authenticator for Arc<Mutex<Logins>> {
         self.lock().unwrap().begun.push(id);
     }
 
-    fn handle_closed(&mut self, id: ConnectionId) {
+    fn handle_closed(&mut self, id: ConnectionId, _: u64) {
         self.lock().unwrap().closed.push(id);
     }
 

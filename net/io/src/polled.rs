@@ -153,11 +153,11 @@ impl<T: Transport> PolledDriver<T> {
     }
 
     /// Accepts at most one connection from each listener, so that a flood costs only one accept per
-    /// poll.
+    /// poll. One token serves all listeners, because a flood on the first would otherwise take every token.
     fn accept<H: Handler>(&mut self, handler: &mut H) -> usize {
         let mut work = 0;
         for (index, listener) in self.listeners.iter_mut().enumerate() {
-            if !listener.may_accept() || !self.connections.may_accept() {
+            if !listener.may_accept() || work == 0 && !self.connections.may_accept() {
                 continue;
             }
             work += 1;

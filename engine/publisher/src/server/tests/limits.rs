@@ -3,6 +3,7 @@
 use super::*;
 use crate::server::streaming::CHUNK_BYTES;
 use Seen::Closed;
+use lockstep_net::WaitSet;
 
 #[test]
 fn a_stalled_reader_loses_nothing_and_delays_no_other() {
@@ -133,4 +134,27 @@ fn bad_input_closes_only_its_connection() {
     assert_eq!(node.drain(&mut honest), [accepted(FIRST, 1), itch(1..2)]);
     honest.send(&soup::LOGOUT_REQUEST);
     assert_eq!(node.drain(&mut honest), [Closed]);
+}
+
+#[test]
+fn a_connection_flood_on_the_public_port_does_not_delay_drop_copy() {
+    let mut node = Harness::with(|config| config.networks = vec!["10.0.0.2".parse().unwrap()]);
+    // A thread that parks refills the accept tokens in every duty cycle, so they arrive one by one.
+    let mut wait = WaitSet::new().unwrap();
+    let mut flood = Vec::new();
+    let mut step = |node: &mut Harness| {
+        flood.push(node.network.connect(host(99), PUBLIC));
+        node.step(Duration::from_micros(100));
+        node.agent.prepare_wait(&mut wait);
+    };
+    (0..1_500).for_each(|_| step(&mut node));
+    assert!(
+        node.count(CounterId::FeedConnectionsRefused) < 1_400,
+        "no token was missing"
+    );
+    let mut client = node.network.connect(host(2), DROP_COPY);
+    (0..10).for_each(|_| step(&mut node));
+    client.write_all(&login_packet("CLEAR", "", "1")).unwrap();
+    (0..10).for_each(|_| step(&mut node));
+    assert_eq!(node.logins.lock().unwrap().begun.len(), 1);
 }

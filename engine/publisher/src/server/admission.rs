@@ -1,7 +1,7 @@
 //! Which connections are served. Each port has its own limits, so that the public cannot lock out drop copy.
 
 use super::reason::Reason;
-use super::subscriber::{Phase, Port, Subscriber};
+use super::subscriber::{Port, Subscriber};
 use lockstep_api::config::{AddressRange, FeedConfig};
 use lockstep_net::{ConnectionId, Connections};
 use lockstep_order_entry::passwords::network_of;
@@ -33,7 +33,7 @@ impl Admission {
     }
 
     /// Admits a new connection, or closes it and returns false. On a full port it replaces the oldest connection that
-    /// has sent no login.
+    /// has sent no login or is about to be reset.
     pub fn admit(
         &self,
         new: &mut Subscriber,
@@ -80,7 +80,7 @@ impl Admission {
         }
         if of_port >= self.connections_max {
             (others.values_mut())
-                .filter(|other| shares_port(other) && matches!(other.phase, Phase::AwaitingLogin))
+                .filter(|other| shares_port(other) && other.is_evictable(now_ns))
                 .min_by_key(|other| other.progress_ns)
                 .ok_or(Reason::ConnectionsMax(self.connections_max))?
                 .reset(now_ns, out);

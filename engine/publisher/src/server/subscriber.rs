@@ -122,6 +122,15 @@ impl Subscriber {
         self.soup.state() == State::LoginPending
     }
 
+    /// Whether a new connection may take its slot. One that is reading the end of a session keeps it.
+    pub fn is_evictable(&self, now_ns: u64) -> bool {
+        match self.phase {
+            Phase::AwaitingLogin => true,
+            Phase::Closing { until_ns } => until_ns <= now_ns + CLOSE_NS_MAX,
+            _ => false,
+        }
+    }
+
     /// Bytes of messages that the send buffer can take.
     pub fn capacity(&self, out: &Connections) -> usize {
         out.send_capacity(self.id).saturating_sub(RESERVED_BYTES)

@@ -158,3 +158,17 @@ fn a_connection_flood_on_the_public_port_does_not_delay_drop_copy() {
     (0..10).for_each(|_| step(&mut node));
     assert_eq!(node.logins.lock().unwrap().begun.len(), 1);
 }
+
+#[test]
+fn rejected_clients_that_stay_connected_do_not_fill_a_port() {
+    let mut node = Harness::with(|config| config.connections_max = 2);
+    let _rejected = [(); 2].map(|()| node.login_at(DROP_COPY, "GUESS", "", 1));
+    let logins = Arc::clone(&node.logins);
+    let ids = logins.lock().unwrap().begun.clone();
+    let denials = ids.iter().map(|id| (*id, Verdict::Denied));
+    logins.lock().unwrap().verdicts.extend(denials);
+    node.settle();
+    assert_eq!(node.count(CounterId::FeedLoginsRejected), 2);
+    assert_eq!(node.login_at(DROP_COPY, "CLEAR", "", 1).take(), []);
+    assert_eq!(logins.lock().unwrap().begun.len(), 3);
+}

@@ -107,6 +107,9 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
             let Ok(Some((length, source))) = socket.receive(&mut buffer) else {
                 return work;
             };
+            if self.server.is_stale() {
+                continue;
+            }
             let store = &mut self.server.store;
             match retransmitter.handle_datagram(&buffer[..length], source, store, now_ns) {
                 // A response that cannot be sent is a lost datagram, and the receiver asks again.

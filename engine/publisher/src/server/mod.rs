@@ -128,14 +128,19 @@ impl<S: Storage> FeedServer<S> {
         work
     }
 
+    /// Whether the node has not been live for so long that nothing may be served. Its messages may be wrong.
+    fn is_stale(&self) -> bool {
+        (self.not_live_since_ns).is_some_and(|since| self.now_ns - since >= NOT_LIVE_NS_MAX)
+    }
+
     fn poll_timers(&mut self, out: &mut Connections) {
         let now_ns = self.now_ns;
-        let not_live_ns = self.not_live_since_ns.map(|since| now_ns - since);
+        let (is_live, is_stale) = (self.not_live_since_ns.is_none(), self.is_stale());
         for subscriber in self.subscribers.values_mut() {
             let reason = match subscriber.soup.poll_timer(now_ns, now_ns) {
                 Some(TimerAction::LoginTimedOut) => Some(Reason::LoginTimeout),
                 Some(TimerAction::PeerTimedOut) => Some(Reason::IdleTimeout),
-                Some(TimerAction::SendHeartbeat) if not_live_ns.is_none() => {
+                Some(TimerAction::SendHeartbeat) if is_live => {
                     if subscriber.may_send_heartbeat(out) {
                         subscriber.send(&SERVER_HEARTBEAT, now_ns, out);
                     }
@@ -143,8 +148,7 @@ impl<S: Storage> FeedServer<S> {
                 }
                 Some(TimerAction::SendHeartbeat) | None => None,
             };
-            let is_stale = subscriber.phase.depends_on_publisher()
-                && not_live_ns.is_some_and(|ns| ns >= NOT_LIVE_NS_MAX);
+            let is_stale = is_stale && subscriber.phase.depends_on_publisher();
             let reason = reason
                 .or(is_stale.then_some(Reason::NotLive))
                 .or_else(|| subscriber.poll_deadline(now_ns, out));

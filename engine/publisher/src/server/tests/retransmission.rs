@@ -129,3 +129,17 @@ fn the_default_limits_cover_one_percent_loss_at_a_high_rate() {
     assert!(node.network.datagram_stats().lost > 0);
     assert_eq!(node.count(CounterId::FeedRetransmitsLimited), 0);
 }
+
+/// Its peers may have outvoted its checksum.
+#[test]
+fn a_node_that_is_not_live_stops_retransmitting() {
+    let mut node = Harness::new();
+    node.publish(ITCH, 1);
+    let (socket, valid) = (node.bind(2, 0), request(FIRST, 1, 1));
+    node.settle();
+    for (live_until_ns, ms, count) in [(0, 2_500, 1), (0, 600, 0), (u64::MAX, 0, 1)] {
+        node.shared.set_live_until(live_until_ns);
+        node.run_ms(ms);
+        assert_eq!(node.ask(&socket, &valid).len(), count, "{ms}");
+    }
+}

@@ -25,7 +25,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// Most connections of one user to one node. A further login ends the oldest, which may be a dead one.
-pub const USER_CONNECTIONS_MAX: usize = 4;
+const USER_CONNECTIONS_MAX: usize = 4;
+
+const TOO_MANY: &str = "the user has too many connections to this node";
+const CHANGED: &str = "an operator has changed, disabled or disconnected the session";
 
 /// Checks the logins on `feed.drop_copy_listen`.
 #[derive(Debug)]
@@ -147,7 +150,7 @@ impl DropCopyLogins {
             .collect();
         if own.len() >= USER_CONNECTIONS_MAX {
             let oldest = self.grants.remove(own[0]);
-            self.revoke(&oldest, "the user has too many connections to this node");
+            self.revoke(&oldest, TOO_MANY);
         }
         self.grants.push(Grant {
             connection,
@@ -168,11 +171,11 @@ impl DropCopyLogins {
         self.verdicts.push_back((id, Verdict::Denied));
     }
 
-    fn revoke(&mut self, grant: &Grant, why: &str) {
+    fn revoke(&mut self, grant: &Grant, why: &'static str) {
         self.revoked.add(1);
         tracing::info!(user = %name(&grant.user), why, "drop copy connection ended");
         self.verdicts
-            .push_back((grant.connection, Verdict::Revoked));
+            .push_back((grant.connection, Verdict::Revoked(why)));
     }
 
     fn revoke_outdated(&mut self) {
@@ -183,10 +186,7 @@ impl DropCopyLogins {
         };
         let outdated: Vec<_> = self.grants.extract_if(.., is_outdated).collect();
         for grant in &outdated {
-            self.revoke(
-                grant,
-                "an operator has changed, disabled or disconnected the session",
-            );
+            self.revoke(grant, CHANGED);
         }
     }
 }

@@ -4,9 +4,8 @@
 
 use lockstep_net::Waker;
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_sequenced_header};
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 /// One for each node, in an `Arc`. The default has no wakers, for agents that do not park.
 #[derive(Debug, Default)]
@@ -15,15 +14,6 @@ pub struct Shared {
     server: Option<Waker>,
     live_until_ns: AtomicU64,
     snapshots: [SnapshotSlot; SnapshotKind::ALL.len()],
-    addresses: OnceLock<Addresses>,
-}
-
-/// The addresses that `feed_server` has bound.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Addresses {
-    /// ITCH, GLIMPSE and reference data over TCP; retransmission over UDP.
-    pub public: Option<SocketAddr>,
-    pub drop_copy: Option<SocketAddr>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -119,16 +109,6 @@ impl Shared {
     pub fn take_snapshot(&self, kind: SnapshotKind) -> Option<(Ticket, Snapshot)> {
         let result = &self.snapshots[kind as usize].result;
         result.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-
-    /// `None` until the server listens.
-    pub fn addresses(&self) -> Option<Addresses> {
-        self.addresses.get().copied()
-    }
-
-    /// Called once by the server.
-    pub fn set_addresses(&self, addresses: Addresses) {
-        let _ = self.addresses.set(addresses);
     }
 }
 

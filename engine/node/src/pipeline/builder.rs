@@ -377,13 +377,9 @@ impl<'a> Builder<'a> {
     fn add_feed_server<S: Storage, N: Network + 'static>(&mut self, setup: FeedServerSetup<S, N>) {
         let (counters, status) = (self.counters.clone(), Arc::clone(&self.status));
         let make: MakeAgent = Box::new(move || {
-            let shared = Arc::clone(&setup.shared);
             let agent = FeedServerAgent::new(setup, &counters)?;
-            if let Some(bound) = shared.addresses()
-                && let Some(public) = bound.public
-            {
-                status.feed.set_addresses(public, bound.drop_copy);
-            }
+            let (public, drop_copy) = agent.addresses();
+            status.feed.set_addresses(public, drop_copy);
             Ok(Box::new(agent))
         });
         self.agents.push((AgentName::FeedServer, make));

@@ -149,7 +149,10 @@ fn connection_ends_with_its_credential_only() {
         harness.define((1, b"ALICE "), "other", Access::OrderEntry);
         assert_eq!(harness.verdicts(), []);
         harness.define((5, b"CLEAR "), "new", access);
-        assert_eq!(harness.verdicts(), [(slot as u32, Verdict::Revoked)]);
+        assert_eq!(
+            harness.verdicts(),
+            [(slot as u32, Verdict::Revoked(CHANGED))]
+        );
     }
 }
 
@@ -178,6 +181,6 @@ fn login_above_the_limit_ends_the_oldest_connection() {
     assert_eq!(harness.log_in(10, "CLEAR", "secret"), [(10, GRANTED)]);
     assert_eq!(
         harness.log_in(11, "CLEAR", "secret"),
-        [(1, Verdict::Revoked), (11, GRANTED)]
+        [(1, Verdict::Revoked(TOO_MANY)), (11, GRANTED)]
     );
 }

@@ -7,7 +7,7 @@ use super::authenticator::Authenticator;
 use super::retransmit::Retransmitter;
 use super::streaming::CHUNK_BYTES;
 use super::subscriber::{SECOND_NS, STALL_NS_MAX};
-use crate::shared::{Addresses, Shared};
+use crate::shared::Shared;
 use crate::store::StoreReader;
 use lockstep_api::config::FeedConfig;
 use lockstep_journal::storage::Storage;
@@ -50,6 +50,7 @@ pub fn descriptors_max(config: &FeedConfig) -> usize {
 pub struct FeedServerAgent<S: Storage, N: Network> {
     pub(super) server: FeedServer<S>,
     driver: N::Driver,
+    addresses: (SocketAddr, Option<SocketAddr>),
     retransmission: Option<(DatagramSocket, Retransmitter)>,
     was_idle: bool,
     stop_began_ns: Option<u64>,
@@ -62,7 +63,7 @@ impl<S: Storage, N: Network> fmt::Debug for FeedServerAgent<S, N> {
 }
 
 impl<S: Storage, N: Network> FeedServerAgent<S, N> {
-    /// Binds all sockets and sets [`Shared::addresses`]. Call this on the thread that will run the agent.
+    /// Binds all sockets. Call this on the thread that will run the agent.
     ///
     /// # Errors
     /// An address cannot be bound, or the driver cannot be created. The message names the key.
@@ -82,19 +83,21 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
             .then(|| bind_retransmission(&network, public))
             .transpose()?
             .map(|socket| (socket, Retransmitter::new(config, counters)));
-        setup.shared.set_addresses(Addresses {
-            public: Some(public),
-            drop_copy,
-        });
         let admission = Admission::new(config);
         let (store, shared) = (setup.store, setup.shared);
         Ok(Self {
             server: FeedServer::new(admission, store, shared, setup.authenticator, counters),
             driver,
+            addresses: (public, drop_copy),
             retransmission,
             was_idle: true,
             stop_began_ns: None,
         })
+    }
+
+    /// The bound addresses for market data and for drop copy.
+    pub fn addresses(&self) -> (SocketAddr, Option<SocketAddr>) {
+        self.addresses
     }
 
     fn answer_requests(&mut self, now_ns: u64) -> usize {

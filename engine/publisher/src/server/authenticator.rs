@@ -30,8 +30,6 @@ pub enum Verdict {
     Granted(StreamId),
     /// Login Rejected `A`, with no Debug packet: the client must not learn which check has failed.
     Denied,
-    /// A Debug packet with this text, and Login Rejected `S`. The client may try again.
-    Unavailable(&'static str),
-    /// An earlier `Granted` no longer holds. The connection is closed.
-    Revoked,
+    /// An earlier `Granted` no longer holds. The connection is closed, after a Debug packet with this text.
+    Revoked(&'static str),
 }

@@ -101,8 +101,7 @@ impl<S: Storage> FeedServer<S> {
                     continue;
                 }
                 Verdict::Denied => Reason::Denied,
-                Verdict::Unavailable(text) => Reason::Unavailable(text),
-                Verdict::Revoked => Reason::Revoked,
+                Verdict::Revoked(text) => Reason::Revoked(text),
             };
             self.counters.end(subscriber, &reason, self.now_ns, out);
         }

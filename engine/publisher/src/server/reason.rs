@@ -44,8 +44,6 @@ pub(super) enum Reason {
     /// Never sent.
     #[error("not authorized")]
     Denied,
-    #[error("the credentials or the entitlement have changed")]
-    Revoked,
     #[error("{0}")]
-    Unavailable(&'static str),
+    Revoked(&'static str),
 }

@@ -157,13 +157,13 @@ fn drop_copy_sends_only_the_granted_stream_until_it_is_revoked() {
     for stream in [ITCH, own, StreamId(8)] {
         node.publish(stream, 3);
     }
-    let [mut granted, mut denied, mut busy, left] =
-        ["GLIMPS", "B", "C", "D"].map(|user| node.login_at(DROP_COPY, user, "", 2));
+    let [mut granted, mut denied, left] =
+        ["GLIMPS", "B", "C"].map(|user| node.login_at(DROP_COPY, user, "", 2));
     drop(left);
     assert_eq!(node.drain(&mut granted), []);
     let logins = Arc::clone(&node.logins);
     let ids = logins.lock().unwrap().begun.clone();
-    assert_eq!(logins.lock().unwrap().closed, [ids[3]]);
+    assert_eq!(logins.lock().unwrap().closed, [ids[2]]);
     let give = |at: usize, verdict| {
         logins
             .lock()
@@ -173,18 +173,16 @@ fn drop_copy_sends_only_the_granted_stream_until_it_is_revoked() {
     };
     give(0, Verdict::Granted(own));
     give(1, Verdict::Denied);
-    give(2, Verdict::Unavailable("busy"));
-    give(3, Verdict::Granted(own));
+    give(2, Verdict::Granted(own));
     assert_eq!(
         node.drain(&mut granted),
         [accepted(FIRST, 2), Seen::Messages(own, 2..4)]
     );
     assert_eq!(denied.take(), [Seen::Rejected(b'A'), Closed]);
-    assert_refused(&busy.take(), "busy");
 
-    give(0, Verdict::Revoked);
+    give(0, Verdict::Revoked("changed"));
     node.publish(own, 1);
     let seen = node.drain(&mut granted);
     assert_eq!(seen.len(), 2, "{seen:?}");
-    assert_disconnected(&seen, "the credentials or the entitlement have changed");
+    assert_disconnected(&seen, "changed");
 }

@@ -4,12 +4,13 @@
 //! together get one chunk, in round-robin order, so their number does not affect the latency of the others.
 
 use super::FeedServer;
-use super::reason::Reason;
-use super::subscriber::{Phase, Subscriber};
+use super::reason::{Name, Reason};
+use super::subscriber::{Phase, Port, Subscriber};
 use crate::store::{Cursor, ReadError, StoreReader};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::STREAM_PACKET_LENGTH_MAX;
 use lockstep_net::{ConnectionId, Connections};
+use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, encode_debug};
 
 /// The most bytes that one subscriber gets in one duty cycle.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
@@ -125,6 +126,15 @@ fn send_chunk<S: Storage>(
             *position = cursor;
         }
         if packets.is_end {
+            // A blank session means the newest, so a client that has missed a whole one could not find it otherwise.
+            if subscriber.port == Port::DropCopy
+                && let Some(next) = store.session_after(&cursor.session)
+            {
+                let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
+                let length =
+                    encode_debug(&format_args!("next session {}", Name(next)), &mut packet);
+                subscriber.send(&packet[..length], now_ns, out);
+            }
             subscriber.finish(now_ns, out);
             break;
         }

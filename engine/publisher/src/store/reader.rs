@@ -118,6 +118,13 @@ impl<S: Storage> StoreReader<S> {
         })
     }
 
+    /// The session that followed `session`, if the store has both. It does no I/O.
+    pub fn session_after(&self, session: &[u8; 10]) -> Option<[u8; 10]> {
+        let days = &self.catalog.as_ref()?.days;
+        let last = days.iter().rposition(|day| day.day().is_of(session))?;
+        Some(days.get(last + 1)?.day().session_name)
+    }
+
     /// The number after the last stored message of a stream. It does no I/O.
     pub fn next_number(&mut self, session: &[u8; 10], stream: StreamId) -> Result<u64, ReadError> {
         self.refresh();

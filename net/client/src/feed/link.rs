@@ -48,6 +48,8 @@ pub(super) enum Input<'a> {
     Heartbeat,
     SessionEnd {
         next_number: u64,
+        /// The session that followed, if the node has named it.
+        next_session: Option<[u8; 10]>,
     },
     Rejected {
         code: u8,
@@ -282,7 +284,11 @@ impl Connection {
             Some(ServerInput::Sequenced { payload, .. }) => {
                 return self.collect(payload, snapshot_bytes_max);
             }
-            Some(ServerInput::EndOfSession) if is_stream => Input::SessionEnd { next_number },
+            Some(ServerInput::EndOfSession) if is_stream => Input::SessionEnd {
+                next_number,
+                next_session: (self.debug.strip_prefix("next session "))
+                    .and_then(|name| format!("{name:>10}").into_bytes().try_into().ok()),
+            },
             Some(ServerInput::EndOfSession) => Input::Failed("incomplete snapshot".to_owned()),
         })
     }

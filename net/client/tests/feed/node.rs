@@ -180,6 +180,12 @@ impl Node {
                 *next += 1;
             }
             if session.has_ended || *index + 1 < sessions.len() {
+                if let Some(next) = sessions.get(*index + 1) {
+                    output.extend(frame(
+                        b'+',
+                        &[&b"next session "[..], next.name.trim_ascii()].concat(),
+                    ));
+                }
                 output.extend(frame(b'Z', b""));
                 stays_open = false;
             } else if output.is_empty() && now_ms - peer.sent_ms >= HEARTBEAT_MS {

@@ -275,3 +275,23 @@ fn wrong_password_is_reported_and_retried_slowly() {
     let failure = world.subscriber.handler().last_failure().unwrap();
     assert_eq!(failure.rejection, Some(b'A'));
 }
+
+#[test]
+fn drop_copy_skips_no_session_after_an_outage() {
+    const THIRD: [u8; 10] = *b"  20261219";
+    for has_seen_end in [false, true] {
+        let mut world = World::joined(drop_copy("secret"));
+        if has_seen_end {
+            world.session().has_ended = true;
+            world.run(100);
+        }
+        for name in [SECOND, THIRD] {
+            world.sessions.push(Session::new(name));
+            world.publish(5);
+        }
+        world.run(2_000);
+        world.assert_current();
+        let expected = [End(11), Reset(SECOND, 1), End(6), Reset(THIRD, 1), InSync];
+        assert_eq!(world.seen(), expected);
+    }
+}

@@ -34,6 +34,9 @@ class Unavailable(VenueError):
 class SessionEnded(VenueError):
     """The trading session is over, or a newer login of the user has replaced this one."""
 
+    next_session: str = ""
+    """Drop copy only: the session to read next, if it has begun. If empty, resume at the same position later."""
+
 
 class MessagesLost(VenueError):
     """The stream cannot be resumed: its messages are no longer retained, or the venue lost some in a recovery."""
@@ -105,7 +108,9 @@ class Connection:
         """Returns the next sequenced message. Cancelling it loses nothing."""
         kind, payload = await self._packet(SILENCE_SECONDS_MAX)
         if kind == b"Z":
-            raise SessionEnded(f"session {self.position.session} has ended, or the user has logged in elsewhere")
+            ended = SessionEnded(f"session {self.position.session} has ended, or the user has logged in elsewhere")
+            ended.next_session = self._debug.partition("next session ")[2]
+            raise ended
         if kind != b"S":
             raise ConnectionError(f"unexpected SoupBinTCP packet {kind!r}")
         self.position = Position(self.position.session, self.position.number + 1)

@@ -186,3 +186,23 @@ fn drop_copy_sends_only_the_granted_stream_until_it_is_revoked() {
     assert_eq!(seen.len(), 2, "{seen:?}");
     assert_disconnected(&seen, "changed");
 }
+
+#[test]
+fn drop_copy_names_the_session_after_a_past_one() {
+    let (mut node, own) = (Harness::new(), StreamId(7));
+    node.publish(own, 1);
+    node.begin_day(FIRST, 20_261_218, true);
+    for (session, date) in [(SECOND, 20_261_218), ("20261219", 20_261_219)] {
+        node.writer.end_session();
+        node.begin_day(session, date, false);
+    }
+    let mut client = node.login_at(DROP_COPY, "CLEAR", FIRST, 2);
+    let id = node.logins.lock().unwrap().begun[0];
+    let granted = (id, Verdict::Granted(own));
+    node.logins.lock().unwrap().verdicts.push_back(granted);
+    let next = Seen::Debug(format!("next session {SECOND}"));
+    assert_eq!(
+        node.drain(&mut client),
+        [accepted(FIRST, 2), next, EndOfSession, Closed]
+    );
+}

@@ -57,6 +57,8 @@ pub struct FeedHandler {
     is_confirmed: bool,
     /// The next connection of `main` asks for the current session and number.
     wants_probe: bool,
+    /// Drop copy only: whether it has returned to the end of this session, to learn the name of the next.
+    has_reread_end: bool,
     gone: Option<Gone>,
     /// No snapshot of the book is fetched before this time.
     snapshot_ns: u64,
@@ -100,6 +102,7 @@ impl FeedHandler {
             fresh_ns: now_ns,
             is_confirmed: false,
             wants_probe: !subscription.is_multicast(),
+            has_reread_end: false,
             gone: None,
             snapshot_ns: 0,
             reference_number: 0,
@@ -260,6 +263,7 @@ impl FeedHandler {
         (self.session, self.next_number, self.known_number) = (session, next_number, next_number);
         (self.status, self.fresh_ns, self.is_confirmed) = (Status::Syncing, now_ns, false);
         (self.reference_number, self.reference_number_min) = (0, next_number);
+        self.has_reread_end = false;
         emit(FeedEvent::Reset {
             session,
             next_number,
@@ -299,8 +303,9 @@ impl FeedHandler {
 
     fn end_session(&mut self, next_number: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
         self.enter(Phase::Ended);
-        self.status = Status::Ended;
-        emit(FeedEvent::SessionEnd { next_number });
+        if std::mem::replace(&mut self.status, Status::Ended) != Status::Ended {
+            emit(FeedEvent::SessionEnd { next_number });
+        }
     }
 
     fn update_status(&mut self, now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {

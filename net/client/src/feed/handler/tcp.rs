@@ -81,7 +81,16 @@ impl FeedHandler {
                 self.main.handle_success();
                 self.confirm(now_ns);
             }
-            Input::SessionEnd { next_number } => self.end_session(next_number, emit),
+            Input::SessionEnd {
+                next_number,
+                next_session,
+            } => {
+                self.end_session(next_number, emit);
+                if let Some(session) = next_session.filter(|_| !self.subscription.is_itch()) {
+                    self.join(&Snapshot::empty(session, 1), now_ns, emit);
+                    self.wants_probe = true;
+                }
+            }
             Input::Accepted {
                 session,
                 next_number,
@@ -147,6 +156,11 @@ impl FeedHandler {
             }
             Phase::Locating if is_same => self.enter(Phase::Following),
             _ if is_same => self.main.rotate(now_ns),
+            // Whole sessions may lie between. The end of this one, read again, names the next.
+            Phase::Ended if !self.subscription.is_itch() && !self.has_reread_end => {
+                self.has_reread_end = true;
+                self.enter(Phase::Following);
+            }
             _ => {
                 let number = match (self.session(), self.next_number) {
                     (Some(_), _) => 1,

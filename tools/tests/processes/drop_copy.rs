@@ -2,13 +2,13 @@
 
 use crate::admin::good;
 use crate::cluster::Cluster;
-use crate::common::{binary, plan, wait_until};
+use crate::common::{Fixture, binary, plan, wait_until};
 use crate::continuous::{continuous, roll};
 use crate::raw::{Packet, Raw, login_packet, order};
 use crate::replace::{CLUSTER, NODES, status};
 use crate::standbys::add_standby;
 use crate::tutorial::{blocks, free_port, run_as_written};
-use crate::venue::{VenueDir, VenueOptions};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_record::Side;
 use lockstep_testkit::child::WithDeadline;
@@ -62,6 +62,10 @@ fn define(directory: &VenueDir, [user, firm, scope]: [&str; 3], password: &str) 
 /// Logs in to a node's drop copy port. Retries while the node is not live.
 fn log_in(cluster: &Cluster, at: usize, login: &Login) -> Result<Raw, Vec<Packet>> {
     let process = cluster.nodes[at].process.as_ref().expect("a process");
+    log_in_at(process, login)
+}
+
+fn log_in_at(process: &VenueProcess, login: &Login) -> Result<Raw, Vec<Packet>> {
     let mut result = Err(Vec::new());
     wait_until("a live node", || {
         let mut client = Raw::connect(process.drop_copy().expect("an address"));
@@ -197,4 +201,26 @@ fn stream_resumes_by_number_on_any_node_and_only_for_its_user() {
             Some(vec![Packet::Rejected(b'A')])
         );
     }
+}
+
+#[test]
+fn guesses_on_the_drop_copy_port_do_not_limit_order_entry() {
+    let mut plan = plan();
+    plan.feed = Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned());
+    plan.more +=
+        "\n[logins]\naddress_failures_max = 2\nuser_failures_max = 2\nfailure_period = \"1h\"\n";
+    let (fixture, venue) = Fixture::serving(plan);
+    let directory = &fixture.directory;
+    define(directory, ["DEMODC", "DEMO", "firms"], PASSWORD);
+    venue.wait_feed_live(directory).expect("a live feed");
+    let guess = Login::new(&VenueDir::user(1), "wrong", 1).expect("a login");
+    let correct = Login::new("DEMODC", PASSWORD, 1).expect("a login");
+    // The rejection of the correct password shows that this address has reached its limit.
+    for login in [&guess, &guess, &correct] {
+        assert_eq!(
+            log_in_at(&venue, login).err(),
+            Some(vec![Packet::Rejected(b'A')])
+        );
+    }
+    Raw::logged_in(venue.address, directory, 1, 0);
 }

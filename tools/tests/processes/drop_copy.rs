@@ -208,7 +208,7 @@ fn guesses_on_the_drop_copy_port_do_not_limit_order_entry() {
     let mut plan = plan();
     plan.feed = Some("drop_copy_listen = \"127.0.0.1:0\"".to_owned());
     plan.more +=
-        "\n[logins]\naddress_failures_max = 2\nuser_failures_max = 2\nfailure_period = \"1h\"\n";
+        "\n[logins]\naddress_failures_max = 2\nuser_failures_max = 2\nfailure_period = \"600s\"\n";
     let (fixture, venue) = Fixture::serving(plan);
     let directory = &fixture.directory;
     define(directory, ["DEMODC", "DEMO", "firms"], PASSWORD);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::server::streaming::CHUNK_BYTES;
 use Seen::Closed;
-use lockstep_net::WaitSet;
+use lockstep_net::{WaitSet, Waker};
 
 #[test]
 fn a_stalled_reader_loses_nothing_and_delays_no_other() {
@@ -140,7 +140,7 @@ fn bad_input_closes_only_its_connection() {
 fn a_connection_flood_on_the_public_port_does_not_delay_drop_copy() {
     let mut node = Harness::with(|config| config.networks = vec!["10.0.0.2".parse().unwrap()]);
     // A thread that parks refills the accept tokens in every duty cycle, so they arrive one by one.
-    let mut wait = WaitSet::new().unwrap();
+    let mut wait = WaitSet::new(Waker::new().unwrap());
     let mut flood = Vec::new();
     let mut step = |node: &mut Harness| {
         flood.push(node.network.connect(host(99), PUBLIC));

@@ -85,6 +85,23 @@ fn cluster_survives_tampering_and_key_rotation_repeatably() {
     );
 }
 
+/// Subscribers are part of the run, so they too must follow from the seed alone.
+#[test]
+fn subscribers_follow_a_cluster_through_datagram_faults_repeatably() {
+    let scenario = Scenario::named("feed").unwrap();
+    let has_all = |seed: &u64| {
+        let chosen = scenario.choose(*seed, &[]);
+        FaultKind::FEED.iter().all(|kind| chosen.contains(kind))
+    };
+    let seed = (1..).find(has_all).unwrap();
+    let [first, second] = [(); 2].map(|()| run(seed, "feed", 20_000));
+    assert_eq!(first.digest, second.digest);
+    assert_eq!(first.feed_messages, second.feed_messages);
+    assert!(first.feed_messages > 1_000, "{first:?}");
+    let has_fired = |kind| first.fired.contains_key(kind);
+    assert!(FaultKind::FEED.iter().all(has_fired), "{first:?}");
+}
+
 #[test]
 fn nodes_move_and_lose_names_and_interfaces() {
     run(1, "addresses", 40_000);

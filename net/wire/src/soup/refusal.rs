@@ -3,7 +3,7 @@
 //! SoupBinTCP has only one code for "not available", so the text carries the reason. Clients in other languages match
 //! its first words (docs/market-data.md), so no other Debug text may begin with them.
 
-use std::fmt;
+use core::fmt;
 
 /// A node does not have the requested message, and never will. Session names are padded left with spaces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -87,6 +87,7 @@ impl fmt::Display for PermanentRefusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::string::ToString;
 
     #[test]
     fn documented_texts_round_trip_and_others_are_temporary() {

@@ -105,8 +105,8 @@ impl Subscription {
 pub struct FeedLimits {
     /// A connection that is silent for this long is replaced by one to the next node.
     pub silence_ns: u64,
-    /// The feed is stale after this long without a message or a heartbeat. Above `silence_ns`, so
-    /// that a failover goes unreported.
+    /// The feed is stale after this long without a message or a heartbeat, or behind a gap. Above
+    /// `silence_ns`, so that a failover goes unreported.
     pub stale_ns: u64,
     /// How long a gap waits for the other multicast feed before its retransmission is requested.
     pub arbitration_ns: u64,

@@ -129,6 +129,53 @@ fn join_under_load_leaves_no_hole_after_the_snapshot() {
     assert_eq!(world.stats().requests, 0, "the backlog covers the join");
 }
 
+/// Like [`scripted`], with a round trip of at least 4 ms.
+fn distant() -> World {
+    let world = scripted();
+    world.network.set_default_link(Link {
+        delay: Duration::from_millis(2),
+        ..Link::default()
+    });
+    world
+}
+
+#[test]
+fn steady_loss_of_more_than_one_datagram_per_round_trip_is_recovered() {
+    // Also if the node that is asked first is down.
+    for retransmits in [true, false] {
+        let mut world = distant();
+        world.nodes[0].retransmits = retransmits;
+        // One gap in each ms.
+        for number in (11..1011).step_by(2) {
+            world.publish(2);
+            send(&mut world, 1, number + 1..number + 2);
+            world.run(1);
+            assert!(
+                number < world.application.next_number + 60,
+                "it falls behind"
+            );
+        }
+        world.run(30);
+        world.assert_current();
+        assert_eq!(world.seen(), []);
+        assert_eq!(requests(&world, usize::from(!retransmits)).len(), 500);
+    }
+}
+
+#[test]
+fn feed_is_stale_while_retransmissions_lag() {
+    let mut world = distant();
+    world.publish(80_000);
+    for _ in 0..5 {
+        world.nodes[0].send(&mold::heartbeat(&FIRST, 80_011));
+        world.run(900);
+    }
+    assert!((10_000..80_000).contains(&world.application.next_number));
+    assert_eq!(world.seen(), [Stale]);
+    world.run(4000);
+    assert_eq!(world.seen(), [InSync]);
+}
+
 #[test]
 fn other_feed_fills_a_gap_without_a_request() {
     let mut world = World::joined(|nodes| {

@@ -70,9 +70,7 @@ pub struct FeedHandler {
     reference: Link,
     reorder: Reorder,
     backlog: Backlog,
-    /// Index of the node that gets retransmission requests.
-    request_node: usize,
-    request: Option<Action>,
+    requests: VecDeque<Action>,
     last_failure: Option<Failure>,
     stats: FeedStats,
 }
@@ -111,8 +109,7 @@ impl FeedHandler {
             reference: Link::new(LinkId::Reference, &subscription),
             reorder: Reorder::new(subscription.limits),
             backlog: Backlog::default(),
-            request_node: 0,
-            request: None,
+            requests: VecDeque::new(),
             last_failure: None,
             stats: FeedStats::default(),
             subscription,
@@ -179,7 +176,7 @@ impl FeedHandler {
             let login = || public_login("REFDAT");
             self.reference.open(Job::Snapshot, login, now_ns);
         }
-        self.request_retransmission(now_ns);
+        self.request_retransmissions(now_ns);
     }
 
     /// When [`Self::handle_timers`] must be called next, unless input arrives before.
@@ -192,7 +189,7 @@ impl FeedHandler {
 
     /// The next I/O to perform.
     pub fn poll_action(&mut self) -> Option<Action> {
-        (self.request.take())
+        (self.requests.pop_front())
             .or_else(|| self.main.actions.pop_front())
             .or_else(|| self.reference.actions.pop_front())
     }
@@ -233,7 +230,8 @@ impl FeedHandler {
             self.main.pause(self.snapshot_ns);
         }
         self.reorder.clear();
-        (self.wants_probe, self.gone, self.request) = (false, None, None);
+        self.requests.clear();
+        (self.wants_probe, self.gone) = (false, None);
     }
 
     /// Whether `session` began before the current one, as on a node that lags.
@@ -309,7 +307,11 @@ impl FeedHandler {
     }
 
     fn update_status(&mut self, now_ns: u64, emit: &mut impl FnMut(FeedEvent<'_>)) {
-        let is_silent = now_ns - self.fresh_ns >= self.subscription.limits.stale_ns;
+        // Retransmissions advance the stream, but may do so more slowly than the venue.
+        let current_ns = self
+            .fresh_ns
+            .min(self.reorder.held_since_ns().unwrap_or(u64::MAX));
+        let is_silent = now_ns - current_ns >= self.subscription.limits.stale_ns;
         let is_following = self.phase == Phase::Following;
         let is_current = is_following
             && self.is_confirmed

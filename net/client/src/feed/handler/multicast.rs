@@ -86,18 +86,17 @@ impl FeedHandler {
         }
     }
 
-    pub(super) fn request_retransmission(&mut self, now_ns: u64) {
-        let Some(due) = self.reorder.poll_request(now_ns) else {
-            return;
-        };
+    pub(super) fn request_retransmissions(&mut self, now_ns: u64) {
         let nodes = &self.subscription.nodes;
-        self.request_node = (self.request_node + usize::from(due.is_repeated)) % nodes.len();
-        let request = Request {
-            session: self.session,
-            number: self.next_number,
-            count: due.count,
-        };
-        self.request = Some(Action::Request(nodes[self.request_node], request));
-        self.stats.requests += 1;
+        self.reorder.poll_requests(now_ns, |due| {
+            let request = Request {
+                session: self.session,
+                number: due.number,
+                count: due.count,
+            };
+            self.requests
+                .push_back(Action::Request(nodes[due.node % nodes.len()], request));
+            self.stats.requests += 1;
+        });
     }
 }

@@ -27,19 +27,24 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
     let symbol = request::symbol(name).ok_or("a symbol has 1 to 8 characters")?;
     let mut orders = Traders::open(&[venue], login)?;
     let mut feed = Subscriber::open(Subscription::tcp(&[feed]))?;
-    let (mut book, mut position) = (Book::default(), 0);
+    let (mut book, mut position, mut fair) = (Book::default(), 0, None);
     while !orders.are_down() {
         feed.wait(Duration::from_millis(10));
-        feed.poll_book(&mut book)?;
-        orders.poll(&mut |_, change| {
-            if let Change::Reduced {
-                order, by, cause, ..
-            } = *change
-                && matches!(cause, Cause::Executed { .. } if order.symbol == symbol)
-            {
+        if let Err(error) = feed.poll_book(&mut book) {
+            eprintln!("no quotes until the next snapshot: {error}");
+        }
+        orders.poll(&mut |_, change| match *change {
+            Change::Reduced {
+                order,
+                by,
+                cause: Cause::Executed { .. },
+                ..
+            } if order.symbol == symbol => {
                 position += sign(order.side) * i64::from(by);
                 println!("position {position}");
             }
+            Change::Refused { reason, .. } => eprintln!("quote refused: {reason:04X?}"),
+            _ => {}
         })?;
         let mut quotes = Vec::new();
         if let Some((market, terms)) = book.find(name).zip(book.reference_data(name))
@@ -47,12 +52,14 @@ pub fn run(login: Login, name: &str, venue: SocketAddr, feed: SocketAddr) -> Out
             && market.state == b'T'
         {
             let (tick, size) = (i64::from(terms.tick_size), QUOTE_LOTS * terms.lot_size);
-            let center = market
-                .last_price
-                .map_or(FIRST_PRICE_TICKS, |it| it.0 / tick);
+            // A snapshot has no last trade.
+            let best = market.best_bid().or(market.best_offer()).map(|it| it.price);
+            let first = best.unwrap_or(Price(FIRST_PRICE_TICKS * tick));
+            let last = market.last_price.or(fair).unwrap_or(first);
+            fair = Some(last);
             for side in [Side::Buy, Side::Sell] {
                 if sign(side) * position < POSITION_QUOTES_MAX * i64::from(size) {
-                    let price = Price((center - sign(side) * HALF_SPREAD_TICKS) * tick);
+                    let price = Price((last.0 / tick - sign(side) * HALF_SPREAD_TICKS) * tick);
                     quotes.push(NewOrder::day(side, size, symbol, price));
                 }
             }

@@ -16,6 +16,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use thiserror::Error;
 
+/// How long [`Traders::quote`] enters no order after a refusal, in ns.
+const QUOTE_PAUSE_NS: u64 = 1_000_000_000;
+
 /// Why a request was not sent. It was not stored either.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RequestError {
@@ -68,6 +71,8 @@ impl NewOrder {
 pub struct Traders<D, C = Clock> {
     client: Client<D, C>,
     traders: Vec<Trader>,
+    /// By trader: [`Self::quote`] enters no order before this time.
+    quote_ns: Vec<u64>,
     limits: TraderLimits,
     retains_ended: bool,
 }
@@ -103,6 +108,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         Self {
             client: Client::new(driver, clock),
             traders: Vec::new(),
+            quote_ns: Vec::new(),
             limits,
             retains_ended,
         }
@@ -114,6 +120,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     pub fn add(&mut self, login: Login) -> usize {
         self.traders
             .push(Trader::new(self.limits, self.retains_ended));
+        self.quote_ns.push(0);
         self.client.add(Login { number: 1, ..login })
     }
 
@@ -187,6 +194,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     pub fn poll(&mut self, observe: &mut dyn FnMut(usize, &Change)) -> Result<usize, TraderError> {
         let mut adapter = Adapter {
             traders: &mut self.traders,
+            quote_ns: &mut self.quote_ns,
             observe,
             error: None,
             trimmed: Vec::new(),
@@ -270,6 +278,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     ///
     /// Call it in every duty cycle. It does nothing until the trader is ready and all its requests are
     /// settled, so it never acts on an outdated order table. Its time is linear in the size of that table.
+    /// For a second after [`Change::Refused`] it only cancels, because the same quote would be refused again.
     pub fn quote(
         &mut self,
         trader: usize,
@@ -293,6 +302,9 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         });
         for &(user_ref, ..) in &live {
             self.cancel(trader, user_ref, 0)?;
+        }
+        if self.client.now_ns() < self.quote_ns[trader] {
+            missing.clear();
         }
         for order in &missing {
             self.enter(trader, order)?;
@@ -385,6 +397,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
 
 struct Adapter<'a> {
     traders: &'a mut [Trader],
+    quote_ns: &'a mut [u64],
     observe: &'a mut dyn FnMut(usize, &Change),
     error: Option<TraderError>,
     /// Traders whose login was refused, with the first available sequence number.
@@ -400,10 +413,15 @@ impl Listener for Adapter<'_> {
         self.traders[session].handle_logged_in(number.0);
     }
 
-    fn response(&mut self, session: usize, number: StreamNumber, payload: &[u8], _: u64) {
+    fn response(&mut self, session: usize, number: StreamNumber, payload: &[u8], now_ns: u64) {
         match self.traders[session].handle_message(number.0, payload) {
             Ok(Change::None) => {}
-            Ok(change) => (self.observe)(session, &change),
+            Ok(change) => {
+                if matches!(change, Change::Refused { .. }) {
+                    self.quote_ns[session] = now_ns + QUOTE_PAUSE_NS;
+                }
+                (self.observe)(session, &change);
+            }
             Err(error) => {
                 self.error.get_or_insert(error);
             }

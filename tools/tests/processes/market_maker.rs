@@ -7,8 +7,9 @@ mod example;
 use crate::admin::good;
 use crate::common::{Fixture, stop_cleanly, wait_until};
 use lockstep_client::feed::{Book, Subscriber, Subscription};
-use lockstep_client::{NewOrder, Price, Side, Traders};
+use lockstep_client::{Change, NewOrder, Price, Side, Traders};
 use lockstep_net::EpollDriver;
+use std::time::{Duration, Instant};
 
 /// One tick of AAPL, 0.01.
 const CENT: i64 = 100;
@@ -86,4 +87,46 @@ fn rust_example_follows_the_market_and_keeps_its_position_limit() {
         .expect("no panic")
         .expect_err("it runs until the end");
     assert!(error.starts_with("order session ended"), "{error}");
+}
+
+#[test]
+fn refused_quote_is_repeated_only_after_a_pause() {
+    let (fixture, [maker, _]) = Fixture::initialized();
+    let venue = fixture.start();
+    let mut orders = Traders::open(&[venue.address], maker).expect("a driver");
+    let off_tick = NewOrder::day(Side::Buy, 100, *b"AAPL    ", Price(10_000 * CENT + 1));
+    let mut refusals = Vec::new();
+    wait_until("two refusals", || {
+        let before = Instant::now();
+        let observe = &mut |_, change: &Change| {
+            assert!(matches!(change, Change::Refused { .. }), "{change:?}");
+            refusals.push(before..Instant::now());
+        };
+        orders.poll(observe).expect("valid responses");
+        orders
+            .quote(0, off_tick.symbol, &[off_tick])
+            .expect("a ready session");
+        refusals.len() == 2
+    });
+    assert!(refusals[1].end - refusals[0].start > Duration::from_millis(900));
+    stop_cleanly(venue);
+}
+
+#[test]
+fn rust_example_joins_a_market_at_its_price() {
+    let (fixture, [maker, customer]) = Fixture::initialized();
+    let venue = fixture.start();
+    let (orders, feed) = (venue.address, venue.feed().expect("init enables the feed"));
+    let mut customer = Customer {
+        orders: Traders::open(&[orders], customer).expect("a driver"),
+        feed: Subscriber::open(Subscription::tcp(&[feed])).expect("a driver"),
+        book: Book::default(),
+    };
+    customer.sees(&[], &[]);
+    customer.buy(7, 18_700);
+    customer.sees(&[(18_700, 7)], &[]);
+    let example = std::thread::spawn(move || example::run(maker, "AAPL", orders, feed).is_err());
+    customer.sees(&[(18_700, 7), (18_695, 100)], &[(18_705, 100)]);
+    stop_cleanly(venue);
+    assert!(example.join().expect("no panic"));
 }

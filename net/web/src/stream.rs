@@ -151,6 +151,10 @@ impl Stream {
     }
 
     pub fn handle_reference_data(&mut self, next_number: u64, instruments: &[InstrumentReference]) {
+        // A node that lags may lack a product or the day of the snapshot. The feed handler fetches it again.
+        if self.reference_number == 0 && next_number < self.next_number {
+            return;
+        }
         let (midnight, time_ns) = instruments
             .first()
             .map_or((0, 0), |it| (it.midnight, it.header.time_ns));

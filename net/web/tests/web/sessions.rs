@@ -75,6 +75,26 @@ fn a_join_just_before_a_roll_dates_nothing_a_day_ahead() {
 }
 
 #[test]
+fn reference_data_from_before_the_snapshot_is_not_used() {
+    let mut venue = Venue::live();
+    let mut client = venue.subscriber(&["matches"]);
+    let yesterday = [itch::InstrumentReference {
+        midnight: venue.midnight - 24 * HOUR,
+        ..venue.instruments[1]
+    }];
+    venue.reset(SESSION, venue.next_number, &[]);
+    venue.event(FeedEvent::ReferenceData {
+        next_number: venue.next_number - 1,
+        instruments: &yesterday,
+    });
+    venue.trade_hidden(100, 1);
+    venue.reference_data();
+    let trade = &client.read()[0];
+    assert_eq!(trade["type"], "match", "{trade}");
+    assert_eq!(trade["time"], "2026-01-02T10:00:00.000000Z");
+}
+
+#[test]
 fn subscribers_stay_over_close_and_open() {
     let mut venue = Venue::live();
     let mut client = venue.subscriber(&["level2", "matches"]);

@@ -7,7 +7,7 @@ use crate::limits::Now;
 use crate::outbox::{FRAGMENT_BYTES, Frame, Outbox, close_code};
 use crate::request::{REQUEST_BYTES_MAX, Request};
 use crate::subscribers::SubscriberId;
-use crate::throttle::Throttle;
+use crate::throttle::{Throttle, Throttled};
 use axum::body::Bytes;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
@@ -31,10 +31,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same after a framing error. Its input can no longer be read, so its own Close frame cannot be awaited.
 const ERROR_LINGER: Duration = Duration::from_secs(1);
 
-/// The work of a request grows with its length, so each further unit counts as another request.
-const REQUEST_UNIT_BYTES: usize = 512;
-
-type Socket = WebSocketStream<TokioIo<Upgraded>>;
+type Socket = WebSocketStream<Throttled<TokioIo<Upgraded>>>;
 
 /// Runs until the connection has ended.
 pub(crate) async fn serve(upgraded: Upgraded, hub: &SharedHub) {
@@ -44,7 +41,8 @@ pub(crate) async fn serve(upgraded: Upgraded, hub: &SharedHub) {
         .max_write_buffer_size(8 * FRAGMENT_BYTES)
         .max_message_size(Some(REQUEST_BYTES_MAX))
         .max_frame_size(Some(REQUEST_BYTES_MAX));
-    let socket = Socket::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
+    let socket = Throttled::new(TokioIo::new(upgraded));
+    let socket = Socket::from_raw_socket(socket, Role::Server, Some(config)).await;
     let (sink, stream) = socket.split();
     let (id, outbox) = hub.lock().connect();
     tokio::select! {
@@ -76,12 +74,8 @@ async fn receive(
         pings = 0;
         let (code, reason) = match received {
             Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => {
-                let bytes = message.into_data();
-                let request = Request::parse(&bytes);
+                let request = Request::parse(&message.into_data());
                 hub.lock().handle_request(id, request, Now::read());
-                for _ in 0..bytes.len() / REQUEST_UNIT_BYTES {
-                    throttle.admit().await;
-                }
                 continue;
             }
             // The library responds to Ping and Close.

@@ -297,3 +297,16 @@ fn a_book_larger_than_the_memory_limit_does_not_block_later_requests() {
     assert_eq!(get(&server, "/products/BTC-USD/book?level=2").0, 200);
     assert_eq!(get(&server, "/products/BTC-USD/trades").0, 200);
 }
+
+#[test]
+fn endless_fragments_of_one_request_are_throttled() {
+    let (_venue, server) = start(Limits::default());
+    let began = Instant::now();
+    let mut client = Socket::open(&server);
+    // Empty masked frames: Text, 66,000 bytes of continuations, and the final one.
+    let frame = |first: u8| [first, 0x80, 0, 0, 0, 0];
+    let frames = [&frame(0x01)[..], &frame(0x00).repeat(11_000), &frame(0x80)].concat();
+    client.socket.get_mut().write_all(&frames).unwrap();
+    assert_eq!(client.read().unwrap()["type"], "error");
+    assert!(began.elapsed() > Duration::from_secs(1));
+}

@@ -4,7 +4,7 @@
 //! together get one chunk, in round-robin order, so their number does not affect the latency of the others.
 
 use super::FeedServer;
-use super::reason::{Name, Reason};
+use super::reason::Reason;
 use super::subscriber::{Phase, Port, Subscriber};
 use crate::store::{Cursor, ReadError, StoreReader};
 use lockstep_journal::storage::Storage;
@@ -131,8 +131,10 @@ fn send_chunk<S: Storage>(
                 && let Some(next) = store.session_after(&cursor.session)
             {
                 let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
-                let length =
-                    encode_debug(&format_args!("next session {}", Name(next)), &mut packet);
+                let length = encode_debug(
+                    &format_args!("next session {}", next.trim_ascii().escape_ascii()),
+                    &mut packet,
+                );
                 subscriber.send(&packet[..length], now_ns, out);
             }
             subscriber.finish(now_ns, out);

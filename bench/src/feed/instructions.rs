@@ -20,7 +20,7 @@ use std::process::Command;
 use std::{fmt, fs};
 
 /// Requests in flight. With 1, each request bears all the costs of a batch.
-const WINDOWS: [usize; 2] = [1, 32];
+const WINDOWS: [u16; 2] = [1, 32];
 /// Only the order path's profile has this function.
 const ORDER_PATH: [&str; 2] = ["EngineAgent", "do_work"];
 
@@ -43,9 +43,9 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<InstructionsReport> {
     let on = Profiled::start(&dir.join("on"), true)?;
     // The first requests pay for one-time work.
     for node in [&off, &on] {
-        node.measure(args, WINDOWS[1])?;
+        node.measure(args, WINDOWS[1].into())?;
     }
-    let mut windows = Vec::from(WINDOWS.map(|window| Window {
+    let mut windows = Vec::from_iter(args.windows(&WINDOWS).into_iter().map(|window| Window {
         window,
         feed_off: Vec::new(),
         feed_on: Vec::new(),

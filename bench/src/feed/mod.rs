@@ -39,6 +39,9 @@ pub struct FeedArgs {
     /// Requests per second, in an open loop [default: datagrams: 1000; websocket: 50]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=100_000))]
     rate: Option<u64>,
+    /// Requests in flight per session, for each closed loop [default: instructions: 1,32; rate: 64,512,4096]
+    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = value_parser!(u16).range(1..=16_384))]
+    in_flight: Vec<u16>,
     /// websocket: number of subscribers, of which one in a hundred is stalled, and at least one
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = value_parser!(u32).range(2..=2_000))]
     subscribers: u32,
@@ -69,6 +72,15 @@ impl FeedArgs {
             1
         };
         self.duration.unwrap_or(Duration::from_secs(default_s))
+    }
+
+    fn windows(&self, default: &[u16]) -> Vec<usize> {
+        let windows = if self.in_flight.is_empty() {
+            default
+        } else {
+            &self.in_flight
+        };
+        windows.iter().copied().map(usize::from).collect()
     }
 
     fn rate(&self) -> u64 {

@@ -20,7 +20,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 /// Requests in flight per session.
-const WINDOWS: [usize; 3] = [64, 512, 4_096];
+const WINDOWS: [u16; 3] = [64, 512, 4_096];
 
 #[derive(Debug, Serialize)]
 pub struct RateReport {
@@ -47,7 +47,7 @@ pub fn run(args: &FeedArgs, dir: &Path) -> Result<RateReport> {
     let _member = MulticastSockets::join(on.group.as_slice(), Ipv4Addr::LOCALHOST)?;
     let mut runs = Vec::new();
     for _ in progress::track("rounds", 0..args.rounds) {
-        for window in WINDOWS {
+        for window in args.windows(&WINDOWS) {
             let feed_off_per_s = saturate(args, &off, window)?;
             let before = publisher_totals(&on)?;
             let feed_on_per_s = saturate(args, &on, window)?;

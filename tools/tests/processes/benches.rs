@@ -56,10 +56,8 @@ fn restore_bench_runs() {
 const SHORT: [&str; 4] = ["--duration", "200ms", "--rounds", "1"];
 
 #[test]
+#[ignore = "slow under valgrind; `cargo xtask nightly feed` runs it"]
 fn feed_bench_counts_instructions() {
-    if Command::new("valgrind").arg("--version").output().is_err() {
-        return eprintln!("SKIP: valgrind is not installed");
-    }
     let report = bench(&[&["feed", "instructions"][..], &SHORT].concat());
     for feed in ["feed_off", "feed_on"] {
         assert!(
@@ -71,7 +69,7 @@ fn feed_bench_counts_instructions() {
 
 #[test]
 fn feed_bench_measures_the_publisher() {
-    let report = bench(&[&["feed", "rate"][..], &SHORT].concat());
+    let report = bench(&[&["feed", "rate", "--in-flight", "64"][..], &SHORT].concat());
     assert!(
         report["runs"][0]["publisher_per_cpu_s"].as_u64() > Some(0),
         "{report}"

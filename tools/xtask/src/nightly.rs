@@ -36,7 +36,7 @@ const PARTS: &[Step] = &[
     },
     Step {
         name: "feed",
-        about: "a whole recorded day through the feed, with datagram loss and a leader kill",
+        about: "a whole recorded day through the feed, with datagram loss and a leader kill; the feed's bench under valgrind",
         run: feed,
     },
 ];
@@ -77,7 +77,7 @@ fn soak(sh: &Shell) -> Result<()> {
 fn feed(sh: &Shell) -> Result<()> {
     let command = cmd!(
         sh,
-        "cargo test --profile sim --locked --test processes -- --show-output feed_replay::"
+        "cargo test --profile sim --locked --test processes -- --show-output --include-ignored feed_replay:: feed_bench_"
     )
     .env("LOCKSTEP_FEED_ROWS", "57515");
     Transcript::of(command)?.check_tests(&expected_skips(sh)?)

@@ -11,6 +11,7 @@ use axum::body::Bytes;
 use lockstep_client::feed::{Book, InstrumentBook, Level, Update};
 use lockstep_record::Side;
 use lockstep_runtime::notation::Decimal;
+use lockstep_wire::itch::CrossTrade;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -137,6 +138,7 @@ impl Product {
                 maker: trade
                     .maker
                     .map(|(order, side)| (order.0, side == Side::Buy)),
+                is_auction: update.message_type == CrossTrade::TYPE,
                 time: cx.time.0,
                 itch_number: cx.itch_number,
             };

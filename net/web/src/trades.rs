@@ -15,6 +15,8 @@ pub(crate) struct Trade {
     pub size: u64,
     /// The resting order's ITCH reference, and whether it buys. ITCH has neither for a hidden order or an auction.
     pub maker: Option<(u64, bool)>,
+    /// It sums the trades of an auction, and has the match number of the first.
+    pub is_auction: bool,
     /// ns since the Unix epoch.
     pub time: u64,
     pub itch_number: u64,
@@ -81,10 +83,10 @@ impl Trades {
         self.minutes.drain(..expired);
     }
 
-    /// Removes a broken trade from the recent ones. The statistics keep it.
+    /// Removes a broken trade from the recent ones. The statistics keep it, and so does the sum of an auction.
     pub fn remove(&mut self, match_number: u64) {
         self.recent
-            .retain(|trade| trade.match_number != match_number);
+            .retain(|trade| trade.is_auction || trade.match_number != match_number);
     }
 
     pub fn newest_first(&self) -> impl Iterator<Item = &Trade> {

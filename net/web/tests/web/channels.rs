@@ -175,10 +175,19 @@ fn hidden_trades_and_auctions_count_once_and_a_bust_is_reported() {
     let last = &late.read()[1];
     assert_eq!(
         (&last["type"], &last["trade_id"]),
-        (&json!("last_match"), &json!(1))
+        (&json!("last_match"), &json!(2)),
+        "only the auction's first trade is broken"
     );
     venue.trade_hidden(1, 1);
-    assert_eq!(late.read_types(), ["match"]);
+    let match_number = lockstep_record::MatchNumber(3);
+    venue.send(&encode!(itch::BrokenTrade {
+        header,
+        match_number
+    }));
+    assert_eq!(late.read_types(), ["match", "broken_match"]);
+    let mut later = venue.connect();
+    venue.request(&later, &subscribe(BTC, &["matches"]));
+    assert_eq!(later.read()[1]["trade_id"], 2);
 }
 
 #[test]

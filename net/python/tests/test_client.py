@@ -2,10 +2,12 @@
 
 import asyncio
 import unittest
+from contextlib import suppress
 from decimal import Decimal
 from struct import pack
+from unittest.mock import patch
 
-from lockstep_client import DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Position, Scale, Unavailable
+from lockstep_client import DropCopy, Feed, Instrument, MessagesLost, NotAuthorized, Position, Scale, Unavailable, soup
 
 
 def packet(payload):
@@ -81,6 +83,35 @@ class Streams(unittest.IsolatedAsyncioTestCase):
             self.assertEqual(feed.books["AAPL"].levels("buy"), [(Decimal("-0.0005"), 10, 1)])
         resumed = [login[1:] for login in self.logins if login[0] == b"ITCH"]
         self.assertEqual(resumed, [(b"DAY1", 7), (b"DAY1", 8), (b"DAY1", 8), (b"DAY1", 9)])
+
+    async def test_a_caller_with_a_short_timeout_leaves_a_silent_node(self):
+        snapshot = accepted(1, DIRECTORY, b"G%20d" % 1)
+
+        async def serve(reader, writer):
+            writer.write(snapshot if b"GLIMPS" in await reader.readexactly(49) else accepted(1, add(1, 10_000)))
+            writer.close()
+
+        # It falls silent during a login, or afterwards.
+        for response in [b"", snapshot]:
+            async def hang(reader, writer):
+                login = await reader.readexactly(49)
+                writer.write(response if b"GLIMPS" in login else accepted(1))
+                await reader.read()
+                writer.close()
+
+            silent = await asyncio.start_server(hang, "127.0.0.1", 0)
+            self.addCleanup(silent.close)
+            healthy = await asyncio.start_server(serve, "127.0.0.1", 0)
+            self.addCleanup(healthy.close)
+            nodes = [f"127.0.0.1:{server.sockets[0].getsockname()[1]}" for server in (silent, healthy)]
+            with self.subTest(response), patch.object(soup, "SILENCE_SECONDS_MAX", 0.5):
+                async with Feed(nodes) as feed:
+                    for _ in range(100):
+                        with suppress(TimeoutError):
+                            if (await asyncio.wait_for(anext(feed), 0.1)).kind == "book":
+                                break
+                    else:
+                        self.fail("it stays on the silent node")
 
     async def test_a_login_that_cannot_succeed_raises(self):
         for response, error in [(accepted(4), MessagesLost), (accepted(6), MessagesLost), (packet(b"JS"), MessagesLost),

@@ -61,6 +61,8 @@ class Connection:
         self._reader, self._writer = reader, writer
         self._buffer = bytearray()
         self._debug = ""
+        #: When the present wait for bytes times out. It outlasts a cancelled call, or frequent ones would hide silence.
+        self._deadline: float | None = None
         self._heartbeat: asyncio.TimerHandle | None = None
 
     @classmethod
@@ -120,8 +122,10 @@ class Connection:
         while True:
             end = 2 + int.from_bytes(self._buffer[:2])
             if len(self._buffer) < end:
-                async with asyncio.timeout(silence_seconds):
+                self._deadline = self._deadline or asyncio.get_running_loop().time() + silence_seconds
+                async with asyncio.timeout_at(self._deadline):
                     received = await self._reader.read(1 << 16)
+                self._deadline = None
                 if not received:
                     raise ConnectionError(f"closed by the venue {self._debug}".strip())
                 self._buffer += received
@@ -164,6 +168,9 @@ class Login:
                 except (OSError, MessagesLost) as failure:
                     failures[node] = failure
                     self.rotate()
+                except asyncio.CancelledError:      # the caller's timeout may be shorter than ours
+                    self.rotate()
+                    raise
             # Only now, because another node may retain more.
             for reason in failures.values():
                 if isinstance(reason, MessagesLost):

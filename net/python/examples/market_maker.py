@@ -25,6 +25,8 @@ async def main(user: str, name: str, first_price: str, nodes: str = "127.0.0.1:9
         def quote() -> None:
             while quotes:
                 orders.cancel(quotes.pop())
+            if terms.symbol not in feed.books or feed.books[terms.symbol].state != "T":
+                return
             if position + size <= POSITION_LOTS_MAX * terms.lot_size:
                 quotes.append(orders.enter("buy", size, name, center - edge, post_only=True))
             if position - size >= -POSITION_LOTS_MAX * terms.lot_size:
@@ -34,9 +36,9 @@ async def main(user: str, name: str, first_price: str, nodes: str = "127.0.0.1:9
             nonlocal center
             async for update in feed:
                 if update.kind == "trade" and update.symbol == terms.symbol and update.price is not None:
-                    center = update.price
+                    center = update.price - update.price % terms.tick_size      # a midpoint may be between ticks
                     quote()
-                elif update.kind == "snapshot":
+                elif update.kind == "snapshot" or (update.kind == "state" and update.symbol == terms.symbol):
                     quote()
 
         async with asyncio.TaskGroup() as tasks:

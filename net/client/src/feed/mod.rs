@@ -10,7 +10,8 @@
 //! book          the displayed orders, built from the events
 //! ```
 //! **Invariant:** within a session, message numbers only increase, and they skip only at a
-//! [`FeedEvent::Reset`] or a [`FeedEvent::Lost`]. A session that was left is never entered again.
+//! [`FeedEvent::Reset`] or a [`FeedEvent::Lost`]. A session that was left is entered again only from
+//! a session of an abandoned timeline that sorts before it.
 //!
 //! ```no_run
 //! use lockstep_client::feed::{Book, Subscriber, Subscription};

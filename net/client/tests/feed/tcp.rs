@@ -201,6 +201,25 @@ fn node_with_an_older_session_is_not_followed() {
     assert_eq!(world.seen(), [Reset(SECOND, 1), InSync]);
 }
 
+/// Regression: after a second forced promotion, a subscriber failed over to the lost site, which was still running. It then
+/// refused the promoted site for the rest of the session, because it had left that session.
+#[test]
+fn subscriber_returns_from_an_abandoned_timeline_once() {
+    let (abandoned, promoted) = (*b"BZX01K7Q2X", *b"BZX0212345");
+    let mut world = World::new(1, Subscription::tcp);
+    world.nodes[1].lagging = Some(vec![Session::new(abandoned)]);
+    world
+        .sessions
+        .extend([abandoned, promoted].map(Session::new));
+    world.run(100);
+    assert_eq!(world.seen(), [Reset(promoted, 1), InSync]);
+    for (live, expected) in [(1, abandoned), (0, promoted), (1, promoted)] {
+        (world.nodes[live].is_live, world.nodes[1 - live].is_live) = (true, false);
+        world.run(10_000);
+        assert_eq!(world.application.session, expected, "{:?}", world.seen());
+    }
+}
+
 #[test]
 fn subscription_begins_at_a_number() {
     let (session, number) = (FIRST, 4);

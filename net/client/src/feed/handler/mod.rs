@@ -236,17 +236,21 @@ impl FeedHandler {
 
     /// Whether `session` began before the current one, as on a node that lags.
     fn is_past(&self, session: &[u8; 10]) -> bool {
-        if self.past_sessions.contains(session) {
-            return true;
-        }
-        // Names from different timelines have no order, because a recovery can lose whole sessions.
+        let was_left = *session != self.session && self.past_sessions.contains(session);
         match (
             SessionName::parse(session),
             SessionName::parse(&self.session),
         ) {
-            (Some(it), Some(ours)) if it.timeline == ours.timeline => it.order() < ours.order(),
-            (Some(it), Some(_)) => it.timeline == 0,
-            _ => false,
+            (Some(it), Some(ours)) if it.timeline == ours.timeline => {
+                was_left || it.order() < ours.order()
+            }
+            (Some(it), Some(_)) if it.timeline == 0 => true,
+            // Across timelines the order is only a hint, because a recovery can lose whole sessions. So the handler may
+            // have left the newer session for a lost site that was still running, and must be able to return.
+            (Some(it), Some(ours)) if ours.timeline != 0 => {
+                it.order() <= ours.order() && (was_left || self.status == Status::InSync)
+            }
+            _ => was_left,
         }
     }
 

@@ -10,6 +10,7 @@ use crate::feed::Reference;
 use crate::invariant::{Invariant, Violation};
 use crate::lifetimes::Lifetimes;
 use crate::machine::Recovery;
+use crate::summaries::{fingerprint, text};
 use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_api::proposals::OPERATOR;
 use lockstep_core::image::{ImageSink, Section};
@@ -80,17 +81,6 @@ impl StreamMessage {
             id,
         }
     }
-}
-
-/// The name of a trading session without its padding.
-pub fn text(name: &[u8; 10]) -> String {
-    String::from_utf8_lossy(name).trim().to_owned()
-}
-
-/// Calculates FNV-1a.
-pub fn fingerprint(payload: &[u8]) -> u64 {
-    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    payload.iter().fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
 /// The streams that follow from the log: fingerprints by session, from message 1.

@@ -1,8 +1,9 @@
 //! A simulated client: it trades, loses its connection, reconnects, and records every response.
 
-use crate::auditor::{StreamMessage, text};
+use crate::auditor::StreamMessage;
 use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
+use crate::summaries::text;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_client::request::{

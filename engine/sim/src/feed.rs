@@ -1,4 +1,4 @@
-//! Market data and drop copy: what the log says they must be, who receives them, and the comparison of the two.
+//! Market data and drop copy: what the log says they must be, and the comparison with what was published.
 //!
 //! ```text
 //! committed log ─▶ Reference ──────────────▶ logged facts ───┐
@@ -8,8 +8,6 @@
 
 mod facts;
 mod reference;
-mod subscriber;
 
 pub use facts::{Fact, Facts, Subject};
-pub use reference::Reference;
-pub use subscriber::{Kind, SimSubscriber};
+pub use reference::{Reference, book_fact, book_rows};

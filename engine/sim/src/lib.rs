@@ -10,8 +10,8 @@
 //! | `world` | the clock, the steps, fault injection, and the fault-free end of a run |
 //! | `machine`, `client`, `operator` | a host with its disk and node; a trading client; random admin commands |
 //! | `auditor`, `forks`, `log_observer` | the checkers |
-//! | `feed` | subscribers, the feed that follows from the log, and their comparison |
-//! | `invariant`, `trace` | what must hold; the events of a run |
+//! | `feed`, `subscriber` | the feed that follows from the log, and its comparison with what was published; a subscriber |
+//! | `invariant`, `trace`, `summaries` | what must hold; the events of a run; fingerprints |
 //! | `journals` | a separate simulation of three journals without a venue |
 #![forbid(unsafe_code)]
 
@@ -34,6 +34,8 @@ mod run;
 mod runner;
 mod scenario;
 mod shrink;
+mod subscriber;
+mod summaries;
 mod trace;
 mod venue;
 mod world;

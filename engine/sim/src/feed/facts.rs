@@ -1,7 +1,7 @@
 //! Checks that each position in a feed has one meaning in all logs, on all nodes and for all subscribers.
 
-use crate::auditor::{fingerprint, text};
 use crate::invariant::{Invariant, Violation};
+use crate::summaries::{fingerprint, text};
 use lockstep_feed::StreamId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,8 +1,8 @@
 //! The feed of the auditor's log. It runs from the first batch and never resumes from a snapshot, as nodes do.
 
 use super::{Fact, Subject};
-use crate::auditor::fingerprint;
 use crate::invariant::{Invariant, Violation};
+use crate::summaries::fingerprint;
 use lockstep_client::feed::Book;
 use lockstep_core::StateMachine;
 use lockstep_feed::{Checkpoint, Feed, FeedDay, Output, StreamId};
@@ -19,7 +19,7 @@ type Row = (u32, Side, u64, i64, u32);
 const SIDES: [Side; 2] = [Side::Buy, Side::Sell];
 
 /// The orders of a subscriber's book, by locate and side, in priority order.
-pub(super) fn book_rows(book: &Book) -> Vec<Row> {
+pub fn book_rows(book: &Book) -> Vec<Row> {
     let sides = (book.instruments()).flat_map(|it| SIDES.map(|side| it.orders(side)));
     let orders = sides.flatten();
     orders
@@ -51,7 +51,7 @@ fn engine_rows(machine: &StateMachine) -> Vec<Row> {
     rows
 }
 
-pub(super) fn book_fact(session: [u8; 10], next_number: u64, rows: &[Row]) -> Fact {
+pub fn book_fact(session: [u8; 10], next_number: u64, rows: &[Row]) -> Fact {
     let add = |hash: u64, &(locate, side, reference, price, quantity): &Row| {
         let place = u64::from(locate) << 40 | (side as u64) << 32 | u64::from(quantity);
         let words = [hash, place, reference, price.cast_unsigned()];

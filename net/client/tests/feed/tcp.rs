@@ -216,7 +216,7 @@ fn subscriber_returns_from_an_abandoned_timeline_once() {
     for (live, expected) in [(1, abandoned), (0, promoted), (1, promoted)] {
         (world.nodes[live].is_live, world.nodes[1 - live].is_live) = (true, false);
         world.run(10_000);
-        assert_eq!(world.application.session, expected, "{:?}", world.seen());
+        assert_eq!(world.application.session, expected);
     }
 }
 

@@ -2,9 +2,9 @@
 
 use super::{SECOND_NS, World};
 use crate::fault::FaultKind;
-use crate::feed::{Kind, SimSubscriber};
 use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
+use crate::subscriber::{Kind, SimSubscriber};
 use lockstep_api::config::FEED_DIRECTORY;
 use lockstep_client::feed::Start;
 use lockstep_journal::storage::{Storage, StorageFile, WriteMode};

@@ -1,10 +1,10 @@
 //! A simulated subscriber: the production feed handler and book, and a record of everything that they deliver.
 
-use super::reference::{book_fact, book_rows};
-use super::{Fact, Facts, Reference, Subject};
-use crate::auditor::{Auditor, text};
+use crate::auditor::Auditor;
 use crate::client::NetworkClock;
+use crate::feed::{Fact, Facts, Reference, Subject, book_fact, book_rows};
 use crate::invariant::{Invariant, Violation};
+use crate::summaries::text;
 use crate::trace::Trace;
 use crate::venue;
 use lockstep_client::Login;

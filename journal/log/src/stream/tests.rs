@@ -271,6 +271,17 @@ fn every_length_of_the_files_resumes() {
     }
 }
 
+/// Regression: a power cut left an index of zeros without its stream, and the writer took 128 packets to be in the empty file.
+#[test]
+fn index_entry_without_a_packet_is_not_trusted() {
+    let directory = MemoryStorage::new();
+    directory.put("2.index", &[0; 24]);
+    let mut writer = writer_resumed(&directory);
+    let slot = writer.add_session(2).unwrap();
+    assert_eq!(writer.next_number(slot), 1);
+    assert_eq!(writer.marks().get(2), StreamMark::default());
+}
+
 #[test]
 fn appends_after_truncation_at_any_number() {
     let directory = MemoryStorage::new();

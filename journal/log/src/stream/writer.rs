@@ -460,8 +460,10 @@ pub(super) fn repair<F: StorageFile>(
             STREAM_INDEX_INTERVAL,
             &mut scratch,
         ) {
-            // The index entry itself may be wrong.
-            Err(StreamError::Damaged { .. }) if written == start && start != Written::default() => {
+            // The index entry itself may be wrong. Only an intact packet at its offset confirms it.
+            Ok((0, _)) | Err(StreamError::Damaged { .. })
+                if written == start && start != Written::default() =>
+            {
                 (start, written) = Default::default();
             }
             Ok((0, _)) | Err(StreamError::Damaged { .. }) => break,

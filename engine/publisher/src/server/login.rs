@@ -11,8 +11,10 @@ use lockstep_journal::storage::Storage;
 use lockstep_net::{ConnectionId, Connections};
 use lockstep_wire::soup::{LoginRequest, PermanentRefusal};
 
-/// How long a login waits for a position that this node has not reached, as after a switch from a faster node.
-const AHEAD_NS_MAX: u64 = 3 * SECOND_NS;
+/// How long a login waits for a position that this node has not reached, as after a switch from a faster node. A live
+/// node lags by at most a second. Nothing can be sent meanwhile, so it must be well below the 2.5 s after which the Rust
+/// client gives up: otherwise it never learns that a recovery has lost its session.
+const AHEAD_NS_MAX: u64 = 3 * SECOND_NS / 2;
 const BLANK_SESSION: [u8; 10] = [b' '; 10];
 
 /// Why a login is not accepted.

@@ -70,14 +70,15 @@ fn a_login_ahead_of_the_node_waits_for_its_position() {
     let mut far = node.login("ANY", FIRST, u64::MAX);
     let mut unknown = node.login("ANY", "20991231", 1);
     near.send(&soup::CLIENT_HEARTBEAT);
-    node.run_ms(2_000);
+    node.run_ms(1_100);
     assert_eq!(
         (near.take(), far.take(), unknown.take()),
         (vec![], vec![], vec![])
     );
     node.publish(ITCH, 5);
     assert_eq!(node.drain(&mut near), [accepted(FIRST, 8), itch(8..11)]);
-    node.run_ms(1_100);
+    // Regression: the refusal came after 3 s, when the client had already timed out, so it asked for a lost session for ever.
+    node.run_ms(900);
     assert_refused(
         &far.take(),
         "sequence number 18446744073709551615 is ahead of this node",

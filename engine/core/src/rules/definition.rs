@@ -6,11 +6,11 @@
 
 use crate::book::allocation::Allocation;
 use crate::book::ladder::TICK_MAX;
-use crate::rules::drop_copy::DropCopySession;
 use crate::rules::outbox::Outbox;
 use crate::rules::staging::Pending;
 use crate::state::credential::PasswordHash;
 use crate::state::drop_copy::DropCopy;
+use crate::state::drop_copy::DropCopySession;
 use crate::state::features::PRICE_CEILING;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;

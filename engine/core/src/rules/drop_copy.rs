@@ -5,18 +5,10 @@
 //! replay it.
 
 use crate::rules::staging::Pending;
-use crate::state::drop_copy::{DROP_COPY_SESSIONS_MAX, DropCopy};
+use crate::state::drop_copy::{DROP_COPY_SESSIONS_MAX, DropCopy, DropCopySession};
 use crate::state::machine::StateMachine;
 use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, PartTag, Record, SessionId};
-
-/// What the checks compare between two definitions of a drop copy session.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct DropCopySession {
-    pub user: [u8; 6],
-    pub firm: FirmId,
-    pub scope: DropCopy,
-}
 
 impl StateMachine {
     /// Checks the drop copy part of a session's definition. Returns `None` for an order entry session.

@@ -6,11 +6,11 @@
 //! a definition that [`Pending`] does not model is that it cancels orders, which never turns a pass into a refusal.
 
 use crate::error::ApplyError;
-use crate::rules::drop_copy::DropCopySession;
 use crate::rules::operator_parts::is_operator_part;
 use crate::rules::outbox::Outbox;
 use crate::rules::pending_units::PendingUnits;
 use crate::state::bounds::Bounds;
+use crate::state::drop_copy::DropCopySession;
 use crate::state::machine::StateMachine;
 use crate::state::risk::RiskBounds;
 use crate::state::staging::{RecordBuffer, StagedRecords};

@@ -1,5 +1,7 @@
 //! Drop copy entitlements. The state machine only stores them; `engine/feed` makes the streams.
 
+use lockstep_record::FirmId;
+
 /// Most drop copy sessions that are entitled to a stream at the same time.
 pub const DROP_COPY_SESSIONS_MAX: usize = 256;
 
@@ -28,4 +30,12 @@ impl DropCopy {
     pub fn has_stream(self) -> bool {
         self != Self::Off
     }
+}
+
+/// What the checks compare between two definitions of a drop copy session.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DropCopySession {
+    pub user: [u8; 6],
+    pub firm: FirmId,
+    pub scope: DropCopy,
 }

@@ -38,10 +38,10 @@ fn every_command_of_the_guide_works_as_written() {
     };
     std::fs::write(
         directory.path().join("drop_copy.py"),
-        client.replace("9101", &port),
+        client.replace("9200", &port),
     )
     .expect("write");
-    let commands = blocks(GUIDE, "sh").concat().replace("9101", &port);
+    let commands = blocks(GUIDE, "sh").concat().replace("9200", &port);
     let printed = run_as_written(&[&commands], directory.path(), &free_port());
     assert!(printed.contains(output), "no\n{output}in\n{printed}");
 }

@@ -5,6 +5,7 @@
 //! replay it.
 
 use crate::rules::staging::Pending;
+use crate::state::bounds::SESSIONS_MAX;
 use crate::state::drop_copy::{DROP_COPY_SESSIONS_MAX, DropCopy, DropCopySession};
 use crate::state::machine::StateMachine;
 use lockstep_record::event::Refusal;
@@ -29,6 +30,10 @@ impl StateMachine {
         let Some(scope) = scope else {
             return Ok(None);
         };
+        // The feed's store needs one id for a stream of its own.
+        if id.0 == SESSIONS_MAX {
+            return Err(Refusal::Value);
+        }
         if before.is_some_and(|before| (before.user, before.firm) != (user, firm)) {
             return Err(Refusal::DropCopyOwnerFixed);
         }

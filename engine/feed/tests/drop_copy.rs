@@ -1,5 +1,6 @@
 //! The drop copy streams against the private streams and the state, for random and for scripted logs.
 //! `LOCKSTEP_OPERATIONS` sets the number of random commands (default 24,000).
+#![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
 #[path = "../../core/tests/common/mod.rs"]
 mod common;

@@ -253,9 +253,11 @@ fn header(session: &[u8; 10], number: u64, count: u16) -> [u8; HEADER_LENGTH] {
     header
 }
 
-/// Returns the session, the number, the count and the bytes after the header.
+/// The session, the number, the count and the bytes after the header.
+type Fields<'a> = ([u8; 10], u64, u16, &'a [u8]);
+
 #[inline]
-fn split_header(datagram: &[u8]) -> Result<([u8; 10], u64, u16, &[u8]), MoldError> {
+fn split_header(datagram: &[u8]) -> Result<Fields<'_>, MoldError> {
     let Some((header, rest)) = datagram.split_first_chunk::<HEADER_LENGTH>() else {
         return Err(MoldError::Short(datagram.len()));
     };

@@ -81,7 +81,7 @@ impl<S: Storage> Follower<S> {
             checkpoint,
             tail,
             writer,
-        } = resumed.map_err(failure)?;
+        } = resumed.map_err(|e| failure(&e))?;
         multicast.iter_mut().for_each(|it| it.resume(&checkpoint));
         let outputs = Outputs {
             store: writer,
@@ -175,7 +175,7 @@ impl<S: Storage> Follower<S> {
     pub fn flush(&mut self) -> Result<(), Fatal> {
         let outputs = self.feed.output_mut();
         outputs.multicast.iter_mut().for_each(Multicast::flush);
-        outputs.store.flush().map_err(failure)
+        outputs.store.flush().map_err(|e| failure(&e))
     }
 
     /// A catch-up writes much faster than trading does, and would use up the space that is reserved for cancels.

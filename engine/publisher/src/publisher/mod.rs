@@ -146,13 +146,11 @@ impl<S: Storage> PublisherAgent<S> {
         };
         // The clock matters only during a catch-up, so a wrong one cannot mute a publisher that keeps up.
         let is_catching_up = self.lag.current_until_ns(now_ns).is_none();
-        let before_ns = match is_catching_up {
-            false => 0,
-            true => self
-                .parts
-                .platform
-                .wall_ns()
-                .saturating_sub(MULTICAST_AGE_NS_MAX),
+        let before_ns = if is_catching_up {
+            let now = self.parts.platform.wall_ns();
+            now.saturating_sub(MULTICAST_AGE_NS_MAX)
+        } else {
+            0
         };
         let muted = Muted {
             index: self.published_index,
@@ -330,6 +328,6 @@ impl<S: Storage> Agent for PublisherAgent<S> {
     }
 }
 
-fn failure(error: StoreError) -> Fatal {
+fn failure(error: &StoreError) -> Fatal {
     Fatal::new(ExitCode::Io, error.to_string())
 }

@@ -96,9 +96,10 @@ impl FeedWorld {
                 if packet.count() != 0 {
                     continue;
                 }
-                let subject = match packet.is_end_of_session() {
-                    true => Subject::End(StreamId::ITCH, first),
-                    false => Subject::Book(first),
+                let subject = if packet.is_end_of_session() {
+                    Subject::End(StreamId::ITCH, first)
+                } else {
+                    Subject::Book(first)
                 };
                 (self.facts).add_observed(Fact::exists(session, subject), host);
                 if let Some(isolation) = &self.isolation {

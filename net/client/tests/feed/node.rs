@@ -88,7 +88,7 @@ fn frame(packet_type: u8, payload: &[u8]) -> Vec<u8> {
     [&length[..], &[packet_type], payload].concat()
 }
 
-fn refusal(reason: impl ToString) -> Vec<u8> {
+fn refusal(reason: impl std::fmt::Display) -> Vec<u8> {
     [
         frame(b'+', reason.to_string().as_bytes()),
         frame(b'J', b"S"),

@@ -108,12 +108,14 @@ impl Hub {
                 self.apply_reference_data(now);
                 while let Some(payload) = self.market.stream.release() {
                     self.apply_message(&payload, now)?;
+                    self.clear_if_ended(now);
                 }
             }
             FeedEvent::InSync => stream.status = Status::InSync,
             FeedEvent::Stale => stream.status = Status::Stale,
             FeedEvent::SessionEnd { next_number } => {
                 (stream.status, stream.contact_ns) = (Status::Ended(next_number), now.monotonic_ns);
+                self.clear_if_ended(now);
             }
             FeedEvent::SnapshotEnd | FeedEvent::Lost { .. } => {}
         }
@@ -140,6 +142,15 @@ impl Hub {
                 ..cx
             },
         );
+    }
+
+    /// There is no book between sessions, as in GLIMPSE. Without one, every product counts as halted.
+    fn clear_if_ended(&mut self, now: Now) {
+        if self.market.stream.is_finished() {
+            self.catalog.flush(self.market.context(now));
+            self.market.book = Book::default();
+            self.catalog.handle_reset(true, self.market.context(now));
+        }
     }
 
     fn apply_message(&mut self, payload: &[u8], now: Now) -> Result<(), BookError> {

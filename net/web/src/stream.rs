@@ -85,6 +85,11 @@ impl Stream {
             && (self.held.is_empty() || is_recent(self.held_since_ns, HELD_NS_MAX))
     }
 
+    /// Whether the session has ended, and none of its messages is still held.
+    pub fn is_finished(&self) -> bool {
+        matches!(self.status, Status::Ended(_)) && self.held.is_empty()
+    }
+
     /// The number of the last message that was applied.
     pub fn last_number(&self) -> u64 {
         self.next_number.saturating_sub(1)

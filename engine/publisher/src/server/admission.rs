@@ -55,6 +55,21 @@ impl Admission {
         new.is_admitted
     }
 
+    /// Checks that another ITCH stream leaves an eighth of the public port, rounded down, for snapshots. Subscribers that
+    /// are already connected need those to continue.
+    pub fn check_itch_limit(
+        &self,
+        subscribers: &BTreeMap<ConnectionId, Subscriber>,
+        now_ns: u64,
+    ) -> Result<(), Reason> {
+        let streams_max = self.connections_max - self.connections_max / 8;
+        let streams = (subscribers.values()).filter(|it| it.is_itch && !it.is_evictable(now_ns));
+        if streams.count() >= streams_max as usize {
+            return Err(Reason::ItchStreamsMax(streams_max));
+        }
+        Ok(())
+    }
+
     fn allows(&self, new: &Subscriber) -> bool {
         new.port == Port::DropCopy
             || self.networks.is_empty()

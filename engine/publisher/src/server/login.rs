@@ -57,6 +57,7 @@ impl<S: Storage> FeedServer<S> {
             BLANK_SESSION => current,
             named => named,
         };
+        let itch_limit = (self.admission).check_itch_limit(&self.subscribers, self.now_ns);
         let subscriber = self.subscribers.get_mut(&id).expect("it sent the login");
         let snapshot = match request.user().as_bytes() {
             b"GLIMPS" => Some(SnapshotKind::Glimpse),
@@ -69,7 +70,11 @@ impl<S: Storage> FeedServer<S> {
                 authenticator.handle_login(id, subscriber.peer, request, self.now_ns);
                 Phase::Authenticating { session, number }
             }
-            (Port::Public, None) => seeking(session, StreamId::ITCH, number),
+            (Port::Public, None) => {
+                itch_limit?;
+                subscriber.is_itch = true;
+                seeking(session, StreamId::ITCH, number)
+            }
             (Port::Public, Some(_)) if number > 1 || session != current => {
                 return Err(Reason::SnapshotResumed);
             }

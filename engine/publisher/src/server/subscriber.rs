@@ -93,6 +93,8 @@ pub(super) struct Subscriber {
     pub phase: Phase,
     /// False if it was refused, so that it does not count against the limits.
     pub is_admitted: bool,
+    /// Whether it has logged in for the ITCH stream. It stays set while the connection reads the end of its session.
+    pub is_itch: bool,
     /// When the phase began or, while messages are sent, when the send buffer last had space for them.
     pub progress_ns: u64,
     /// The number of the last replay chunk that it received.
@@ -108,6 +110,7 @@ impl Subscriber {
             soup: ServerSession::new(now_ns, TIMING),
             phase: Phase::AwaitingLogin,
             is_admitted: false,
+            is_itch: false,
             progress_ns: now_ns,
             last_chunk: 0,
         }

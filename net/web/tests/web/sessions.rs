@@ -116,6 +116,27 @@ fn subscribers_stay_over_close_and_open() {
 }
 
 #[test]
+fn the_end_of_a_session_empties_the_book() {
+    for is_held in [false, true] {
+        let mut venue = Venue::live();
+        let mut client = venue.subscriber(&["level2", "matches"]);
+        if is_held {
+            venue.send(&encode!(itch::SystemEvent {
+                header: venue.header(),
+                code: b'S'
+            }));
+        }
+        let order = venue.add(b'B', 100, 5);
+        venue.execute(order, 1);
+        end_session(&venue);
+        venue.reference_data();
+        venue.tick();
+        assert_eq!(client.read_types(), ["match", "l2update", "snapshot"]);
+        assert!(client.view.levels.is_empty());
+    }
+}
+
+#[test]
 fn matches_that_may_have_been_missed_are_an_error() {
     type Interruption = fn(&mut Venue);
     let interruptions: [(&str, Interruption); 4] = [

@@ -82,6 +82,19 @@ fn connections_are_limited_per_address_and_per_port() {
 }
 
 #[test]
+fn itch_streams_leave_connections_for_snapshots() {
+    let mut node = Harness::with(|config| {
+        config.connections_max = 8;
+        config.connections_per_address_max = 16;
+    });
+    let mut streams = [(); 7].map(|()| node.login("ANY", "", 1));
+    assert_eq!(streams[6].take(), [accepted(FIRST, 1)]);
+    let mut refused = node.login("ANY", "", 1);
+    assert_refused(&refused.take(), "the limit of 7 ITCH streams");
+    assert_eq!(node.login("REFDAT", "", 1).take(), [accepted(FIRST, 1)]);
+}
+
+#[test]
 fn silent_clients_time_out() {
     let mut node = Harness::new();
     let (mut no_login, mut idle) = (node.connect(2, PUBLIC), node.login("ANY", "", 1));

@@ -131,7 +131,7 @@ impl Hub {
         let cx = self.market.context(now);
         self.catalog.flush(cx);
         let (itch_number, time) = (cx.itch_number, cx.time);
-        let is_continuous = self.market.stream.reset(session, next_number, now);
+        let is_continuous = self.market.stream.reset(session, next_number);
         self.market.book = Book::default();
         let cx = self.market.context(now);
         self.catalog.handle_reset(

@@ -15,8 +15,6 @@ const HELD_MAX: usize = 1 << 20;
 const HELD_NS_MAX: u64 = 2_000_000_000;
 /// Between two sessions, it is stale once no node has responded for this long. A node that hangs delays the others' turn.
 const CONTACT_NS_MAX: u64 = 20_000_000_000;
-/// If no node has responded for this long before a new session, another may have begun and ended meanwhile.
-const UNOBSERVED_NS: u64 = 60_000_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Status {
@@ -52,15 +50,15 @@ pub(crate) struct Stream {
 
 impl Stream {
     /// Continues at another position. Returns whether it follows the old one without a gap.
-    pub fn reset(&mut self, session: [u8; 10], next_number: u64, now: Now) -> bool {
+    pub fn reset(&mut self, session: [u8; 10], next_number: u64) -> bool {
         let timeline = |name| SessionName::parse(name).map(|name| name.timeline);
         let is_continuous = match self.status {
             Status::Invalid => false,
             _ if session == self.session => next_number == self.next_number,
+            // Unless a node has named the new session as the next one, `Stale` has replaced this status.
             Status::Ended(end) => {
                 (end, next_number) == (self.next_number, 1)
                     && timeline(&session) == timeline(&self.session)
-                    && now.monotonic_ns - self.contact_ns < UNOBSERVED_NS
             }
             _ => false,
         };

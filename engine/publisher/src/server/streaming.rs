@@ -5,7 +5,7 @@
 
 use super::FeedServer;
 use super::reason::Reason;
-use super::subscriber::{Phase, Port, Subscriber};
+use super::subscriber::{Phase, Subscriber};
 use crate::store::{Cursor, ReadError, StoreReader};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::STREAM_PACKET_LENGTH_MAX;
@@ -127,9 +127,7 @@ fn send_chunk<S: Storage>(
         }
         if packets.is_end {
             // A blank session means the newest, so a client that has missed a whole one could not find it otherwise.
-            if subscriber.port == Port::DropCopy
-                && let Some(next) = store.session_after(&cursor.session)
-            {
+            if let Some(next) = store.session_after(&cursor.session) {
                 let mut packet = [0; DEBUG_PACKET_LENGTH_MAX];
                 let length = encode_debug(
                     &format_args!("next session {}", next.trim_ascii().escape_ascii()),

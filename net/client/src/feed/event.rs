@@ -40,7 +40,7 @@ pub enum FeedEvent<'a> {
     /// Every message that is known to exist has been delivered, and so has reference data.
     InSync,
     /// The feed is silent, or has a gap that lasts or needs a snapshot. Do not trade on the book before the
-    /// next `InSync`.
+    /// next `InSync`. Over TCP, between `SessionEnd` and `Reset`: whole sessions may have been skipped.
     Stale,
     /// The session has ended. The handler waits for the next one.
     SessionEnd {

@@ -181,7 +181,11 @@ fn recovery_with_data_loss_is_reported_by_the_end_of_the_session() {
         world.publish(3);
         world.run(200);
         world.assert_current();
-        assert_eq!(world.seen(), [End(8), Reset(*b"BZX01K7Q2X", 1), InSync]);
+        // A refusal does not name the next session.
+        let mut expected = vec![End(8)];
+        expected.extend(refuses.then_some(Stale));
+        expected.extend([Reset(*b"BZX01K7Q2X", 1), InSync]);
+        assert_eq!(world.seen(), expected);
     }
 }
 
@@ -296,10 +300,14 @@ fn wrong_password_is_reported_and_retried_slowly() {
 }
 
 #[test]
-fn drop_copy_skips_no_session_after_an_outage() {
+fn no_session_is_skipped_after_an_outage() {
     const THIRD: [u8; 10] = *b"  20261219";
-    for has_seen_end in [false, true] {
-        let mut world = World::joined(drop_copy("secret"));
+    for (is_itch, has_seen_end) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut world = if is_itch {
+            World::joined(Subscription::tcp)
+        } else {
+            World::joined(drop_copy("secret"))
+        };
         if has_seen_end {
             world.session().has_ended = true;
             world.run(100);
@@ -313,4 +321,18 @@ fn drop_copy_skips_no_session_after_an_outage() {
         let expected = [End(11), Reset(SECOND, 1), End(6), Reset(THIRD, 1), InSync];
         assert_eq!(world.seen(), expected);
     }
+}
+
+#[test]
+fn session_that_no_node_has_named_follows_stale() {
+    let mut world = World::joined(Subscription::tcp);
+    world.session().has_ended = true;
+    world.run(100);
+    world.sessions.push(Session::new(SECOND));
+    for node in &mut world.nodes {
+        node.first_session = 1;
+    }
+    world.run(4_000);
+    world.assert_current();
+    assert_eq!(world.seen(), [End(11), Stale, Reset(SECOND, 1), InSync]);
 }

@@ -35,7 +35,7 @@ class SessionEnded(VenueError):
     """The trading session is over, or a newer login of the user has replaced this one."""
 
     next_session: str = ""
-    """Drop copy only: the session to read next, if it has begun. If empty, resume at the same position later."""
+    """ITCH and drop copy: the session to read next, if it has begun. If empty, resume at the same position later."""
 
 
 class MessagesLost(VenueError):

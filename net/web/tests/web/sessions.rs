@@ -148,9 +148,9 @@ fn matches_that_may_have_been_missed_are_an_error() {
             end_session(venue);
             venue.join(SessionName::following(&SESSION, 20260102, 1), 1, &[]);
         }),
-        ("cut off between sessions", |venue| {
+        ("next session not named", |venue| {
             end_session(venue);
-            venue.advance(48 * HOUR);
+            venue.event(FeedEvent::Stale);
             venue.join(*b"  20260104", 1, &[]);
         }),
     ];

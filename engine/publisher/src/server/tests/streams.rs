@@ -53,7 +53,11 @@ fn end_of_session_follows_the_last_message_of_a_session() {
 
     node.begin_day(SECOND, 20_261_218, false);
     node.publish(ITCH, 9);
-    assert_eq!(node.replay(FIRST, 1), whole);
+    let next = Seen::Debug(format!("next session {SECOND}"));
+    assert_eq!(
+        node.replay(FIRST, 1),
+        [accepted(FIRST, 1), itch(1..6), next, EndOfSession, Closed]
+    );
     assert_eq!(node.replay("", 1), [accepted(SECOND, 1), itch(1..10)]);
     assert_refused(
         &node.replay(FIRST, 7),

@@ -57,7 +57,7 @@ pub struct FeedHandler {
     is_confirmed: bool,
     /// The next connection of `main` asks for the current session and number.
     wants_probe: bool,
-    /// Drop copy only: whether it has returned to the end of this session, to learn the name of the next.
+    /// TCP only: whether it has returned to the end of this session, to learn the name of the next.
     has_reread_end: bool,
     gone: Option<Gone>,
     /// No snapshot of the book is fetched before this time.
@@ -260,6 +260,10 @@ impl FeedHandler {
         if let Some(previous) = self.session().filter(|previous| *previous != session) {
             self.past_sessions.truncate(PAST_SESSIONS_MAX - 1);
             self.past_sessions.push_front(previous);
+            // No node has named this session as the next one, so whole sessions may lie between.
+            if self.status == Status::Ended && !self.subscription.is_multicast() {
+                emit(FeedEvent::Stale);
+            }
         }
         self.enter(Phase::Following);
         (self.session, self.next_number, self.known_number) = (session, next_number, next_number);

@@ -86,7 +86,12 @@ impl FeedHandler {
                 next_session,
             } => {
                 self.end_session(next_number, emit);
-                if let Some(session) = next_session.filter(|_| !self.subscription.is_itch()) {
+                if let Some(session) = next_session
+                    && session != self.session
+                    && self.check_session(&session).is_ok()
+                {
+                    // No session lies between, so `join` has nothing to report.
+                    self.status = Status::Syncing;
                     self.join(&Snapshot::empty(session, 1), now_ns, emit);
                     self.wants_probe = true;
                 }
@@ -157,7 +162,7 @@ impl FeedHandler {
             Phase::Locating if is_same => self.enter(Phase::Following),
             _ if is_same => self.main.rotate(now_ns),
             // Whole sessions may lie between. The end of this one, read again, names the next.
-            Phase::Ended if !self.subscription.is_itch() && !self.has_reread_end => {
+            Phase::Ended if !is_multicast && !self.has_reread_end => {
                 self.has_reread_end = true;
                 self.enter(Phase::Following);
             }

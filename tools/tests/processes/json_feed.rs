@@ -180,6 +180,7 @@ fn subscribers_stay_over_close_and_open() {
     let mut gateway = Gateway::start(&[venue.feed().expect("a feed")]);
     gateway.trade(venue.address, directory, 1);
     good(directory, &["--yes", "close-day"]);
+    assert_eq!(gateway.expect("snapshot")["bids"], json!([]));
     good(directory, &["reopen-day"]);
     assert_eq!(gateway.expect("snapshot")["bids"], json!([]));
     gateway.trade(venue.address, directory, 1);

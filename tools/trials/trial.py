@@ -86,6 +86,8 @@ class Trial:
             if trader.failure:
                 raise trader.failure
             assert not trader.is_alive(), f"{trader.user} still waits for a response"
+        # Only now are the streams complete: a client's last order may trade with another client's resting order.
+        for trader in self.traders:
             trader.read_again()
         self.history.close()
         self.cluster.await_converged()

@@ -1,4 +1,4 @@
-"""Tests the feeds with unchanged third-party software, and the installed Python package (docs/interop.md).
+"""Tests the feeds with unchanged third-party software, and the installed Python package (docs/reference/interop.md).
 
 Usage: market_data.py BINARY DIRECTORY, as root. It runs in network and mount namespaces of its own, so no multicast
 leaves it. DIRECTORY is created again, and keeps the configurations, logs and the capture. Exit code 0 only if nothing
@@ -257,7 +257,7 @@ class Run:
         await cluster.run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
                           "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1",
                           "-keyout", "privkey.pem", "-out", "fullchain.pem")
-        example = (REPOSITORY / "docs/nginx-feed.conf").read_text()
+        example = (REPOSITORY / "docs/how-to/nginx-feed.conf").read_text()
         (directory / "nginx.conf").write_text(re.sub("/etc/lockstep/tls/|/run/", f"{directory}/", example))
         cluster.start("nginx", "/usr/sbin/nginx", "-e", "stderr", "-c", directory / "nginx.conf", "-g", "daemon off;")
         trust = ssl.create_default_context(cafile=directory / "fullchain.pem")

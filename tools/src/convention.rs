@@ -1,4 +1,4 @@
-//! Tests that every command follows the command-line convention (decision 0068), and that docs/cli.md is current.
+//! Tests that every command follows the command-line convention (decision 0068), and that docs/reference/cli.md is current.
 
 use crate::{Arguments, reference};
 use clap::{Arg, Command, CommandFactory};
@@ -140,13 +140,13 @@ fn values_have_one_notation() {
 
 #[test]
 fn command_reference_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
     let generated = reference::markdown(Arguments::command());
     if std::env::var_os("LOCKSTEP_BLESS").is_some() {
         std::fs::write(path, &generated).unwrap();
     }
     assert!(
         std::fs::read_to_string(path).unwrap() == generated,
-        "docs/cli.md is stale: run `cargo run -- reference > docs/cli.md`, or this test with LOCKSTEP_BLESS=1"
+        "docs/reference/cli.md is stale: run `cargo run -- reference > docs/reference/cli.md`, or this test with LOCKSTEP_BLESS=1"
     );
 }

@@ -153,7 +153,7 @@ fn print_how_to_watch(binary: &Path, directory: &VenueDir, feeds: &[SocketAddr])
     let (binary, config) = (binary.display(), directory.config());
     let feeds = Vec::from_iter(feeds.iter().map(ToString::to_string)).join(",");
     print_line(&format!(
-        "market data: ITCH 5.0 over SoupBinTCP at {feeds}, with any user name (docs/market-data.md)\n\
+        "market data: ITCH 5.0 over SoupBinTCP at {feeds}, with any user name (docs/how-to/market-data.md)\n\
          to serve it as JSON over WebSocket and REST, run this in another terminal, and open http://127.0.0.1:9180/products:\n  \
          {binary} feed --upstream {feeds}\n\
          trading until Ctrl-C; to see the order book, run this in another terminal:\n  \

@@ -21,7 +21,7 @@ const PASSWORD_COMMENT: &str = "\n# Only password hashes are stored here. `locks
 const CALENDAR_COMMENT: &str = "\n# Trading hours. Without these keys, the venue trades every day from midnight to midnight UTC.\n";
 /// Replaces the example's introduction.
 const CLUSTER_COMMENT: &str = "# A node of a cluster, written by `lockstep init`. Start it with `lockstep serve` in this directory.\n\
-    # docs/configuration.md lists all settings.\n\n";
+    # docs/reference/configuration.md lists all settings.\n\n";
 /// Characters that are hard to confuse. Passwords are case-insensitive.
 const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz23456789x";
 const PASSWORD_LENGTH: usize = 10;
@@ -49,8 +49,8 @@ impl Preset {
     /// The documented example. All its users have the password `test-only`.
     fn example(self) -> &'static str {
         match self {
-            Self::Equities => include_str!("../../docs/venue.toml"),
-            Self::Continuous => include_str!("../../docs/venue-continuous.toml"),
+            Self::Equities => include_str!("../../docs/reference/venue.toml"),
+            Self::Continuous => include_str!("../../docs/reference/venue-continuous.toml"),
         }
     }
 }

@@ -64,7 +64,7 @@ enum Command {
     /// Serve the market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed
     ///
     /// It follows the TCP feed of any live node, and switches nodes without a gap. It reads no configuration file, and
-    /// leaves TLS to a reverse proxy (docs/nginx-feed.conf). SIGTERM stops it cleanly.
+    /// leaves TLS to a reverse proxy (docs/how-to/nginx-feed.conf). SIGTERM stops it cleanly.
     Feed(feed::FeedArguments),
     /// Measure: load generator, order book, journal, market replay
     Bench(Box<lockstep_bench::cli::BenchArgs>),
@@ -91,7 +91,7 @@ enum Command {
     Sim(lockstep_sim::cli::SimArguments),
     /// Follow a journal and take periodic snapshots in a separate process
     Snapshotter(snapshotter::SnapshotterArguments),
-    /// Print the command reference, docs/cli.md
+    /// Print the command reference, docs/reference/cli.md
     #[command(hide = true)]
     Reference,
 }

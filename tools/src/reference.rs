@@ -1,4 +1,4 @@
-//! Generates the command reference, docs/cli.md, from the clap command tree.
+//! Generates the command reference, docs/reference/cli.md, from the clap command tree.
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command};
@@ -6,15 +6,15 @@ use clap::{Arg, Command};
 const INTRODUCTION: &str = "\
 # Command reference
 
-<!-- Generated; do not edit. Regenerate with `cargo run -- reference > docs/cli.md`. -->
+<!-- Generated; do not edit. Regenerate with `cargo run -- reference > docs/reference/cli.md`. -->
 
-These conventions hold for every command ([decision 0068](decisions/0068-one-command-line-convention.md)):
+These conventions hold for every command ([decision 0068](../decisions/0068-one-command-line-convention.md)):
 
 - The configuration is the file that `--config` names, else `LOCKSTEP_CONFIG`, else `./venue.toml`, else
   `/etc/lockstep/venue.toml`. An explicit `DIR` or `--socket` takes precedence over it.
 - A `DURATION` has a unit (`500ms`, `60s`, `5m`), a `PRICE` is a decimal (`101.25`), and a `SIZE` has a unit (`64MiB`).
 - A session is named by its user or its id, a firm by its code or its id. A name of only digits is an id.
-- The options of a command also apply to its subcommands. Exit codes are in [operations](operations.md#exit-codes).
+- The options of a command also apply to its subcommands. Exit codes are in [operations](../how-to/operations.md#exit-codes).
 ";
 
 /// The whole page. It includes the commands that `--help` hides.

@@ -120,7 +120,7 @@ pub fn format(arguments: &FormatArguments) -> Result<(), Fatal> {
 fn preload_line(preloaded: Option<&OsStr>, is_static: bool) -> Option<String> {
     let library = preloaded.filter(|text| !text.is_empty() && is_static)?;
     Some(format!(
-        "warning: LD_PRELOAD={} has no effect, because this binary is statically linked; docs/bypass.md describes how to build one for Onload",
+        "warning: LD_PRELOAD={} has no effect, because this binary is statically linked; docs/how-to/bypass.md describes how to build one for Onload",
         escaped(&library.to_string_lossy())
     ))
 }

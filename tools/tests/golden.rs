@@ -3,7 +3,7 @@
 //!
 //! These files guarantee that later builds can read the format and produce the same results. **Once
 //! released, they never change.** If a test here fails, the change that broke it must become a
-//! feature (docs/testing.md, "A change to matching"). Only a new format version gets new files, in
+//! feature (docs/design/testing.md, "A change to matching"). Only a new format version gets new files, in
 //! its own directory:
 //!
 //! ```sh
@@ -19,8 +19,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-const REMEDY: &str =
-    "released logs would now replay differently; make the change a feature (docs/testing.md)";
+const REMEDY: &str = "released logs would now replay differently; make the change a feature (docs/design/testing.md)";
 
 fn golden(version: u16) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -2,7 +2,7 @@
 //! venue's responses.
 //!
 //! A replay of the journal must give the same state hash. The recorded files are not part of the repository: see
-//! `LOCKSTEP_TEST_DATA` in `docs/testing.md`.
+//! `LOCKSTEP_TEST_DATA` in `docs/design/testing.md`.
 
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::read_meta;

@@ -32,10 +32,13 @@ fn clap_definition_is_valid() {
 #[test]
 fn every_bench_is_documented() {
     use clap::CommandFactory;
-    let document = include_str!("../../../docs/bench.md");
+    let document = include_str!("../../../docs/how-to/bench.md");
     for bench in Cli::command().get_subcommands() {
         let row = format!("\n| `{}` |", bench.get_name());
-        assert!(document.contains(&row), "docs/bench.md is missing {row}");
+        assert!(
+            document.contains(&row),
+            "docs/how-to/bench.md is missing {row}"
+        );
     }
 }
 

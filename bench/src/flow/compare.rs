@@ -1,7 +1,7 @@
 //! Compares the statistics of the model with those of recorded files, within allowed ranges.
 //!
 //! The ranges are wide, because the model is one market and not the average of the recorded ones.
-//! The table is in `docs/flow-model.md`, and a test keeps it up to date.
+//! The table is in `docs/design/flow-model.md`, and a test keeps it up to date.
 
 use super::recorded::of_file;
 use super::statistics::{Statistics, of_flow};
@@ -194,7 +194,7 @@ impl Report for FlowReport {
     }
 }
 
-/// Prints Markdown, because the table is part of `docs/flow-model.md`.
+/// Prints Markdown, because the table is part of `docs/design/flow-model.md`.
 impl fmt::Display for FlowReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "| statistic |")?;
@@ -273,11 +273,11 @@ mod tests {
         let paths: Vec<_> = files.iter().map(PathBuf::as_path).collect();
         let report = compare(&paths, 1).expect("readable files");
         println!("{report}");
-        let document = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/flow-model.md");
-        let text = std::fs::read_to_string(document).expect("docs/flow-model.md");
+        let document = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/design/flow-model.md");
+        let text = std::fs::read_to_string(document).expect("docs/design/flow-model.md");
         assert!(
             text.contains(&report.to_string()),
-            "docs/flow-model.md is out of date; expected:\n{report}"
+            "docs/design/flow-model.md is out of date; expected:\n{report}"
         );
     }
 }

@@ -191,7 +191,7 @@ impl<R: Report> Display for Document<'_, R> {
     }
 }
 
-/// Maps the outcome of any bench to its exit code (docs/bench.md).
+/// Maps the outcome of any bench to its exit code (docs/how-to/bench.md).
 pub(crate) fn exit_status(outcome: Result<Verdict>) -> Result<(), Fatal> {
     let (code, message) = match outcome {
         Ok(Verdict::Ok) => return Ok(()),

@@ -1,4 +1,4 @@
-//! Generates the reference in docs/admin-protocol.md from the JSON schemas, and fails if the document is stale.
+//! Generates the reference in docs/reference/admin-protocol.md from the JSON schemas, and fails if the document is stale.
 #![allow(clippy::disallowed_methods)]
 
 use lockstep_api::admin::protocol::{Command, Declaration, Problem};
@@ -6,7 +6,10 @@ use lockstep_api::config::Role;
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value};
 
-const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/admin-protocol.md");
+const DOCUMENT: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/reference/admin-protocol.md"
+);
 const MARKER: &str = "<!-- Generated from engine/api/src/admin/protocol. To update: LOCKSTEP_BLESS=1 cargo test -p lockstep-api -->\n";
 
 /// A command with its schemas.
@@ -197,7 +200,7 @@ fn reference_is_current() {
     }
     assert!(
         document == expected,
-        "docs/admin-protocol.md is stale: run `LOCKSTEP_BLESS=1 cargo test -p lockstep-api`"
+        "docs/reference/admin-protocol.md is stale: run `LOCKSTEP_BLESS=1 cargo test -p lockstep-api`"
     );
 }
 

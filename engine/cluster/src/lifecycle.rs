@@ -1,4 +1,4 @@
-//! The life cycle of a replica. `docs/cluster-protocol.md`, "Life cycle of a replica", has the diagram.
+//! The life cycle of a replica. `docs/reference/cluster-protocol.md`, "Life cycle of a replica", has the diagram.
 //!
 //! **Invariant:** the commit index advances only in [`State::Running`]. Each transition asserts that it is legal; no peer, file or
 //! operator can cause an illegal one.

@@ -1,7 +1,7 @@
 //! The deterministic state machine of the venue: trading days, sessions, order books, matching.
 //!
 //! It takes committed batches of records and reports events to a sink. The same batches give the same events, digest
-//! and state hash on every node and in every build. `docs/matching.md` describes the rules.
+//! and state hash on every node and in every build. `docs/reference/matching.md` describes the rules.
 //!
 //! This crate never reads a clock, does I/O, uses external randomness or floats, iterates over an
 //! unordered map or starts a thread. It allocates only when an operator raises the capacity limits

@@ -1,4 +1,4 @@
-//! Trading states, auctions, collars and daily prices: the examples in `docs/matching.md`.
+//! Trading states, auctions, collars and daily prices: the examples in `docs/reference/matching.md`.
 
 use crate::common::*;
 use lockstep_core::inspect::TradingState;

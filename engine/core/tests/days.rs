@@ -1,5 +1,5 @@
 //! Unusual trading days: evening sessions, half days, outages and reopened days. The rules are in
-//! `docs/matching.md`.
+//! `docs/reference/matching.md`.
 
 use crate::common::*;
 use lockstep_core::inspect::TradingState;

@@ -51,7 +51,7 @@ fn released_logs_replay_identically() {
                     machine.digest() == *digest,
                     "release {release}, day {day}: records {} to {} have other events now.\n\
                      Existing logs would replay to another state. A change to matching needs a feature: \
-                     docs/testing.md, \"A change to matching\".\n{:#?}",
+                     docs/design/testing.md, \"A change to matching\".\n{:#?}",
                     batch.first_sequence,
                     machine.last_sequence(),
                     body.commands(),

@@ -1,7 +1,7 @@
 //! Limits, request rates, market-maker protections, positions, broken trades, grace period, tick tables and retired
 //! instruments, with one scenario for each rule.
 //!
-//! Covers rows O23 and O24 of `docs/wire-protocol.md`.
+//! Covers rows O23 and O24 of `docs/reference/wire-protocol.md`.
 
 use crate::common::*;
 use lockstep_core::inspect::PositionView;

@@ -1,4 +1,4 @@
-//! Day rolls of a venue that never closes. The rules are in `docs/matching.md`.
+//! Day rolls of a venue that never closes. The rules are in `docs/reference/matching.md`.
 
 use crate::common::*;
 use lockstep_core::inspect::TradingState;

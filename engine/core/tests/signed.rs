@@ -1,4 +1,4 @@
-//! Zero and negative prices: the examples in `docs/matching.md`, and the definitions that are refused.
+//! Zero and negative prices: the examples in `docs/reference/matching.md`, and the definitions that are refused.
 
 use crate::common::*;
 use lockstep_core::inspect::TradingState;

@@ -1,5 +1,5 @@
 //! The drop copy streams: one for each drop copy session, with the order events of the firms to which it is entitled
-//! (docs/drop-copy.md).
+//! (docs/how-to/drop-copy.md).
 //!
 //! An event identifies an order only by its user reference, so this module copies the live orders of those firms. It
 //! applies no trading rule. Without drop copy sessions it copies nothing, and an event costs one branch.

@@ -1,6 +1,6 @@
 //! A connection on the peer protocol whose bytes the test writes.
 //!
-//! The messages are encoded here from docs/cluster-protocol.md, independently of the node's encoder.
+//! The messages are encoded here from docs/reference/cluster-protocol.md, independently of the node's encoder.
 
 use super::harness::{Cluster, KEY};
 use super::stepped::CLIENTS;

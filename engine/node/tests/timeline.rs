@@ -129,7 +129,7 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
 }
 
 /// A promoted node cannot know whether the uncommitted end of its log was acknowledged or replaced (decision 0054). Here it was replaced,
-/// by an order with the same fields. The comparison in docs/wire-protocol.md must find exactly that message.
+/// by an order with the same fields. The comparison in docs/reference/wire-protocol.md must find exactly that message.
 #[test]
 fn a_client_finds_a_replaced_tail_by_comparing_its_last_message() {
     let mut cluster = Cluster::new();

@@ -172,7 +172,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 }
 
-/// Sends the Debug packet that names the first available message (docs/wire-protocol.md).
+/// Sends the Debug packet that names the first available message (docs/reference/wire-protocol.md).
 pub(super) fn send_first_available(
     id: ConnectionId,
     session_name: &[u8; 10],

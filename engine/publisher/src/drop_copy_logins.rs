@@ -1,4 +1,4 @@
-//! Drop copy logins, on any node and without the log (docs/drop-copy.md).
+//! Drop copy logins, on any node and without the log (docs/how-to/drop-copy.md).
 //!
 //! They use the password workers and the login limits of order entry, but instances of their own, so that a login
 //! storm on this port takes neither a queue position nor a failure count from order entry.

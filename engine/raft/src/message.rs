@@ -1,6 +1,6 @@
 //! Raft messages, of 64 bytes each.
 //!
-//! `docs/cluster-protocol.md` defines the layout. The connection authenticates the sender and
+//! `docs/reference/cluster-protocol.md` defines the layout. The connection authenticates the sender and
 //! checksums the bytes; this module only validates the values. The batches of an [`Append`] follow
 //! it in the journal's format, and never pass through this crate.
 

@@ -23,7 +23,7 @@ const FAILURES_MAX: u32 = 100;
 pub fn start() -> io::Result<u32> {
     if std::process::id() == 1 {
         let what = "this is process 1 of its container, and the kernel ends all others with it. Start the container with an init \
-                    process, such as `docker run --init` (docs/operations.md)";
+                    process, such as `docker run --init` (docs/how-to/operations.md)";
         return Err(io::Error::other(what));
     }
     // SAFETY: no memory is passed.

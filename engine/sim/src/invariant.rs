@@ -35,7 +35,7 @@ impl Invariant {
         Self::NoPanic,
     ];
 
-    /// The name in scripts and in `docs/simulator.md`.
+    /// The name in scripts and in `docs/design/simulator.md`.
     pub fn name(self) -> &'static str {
         match self {
             Self::TotalOrder => "total-order",

@@ -1,7 +1,7 @@
 //! Deterministic simulation: whole nodes, their clients and an operator on one thread, under faults derived from a seed.
 //!
 //! It runs the production code. `lockstep_node` steps the node, and the simulator supplies time, disk, network and random
-//! numbers. `docs/simulator.md` explains how to read a failure and how to add a fault, a check or a scenario.
+//! numbers. `docs/design/simulator.md` explains how to read a failure and how to add a fault, a check or a scenario.
 //!
 //! | module | subject |
 //! |---|---|

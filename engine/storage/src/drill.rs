@@ -27,7 +27,7 @@ impl Drill {
     /// `random` distinguishes this drill from other ones.
     pub fn mark<S: Storage>(journal: &S, random: ClusterId) -> Result<(), StorageError> {
         let text = format!(
-            "{random}\nThis journal is a drill. Without this file it could fence the production cluster (docs/disaster.md).\n"
+            "{random}\nThis journal is a drill. Without this file it could fence the production cluster (docs/how-to/disaster.md).\n"
         );
         replace_file(journal, NAME, text.as_bytes())
     }

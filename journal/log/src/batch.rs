@@ -1,6 +1,6 @@
 //! The batch header: 192 bytes before the records of one batch.
 //!
-//! It identifies the batch, links it to the previous one, and protects both against damage (docs/journal-format.md,
+//! It identifies the batch, links it to the previous one, and protects both against damage (docs/reference/journal-format.md,
 //! "Batch"). A length is used only after the checksum that covers it was verified. The journal stores the kind of a
 //! batch and never interprets it.
 

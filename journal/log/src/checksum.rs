@@ -1,4 +1,4 @@
-//! Checksums that detect accidental damage: CRC-32C in a 16-byte field (docs/journal-format.md, "Batch").
+//! Checksums that detect accidental damage: CRC-32C in a 16-byte field (docs/reference/journal-format.md, "Batch").
 //!
 //! The `crc32c` crate detects the CPU's CRC instruction at run time, also in a static binary.
 

@@ -1,4 +1,4 @@
-//! The fields that all header blocks begin with (docs/journal-format.md, "Common start of headers").
+//! The fields that all header blocks begin with (docs/reference/journal-format.md, "Common start of headers").
 //!
 //! Their offsets never change. The checksum is verified before the version is read, so that damage is never mistaken
 //! for a newer format.

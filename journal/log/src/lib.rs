@@ -13,7 +13,7 @@
 //!
 //! The journal is also the Raft log. It handles batches, positions, terms and indices, but never
 //! interprets a record or reads a clock. It reports success only for bytes that are stored as the
-//! acknowledgement policy requires. `docs/journal-format.md` specifies the formats and the
+//! acknowledgement policy requires. `docs/reference/journal-format.md` specifies the formats and the
 //! decisions of recovery.
 
 #![warn(missing_docs)]

@@ -7,7 +7,7 @@
 //! Client requests use the field names, letters and units of OUCH 5.0, documented in
 //! `lockstep_wire::ouch`; prices and quantities are in their instrument's units. In operator records, `session`, `firm` and
 //! `instrument` are the ids assigned by [`DefineSession`], [`DefineFirm`] and [`DefineInstrument`].
-//! `docs/matching.md` specifies the effect of each command.
+//! `docs/reference/matching.md` specifies the effect of each command.
 
 // rkyv derives a resolver type without `Debug` for each body. No other code uses it.
 #![allow(missing_debug_implementations)]

@@ -1,7 +1,7 @@
 //! Ids, units and record types shared by all other crates.
 //!
 //! A *record* is one input of the state machine: a fixed header, the rkyv archive of one body type, then zero or more
-//! extension parts. The order entry agent, the journal and a replay all use the same bytes; `docs/journal-format.md` defines
+//! extension parts. The order entry agent, the journal and a replay all use the same bytes; `docs/reference/journal-format.md` defines
 //! their layout. This crate never reads a clock, does I/O, or depends on another crate of the workspace.
 #![no_std]
 #![forbid(unsafe_code)]

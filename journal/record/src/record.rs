@@ -705,7 +705,7 @@ mod tests {
         }
     }
 
-    /// The archive has the bytes that docs/journal-format.md shows, and which rkyv itself would write.
+    /// The archive has the bytes that docs/reference/journal-format.md shows, and which rkyv itself would write.
     #[test]
     fn body_matches_documented_layout() {
         let mut buffer = Aligned([0xEE; RECORD_LENGTH_MAX]);

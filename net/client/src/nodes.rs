@@ -1,4 +1,4 @@
-//! Chooses the node of a cluster to which sessions connect, from redirects and failures (docs/wire-protocol.md).
+//! Chooses the node of a cluster to which sessions connect, from redirects and failures (docs/reference/wire-protocol.md).
 
 use std::net::{SocketAddr, ToSocketAddrs};
 

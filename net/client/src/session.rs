@@ -11,7 +11,7 @@
 //!
 //! **Invariant:** it resumes at a sequence number only together with the name of the trading
 //! session that the number belongs to. When that session has ended, the next login requests the
-//! current one from number 1 (docs/wire-protocol.md, "After possible data loss").
+//! current one from number 1 (docs/reference/wire-protocol.md, "After possible data loss").
 
 use lockstep_net::CloseReason;
 use lockstep_record::StreamNumber;

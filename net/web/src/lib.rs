@@ -1,4 +1,4 @@
-//! Market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed (`docs/market-data.md`).
+//! Market data as JSON over WebSocket and REST, in the shapes of the Coinbase Exchange feed (`docs/how-to/market-data.md`).
 //!
 //! ```text
 //! upstream      the feed handler's duty cycle, on the caller's thread

@@ -1,4 +1,4 @@
-//! The JSON messages. Names and shapes are those of the Coinbase Exchange feed; docs/market-data.md lists the additions.
+//! The JSON messages. Names and shapes are those of the Coinbase Exchange feed; docs/how-to/market-data.md lists the additions.
 
 use crate::definition::{Time, Units};
 use crate::request::Channel;

@@ -1,4 +1,4 @@
-//! The drop copy messages, which SoupBinTCP carries as Sequenced Data (`docs/drop-copy.md`).
+//! The drop copy messages, which SoupBinTCP carries as Sequenced Data (`docs/how-to/drop-copy.md`).
 //!
 //! Integers are big-endian and text is padded right with spaces. Letter codes are those of OUCH 5.0. A later release
 //! may append fields to a message and add types: a reader ignores the extra bytes, and skips a type that it does not

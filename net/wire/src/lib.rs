@@ -2,7 +2,7 @@
 //!
 //! They convert valid messages to command records and events to messages, and report invalid input
 //! as typed errors. The crate is sans-I/O: the caller supplies bytes and time, and it never opens a
-//! socket, reads a clock, allocates or makes a trading decision. `docs/wire-protocol.md` specifies
+//! socket, reads a clock, allocates or makes a trading decision. `docs/reference/wire-protocol.md` specifies
 //! the response to each input, with a test for each row.
 //!
 //! Each decoder is one function, which accepts any bytes: [`soup::split_client`], [`soup::split_server`],

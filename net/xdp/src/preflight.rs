@@ -487,7 +487,7 @@ fn connection_tracking(conntrack: Conntrack, port: u16) -> PreflightFinding {
             impossible("conntrack checks sequence numbers").with_remedy(SYSCTL)
         }
         Conntrack::Strict => impossible("conntrack checks sequence numbers").with_remedy(format!(
-            "{SYSCTL}, or exempt port {port} with notrack rules as in docs/bypass.md"
+            "{SYSCTL}, or exempt port {port} with notrack rules as in docs/how-to/bypass.md"
         )),
         Conntrack::Untestable => {
             impossible("conntrack is in use and strict, and ignores the test connection on lo")

@@ -20,7 +20,7 @@ pub enum Define {
         #[arg(long, conflicts_with = "password_argon2id")]
         password_stdin: bool,
     },
-    /// Define an instrument, or change the given fields of one; docs/configuration.md has the defaults
+    /// Define an instrument, or change the given fields of one; docs/reference/configuration.md has the defaults
     Instrument(DefineInstrument),
 }
 

@@ -17,7 +17,7 @@ pub enum Severity {
 pub struct Finding {
     pub severity: Severity,
     pub kind: &'static str,
-    /// Row of the decision table in docs/journal-format.md.
+    /// Row of the decision table in docs/reference/journal-format.md.
     pub row: Option<&'static str>,
     pub segment: Option<u64>,
     /// Offset in the segment's file, in bytes.

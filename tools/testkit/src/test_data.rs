@@ -1,4 +1,4 @@
-//! Locates the third-party files that some tests read. They are not part of the repository (`docs/testing.md`).
+//! Locates the third-party files that some tests read. They are not part of the repository (`docs/design/testing.md`).
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ pub fn file(name: &str) -> Option<PathBuf> {
     assert!(
         path.is_file(),
         "{} is missing: set {VARIABLE} to the absolute path of a directory with the files listed in \
-         docs/testing.md, or unset it",
+         docs/design/testing.md, or unset it",
         path.display()
     );
     Some(path)

@@ -14,7 +14,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-/// The capabilities in docs/bypass.md, for `setpriv`.
+/// The capabilities in docs/how-to/bypass.md, for `setpriv`.
 const DOCUMENTED: &str = "+bpf,+net_admin,+net_raw";
 /// `CAP_NET_ADMIN` and `CAP_NET_RAW`.
 pub const FOR_FALLBACK: u64 = 1 << 12 | 1 << 13;
@@ -294,7 +294,7 @@ fn tracked_connection(wire: &VirtualWire) -> impl Sized + use<> {
 #[test]
 fn the_documented_notrack_rules_allow_bypass_behind_a_stateful_firewall() {
     let Some(wire) = wire() else { return };
-    let manual = include_str!("../../../docs/bypass.md");
+    let manual = include_str!("../../../docs/how-to/bypass.md");
     let (_, rules) = manual.split_once("```nft\n").expect("the rules");
     nft(FIREWALL);
     nft(rules.split_once("```").expect("their end").0);

@@ -41,7 +41,7 @@ fn check_config_prints_the_effective_configuration_without_hashes() {
 /// Regression: the documentation required a configuration file but had no example.
 #[test]
 fn documented_example_configuration_serves() {
-    let example = include_str!("../../../docs/venue.toml");
+    let example = include_str!("../../../docs/reference/venue.toml");
     // The settings that are commented out in the example must be valid, too.
     let all = example.lines().map(|line| match line.strip_prefix('#') {
         Some(setting) if !setting.is_empty() && !setting.starts_with(' ') => setting,

@@ -175,7 +175,7 @@ pub fn run(arguments: &[&str]) -> Output {
         .expect("the binary runs")
 }
 
-/// A page of docs/cluster.md or docs/disaster.md, whose blocks of commands are run exactly as they are written.
+/// A page of docs/how-to/cluster.md or docs/how-to/disaster.md, whose blocks of commands are run exactly as they are written.
 pub struct Page {
     heading: &'static str,
     blocks: VecDeque<String>,
@@ -185,8 +185,8 @@ impl Page {
     #[track_caller]
     pub fn open(heading: &'static str) -> Self {
         let documents = [
-            include_str!("../../../docs/cluster.md"),
-            include_str!("../../../docs/disaster.md"),
+            include_str!("../../../docs/how-to/cluster.md"),
+            include_str!("../../../docs/how-to/disaster.md"),
         ];
         let mut pages = documents
             .iter()

@@ -1,4 +1,4 @@
-//! Drop copy on real nodes, and the walk-through of docs/drop-copy.md.
+//! Drop copy on real nodes, and the walk-through of docs/how-to/drop-copy.md.
 
 use crate::admin::good;
 use crate::cluster::Cluster;
@@ -16,7 +16,7 @@ use lockstep_wire::drop_copy::Message;
 use lockstep_wire::soup::{Login, Password};
 use std::process::Command;
 
-const GUIDE: &str = include_str!("../../../docs/drop-copy.md");
+const GUIDE: &str = include_str!("../../../docs/how-to/drop-copy.md");
 const PASSWORD: &str = "s3cret";
 
 #[test]

@@ -170,7 +170,7 @@ fn client_text_is_escaped_on_operator_terminal() {
     stop_cleanly(venue);
 }
 
-const RUNBOOK: &str = include_str!("../../../docs/emergency.md");
+const RUNBOOK: &str = include_str!("../../../docs/how-to/emergency.md");
 
 /// The arguments of each command in the runbook, in the order of the page. `…` repeats those of the row's commands.
 fn runbook_commands() -> Vec<String> {

@@ -1,4 +1,4 @@
-//! Rotates the cluster key of real processes with the commands in docs/cluster.md.
+//! Rotates the cluster key of real processes with the commands in docs/how-to/cluster.md.
 
 use crate::cluster::Cluster;
 use crate::common::{TIMEOUT, binary, plan, wait_until};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The shell commands of the section on key rotation.
 fn documented_commands() -> Vec<&'static str> {
-    let page = include_str!("../../../docs/cluster.md");
+    let page = include_str!("../../../docs/how-to/cluster.md");
     let (_, section) = page
         .split_once("## Rotate the cluster key")
         .expect("the section");

@@ -1,5 +1,5 @@
 //! Rejected and misplaced logins, and sessions that change connections: tables C, L and P8 to P11
-//! of docs/wire-protocol.md.
+//! of docs/reference/wire-protocol.md.
 
 use crate::common::{Fixture, plan, stop_cleanly, wait_until};
 use crate::raw::{Packet, Raw, Witness, bid, login_packet};

@@ -1,4 +1,4 @@
-//! End-to-end tests of the shipped binary as child processes. docs/testing.md lists them.
+//! End-to-end tests of the shipped binary as child processes. docs/design/testing.md lists them.
 //!
 //! Each test has its own directory, ephemeral ports, and child processes that are killed by process
 //! id even if the test fails. A test that cannot run on this host prints SKIP and the reason.

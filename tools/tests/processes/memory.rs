@@ -1,4 +1,4 @@
-//! A bit flips in the memory of a running venue: the page "A bit flips in memory" of docs/disaster.md.
+//! A bit flips in the memory of a running venue: the page "A bit flips in memory" of docs/how-to/disaster.md.
 
 use crate::common::{Fixture, LAYOUT, TIMEOUT, assert_exit, plan, stop_cleanly, wait_until};
 use crate::raw::{Raw, bid};

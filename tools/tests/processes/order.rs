@@ -8,7 +8,7 @@ use parquet::record::Field;
 use std::fs::File;
 use std::path::Path;
 
-const GUIDE: &str = include_str!("../../../docs/continuous-trading.md");
+const GUIDE: &str = include_str!("../../../docs/how-to/continuous-trading.md");
 
 #[test]
 fn every_command_of_the_guide_works_as_written() {

@@ -1,4 +1,4 @@
-//! Invalid input, tables P and M of docs/wire-protocol.md: the response is the one in the table,
+//! Invalid input, tables P and M of docs/reference/wire-protocol.md: the response is the one in the table,
 //! the connection is closed, and all other clients are still served.
 
 use crate::common::{Fixture, plan, stop_cleanly, wait_until};

@@ -1,4 +1,4 @@
-//! Two sites, with real processes. Runs the runbooks of docs/disaster.md exactly as written.
+//! Two sites, with real processes. Runs the runbooks of docs/how-to/disaster.md exactly as written.
 
 use crate::admin;
 use crate::cluster::Cluster;

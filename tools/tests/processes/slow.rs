@@ -1,4 +1,4 @@
-//! A client that does not read (row C7 of docs/wire-protocol.md): other clients are served, memory
+//! A client that does not read (row C7 of docs/reference/wire-protocol.md): other clients are served, memory
 //! stays bounded, and the client's stream is complete when it reads again.
 
 use crate::common::{Fixture, plan, stop_cleanly};

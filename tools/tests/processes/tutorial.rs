@@ -1,4 +1,4 @@
-//! Runs every command of docs/tutorial.md, as a reader would type it.
+//! Runs every command of docs/tutorial/first-venue.md, as a reader would type it.
 
 use crate::common::binary;
 use lockstep_testkit::child::WithDeadline;
@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-const TUTORIAL: &str = include_str!("../../../docs/tutorial.md");
+const TUTORIAL: &str = include_str!("../../../docs/tutorial/first-venue.md");
 
 /// Returns the text of each fenced block of a language, in order.
 pub fn blocks(document: &'static str, language: &str) -> Vec<&'static str> {

@@ -1,4 +1,4 @@
-//! `cargo xtask`: the checks that every change must pass, and the longer nightly ones (docs/testing.md).
+//! `cargo xtask`: the checks that every change must pass, and the longer nightly ones (docs/design/testing.md).
 //!
 //! Tasks install no system packages: `.ci/install` does.
 

@@ -1,4 +1,4 @@
-//! Mutation testing of the simulator: it must find the bug in each patch of `engine/sim/mutants` (docs/simulator.md).
+//! Mutation testing of the simulator: it must find the bug in each patch of `engine/sim/mutants` (docs/design/simulator.md).
 //!
 //! A patch is only ever applied to a temporary copy of the sources, which has a target directory of its own. Cargo judges
 //! freshness by modification times, so in a shared directory a later normal build would reuse the mutated artifacts.

@@ -1,4 +1,4 @@
-//! Simulations of every scenario, with debug assertions and overflow checks (docs/simulator.md).
+//! Simulations of every scenario, with debug assertions and overflow checks (docs/design/simulator.md).
 
 use crate::cargo::{profile_dir, release_binary};
 use crate::nightly::fresh_seed;

@@ -1,4 +1,4 @@
-//! The admin protocol: commands and replies, their framing, and a blocking client. See `docs/admin-protocol.md`.
+//! The admin protocol: commands and replies, their framing, and a blocking client. See `docs/reference/admin-protocol.md`.
 
 pub mod client;
 pub mod frame;

@@ -3,7 +3,7 @@
 //! It holds addresses, cores, paths, keys and definitions (firms, sessions, instruments, capacities). The
 //! definitions seed a new venue once. Trading depends on the log alone, never on this file.
 //!
-//! docs/configuration.md is generated from the doc comments of these types, so write them for operators.
+//! docs/reference/configuration.md is generated from the doc comments of these types, so write them for operators.
 
 mod admin;
 mod capacity_fields;

@@ -52,7 +52,7 @@ pub struct NetworkConfig {
     /// on a spinning thread or with kernel bypass.
     #[serde(default, rename = "busy_poll", with = "Microseconds")]
     pub busy_poll_us: u32,
-    /// Kernel bypass for order entry ([bypass.md](bypass.md)).
+    /// Kernel bypass for order entry ([bypass.md](../how-to/bypass.md)).
     #[serde(default)]
     pub bypass: BypassChoice,
     /// The NIC of the clients, as named by `ip link`. Kernel bypass uses it, and a cluster node is unhealthy while it is down. By

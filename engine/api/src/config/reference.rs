@@ -1,4 +1,4 @@
-//! Generates the key tables of docs/configuration.md from the JSON schema of [`Config`], and checks that the page is up
+//! Generates the key tables of docs/reference/configuration.md from the JSON schema of [`Config`], and checks that the page is up
 //! to date. With `LOCKSTEP_BLESS=1` the test rewrites the page.
 
 use super::Config;
@@ -6,7 +6,10 @@ use super::definition::{InstrumentDefinition, SessionDefinition};
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/reference/configuration.md"
+);
 /// The text up to the end of the line with this marker is maintained manually.
 const MARKER: &str = "<!-- Generated";
 
@@ -133,7 +136,7 @@ fn page_is_up_to_date() {
     }
     assert!(
         page == expected,
-        "docs/configuration.md is stale: run this test with LOCKSTEP_BLESS=1"
+        "docs/reference/configuration.md is stale: run this test with LOCKSTEP_BLESS=1"
     );
 }
 

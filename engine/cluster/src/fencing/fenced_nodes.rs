@@ -19,7 +19,7 @@ pub const NAME: &str = "cut.off";
 /// The capacity of the list.
 pub const FENCED_NODES_MAX: usize = 32;
 
-const HEADING: &str = "# Fenced nodes: id, timeline, state, last record before that timeline (docs/disaster.md). `lockstep cluster status` shows them.\n";
+const HEADING: &str = "# Fenced nodes: id, timeline, state, last record before that timeline (docs/how-to/disaster.md). `lockstep cluster status` shows them.\n";
 
 /// How far the fencing of a node has progressed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -199,7 +199,7 @@ impl FencedNodes {
                 None => tracing::error!(
                     line,
                     "{NAME} in the journal directory has an invalid line. Unless a peer has the same entry, that node is never notified that \
-                    it is fenced (docs/disaster.md)"
+                    it is fenced (docs/how-to/disaster.md)"
                 ),
             }
         }

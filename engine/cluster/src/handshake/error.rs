@@ -16,7 +16,7 @@ pub enum HandshakeError {
     Version { newest: u8, oldest: u8 },
     #[error(
         "it belongs to another cluster: its journal was not formatted for this one. If one of the two nodes is new, correct its key, \
-        delete its data directory, which is still empty, and format it again (docs/cluster.md)"
+        delete its data directory, which is still empty, and format it again (docs/how-to/cluster.md)"
     )]
     OtherCluster,
     #[error(
@@ -51,13 +51,13 @@ pub enum HandshakeError {
     OtherMembers(NodeSet),
     #[error(
         "it is on another timeline, because an operator has force-promoted a node: `lockstep cluster loss` lists the records that only \
-        one timeline has (docs/disaster.md)"
+        one timeline has (docs/how-to/disaster.md)"
     )]
     OtherTimeline,
     /// The sender is running, although an operator has declared it fenced.
     #[error(
         "the peer is still running, although an operator has declared it fenced: if it serves clients, both sites acknowledge orders. It exits when \
-        this node's refusal reaches it; make sure that it does (docs/disaster.md)"
+        this node's refusal reaches it; make sure that it does (docs/how-to/disaster.md)"
     )]
     OlderTimeline,
     /// An authenticated peer has reported a timeline that supersedes this node's.
@@ -117,7 +117,7 @@ fn reason(number: u8) -> &'static str {
         2 => "it uses another version of the cluster protocol",
         3 => {
             "our journal was not formatted for its cluster. If this node is new, correct its key, delete its data directory, which is \
-            still empty, and format it again (docs/cluster.md)"
+            still empty, and format it again (docs/how-to/cluster.md)"
         }
         4 => "its segment length differs from this node's",
         5 => {
@@ -131,7 +131,7 @@ fn reason(number: u8) -> &'static str {
         11 => "its configuration has another `acknowledge.policy`",
         12 => "its cluster's members differ from those in this node's configuration",
         13 | 14 => {
-            "it is on another timeline, because an operator has force-promoted a node (docs/disaster.md)"
+            "it is on another timeline, because an operator has force-promoted a node (docs/how-to/disaster.md)"
         }
         15 => "this node's handshake message was altered in transit",
         16 => "it has no random numbers",

@@ -34,7 +34,7 @@ pub struct Identity {
     pub allows_cleartext: bool,
 }
 
-/// What each side sends about itself. The layout is normative in `docs/cluster-protocol.md`.
+/// What each side sends about itself. The layout is normative in `docs/reference/cluster-protocol.md`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub struct Hello {

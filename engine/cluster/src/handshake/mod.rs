@@ -6,7 +6,7 @@
 //!           ──confirmation: the first transport message──▶
 //! ```
 //! **Invariant:** an opening can be replayed, so the responder acts on nothing before the confirmation. The layout is normative in
-//! `docs/cluster-protocol.md`.
+//! `docs/reference/cluster-protocol.md`.
 
 mod error;
 mod hello;

@@ -345,7 +345,7 @@ impl HealthMonitor {
         let what = format!(
             "the state of node {} has diverged from that of a quorum: it was the same after batch {same}, and different after batch \
             {other}. This node has stopped before responding to any client. Keep its journal, and report this; a restart replays the \
-            log (docs/cluster.md, \"A node has diverged\")",
+            log (docs/how-to/cluster.md, \"A node has diverged\")",
             self.node
         );
         Err(Fatal::new(ExitCode::Diverged, what))

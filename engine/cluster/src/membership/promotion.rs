@@ -99,7 +99,7 @@ pub enum PromotionRefused {
     #[error(
         "node {0} had another cluster key when this node last reached it, so it could not be fenced if it returns, and both sites would \
          acknowledge orders. Copy its key to this node as `cluster.key.new` (no restart is needed), and repeat the command. Only if \
-         that key is lost: make sure that node {0} never starts again, and generate a new key in that file (docs/disaster.md)"
+         that key is lost: make sure that node {0} never starts again, and generate a new key in that file (docs/how-to/disaster.md)"
     )]
     OtherKey(NodeId),
     #[error(

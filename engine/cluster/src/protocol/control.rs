@@ -1,6 +1,6 @@
 //! Control messages: what nodes exchange beside Raft messages, also in 64 bytes.
 //!
-//! The layout is normative in `docs/cluster-protocol.md`.
+//! The layout is normative in `docs/reference/cluster-protocol.md`.
 
 use super::address::AddressFragment;
 use super::capabilities::CapabilitiesBody;

@@ -135,7 +135,7 @@ fn lost_journal(node: NodeId, from: NodeId) -> Fatal {
     let what = format!(
         "node {from} has stored another journal id for node {node}. That journal is lost or was moved, and with it this node's votes and \
         acknowledgements, so it cannot rejoin under its old id. Restore the old journal, or add this machine under a new id with \
-        `lockstep cluster replace {node}` on a running node (docs/cluster.md, \"A node has lost its disk\")"
+        `lockstep cluster replace {node}` on a running node (docs/how-to/cluster.md, \"A node has lost its disk\")"
     );
     Fatal::new(ExitCode::OtherJournal, what)
 }

@@ -216,7 +216,7 @@ impl<D: Driver> Replica<D> {
         let what = format!(
             "node {node} has applied records that its cluster has lost: an operator ran `lockstep cluster recover` while this node was \
             absent. `lockstep cluster loss` lists them. To bring this machine back, run `lockstep cluster replace {node}` on the cluster \
-            (docs/disaster.md, \"A node is ahead of a recovered cluster\")"
+            (docs/how-to/disaster.md, \"A node is ahead of a recovered cluster\")"
         );
         Err(Fatal::new(ExitCode::Removed, what))
     }
@@ -413,7 +413,7 @@ impl<D: Driver> Consensus for Replica<D> {
                 committed,
                 last,
                 "cluster: the old session ends with batches that are not known to be committed. If a lost leader replaced them, clients \
-                 have other messages under the same numbers: have them reconcile (docs/wire-protocol.md, \"After possible data loss\")"
+                 have other messages under the same numbers: have them reconcile (docs/reference/wire-protocol.md, \"After possible data loss\")"
             );
         }
         is_forked.then(|| lockstep_pipeline::timeline::start(&*self.host.platform))
@@ -471,7 +471,7 @@ fn removed(node: NodeId) -> Fatal {
     let what = format!(
         "node {node} was removed from its cluster, permanently, by `cluster remove` or `cluster replace`. If the cluster has accepted a \
         loss, keep this journal: it may have the lost orders. To use this machine again, run `lockstep cluster add`, \
-        and then here the command that it prints, with `--previous-node {node}` (docs/cluster.md, \"A node was removed\")"
+        and then here the command that it prints, with `--previous-node {node}` (docs/how-to/cluster.md, \"A node was removed\")"
     );
     Fatal::new(ExitCode::Removed, what)
 }

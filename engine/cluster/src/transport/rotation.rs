@@ -109,7 +109,7 @@ impl Peers {
             let node = peer.node;
             tracing::error!(
                 "cluster: node {node} is running and CANNOT BE FENCED, because it has another cluster key: both sites may acknowledge \
-                 orders. Stop it, or copy its key to this node as `cluster.key.new`; no restart is needed (docs/disaster.md)"
+                 orders. Stop it, or copy its key to this node as `cluster.key.new`; no restart is needed (docs/how-to/disaster.md)"
             );
         }
     }
@@ -135,7 +135,7 @@ impl Peers {
                 let node = peer.node;
                 tracing::error!(
                     "cluster: this node has dropped its old key, but node {node} has not reported the new one. Without it, that node \
-                     cannot connect, and neither can fence the other after a promotion: copy the key to node {node} (docs/cluster.md)"
+                     cannot connect, and neither can fence the other after a promotion: copy the key to node {node} (docs/how-to/cluster.md)"
                 );
             }
         }

@@ -1,5 +1,5 @@
 //! Kernel bypass commands: status, enabling and disabling per session, and packet capture
-//! (docs/bypass.md).
+//! (docs/how-to/bypass.md).
 //!
 //! The order entry agent's driver owns this state and responds between two duty cycles. The
 //! handlers wait without blocking the thread.

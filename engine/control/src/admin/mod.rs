@@ -3,7 +3,7 @@
 //!
 //! It runs on the operator worker thread, off the pinned cores, and never changes the state
 //! directly. A command becomes a log record like any other. Queries are small, and the engine runs
-//! them between two batches (docs/decisions/0006). The protocol is in docs/admin-protocol.md.
+//! them between two batches (docs/decisions/0006). The protocol is in docs/reference/admin-protocol.md.
 
 mod apply;
 mod audit;

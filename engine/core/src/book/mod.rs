@@ -5,7 +5,7 @@
 //! receives the trades.
 //!
 //! Prices are in ticks, from 0 to [`TICK_MAX`], and quantities are in whole units. Matching follows
-//! price-time priority, and each trade is at the resting order's price (`docs/matching.md`). All
+//! price-time priority, and each trade is at the resting order's price (`docs/reference/matching.md`). All
 //! memory is allocated on construction.
 //!
 //! ```

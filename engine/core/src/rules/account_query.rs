@@ -1,5 +1,5 @@
 //! Account Query: returns the next user reference number that a client may use, and on request
-//! an instrument's trading terms or the session's open orders (`docs/matching.md`, "Account Query").
+//! an instrument's trading terms or the session's open orders (`docs/reference/matching.md`, "Account Query").
 //!
 //! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
 //! the list, not at the newest order that existed when it began: an order that gets a new reference

@@ -1,6 +1,6 @@
 //! The checks that new orders and replacements share.
 //!
-//! The first check that fails determines the reject reason. `docs/matching.md`, "Order entry",
+//! The first check that fails determines the reject reason. `docs/reference/matching.md`, "Order entry",
 //! lists them in order.
 
 use crate::book::Limit;

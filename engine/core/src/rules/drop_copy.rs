@@ -1,4 +1,4 @@
-//! Drop copy sessions (docs/drop-copy.md).
+//! Drop copy sessions (docs/how-to/drop-copy.md).
 //!
 //! **Invariant:** a session id is for order entry or for drop copy from its first definition on, and a drop copy
 //! session keeps its user and its firm. Every message of a drop copy stream was therefore made for the user who can

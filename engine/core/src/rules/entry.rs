@@ -1,6 +1,6 @@
 //! Enter Order: validates and accepts a new order, then executes it or holds it until it triggers.
 //!
-//! The first check that fails determines the reject reason (`docs/matching.md`, "Order entry").
+//! The first check that fails determines the reject reason (`docs/reference/matching.md`, "Order entry").
 
 use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::execution::Aggressor;

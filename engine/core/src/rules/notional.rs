@@ -1,4 +1,4 @@
-//! Enforces notional limits at actual execution prices (`docs/matching.md`, "Notional limits").
+//! Enforces notional limits at actual execution prices (`docs/reference/matching.md`, "Notional limits").
 //!
 //! Notional is quantity times the *absolute* price. A limit price does not bound it: a sell may trade far above its
 //! limit, a buy at 0 may trade at -500, and a market order has no price. So an order is checked at entry at its

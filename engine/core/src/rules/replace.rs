@@ -1,6 +1,6 @@
 //! Replace Order: exchanges a live order for a new one.
 //!
-//! The first case that applies decides (`docs/matching.md`, "Replace"):
+//! The first case that applies decides (`docs/reference/matching.md`, "Replace"):
 //! - The original is not live, or the new number is already used: no response.
 //! - A live order has the new number, or the original cannot be cancelled now: Rejected; the new
 //!   number is consumed and the original stays.

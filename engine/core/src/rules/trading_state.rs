@@ -1,6 +1,6 @@
 //! Changes an instrument's trading state, and runs the resulting auctions and cancels.
 //!
-//! `docs/matching.md`, "Trading states", lists the orders that each state allows.
+//! `docs/reference/matching.md`, "Trading states", lists the orders that each state allows.
 
 use crate::rules::outbox::Outbox;
 use crate::state::book_kind::BookKind;

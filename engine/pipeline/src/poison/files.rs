@@ -1,4 +1,4 @@
-//! The two text files about poison records in the journal directory (`docs/journal-format.md`,
+//! The two text files about poison records in the journal directory (`docs/reference/journal-format.md`,
 //! "Poison records").
 
 use crate::journal::storage_fatal;

@@ -6,7 +6,7 @@
 //! ```
 //! It is a cache of the log, so it is never synced. [`FeedStore::resume`] cuts it back to a snapshot, and the publisher
 //! derives the rest again. All its days come from one log, and a message that this log does not produce is never
-//! served. The layout is in docs/journal-format.md, "Feed store"; the reasons are in decision 0087.
+//! served. The layout is in docs/reference/journal-format.md, "Feed store"; the reasons are in decision 0087.
 
 mod catalog;
 mod day;

@@ -114,7 +114,7 @@ proptest! {
     }
 }
 
-/// The layout of docs/cluster-protocol.md.
+/// The layout of docs/reference/cluster-protocol.md.
 #[test]
 fn an_append_on_the_wire() {
     let message = Message {

@@ -1,5 +1,5 @@
 //! Known failures of other replicated systems, one test each, with three and with five nodes.
-//! docs/simulator.md lists the tests that cover them with whole nodes.
+//! docs/design/simulator.md lists the tests that cover them with whole nodes.
 
 use crate::node::{Disk, MS};
 use crate::world::{Mutant, World};

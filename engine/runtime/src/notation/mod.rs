@@ -3,7 +3,7 @@
 //! Prices are decimals (`101.25`), parts of a price are per cent (`5%`), durations have a unit (`30s`), times of day
 //! are `09:30`. A value that does not fit the integer exactly is refused, never rounded. Tables, messages, command
 //! lines and the configuration file all use these functions, so a value from the screen can be typed again. Scripts
-//! get prices and quantities as decimal strings, and other values as integers (docs/admin-protocol.md).
+//! get prices and quantities as decimal strings, and other values as integers (docs/reference/admin-protocol.md).
 
 mod decimal;
 mod duration;

@@ -1,7 +1,7 @@
 //! Node recovery: turns the journal directory and the log buffer into a state machine and an open
 //! log.
 //!
-//! The journal decides where the log ends (docs/journal-format.md, "Torn or corrupt"). Then a
+//! The journal decides where the log ends (docs/reference/journal-format.md, "Torn or corrupt"). Then a
 //! snapshot is loaded, the rest of the log is replayed, and the day's stream files are rewritten. A
 //! standalone node begins a new term. A cluster node applies only batches that are known to be
 //! committed and begins no term, because consensus decides the rest.

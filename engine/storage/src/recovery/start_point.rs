@@ -1,5 +1,5 @@
 //! Decides where the replay begins: after the newest usable snapshot, or at the beginning of the log
-//! (docs/journal-format.md, rows R21 to R27).
+//! (docs/reference/journal-format.md, rows R21 to R27).
 
 use crate::replay::Replayer;
 use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, load};

@@ -1,4 +1,4 @@
-//! The archive: compressed copies of journal files in another directory, with a manifest (docs/journal-format.md,
+//! The archive: compressed copies of journal files in another directory, with a manifest (docs/reference/journal-format.md,
 //! "Archive").
 //!
 //! A file is removed from the journal only after its copy was synced, read back and compared, and is in the manifest.
@@ -61,7 +61,7 @@ pub enum ArchiveError {
     /// The backup extends past the end of this journal.
     #[error(
         "{directory} has more in {name} than this journal. If the node does not catch up with it, the journal is missing records, and this node has no \
-         backup. Keep the copy. Restoring from it loses what this node has acknowledged since its start: see docs/disaster.md, \"The backup is \
+         backup. Keep the copy. Restoring from it loses what this node has acknowledged since its start: see docs/how-to/disaster.md, \"The backup is \
          ahead of the journal\""
     )]
     Ahead {

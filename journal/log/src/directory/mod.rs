@@ -141,7 +141,7 @@ pub struct OpenOptions {
     pub allow_volatile: bool,
 }
 
-/// When a batch may be acknowledged (docs/configuration.md, `acknowledge.policy`).
+/// When a batch may be acknowledged (docs/reference/configuration.md, `acknowledge.policy`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AcknowledgementPolicy {
     /// When it is on stable storage: each write is synced first.

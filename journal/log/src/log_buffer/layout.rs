@@ -1,4 +1,4 @@
-//! The header block of a log buffer: its identity, and the offsets of its counters (docs/journal-format.md, "Log buffer").
+//! The header block of a log buffer: its identity, and the offsets of its counters (docs/reference/journal-format.md, "Log buffer").
 
 use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;

@@ -2,7 +2,7 @@
 //!
 //! The sequencer's [`Appender`] builds batches in it. The engine, replication and the journal's writer read them there
 //! without a copy. Space is reused only when all of them have finished with it, and a directory never uses the log buffer
-//! of another directory. The layout is in docs/journal-format.md, "Log buffer".
+//! of another directory. The layout is in docs/reference/journal-format.md, "Log buffer".
 
 mod appender;
 mod error;

@@ -37,7 +37,7 @@ pub struct Cut {
 }
 
 /// A condition that recovery found and handled. `R…` are rows of the decision table in
-/// docs/journal-format.md.
+/// docs/reference/journal-format.md.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Finding {
     /// The last run stopped cleanly (R2).

@@ -1,5 +1,5 @@
 //! Recovery: finds the end of the log, and distinguishes a torn last write from damage
-//! (docs/journal-format.md, the decision table).
+//! (docs/reference/journal-format.md, the decision table).
 //!
 //! [`recover`] only reads: its result depends on the bytes of the directory and the log buffer, and
 //! on the boot id. [`Recovery::apply`] applies the decision. Recovery never discards a batch that

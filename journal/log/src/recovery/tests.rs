@@ -1,4 +1,4 @@
-//! One test for each row of the decision table in docs/journal-format.md, then damage to every byte of a small journal.
+//! One test for each row of the decision table in docs/reference/journal-format.md, then damage to every byte of a small journal.
 
 use super::*;
 use crate::batch::OrderError;

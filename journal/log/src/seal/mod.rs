@@ -1,5 +1,5 @@
 //! Seals make tampering with a journal's files evident; checksums detect only accidental damage
-//! (docs/journal-format.md, "Seals").
+//! (docs/reference/journal-format.md, "Seals").
 //!
 //! A seal is the SHA-256 of a finished segment or a snapshot, chained to the previous seal, with a secret key if one is
 //! given. [`Sealer`] calculates it from the files, in small steps outside the hot path. It never changes what it seals.

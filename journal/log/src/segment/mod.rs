@@ -1,4 +1,4 @@
-//! Segment files: a header block, then a part of the log of fixed length (docs/journal-format.md).
+//! Segment files: a header block, then a part of the log of fixed length (docs/reference/journal-format.md).
 
 mod open_end;
 mod prepare;

@@ -1,4 +1,4 @@
-//! Snapshot files: the state after one batch, in sections with checksums (docs/journal-format.md, "Snapshot").
+//! Snapshot files: the state after one batch, in sections with checksums (docs/reference/journal-format.md, "Snapshot").
 //!
 //! A file gets its final name only when it is complete: the sections are written and synced, then
 //! the header, then the file is renamed. This module handles tags, lengths and checksums, but never

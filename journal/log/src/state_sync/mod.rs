@@ -8,7 +8,7 @@
 //!
 //! [`StateSyncReceiver`] requests each chunk from a [`StateSyncSender`], and pipelines its requests to hide
 //! the round-trip time. The sender's only state per receiver is the file list. Both are independent
-//! of the transport. `docs/cluster-protocol.md` specifies the layout of the list.
+//! of the transport. `docs/reference/cluster-protocol.md` specifies the layout of the list.
 
 mod receiver;
 mod sender;

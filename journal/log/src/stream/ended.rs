@@ -3,7 +3,7 @@
 //! The file `ended` beside them records how much each session was sent. Stream files are not
 //! synced, so after a reboot they must be verified ([`DayEnd::recover`]), until [`DayEnd::seal`]
 //! has synced them and added their checksums. Bytes that do not match are never returned. The
-//! layout is in docs/journal-format.md, "Stream files".
+//! layout is in docs/reference/journal-format.md, "Stream files".
 
 use super::{
     CHECKSUM_LENGTH, StreamError, StreamMark, StreamMarks, index_name, stored_length, stream_name,

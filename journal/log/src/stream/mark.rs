@@ -1,6 +1,6 @@
 //! Records the length of each stream at a snapshot, and checks that its file still has that prefix.
 //!
-//! The layout is in docs/journal-format.md, "Snapshot", section 16.
+//! The layout is in docs/reference/journal-format.md, "Snapshot", section 16.
 
 use super::writer::{create_files, repair};
 use super::{

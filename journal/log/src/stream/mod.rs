@@ -6,7 +6,7 @@
 //!
 //! A replay of the log rebuilds them. So they are never synced, and recovery of the journal never
 //! needs them. There is one writer, and a reader never sees an incomplete packet. The layout is in
-//! docs/journal-format.md, "Stream files".
+//! docs/reference/journal-format.md, "Stream files".
 
 mod check;
 mod day;

@@ -231,7 +231,7 @@ pub struct Broken {
     pub quantity: u32,
 }
 
-/// Reasons of a Rejected message (OUCH 5.0). The value is the code on the wire. `docs/matching.md`,
+/// Reasons of a Rejected message (OUCH 5.0). The value is the code on the wire. `docs/reference/matching.md`,
 /// "Order entry", lists the checks in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u16)]

@@ -1,4 +1,4 @@
-"""Drop copy: the order events and executions of the firms that a user is entitled to (docs/drop-copy.md)."""
+"""Drop copy: the order events and executions of the firms that a user is entitled to (docs/how-to/drop-copy.md)."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Order entry: OUCH 5.0 with decimal prices and quantities (docs/wire-protocol.md).
+"""Order entry: OUCH 5.0 with decimal prices and quantities (docs/reference/wire-protocol.md).
 
 Requests that are in doubt are sent again after a reconnect. That is idempotent, because the venue ignores a UserRefNum
 that it has seen.

@@ -2,7 +2,7 @@
 //!
 //! Values are copied unchanged, even invalid ones. Only the state machine rejects them, so every
 //! node produces the same response. Each option becomes a part of the record
-//! (`docs/journal-format.md`, "Part").
+//! (`docs/reference/journal-format.md`, "Part").
 
 use super::appendage::{APPENDAGE_LENGTH_MAX, Appendage, ELEMENT_HEADER};
 use super::error::OuchError;

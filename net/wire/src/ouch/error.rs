@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 /// Why a payload is not an OUCH message. The venue sends the error to the client in a debug packet
-/// and closes the connection (`docs/wire-protocol.md`, "Messages").
+/// and closes the connection (`docs/reference/wire-protocol.md`, "Messages").
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum OuchError {
     /// The payload has no bytes.

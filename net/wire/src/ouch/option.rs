@@ -20,7 +20,7 @@ pub struct OptionTag(pub u8);
 pub struct OptionSpec {
     /// 1 to 28 are defined by OUCH 5.0; 200 and above are venue extensions.
     pub tag: OptionTag,
-    /// The name in the specification, or in `docs/wire-protocol.md` for a venue extension.
+    /// The name in the specification, or in `docs/reference/wire-protocol.md` for a venue extension.
     pub name: &'static str,
     /// Length of the value in bytes.
     pub width: u8,

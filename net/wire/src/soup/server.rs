@@ -104,7 +104,7 @@ pub enum ViolationResponse {
 }
 
 impl Violation {
-    /// The response specified in `docs/wire-protocol.md`, "Packets".
+    /// The response specified in `docs/reference/wire-protocol.md`, "Packets".
     pub const fn response(&self) -> ViolationResponse {
         match self {
             Self::Frame(_) => ViolationResponse::DebugThenClose,

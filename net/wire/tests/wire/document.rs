@@ -1,4 +1,4 @@
-//! Checks docs/wire-protocol.md against the code: its limits equal the constants, the tests it
+//! Checks docs/reference/wire-protocol.md against the code: its limits equal the constants, the tests it
 //! names exist, and every tested invalid input has a row.
 
 use lockstep_wire::{ouch, soup};
@@ -11,7 +11,7 @@ fn crate_dir() -> PathBuf {
 }
 
 fn document() -> String {
-    let path = crate_dir().join("../../docs/wire-protocol.md");
+    let path = crate_dir().join("../../docs/reference/wire-protocol.md");
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 

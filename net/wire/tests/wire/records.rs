@@ -1,4 +1,4 @@
-//! Client messages and their command records, as docs/journal-format.md shows them.
+//! Client messages and their command records, as docs/reference/journal-format.md shows them.
 
 use crate::{RecordBuffer, concat, source};
 use lockstep_record::command;

@@ -43,7 +43,7 @@ const OUTBOUND_SIZES: &[(u8, usize)] = &[
     (b'G', 19),
     (b'K', 19),
     (b'Q', 13),
-    // Venue extensions (docs/wire-protocol.md).
+    // Venue extensions (docs/reference/wire-protocol.md).
     (b'O', 66),
     (b'N', 50),
 ];

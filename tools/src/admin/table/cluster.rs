@@ -214,7 +214,7 @@ pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
     {
         0 => Ok(()),
         _ => {
-            let what = "cluster: the nodes' states have diverged; see docs/cluster.md";
+            let what = "cluster: the nodes' states have diverged; see docs/how-to/cluster.md";
             Err(Fatal::new(ExitCode::CheckFailed, what))
         }
     }
@@ -365,11 +365,11 @@ fn hint(view: &ClusterView) -> String {
         Some(_) => {}
         // A promotion would be refused.
         None if site::reaches_quorum(view) => hints.push(
-            "Each node's event log shows why there is no leader; see \"Alarms\" in docs/cluster.md.".to_owned(),
+            "Each node's event log shows why there is no leader; see \"Alarms\" in docs/how-to/cluster.md.".to_owned(),
         ),
         None => hints.push(
             "If a majority of the voters is permanently lost, run `lockstep cluster promote --force` on the node with the most records \
-             (docs/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/cluster.md."
+             (docs/how-to/disaster.md). Each node's event log shows why there is no leader; see \"Alarms\" in docs/how-to/cluster.md."
                 .to_owned(),
         ),
     }

@@ -149,7 +149,10 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
         && theirs != ours
     {
         let what = format!("it runs release {theirs}, and this node runs {ours}");
-        add(what, "Install the same release on both (docs/upgrade.md)");
+        add(
+            what,
+            "Install the same release on both (docs/how-to/upgrade.md)",
+        );
     }
     if let Some(ms) = standby.lag_ms.filter(|ms| *ms > LAG_MS_MAX) {
         let what = format!("its replication lag is {ms} ms");
@@ -184,8 +187,8 @@ pub fn remedy(problem: &str) -> &'static str {
             "Leave it connected until it has caught up"
         }
         MemberView::UNRESOLVED => "Correct DNS, or /etc/hosts on this host",
-        MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/cluster.md",
-        _ => "See its event log, and \"Check cluster health\" in docs/cluster.md",
+        MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/how-to/cluster.md",
+        _ => "See its event log, and \"Check cluster health\" in docs/how-to/cluster.md",
     }
 }
 

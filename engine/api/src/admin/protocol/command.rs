@@ -1,6 +1,6 @@
 //! The list of admin commands, and the arguments of those that change trading.
 //!
-//! A doc comment here is both `--help` text and the entry in docs/admin-protocol.md. It names no unit for an argument,
+//! A doc comment here is both `--help` text and the entry in docs/reference/admin-protocol.md. It names no unit for an argument,
 //! because the command line takes `30s` where JSON takes an integer.
 
 use super::declare::{OPERATE, VIEW, commands};

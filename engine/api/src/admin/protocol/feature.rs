@@ -167,7 +167,7 @@ impl FromStr for FeatureGuard {
                 let code = u16::from_str_radix(code, 16).map_err(|_| invalid())?;
                 if !RejectReason::ALL.iter().any(|known| *known as u16 == code) {
                     return Err(format!(
-                        "`{event}`: unknown reject code; see docs/wire-protocol.md"
+                        "`{event}`: unknown reject code; see docs/reference/wire-protocol.md"
                     ));
                 }
                 (FeatureEvent::Rejects, Some(code))

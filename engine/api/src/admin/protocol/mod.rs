@@ -1,6 +1,6 @@
 //! The messages of the admin protocol: typed JSON, in which unknown request fields are errors.
 //!
-//! `command.rs` lists the commands. The reference in docs/admin-protocol.md is generated from these types.
+//! `command.rs` lists the commands. The reference in docs/reference/admin-protocol.md is generated from these types.
 
 mod apply;
 mod cluster;

@@ -77,7 +77,7 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "FROM_PRICE:TICK_SIZE,...", value_parser = parse_list::<TickBand>)]
     pub tick_bands: Option<List<TickBand>>,
-    /// How an aggressor's quantity is allocated among the displayed orders at one price (docs/matching.md).
+    /// How an aggressor's quantity is allocated among the displayed orders at one price (docs/reference/matching.md).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub allocation: Option<AllocationMethod>,

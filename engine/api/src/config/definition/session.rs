@@ -24,11 +24,11 @@ pub struct SessionFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "ID")]
     pub self_trade_group: Option<u32>,
-    /// Self-trade prevention for orders that do not specify a mode (docs/matching.md).
+    /// Self-trade prevention for orders that do not specify a mode (docs/reference/matching.md).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub self_trade_mode: Option<SelfTradeMode>,
-    /// Makes a new session a drop copy session, and sets whose orders it receives (docs/drop-copy.md). A session never
+    /// Makes a new session a drop copy session, and sets whose orders it receives (docs/how-to/drop-copy.md). A session never
     /// changes between order entry and drop copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]

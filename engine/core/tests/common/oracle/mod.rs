@@ -1,4 +1,4 @@
-//! The oracle: a naive reference implementation of the rules, written from `docs/matching.md` and
+//! The oracle: a naive reference implementation of the rules, written from `docs/reference/matching.md` and
 //! not from the code.
 //!
 //! It uses ordered maps and a linear search of one list of live orders. A [`Fault`] injects one

@@ -36,6 +36,7 @@ const CRATES: &[Crate] = &[
     ("engine/runtime",     "lockstep-runtime",     "random record core journal net xdp"),
     ("net/web",            "lockstep-web",         "record wire net client runtime"),
     ("engine/api",         "lockstep-api",         "record core raft journal wire runtime"),
+    ("net/monitor",        "lockstep-monitor",     "record wire net client runtime web api"),
     ("engine/pipeline",    "lockstep-pipeline",    "record core raft journal wire net runtime api"),
     ("engine/storage",     "lockstep-storage",     "random record core journal wire feed runtime api pipeline"),
     ("engine/cluster",     "lockstep-cluster",     "record core raft journal net runtime api pipeline storage"),

@@ -1,0 +1,1 @@
+//! `lockstep monitor`: Prometheus metrics, health checks and the read-only web console of one node.

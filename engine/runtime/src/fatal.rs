@@ -86,6 +86,40 @@ impl ExitCode {
         Self::Removed,
         Self::PoisonRecord,
     ];
+
+    /// Whether a node that ends with this code must stay down until an operator has acted, because a restart would fail in the same
+    /// way or hide the fault. These codes are `RestartPreventExitStatus` in the systemd units.
+    pub const fn needs_operator(self) -> bool {
+        match self {
+            Self::Usage
+            | Self::Configuration
+            | Self::JournalMissing
+            | Self::JournalReadOnly
+            | Self::VolatileStorage
+            | Self::NewerFormat
+            | Self::JournalDamaged
+            | Self::Diverged
+            | Self::BoundsExceedNode
+            | Self::OtherJournal
+            | Self::Removed
+            | Self::PoisonRecord => true,
+            // The cause may pass: a lock or port is released, space is freed, an address appears, the clock is synchronised.
+            Self::JournalLocked
+            | Self::DiskFull
+            | Self::Io
+            | Self::Setup
+            | Self::Bind
+            | Self::Clock => false,
+            // A node does not fail with these.
+            Self::Success
+            | Self::CheckFailed
+            | Self::TargetMissed
+            | Self::NotRunning
+            | Self::NotPermitted
+            | Self::Unconfirmed
+            | Self::Incomplete => false,
+        }
+    }
 }
 
 /// An error of the environment that ends the process. The message states what is wrong, where, and

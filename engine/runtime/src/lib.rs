@@ -9,6 +9,7 @@ pub mod clock;
 pub mod counters;
 pub mod event_log;
 pub mod fatal;
+pub mod health;
 pub mod host_memory;
 pub mod host_port;
 pub mod housekeeping;

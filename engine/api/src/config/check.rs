@@ -18,6 +18,7 @@ impl Config {
     pub(super) fn check(&self) -> Result<(), Invalid> {
         threads::check(&self.threads, self.feed.is_some())?;
         self.admin.check()?;
+        self.monitor.check()?;
         self.journal.check()?;
         self.capacity.check()?;
         self.network.check()?;

@@ -18,6 +18,7 @@ mod instrument;
 mod invalid;
 mod limits;
 mod logins;
+mod monitor;
 mod network;
 mod notional;
 mod participant;
@@ -49,6 +50,7 @@ pub use lockstep_runtime::host_port::HostPort;
 pub use lockstep_runtime::notation::TimeOfDay;
 use lockstep_runtime::notation::without_hashes;
 pub use logins::LoginsConfig;
+pub use monitor::{MONITOR_PORT, MonitorConfig};
 pub use network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS};
 pub use notional::NotionalConfig;
 pub use participant::{FirmConfig, SessionConfig};
@@ -100,6 +102,8 @@ pub struct Config {
     #[serde(default)]
     pub admin: AdminConfig,
     #[serde(default)]
+    pub monitor: MonitorConfig,
+    #[serde(default)]
     pub logins: LoginsConfig,
     #[serde(default)]
     pub log: LogConfig,
@@ -129,6 +133,7 @@ impl Config {
         self.cluster.key_file = self.cluster.key_file.map(|p| base.join(p));
         self.log.file = self.log.file.map(|p| base.join(p));
         self.admin.socket = self.admin.socket.map(|p| base.join(p));
+        self.monitor.token_file = self.monitor.token_file.map(|p| base.join(p));
         self.file = Some(path.to_owned());
         self
     }

@@ -4,6 +4,7 @@
 //! Bans of functions and types are in `engine/core/clippy.toml` and `engine/clippy.toml`.
 
 mod imports;
+mod links;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,0 +1,141 @@
+//! Checks the links of the documents, and the pages that code and messages name. External URLs are not fetched.
+
+use super::root;
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+/// The link targets of a Markdown page, and the anchors that GitHub gives its headings.
+#[derive(Default)]
+struct Page {
+    links: Vec<String>,
+    anchors: BTreeSet<String>,
+}
+
+impl Page {
+    fn parse(text: &str) -> Self {
+        let (mut page, mut heading) = (Self::default(), String::new());
+        for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
+            match event {
+                Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
+                    page.links.push(dest_url.into_string());
+                }
+                Event::Start(Tag::Heading { .. }) => heading.clear(),
+                Event::Text(text) | Event::Code(text) => heading += &text,
+                Event::End(TagEnd::Heading(_)) => page.add_anchor(&heading),
+                _ => {}
+            }
+        }
+        page.links.retain(|link| !link.contains(':'));
+        page
+    }
+
+    fn add_anchor(&mut self, heading: &str) {
+        let mut slug = heading.to_lowercase().replace(' ', "-");
+        slug.retain(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
+        // A repeated heading gets a number.
+        let (mut anchor, mut repeats) = (slug.clone(), 0);
+        while !self.anchors.insert(anchor) {
+            repeats += 1;
+            anchor = format!("{slug}-{repeats}");
+        }
+    }
+}
+
+/// The text files of the repository that may name a page, by their canonical paths.
+fn files() -> BTreeMap<PathBuf, String> {
+    const EXTENSIONS: &[&str] = &[
+        "conf", "js", "json", "md", "py", "rs", "service", "toml", "yml",
+    ];
+    let mut found = BTreeMap::new();
+    let mut todo = vec![root().canonicalize().unwrap()];
+    while let Some(directory) = todo.pop() {
+        for entry in std::fs::read_dir(directory).unwrap() {
+            let path = entry.unwrap().path();
+            let name = path.file_name().unwrap().to_string_lossy();
+            if path.is_dir() && name != "target" && !name.starts_with('.') {
+                todo.push(path);
+            } else if EXTENSIONS
+                .iter()
+                .any(|it| name.ends_with(&format!(".{it}")))
+            {
+                let text = std::fs::read_to_string(&path).unwrap();
+                found.insert(path, text);
+            }
+        }
+    }
+    found
+}
+
+fn pages(files: &BTreeMap<PathBuf, String>) -> BTreeMap<PathBuf, Page> {
+    let is_page = |path: &Path| path.extension().is_some_and(|it| it == "md");
+    let pages = files.iter().filter(|(path, _)| is_page(path));
+    pages
+        .map(|(path, text)| (path.clone(), Page::parse(text)))
+        .collect()
+}
+
+/// Returns the file that `link` on the page `from` leads to. `None`: the file or its heading does not exist.
+fn resolve(pages: &BTreeMap<PathBuf, Page>, from: &Path, link: &str) -> Option<PathBuf> {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = match file {
+        "" => from.to_owned(),
+        _ => from.parent()?.join(file).canonicalize().ok()?,
+    };
+    (anchor.is_empty() || pages.get(&target)?.anchors.contains(anchor)).then_some(target)
+}
+
+#[test]
+fn links_lead_to_existing_files_and_headings() {
+    let pages = pages(&files());
+    let (mut broken, mut count) = (Vec::new(), 0);
+    for (path, page) in &pages {
+        for link in &page.links {
+            if resolve(&pages, path, link).is_none() {
+                broken.push(format!("{}: {link}", path.display()));
+            }
+            count += 1;
+        }
+    }
+    assert!(count > 300, "only {count} links were found");
+    assert!(broken.is_empty(), "broken links: {broken:#?}");
+}
+
+/// Error messages, help texts and alerts send an operator to a page by its path from the repository's root.
+#[test]
+fn pages_named_in_text_exist() {
+    let files = files();
+    let (pages, top) = (pages(&files), root().join("README.md"));
+    let (mut broken, mut count) = (Vec::new(), 0);
+    for (path, text) in &files {
+        let words = text.split(|c: char| !c.is_alphanumeric() && !"/#-_.".contains(c));
+        for word in words.map(|word| word.trim_end_matches('.')) {
+            if word.starts_with("docs/") && word.contains(".md") && !word.contains("NNNN") {
+                if resolve(&pages, &top, word).is_none() {
+                    broken.push(format!("{}: {word}", path.display()));
+                }
+                count += 1;
+            }
+        }
+    }
+    assert!(count > 100, "only {count} names were found");
+    assert!(broken.is_empty(), "no such page or heading: {broken:#?}");
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let pages = pages(&files());
+    let docs = root().join("docs").canonicalize().unwrap();
+    let index = docs.join("README.md");
+    let links = pages[&index].links.iter();
+    let listed: Vec<_> = links
+        .filter_map(|link| resolve(&pages, &index, link))
+        .collect();
+    // A link to a directory lists its pages.
+    let is_listed = |path: &Path| *path == index || listed.iter().any(|it| path.starts_with(it));
+    let missing: Vec<_> = pages
+        .keys()
+        .filter(|path| path.starts_with(&docs) && !is_listed(path))
+        .collect();
+    assert!(missing.is_empty(), "not in docs/README.md: {missing:#?}");
+}

@@ -10,6 +10,7 @@ pub mod counters;
 pub mod event_log;
 pub mod fatal;
 pub mod health;
+pub mod histogram;
 pub mod host_memory;
 pub mod host_port;
 pub mod housekeeping;

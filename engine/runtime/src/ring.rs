@@ -88,6 +88,7 @@ pub struct Producer {
     memory: Arc<Memory>,
     tail: Tail,
     claimed: usize,
+    frames: u64,
 }
 
 /// One reader of a ring.
@@ -95,6 +96,7 @@ pub struct Producer {
 pub struct Consumer {
     memory: Arc<Memory>,
     head: Head,
+    frames: u64,
 }
 
 /// One frame. It is valid until the consumer advances.
@@ -122,12 +124,14 @@ pub fn create(capacity: usize, consumers: usize) -> io::Result<(Producer, Vec<Co
         .map(|i| Consumer {
             memory: Arc::clone(&memory),
             head: Head::new(capacity as u64, i),
+            frames: 0,
         })
         .collect();
     let producer = Producer {
         memory,
         tail: Tail::new(capacity as u64, consumers),
         claimed: 0,
+        frames: 0,
     };
     Ok((producer, readers))
 }
@@ -168,6 +172,7 @@ impl Producer {
         // SAFETY: as above, second word.
         unsafe { frame.add(1).write(tag) };
         self.claimed = 0;
+        self.frames += 1;
         let whole = (FRAME_HEADER + length.next_multiple_of(8)) as u64;
         self.tail.commit(&*self.memory, whole);
     }
@@ -183,6 +188,12 @@ impl Producer {
             }
             None => false,
         }
+    }
+
+    /// Number of frames committed so far, which is the number of the next frame.
+    #[inline]
+    pub fn frames(&self) -> u64 {
+        self.frames
     }
 
     /// Number of bytes that the slowest consumer has not read.
@@ -232,7 +243,14 @@ impl Consumer {
         if let Some(frame) = self.peek() {
             let whole = FRAME_HEADER + frame.payload.len().next_multiple_of(8);
             self.head.step(whole as u64);
+            self.frames += 1;
         }
+    }
+
+    /// Number of frames stepped over so far, which is the number of the next frame.
+    #[inline]
+    pub fn frames(&self) -> u64 {
+        self.frames
     }
 
     /// Releases the space of all frames that were stepped over to the producer.
@@ -261,6 +279,8 @@ mod tests {
             fast.advance();
         }
         fast.publish();
+        let frames = [producer.frames(), fast.frames(), slow.frames()];
+        assert_eq!(frames, [pushed, pushed, 0]);
         assert!(
             !producer.push(7, &[0; 8]),
             "the slow consumer still holds everything"

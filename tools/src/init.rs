@@ -3,6 +3,7 @@
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::setup::bootstrap::{self, ClusterArguments};
 use crate::setup::node_file::NodeFile;
+use crate::setup::system;
 use clap::{Args, ValueEnum};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_journal::random_id;
@@ -32,6 +33,9 @@ pub struct InitArguments {
     config: ConfigFile,
     #[command(flatten)]
     cluster: ClusterArguments,
+    /// Configure the packaged systemd service; without --hosts, write /etc/lockstep/venue.toml
+    #[arg(long)]
+    system: bool,
     /// The kind of venue
     #[arg(long, value_name = "KIND", value_enum, default_value_t = Preset::Equities, conflicts_with = "template")]
     preset: Preset,
@@ -60,7 +64,14 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         return run_for_cluster(arguments);
     }
     let (text, passwords) = configuration(arguments.preset)?;
-    let path = arguments.config.named().unwrap_or(DEFAULT_PATHS[0].into());
+    let (text, default_path) = if arguments.system {
+        let mut file = NodeFile::parse(&text).map_err(|why| Fatal::new(ExitCode::Setup, why))?;
+        system::configure(&mut file);
+        (file.to_string(), system::CONFIG)
+    } else {
+        (text, DEFAULT_PATHS[0])
+    };
+    let path = arguments.config.named().unwrap_or(default_path.into());
     // Only the owner may read the hashes.
     let mut options = OpenOptions::new();
     let file = options.write(true).create_new(true).mode(0o600).open(&path);
@@ -68,6 +79,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     written.map_err(|e| {
         let advice = match e.kind() {
             ErrorKind::AlreadyExists => "name a file that does not exist yet with --config FILE",
+            _ if arguments.system => "install the package, and run this with `sudo -u lockstep`",
             ErrorKind::NotFound => "create its directory first",
             _ => "name a writable path",
         };
@@ -75,6 +87,10 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         Fatal::new(ExitCode::Usage, message)
     })?;
     let mut summary = format!("wrote {}\n\n{}", path.display(), password_list(&passwords));
+    if arguments.system {
+        system::share(&path)?;
+        return crate::output::print(&format!("{summary}\nnext:\n{}", system::NEXT));
+    }
     let file = path.display();
     let _ = write!(
         summary,
@@ -92,7 +108,7 @@ fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
         );
         return Err(Fatal::new(ExitCode::Usage, what));
     }
-    let (template, passwords) = match &arguments.cluster.template {
+    let (mut template, passwords) = match &arguments.cluster.template {
         Some(path) => (NodeFile::read(path)?, String::new()),
         None => {
             let (text, passwords) = configuration(arguments.preset)?;
@@ -102,6 +118,9 @@ fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
             (file, password_list(&passwords) + "\n")
         }
     };
+    if arguments.system {
+        system::configure(&mut template);
+    }
     let next = bootstrap::write(&arguments.cluster, &template, Path::new("."))?;
     crate::output::print(&(passwords + &next))
 }

@@ -91,9 +91,9 @@ enum Command {
     Sim(lockstep_sim::cli::SimArguments),
     /// Follow a journal and take periodic snapshots in a separate process
     Snapshotter(snapshotter::SnapshotterArguments),
-    /// Print the command reference, docs/reference/cli.md
+    /// Print the command reference, docs/reference/cli.md, or write man pages and completions
     #[command(hide = true)]
-    Reference,
+    Reference(reference::ReferenceArguments),
 }
 
 fn main() -> std::process::ExitCode {
@@ -125,7 +125,7 @@ fn main() -> std::process::ExitCode {
         Command::Counters(a) => admin::counters(&a),
         Command::Sim(a) => sim(&a),
         Command::Snapshotter(a) => snapshotter::run(&a),
-        Command::Reference => output::print(&reference::markdown(Arguments::command())),
+        Command::Reference(a) => reference::run(&a, Arguments::command()),
     };
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,

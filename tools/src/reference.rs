@@ -1,7 +1,13 @@
-//! Generates the command reference, docs/reference/cli.md, from the clap command tree.
+//! Generates the command reference, docs/reference/cli.md, the man pages and the shell completions from the clap command tree.
 
+use crate::output::{print, write_code};
 use clap::builder::StyledStr;
-use clap::{Arg, Command};
+use clap::{Arg, Args, Command};
+use clap_complete::Shell;
+use clap_mangen::Man;
+use lockstep_runtime::fatal::Fatal;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 const INTRODUCTION: &str = "\
 # Command reference
@@ -16,6 +22,54 @@ These conventions hold for every command ([decision 0068](../decisions/0068-one-
 - A session is named by its user or its id, a firm by its code or its id. A name of only digits is an id.
 - The options of a command also apply to its subcommands. Exit codes are in [operations](../how-to/operations.md#exit-codes).
 ";
+
+/// Where each shell looks for completions, below `share`.
+const COMPLETIONS: [(Shell, &str, &str); 3] = [
+    (Shell::Bash, "bash-completion/completions", "lockstep"),
+    (Shell::Zsh, "zsh/vendor-completions", "_lockstep"),
+    (Shell::Fish, "fish/vendor_completions.d", "lockstep.fish"),
+];
+
+#[derive(Args)]
+pub struct ReferenceArguments {
+    /// Write man pages and completions for bash, zsh and fish below this directory, laid out as /usr/share
+    #[arg(long, value_name = "DIR")]
+    share: Option<PathBuf>,
+}
+
+pub fn run(arguments: &ReferenceArguments, root: Command) -> Result<(), Fatal> {
+    let Some(share) = &arguments.share else {
+        return print(&markdown(root));
+    };
+    write_share(root, share).map_err(|error| {
+        let what = format!("cannot write below {}: {error}", share.display());
+        Fatal::new(write_code(&error), what)
+    })
+}
+
+fn write_share(root: Command, share: &Path) -> io::Result<()> {
+    let mut root = root.disable_help_subcommand(true);
+    root.build();
+    for (shell, directory, name) in COMPLETIONS {
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut root, "lockstep", &mut script);
+        fs::create_dir_all(share.join(directory))?;
+        fs::write(share.join(directory).join(name), script)?;
+    }
+    let pages = share.join("man/man1");
+    fs::create_dir_all(&pages)?;
+    write_man_pages(&root, &pages)
+}
+
+/// One page for each visible command, such as `lockstep-journal-verify.1`.
+fn write_man_pages(command: &Command, directory: &Path) -> io::Result<()> {
+    let source = concat!("lockstep ", env!("CARGO_PKG_VERSION"));
+    // An empty date would shift the other arguments of the title line.
+    let page = Man::new(command.clone()).date("\"\"").source(source);
+    page.manual("Lockstep Manual").generate_to(directory)?;
+    let mut visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+    visible.try_for_each(|it| write_man_pages(it, directory))
+}
 
 /// The whole page. It includes the commands that `--help` hides.
 pub fn markdown(mut root: Command) -> String {

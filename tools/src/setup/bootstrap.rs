@@ -2,7 +2,7 @@
 
 use super::host::Host;
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
-use super::{first_start, io_fatal, refused, write_private};
+use super::{first_start, io_fatal, refused, system, write_private};
 use clap::Args;
 use lockstep_api::config::{ClusterNode, Config};
 use lockstep_journal::random_id;
@@ -79,13 +79,16 @@ pub fn write(
             ]
         }));
     }
-    let format = if nodes.iter().all(|node| has_own_data(&node.config)) {
-        ""
+    let commands: &[&str] = if nodes.iter().all(|node| system::is_service(&node.config)) {
+        &[system::INSTALL, system::NEXT]
+    } else if nodes.iter().all(|node| has_own_data(&node.config)) {
+        &["  lockstep serve\n"]
     } else {
-        "  lockstep format    # once, because `data.directory` is elsewhere\n"
+        &["  lockstep format    # once, because `data.directory` is elsewhere\n  lockstep serve\n"]
     };
     Ok(format!(
-        "{table}\nnext: move each directory to its host, keep no copy, and run in it:\n{format}  lockstep serve\n"
+        "{table}\nnext: move each directory to its host, keep no copy, and run in it:\n{}",
+        commands.concat()
     ))
 }
 

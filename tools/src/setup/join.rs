@@ -5,7 +5,7 @@
 
 use super::host::{CLIENT_PORT, Host};
 use super::node_file::{NodeFile, Setting, integer};
-use super::{first_start, io_fatal, refused, rename, set_aside, write_private};
+use super::{first_start, io_fatal, refused, rename, set_aside, system, write_private};
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::output::{announce_target, print};
 use clap::Args;
@@ -62,6 +62,9 @@ pub struct JoinArguments {
     /// Only write the files, so that a supervisor can run `lockstep serve`
     #[arg(long)]
     no_start: bool,
+    /// Configure the packaged systemd service in /etc/lockstep/venue.toml; implies --no-start
+    #[arg(long)]
+    system: bool,
 }
 
 fn parse_peer(text: &str) -> Result<ClusterNode, String> {
@@ -96,10 +99,14 @@ pub fn command_line(node: u64, previous: Option<u64>, view: &JoinView) -> String
 }
 
 pub fn run(arguments: &JoinArguments) -> Result<(), Fatal> {
-    let path = arguments.config.find().unwrap_or(DEFAULT_PATHS[0].into());
+    let path = if arguments.system {
+        arguments.config.named().unwrap_or(system::CONFIG.into())
+    } else {
+        arguments.config.find().unwrap_or(DEFAULT_PATHS[0].into())
+    };
     announce_target(&path);
     print(&prepare(arguments, &path, &mut || Ok(()))?)?;
-    if arguments.no_start {
+    if arguments.no_start || system::is_service(&Config::load(&path)?) {
         return Ok(());
     }
     crate::serve::serve(&crate::serve::ServeArguments::of_file(path))
@@ -159,12 +166,18 @@ fn prepare(
     first_start::permit(&config.data.directory, node)?;
     let preparing = path.with_extension("preparing");
     write_private(&preparing, file.to_string().as_bytes())?;
+    let start = if system::is_service(&config) {
+        system::share(&preparing)?;
+        "systemctl start lockstep"
+    } else {
+        "lockstep serve"
+    };
     before_step()?;
     rename(&preparing, path)?;
     if let Some(this) = config.cluster.this_node() {
         let _ = writeln!(
             summary,
-            "wrote {shown}: node {node}, peers connect to {}, clients to {}. From now on, start it with `lockstep serve`",
+            "wrote {shown}: node {node}, peers connect to {}, clients to {}. From now on, start it with `{start}`",
             this.address, this.clients
         );
     }
@@ -182,6 +195,10 @@ fn new_file(
         Some(_) => NodeFile::read(path)?,
         None => NodeFile::parse(DEFAULT_FILE).map_err(refused)?,
     };
+    // The service's own file may name another data directory, whose journal must not be overlooked.
+    if arguments.system && !old.is_some_and(system::is_service) {
+        system::configure(&mut file);
+    }
     // A file that has a peer's address was copied from that peer.
     let is_own = |own: &&ClusterNode| peers.iter().all(|peer| peer.address != own.address);
     let own = old.and_then(|old| old.cluster.this_node()).filter(is_own);

@@ -7,6 +7,7 @@ pub mod host;
 pub mod join;
 pub mod node_file;
 pub mod set_aside;
+pub mod system;
 
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt::Display;

@@ -17,10 +17,14 @@ pub struct AdminConfig {
     pub view_uids: Vec<u32>,
     /// Groups with read-only access.
     pub view_gids: Vec<u32>,
+    /// Groups with read-only access, by their names in `/etc/group`, which is read at start-up.
+    pub view_groups: Vec<String>,
     /// Users that may run all commands. The user that runs the node always may.
     pub operate_uids: Vec<u32>,
     /// Groups that may run all commands.
     pub operate_gids: Vec<u32>,
+    /// Groups that may run all commands, by their names in `/etc/group`.
+    pub operate_groups: Vec<String>,
     /// Venue-wide operator names, for users whose login name differs between hosts or is not in `/etc/passwd`. A name grants no access.
     pub operators: Vec<OperatorName>,
 }
@@ -56,6 +60,8 @@ impl Default for AdminConfig {
             view_gids: Vec::new(),
             operate_uids: Vec::new(),
             operate_gids: Vec::new(),
+            view_groups: Vec::new(),
+            operate_groups: Vec::new(),
             operators: Vec::new(),
         }
     }
@@ -88,7 +94,32 @@ impl AdminConfig {
         self.socket.clone().unwrap_or_else(default)
     }
 
-    /// Returns whether only the user that runs the node may connect.
+    /// Adds the ids of the named groups to the lists of ids. `group_file` is the text of `/etc/group`.
+    ///
+    /// # Errors
+    /// Names a group that is not in the file.
+    pub fn resolve_groups(&mut self, group_file: &str) -> Result<(), String> {
+        for (role, names, gids) in [
+            ("view", &self.view_groups, &mut self.view_gids),
+            ("operate", &self.operate_groups, &mut self.operate_gids),
+        ] {
+            for name in names {
+                let gid = group_file.lines().find_map(|line| {
+                    let mut fields = line.split(':');
+                    (fields.next()? == name).then_some(())?;
+                    fields.nth(1)?.parse::<u32>().ok()
+                });
+                gids.push(gid.ok_or_else(|| {
+                    format!(
+                        "admin.{role}_groups: /etc/group has no group {name:?}; create it, or put its id into admin.{role}_gids"
+                    )
+                })?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether only the user that runs the node may connect. Named groups count once they are resolved.
     pub fn is_private(&self) -> bool {
         self.view_uids.is_empty()
             && self.view_gids.is_empty()
@@ -144,6 +175,23 @@ mod tests {
         assert_eq!(default.role(&peer(8, &[7]), 7), None);
         assert_eq!(default.role(&peer(0, &[0]), 7), None, "not even root");
         assert!(default.is_private());
+    }
+
+    #[test]
+    fn named_groups_give_roles_and_must_exist() {
+        let mut named = AdminConfig {
+            view_groups: vec!["ops".into()],
+            operate_groups: vec!["ops-admin".into()],
+            ..AdminConfig::default()
+        };
+        let missing = named.clone().resolve_groups("ops:x:20:\n").unwrap_err();
+        assert!(missing.contains("admin.operate_groups") && missing.contains("ops-admin"));
+        named
+            .resolve_groups("ops-admin:x:30:ops\nops:x:20:\n")
+            .unwrap();
+        assert_eq!(named.role(&peer(8, &[20]), 7), Some(Role::View));
+        assert_eq!(named.role(&peer(8, &[20, 30]), 7), Some(Role::Operate));
+        assert!(!named.is_private());
     }
 
     #[test]

@@ -1,0 +1,43 @@
+//! The settings of a node that runs as the packaged systemd service (`--system`; decision 0098).
+//!
+//! The paths and groups are those that `tools/dist/systemd` creates.
+
+use super::io_fatal;
+use super::node_file::NodeFile;
+use crate::config_file::DEFAULT_PATHS;
+use lockstep_api::config::Config;
+use lockstep_runtime::fatal::Fatal;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use toml_edit::Array;
+
+/// The file that the service reads.
+pub const CONFIG: &str = DEFAULT_PATHS[1];
+/// Outside the data directory, which only the node's user may enter.
+const SOCKET: &str = "/run/lockstep/admin.sock";
+
+/// The commands that follow `init --system`.
+pub const NEXT: &str = "  sudo -u lockstep lockstep format    # creates the journal, once\n  \
+    sudo systemctl enable --now lockstep lockstep-monitor\n";
+/// The command that precedes [`NEXT`] on a node of a new cluster.
+pub const INSTALL: &str = "  sudo install -o lockstep -g lockstep -m 640 venue.toml /etc/lockstep/\n  \
+    sudo install -o lockstep -g lockstep -m 600 cluster.key /etc/lockstep/\n";
+
+pub fn configure(file: &mut NodeFile) {
+    file.set("data", "directory", "/var/lib/lockstep");
+    file.set("admin", "socket", SOCKET);
+    file.set("admin", "view_groups", Array::from_iter(["lockstep"]));
+    let operators = Array::from_iter(["lockstep-admin"]);
+    file.set("admin", "operate_groups", operators);
+}
+
+/// Whether this is the configuration of the service.
+pub fn is_service(config: &Config) -> bool {
+    config.admin.socket.as_deref() == Some(Path::new(SOCKET))
+}
+
+/// Lets the node's group read a configuration file: the monitor and the operators find the node through it.
+pub fn share(path: &Path) -> Result<(), Fatal> {
+    fs::set_permissions(path, Permissions::from_mode(0o640)).map_err(io_fatal("chmod", path))
+}

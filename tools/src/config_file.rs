@@ -6,6 +6,7 @@
 use crate::output::print_error;
 use clap::Args;
 use lockstep_api::config::{AdminConfig, Config};
+use lockstep_runtime::counters::counters_path;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use std::path::{Path, PathBuf};
@@ -58,6 +59,16 @@ impl ConfigFile {
         self.lenient("data directory", data_directory_in, |config| {
             config.data.directory
         })
+    }
+
+    /// `data.directory` and the path of its metrics file, even if the rest of the file is invalid.
+    pub fn counters_file(&self) -> Result<(PathBuf, PathBuf), Fatal> {
+        let (data, file) = (self.data_directory()?, self.path()?);
+        let text = std::fs::read(&file).unwrap_or_default();
+        let text = without_definitions(&String::from_utf8_lossy(&text));
+        let log_buffer = path_in(&text, &file, "data", "log_buffer");
+        let counters = counters_path(&data, log_buffer.as_deref());
+        Ok((data, counters))
     }
 
     /// The path of the admin socket, even if the rest of the file is invalid.

@@ -5,7 +5,9 @@
 //! p99 (100 preemptions per second, 20 to 130 µs each).
 
 use crate::runner::table::{cells, report_table};
-use lockstep_runtime::counters::{CounterId, CounterOffset, CounterValue, CountersView};
+use lockstep_runtime::counters::{
+    CounterId, CounterOffset, CounterValue, CountersView, MetricType,
+};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,14 +15,6 @@ use std::io;
 use std::path::Path;
 
 const SAMPLE_INTERVAL_NS: u64 = 10_000_000;
-/// Counters that are gauges.
-const GAUGES: [CounterId; 5] = [
-    CounterId::ConnectionsOpen,
-    CounterId::SessionsReplaying,
-    CounterId::OpenOrders,
-    CounterId::ResidentBytes,
-    CounterId::UptimeMs,
-];
 
 /// Queue depth between two stages, in records, sampled every 10 ms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -141,7 +135,7 @@ impl ServerSampler {
         let view = CountersView::open(path)?;
         let offsets = Offsets::find(&view);
         Ok(Self {
-            before: view.values(),
+            before: view.sample()?.values(),
             from: offsets.read(&view),
             offsets,
             view,
@@ -163,25 +157,27 @@ impl ServerSampler {
 
     /// Stops sampling and returns the results.
     pub fn finish(self) -> ServerReport {
-        report(&self.before, &self.view.values(), self.depths)
+        let after = self.view.sample().map(|sample| sample.values());
+        report(&self.before, &after.unwrap_or_default(), self.depths)
     }
 }
 
 fn report(before: &[CounterValue], after: &[CounterValue], depths: Depths) -> ServerReport {
-    let is_gauge = |id: u32| GAUGES.iter().any(|level| *level as u32 == id);
-    let was = |id: u32| {
-        let found = before.iter().find(|counter| counter.id == id);
+    let was = |name: &str| {
+        let found = before.iter().find(|counter| counter.name == name);
         found.map_or(0, |counter| counter.value)
     };
     let increase: BTreeMap<_, _> = after
         .iter()
-        .filter(|counter| !is_gauge(counter.id))
+        .filter(|counter| counter.metric_type == MetricType::Counter && counter.decimals == 0)
         .map(|counter| {
             (
                 counter.name.clone(),
-                counter.value.saturating_sub(was(counter.id)),
+                counter.value.saturating_sub(was(&counter.name)),
             )
         })
+        // Most reasons of a reject never occur.
+        .filter(|(name, increase)| *increase > 0 || !name.contains('{'))
         .collect();
     let grew = |id| value(after, id).saturating_sub(value(before, id));
     let (records, batches) = (grew(CounterId::Records), grew(CounterId::Batches));

@@ -49,6 +49,10 @@ impl Levels {
         }
     }
 
+    fn is_low(&self, free: u64, days_left: Option<u64>) -> bool {
+        free < self.warn || days_left.is_some_and(|days| days < self.warn_days)
+    }
+
     /// Returns whether new orders are refused. Hysteresis: from below the limit until free space is
     /// 1.5 times the limit.
     fn refuses_orders(&self, is_refusing: bool, free: u64) -> bool {
@@ -222,8 +226,16 @@ pub struct SpaceMonitor {
     /// Time from the last check to the next one.
     next_check: Duration,
     space: Option<Space>,
+    gauges: SpaceGauges,
+}
+
+#[derive(Debug)]
+struct SpaceGauges {
     free: Counter,
-    days: Counter,
+    size: Counter,
+    remaining: Counter,
+    is_low: Counter,
+    is_cancel_only: Counter,
 }
 
 impl SpaceMonitor {
@@ -263,8 +275,13 @@ impl SpaceMonitor {
             last_check: (Now { monotonic_ns: 0 }, 0),
             next_check: Duration::ZERO,
             space: None,
-            free: counters.counter(CounterId::DiskFreeBytes),
-            days: counters.counter(CounterId::DiskDaysLeft),
+            gauges: SpaceGauges {
+                free: counters.counter(CounterId::DiskFreeBytes),
+                size: counters.counter(CounterId::DiskSizeBytes),
+                remaining: counters.counter(CounterId::DiskRemaining),
+                is_low: counters.counter(CounterId::DiskLow),
+                is_cancel_only: counters.counter(CounterId::DiskCancelOnly),
+            },
         }
     }
 
@@ -344,7 +361,10 @@ impl SpaceMonitor {
         self.update_interval(now);
         let disks = self.volumes.iter().enumerate();
         let disks = disks.filter_map(|(at, volume)| Some((volume.space()?, at)));
-        let (disk, fullest) = disks.min_by_key(|(disk, _)| disk.free)?;
+        let Some((disk, fullest)) = disks.min_by_key(|(disk, _)| disk.free) else {
+            self.publish(None);
+            return None;
+        };
         let free = disk.free;
         if now.monotonic_ns >= self.next_growth_ns {
             self.next_growth_ns = now.monotonic_ns + GROWTH_PERIOD_NS;
@@ -355,14 +375,25 @@ impl SpaceMonitor {
         }
         let days_left = disk.free.checked_div(self.growth);
         self.space = Some(Space { disk, days_left });
-        self.free.set(disk.free);
-        self.days.set(days_left.unwrap_or(u64::MAX));
         self.is_cancel_only = self.levels.refuses_orders(self.is_cancel_only, free);
+        self.publish(self.space);
         Some(Measurement {
             fullest,
             free,
             days_left,
         })
+    }
+
+    fn publish(&self, space: Option<Space>) {
+        let (gauges, free) = (&self.gauges, space.map(|space| space.disk.free));
+        gauges.free.set_optional(free);
+        gauges.size.set_optional(space.map(|space| space.disk.size));
+        let seconds = |free| (u128::from(free) * 86_400).checked_div(self.growth.into());
+        let seconds = free.and_then(seconds).and_then(|it| u64::try_from(it).ok());
+        gauges.remaining.set_optional(seconds);
+        let is_low = space.is_some_and(|it| self.levels.is_low(it.disk.free, it.days_left));
+        gauges.is_low.set(is_low.into());
+        gauges.is_cancel_only.set(self.is_cancel_only.into());
     }
 
     fn log_status(&mut self, measurement: &Measurement, changed: bool, now: Now) {
@@ -373,8 +404,7 @@ impl SpaceMonitor {
         } = *measurement;
         // Formatted only if it is logged, so that a check allocates nothing.
         let directory = || self.volumes[fullest].describe();
-        let few_days = days_left.is_some_and(|days| days < self.levels.warn_days);
-        let is_low = free < self.levels.warn || few_days;
+        let is_low = self.levels.is_low(free, days_left);
         let free_mib = free >> 20;
         if changed && !self.is_cancel_only {
             tracing::warn!(

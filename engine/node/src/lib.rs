@@ -3,6 +3,7 @@
 
 pub mod descriptors;
 pub mod feed;
+pub mod gauges;
 pub mod host;
 pub mod path;
 pub mod pipeline;
@@ -27,7 +28,7 @@ use lockstep_pipeline::status::{FinalState, Status};
 use lockstep_pipeline::wakers::Wakers;
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::capabilities::{self, Retain};
-use lockstep_runtime::counters::Counters;
+use lockstep_runtime::counters::{Counters, remove_orphans};
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
@@ -77,6 +78,8 @@ pub struct Node {
     status: Arc<Status>,
     snapshot_request: Arc<SnapshotRequest>,
     finish: Finish,
+    /// Holds the lock by which readers know that the node lives.
+    _counters: Counters,
 }
 
 /// Formats the journal directory, which must be empty.
@@ -102,6 +105,9 @@ pub fn format_journal(config: &Config) -> Result<PathBuf, Fatal> {
 const STALE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between attempts to take the lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A child of a killed node releases the lock of the metrics file just after that of the journal.
+const METRICS_LOCK_ATTEMPTS: u32 = 500;
 
 /// Fails if another process holds the journal lock. Call this before touching any of the venue's
 /// files, including its event log, so that the running process is not affected.
@@ -190,6 +196,7 @@ impl Node {
                 "no reset watcher: if this process is killed, bypassed clients notice it only at their next request or heartbeat"
             );
         }
+        let counters = create_counters(config)?;
         let mut parts = Parts {
             platform: Arc::clone(&platform),
             network,
@@ -213,7 +220,6 @@ impl Node {
         if config.memory.lock {
             mlock::lock().map_err(|e| Fatal::new(ExitCode::Setup, format!("memory.lock: {e}")))?;
         }
-        let counters = create_counters(config)?;
         parts.network.count(&counters);
         let sleeper = Sleeper::new().map_err(setup_fatal("eventfd of the main thread"))?;
         let worker_parts = WorkerParts {
@@ -228,8 +234,13 @@ impl Node {
         wakers.extend(pipeline.status.wakers.all());
         pipeline.stop.wake_on_request(wakers);
         let allocations = options.allocation_count;
-        let housekeeping = Housekeeping::new(&counters, allocations, signals::page_bytes())
-            .map_err(|e| thread_fatal("housekeeping", &e))?;
+        let housekeeping = Housekeeping::new(
+            &counters,
+            allocations,
+            signals::page_bytes(),
+            Box::new(pipeline.gauges),
+        )
+        .map_err(|e| thread_fatal("housekeeping", &e))?;
         let agents_done = Arc::<AtomicBool>::default();
         let mut worker_threads = Vec::new();
         for worker in pipeline
@@ -263,6 +274,7 @@ impl Node {
             status: pipeline.status,
             snapshot_request: pipeline.snapshot_request,
             finish: pipeline.finish,
+            _counters: counters,
         })
     }
 
@@ -323,11 +335,32 @@ impl Node {
     }
 }
 
+/// Creates the metrics file, unless a running node holds it, and directs the event log's warnings to it.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn create_counters(config: &Config) -> Result<Counters, Fatal> {
-    Counters::create(&counters_file(config)).map_err(|e| {
-        let error = StorageError::from_io("create", &counters_file(config), &e);
-        journal::storage_fatal(&error)
-    })
+    let (path, data) = (counters_file(config), &config.data.directory);
+    path.parent().into_iter().for_each(remove_orphans);
+    let mut attempts = 0..METRICS_LOCK_ATTEMPTS;
+    let counters = loop {
+        match Counters::create_for_node(&path, data) {
+            Ok(counters) => break counters,
+            Err(error) if error.kind() != std::io::ErrorKind::WouldBlock => {
+                let error = StorageError::from_io("create", &path, &error);
+                return Err(journal::storage_fatal(&error));
+            }
+            Err(_) if attempts.next().is_some() => std::thread::sleep(LOCK_RETRY_INTERVAL),
+            Err(_) => {
+                let what = format!(
+                    "a node with the data directory {} is already running: it has locked {}; nothing was changed",
+                    data.display(),
+                    path.display()
+                );
+                return Err(Fatal::new(ExitCode::JournalLocked, what));
+            }
+        }
+    };
+    event_log::copy_warnings_to(counters.warnings());
+    Ok(counters)
 }
 
 /// Recovers, and repairs the files whenever that fails.

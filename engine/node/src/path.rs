@@ -56,6 +56,8 @@ pub struct PathEnds {
     pub operator: ring::Producer,
     /// Outbound messages. Each consumer receives all of them.
     pub egress: Vec<ring::Consumer>,
+    /// The depths of the ingress and the egress ring.
+    pub depths: [ring::DepthGauge; 2],
     /// The results of the operator's records.
     pub results: RecordResultReceiver,
     /// Queries against the state machine.
@@ -100,6 +102,7 @@ impl<S: Storage> OrderPath<S> {
             egress_readers,
             "egress ring",
         )?;
+        let depths = [ingress.gauge(), to_clients.gauge()];
         let (results, results_out, queries) = queries::create()
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("operator result ring: {e}")))?;
         let status = status_of(&machine, wakers);
@@ -162,6 +165,7 @@ impl<S: Storage> OrderPath<S> {
                 ingress,
                 operator,
                 egress,
+                depths,
                 results: results_out,
                 queries,
                 status,

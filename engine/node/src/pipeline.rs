@@ -9,6 +9,7 @@ mod venue;
 
 pub use parts::{Parts, WorkerParts};
 
+use crate::gauges::Gauges;
 use crate::path::OrderPath;
 use crate::stage::{MakeAgent, skip_absent_agents};
 use builder::{Builder, ClusterEnds, ControlEnds, OrderEntryEnds};
@@ -46,6 +47,8 @@ pub struct Pipeline<S: Storage = DirectStorage> {
     /// Wakes the control worker.
     pub operator_waker: Waker,
     pub status: Arc<Status>,
+    /// For the housekeeping worker.
+    pub gauges: Gauges,
     pub stop: Arc<Stop>,
     pub snapshot_request: Arc<SnapshotRequest>,
     /// Completes a clean shutdown. It holds the journal lock until then.
@@ -96,6 +99,13 @@ impl<S: Storage> Pipeline<S> {
         } = recovered;
 
         let mut path = OrderPath::new(config, machine, log, 2, wakers, &platform, counters)?;
+        let gauges = Gauges::new(
+            config,
+            &path.ends.status,
+            &path.log.buffer,
+            path.ends.depths,
+            counters,
+        );
         let mut node = Builder::new(config, counters, &platform, path.ends.status);
         let mut archiver = worker_parts.archiver;
         if archiver.default_parent.is_none() {
@@ -150,6 +160,7 @@ impl<S: Storage> Pipeline<S> {
             commands,
             operator_waker,
             status: node.status,
+            gauges,
             stop: node.stop,
             snapshot_request: node.snapshot_request,
             finish,

@@ -19,7 +19,12 @@ const STATM: &str = "/proc/self/statm";
 /// Reads how many heap allocations the process has made. The binary's counting allocator provides it.
 pub type AllocationCount = fn() -> u64;
 
-/// Writes process statistics into counters.
+/// Copies values that other threads publish into gauges. It must not allocate or wait.
+pub trait Sampler: Send + std::fmt::Debug {
+    fn sample(&mut self);
+}
+
+/// Writes process statistics into counters, and runs a [`Sampler`].
 #[derive(Debug)]
 pub struct Housekeeping {
     allocations: Counter,
@@ -30,6 +35,7 @@ pub struct Housekeeping {
     page_bytes: u64,
     allocation_count: Option<AllocationCount>,
     statm: File,
+    sampler: Box<dyn Sampler>,
 }
 
 impl Housekeeping {
@@ -43,6 +49,7 @@ impl Housekeeping {
         counters: &Counters,
         allocation_count: Option<AllocationCount>,
         page_bytes: u64,
+        sampler: Box<dyn Sampler>,
     ) -> std::io::Result<Self> {
         Ok(Self {
             allocations: counters.counter(CounterId::Allocations),
@@ -53,10 +60,12 @@ impl Housekeeping {
             page_bytes,
             allocation_count,
             statm: File::open(STATM)?,
+            sampler,
         })
     }
 
-    fn update(&self, now: Now) {
+    fn update(&mut self, now: Now) {
+        self.sampler.sample();
         self.uptime.set(now.monotonic_ns / 1_000_000);
         self.log_lines_lost.set(event_log::lost());
         if let Some(count) = self.allocation_count {

@@ -99,6 +99,27 @@ pub struct Consumer {
     frames: u64,
 }
 
+/// Reads the depth of a ring from any thread, also while its producer and consumers are stuck.
+#[derive(Debug)]
+pub struct DepthGauge {
+    memory: Arc<Memory>,
+    consumers: usize,
+}
+
+impl DepthGauge {
+    /// Number of bytes that the slowest consumer has not released.
+    pub fn depth_bytes(&self) -> u64 {
+        // The tail is read first, so that a pause between the reads does not look like a backlog.
+        let tail = self.memory.tail();
+        let heads = (0..self.consumers).map(|consumer| self.memory.head(consumer));
+        tail.saturating_sub(heads.min().unwrap_or(tail))
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.memory.capacity
+    }
+}
+
 /// One frame. It is valid until the consumer advances.
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {
@@ -194,6 +215,14 @@ impl Producer {
     #[inline]
     pub fn frames(&self) -> u64 {
         self.frames
+    }
+
+    /// A handle with which another thread can read the depth.
+    pub fn gauge(&self) -> DepthGauge {
+        DepthGauge {
+            memory: Arc::clone(&self.memory),
+            consumers: self.tail.consumers(),
+        }
     }
 
     /// Number of bytes that the slowest consumer has not read.

@@ -4,7 +4,7 @@
 
 use crate::child::WithDeadline;
 use lockstep_api::config::{HashCost, hash_password};
-use lockstep_runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::counters::{CounterId, counters_path, read_counter};
 use lockstep_runtime::signals;
 use lockstep_wire::soup::{CredentialError, Login, Password};
 use std::fmt::Write as _;
@@ -165,8 +165,10 @@ impl VenueDir {
         self.data().join("admin.sock")
     }
 
+    /// The metrics file.
     pub fn counters(&self) -> PathBuf {
-        self.data().join("counters")
+        let log_buffer = (!self.plan.default_log_buffer).then(|| self.log_buffer());
+        counters_path(&self.data(), log_buffer.as_deref())
     }
 
     /// Standard error of all runs, one after the other.

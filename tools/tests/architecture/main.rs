@@ -361,7 +361,7 @@ fn no_crate_is_built_differently_for_the_simulator() {
 const UNSAFE_MODULES: &[&str] = &[
     "bench/src/measure/ticks.rs",
     "engine/prefetch/src/lib.rs",
-    "engine/runtime/src/counters.rs",
+    "engine/runtime/src/counters/mapping.rs",
     "engine/runtime/src/mlock.rs",
     "engine/runtime/src/quick_close.rs",
     "engine/runtime/src/ring.rs",

@@ -169,8 +169,8 @@ fn halt_rejects_orders_and_is_journaled_with_operator() {
     assert!(printed.starts_with("applied at sequence "), "{printed}");
     assert!(printed.trim_end().ends_with(" AAPL halted"), "{printed}");
     assert!(good(directory, &["status"]).starts_with("version"));
-    let data = directory.data();
-    let counters = run(&["counters", data.to_str().expect("UTF-8")]);
+    let config = directory.config();
+    let counters = run(&["counters", "--config", config.to_str().expect("UTF-8")]);
     assert_eq!(counters.status.code(), Some(0), "{counters:?}");
     client.message(&bid(1));
     let (_, reject) = client.receive_for(b'J', 1);

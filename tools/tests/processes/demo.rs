@@ -1,6 +1,7 @@
 //! Runs the demo as a new user would.
 
 use crate::common::{run, wait_until};
+use lockstep_runtime::counters::{CountersView, counters_path};
 use lockstep_testkit::child::WithDeadline;
 use std::process::{Command, Stdio};
 
@@ -74,7 +75,7 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
         .expect("the binary runs");
     let id = demo.id();
     wait_until("the venue runs", || {
-        directory.join("data/counters").exists()
+        counters_path(&directory.join("data"), None).exists()
     });
     lockstep_runtime::signals::terminate(id).expect("signal");
     let output = demo.finish().expect("an exit");
@@ -98,10 +99,10 @@ fn venue_exits_when_demo_is_killed() {
         .stdout(Stdio::null())
         .spawn()
         .expect("the binary runs");
-    let counters = directory.join("data/counters");
+    let counters = counters_path(&directory.join("data"), None);
     let pid = || {
-        let bytes = std::fs::read(&counters).ok()?;
-        Some(u32::from_le_bytes(bytes.get(20..24)?.try_into().ok()?))
+        let sample = CountersView::open(&counters).and_then(|view| view.sample());
+        Some(sample.ok()?.process)
     };
     wait_until("the venue runs", || pid().is_some_and(|pid| pid != 0));
     let child = pid().expect("a process id");

@@ -1,6 +1,7 @@
 //! The layout of the data directory.
 
 use super::Config;
+use lockstep_runtime::counters::counters_path;
 use std::path::PathBuf;
 
 /// Name of the journal's subdirectory.
@@ -28,6 +29,7 @@ pub fn feed_directory(config: &Config) -> PathBuf {
     config.data.directory.join(FEED_DIRECTORY)
 }
 
+/// The metrics file. It is beside the log buffer, because write-back of a mapped file on a disk stalls its writers.
 pub fn counters_file(config: &Config) -> PathBuf {
-    config.data.directory.join("counters")
+    counters_path(&config.data.directory, config.data.log_buffer.as_deref())
 }

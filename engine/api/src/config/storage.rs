@@ -15,11 +15,12 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct DataConfig {
-    /// Directory for the journal, the stream files, the counters and the admin socket.
+    /// Directory for the journal, the stream files and the admin socket.
     pub directory: PathBuf,
     /// Path of the log buffer, which holds the tail of the log; by default `/dev/shm/lockstep-<random id>.log`, new at
     /// each start. It must be on a memory file system to be fast, and survives a process crash but not a reboot. A file
-    /// that another data directory uses is rejected, so omit this key if copies of the directory may run.
+    /// that another data directory uses is rejected, so omit this key if copies of the directory may run. The metrics
+    /// file is created in the same directory.
     #[serde(default)]
     pub log_buffer: Option<PathBuf>,
 }

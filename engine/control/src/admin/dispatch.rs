@@ -337,6 +337,7 @@ impl CommandContext {
             id: c.id,
             name: c.name,
             value: c.value,
+            decimals: c.decimals,
         };
         Ok(values.into_iter().map(view).collect())
     }

@@ -36,7 +36,7 @@ impl LoginRefusal {
     }
 }
 
-/// Why a connection ended.
+/// Why a connection ended. The order is that of [`DISCONNECT_CAUSES`](crate::counters::DISCONNECT_CAUSES).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DisconnectCause {
     ClientClosed,

@@ -64,6 +64,17 @@ impl Line {
     fn write_text(&self, out: &mut String) {
         write_time(out, self.time);
         let _ = write!(out, " {:5} ", self.level.as_str());
+        self.write_message(out);
+    }
+
+    /// The event and its fields as text, without time and level.
+    pub(super) fn message(&self) -> String {
+        let mut out = String::new();
+        self.write_message(&mut out);
+        out
+    }
+
+    fn write_message(&self, out: &mut String) {
         out.push_str(&escaped(&self.event));
         for (name, value) in &self.fields {
             let _ = write!(out, " {name}=");

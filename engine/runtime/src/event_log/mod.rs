@@ -13,6 +13,7 @@ mod bucket;
 mod event;
 mod filter;
 mod line;
+mod recent;
 mod subscriber;
 mod target;
 mod warnings;
@@ -24,6 +25,7 @@ pub use line::{Level, Line, Value};
 pub use warnings::Warnings;
 
 use crate::capabilities::{self, Retain};
+use crate::counters::WarningWriter;
 use crate::fatal::{ExitCode, Fatal};
 use lockstep_record::{InstrumentId, Locate};
 use schemars::JsonSchema;
@@ -72,6 +74,8 @@ enum Entry {
     Symbols(Vec<(InstrumentId, Locate, [u8; 8])>),
     /// Cores of agents, which the writer must avoid.
     KeepOff(Vec<u32>),
+    /// The ring in the metrics file, for warnings and errors.
+    Ring(WarningWriter),
     /// Requests a signal once everything before it has been written or dropped.
     Written(SyncSender<()>),
     /// Only wakes the writer.
@@ -138,6 +142,11 @@ pub fn emit(event: LogEvent) {
 /// Sets the symbols of instruments. Each replaces that of the instrument that had its locate before.
 pub fn name_instruments(symbols: Vec<(InstrumentId, Locate, [u8; 8])>) {
     put(Entry::Symbols(symbols));
+}
+
+/// Copies warnings and errors into the metrics file, beginning with those that were already logged.
+pub fn copy_warnings_to(ring: WarningWriter) {
+    put(Entry::Ring(ring));
 }
 
 /// Keeps the writer off the cores of agents. It was started before these are known.

@@ -3,6 +3,7 @@
 use super::event::Names;
 use super::filter::EVENTS_TARGET;
 use super::line::{Level, Line};
+use super::recent::Recent;
 use super::target::Target;
 use super::{Entry, LogConfig, LogFormat, Shared};
 use crate::affinity;
@@ -25,6 +26,7 @@ pub struct Writer {
     /// Gets all lines instead of `errors`, except the last message of the process.
     file: Option<(PathBuf, Target)>,
     names: Names,
+    recent: Recent,
     shared: Arc<Shared>,
 }
 
@@ -64,6 +66,7 @@ impl Writer {
             errors: standard(io::stderr(), config.format).map_err(failed("standard error"))?,
             file,
             names: Names::default(),
+            recent: Recent::Early(Vec::new()),
             shared,
         })
     }
@@ -94,6 +97,7 @@ impl Writer {
                 Entry::Written(done) => {
                     let _ = done.try_send(());
                 }
+                Entry::Ring(ring) => self.recent.attach(ring),
                 Entry::Wake => {}
             }
         }
@@ -106,6 +110,12 @@ impl Writer {
     }
 
     fn log(&mut self, line: &Line) {
+        // This comes first, because the write may block.
+        self.recent.add(line);
+        self.write(line);
+    }
+
+    fn write(&mut self, line: &Line) {
         let text = line.format(self.format);
         let target = match &mut self.file {
             Some((_, file)) => file,
@@ -116,6 +126,10 @@ impl Writer {
     }
 
     fn print(&mut self, text: &str) {
+        if let Some(warning) = text.strip_prefix("warning: ") {
+            self.recent
+                .add(&Line::new(SystemTime::now(), Level::WARN, warning));
+        }
         let written = self.out.write(&format!("{text}\n"));
         self.count(written);
         // The effective configuration is only for the person who starts the node.
@@ -125,6 +139,8 @@ impl Writer {
     }
 
     fn print_exit_message(&mut self, text: &str) {
+        self.recent
+            .add(&Line::new(SystemTime::now(), Level::ERROR, text));
         let written = self.errors.write(&format!("{text}\n"));
         self.count(written);
         self.copy_to_file(Level::ERROR, text);
@@ -135,7 +151,7 @@ impl Writer {
     fn copy_to_file(&mut self, level: Level, text: &str) {
         if self.file.is_some() {
             for line in text.lines() {
-                self.log(&Line::new(SystemTime::now(), level, line));
+                self.write(&Line::new(SystemTime::now(), level, line));
             }
         }
     }

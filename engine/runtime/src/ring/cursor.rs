@@ -73,6 +73,10 @@ impl Tail {
         self.tail
     }
 
+    pub const fn consumers(&self) -> usize {
+        self.consumers
+    }
+
     /// Number of bytes that the slowest consumer has not read.
     pub fn depth_bytes(&self, cursors: &impl Cursors) -> u64 {
         self.tail - self.slowest(cursors)

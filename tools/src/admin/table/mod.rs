@@ -212,7 +212,11 @@ fn capacity(b: &CapacityView) -> String {
 }
 
 fn counters(values: &[CounterView]) -> String {
-    super::counters::table(values.iter().map(|c| (c.name.as_str(), c.value)))
+    super::counters::table(
+        values
+            .iter()
+            .map(|c| (c.name.as_str(), c.value, c.decimals)),
+    )
 }
 
 fn firms(firms: &[FirmView]) -> String {

@@ -165,8 +165,11 @@ pub struct NodeMemory {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct CounterView {
     pub id: u32,
+    /// With its labels, as in `role{role="leader"}`.
     pub name: String,
     pub value: u64,
+    /// `value` divided by 10 to this power is in the unit of the name.
+    pub decimals: u8,
 }
 
 /// A firm.

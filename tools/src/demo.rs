@@ -7,7 +7,9 @@
 mod bypass;
 mod cluster;
 pub mod latency;
+mod market;
 mod site;
+mod stay;
 mod upgrade;
 
 use clap::Args;
@@ -23,7 +25,6 @@ use lockstep_testkit::flow::{Flow, FlowError, Totals};
 use lockstep_testkit::standby::StandbyError;
 use lockstep_testkit::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
 use std::io::{IsTerminal, Write};
-use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -33,9 +34,6 @@ use thiserror::Error;
 const LOAD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(600);
 /// Requests per second, across all sessions.
 const RATE_PER_S: u64 = 20_000;
-/// The rate for `--stay`. It is low so that a person can follow the book, and because the clients
-/// retain every message.
-const STAY_RATE_PER_S: u64 = 50;
 const SESSIONS: u32 = 6;
 /// The flow is the same in every run. Only the moment of the kill differs.
 const SEED: u64 = 20_260_102;
@@ -57,7 +55,7 @@ pub struct DemoArguments {
     /// Also keep the directories of the latency measurements
     #[arg(long)]
     keep: bool,
-    /// Keep a venue running with live order flow and market data until Ctrl-C; with --cluster, three nodes
+    /// Then run a venue with a moving market and a web console until Ctrl-C; with --cluster, three nodes
     #[arg(long)]
     stay: bool,
     /// Run a three-node cluster, kill its leader and fail over
@@ -137,6 +135,10 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
         (_, true) => bypass::run(&binary, &path, arguments.duration),
         _ => Demo::new(&binary, &path, arguments).and_then(|demo| demo.run()),
     };
+    let result = match result {
+        Ok(()) if arguments.stay => stay::run(&binary, &path, arguments.cluster),
+        result => result,
+    };
     if let Err(error) = &result
         && !matches!(error, DemoError::Interrupted)
     {
@@ -146,20 +148,6 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
         ));
     }
     result.map_err(failed)
-}
-
-/// For `--stay`. `feeds` are the addresses of the nodes' TCP feeds.
-fn print_how_to_watch(binary: &Path, directory: &VenueDir, feeds: &[SocketAddr]) {
-    let (binary, config) = (binary.display(), directory.config());
-    let feeds = Vec::from_iter(feeds.iter().map(ToString::to_string)).join(",");
-    print_line(&format!(
-        "market data: ITCH 5.0 over SoupBinTCP at {feeds}, with any user name (docs/how-to/market-data.md)\n\
-         to serve it as JSON over WebSocket and REST, run this in another terminal, and open http://127.0.0.1:9180/products:\n  \
-         {binary} feed --upstream {feeds}\n\
-         trading until Ctrl-C; to see the order book, run this in another terminal:\n  \
-         {binary} admin --config {} show book AAPL",
-        config.display()
-    ));
 }
 
 /// Prints a line, ignoring a broken pipe.
@@ -195,7 +183,6 @@ struct Demo<'a> {
     binary: &'a Path,
     path: &'a Path,
     keep: bool,
-    stay: bool,
     load: Duration,
     allow_volatile: bool,
     directory: VenueDir,
@@ -234,7 +221,6 @@ impl<'a> Demo<'a> {
             binary,
             path,
             keep: arguments.keep,
-            stay: arguments.stay,
             load: arguments.duration,
             allow_volatile,
             directory: VenueDir::create(path, plan)?,
@@ -253,28 +239,6 @@ impl<'a> Demo<'a> {
         self.verify(&flow, &ended)?;
         self.latency();
         self.files();
-        if self.stay {
-            self.trade_until_interrupted(&mut flow)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Keeps trading until Ctrl-C.
-    fn trade_until_interrupted(&mut self, flow: &mut Flow) -> Result<(), DemoError> {
-        self.directory.plan.feed = Some(String::new());
-        let venue = self.start("durable")?;
-        self.connect(flow, &venue)?;
-        venue.wait_feed_live(&self.directory)?;
-        print_how_to_watch(self.binary, &self.directory, venue.feed().as_slice());
-        while !signals::stop_requested() {
-            flow.trade(Duration::from_secs(60), STAY_RATE_PER_S, &mut |_| {
-                !signals::stop_requested()
-            })
-            .map_err(DemoError::of_clients)?;
-        }
-        venue.stop()?;
-        print_line("the venue stopped cleanly");
         Ok(())
     }
 

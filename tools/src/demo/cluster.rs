@@ -2,8 +2,8 @@
 //! cluster fails over.
 
 use super::{
-    DemoArguments, DemoError, MESSAGES_MIN, Progress, SEED, SESSIONS, STAY_RATE_PER_S, TIMEOUT,
-    TRADES_MIN, at_least, print_how_to_watch, print_line,
+    DemoArguments, DemoError, MESSAGES_MIN, Progress, SEED, SESSIONS, TIMEOUT, TRADES_MIN,
+    at_least, print_line,
 };
 use lockstep_journal::log_buffer;
 use lockstep_journal::storage::Volatility;
@@ -16,22 +16,20 @@ use lockstep_testkit::venue::{VenueError, VenueOptions};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const NODES: usize = 3;
+pub(super) const NODES: usize = 3;
 /// Requests per second. The rate is low because three nodes and their clients share the host.
 pub(super) const RATE_PER_S: u64 = 5_000;
 
 /// Generous timeouts, because a busy host can stall a healthy leader. A leader's death is still
 /// detected immediately.
-const CLUSTER: &str = "heartbeat = \"20ms\"\nelection_timeout = \"300ms\"";
+pub(super) const CLUSTER: &str = "heartbeat = \"20ms\"\nelection_timeout = \"300ms\"";
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
     let mut demo = ClusterDemo::start(binary, path, arguments)?;
     demo.fail_leader()?;
-    if arguments.stay {
-        demo.verify()?;
-        return demo.trade_until_interrupted(binary);
+    if !arguments.stay {
+        demo.fail_site(binary)?;
     }
-    demo.fail_site(binary)?;
     demo.verify()
 }
 
@@ -123,39 +121,6 @@ impl ClusterDemo {
         self.cluster.start(leader)?;
         print_line(&format!("  node {} restarted", leader + 1));
         self.trade(self.load * 2 / 5)
-    }
-
-    /// Restarts the stopped nodes with their feeds, and keeps trading until Ctrl-C, also after the user has killed the leader.
-    fn trade_until_interrupted(&mut self, binary: &Path) -> Result<(), DemoError> {
-        for at in 0..NODES {
-            let directory = &mut self.cluster.nodes[at].directory;
-            directory.plan.feed = Some(String::new());
-            directory.write_config()?;
-            self.cluster.start(at)?;
-        }
-        self.find_leader()?;
-        let nodes = &self.cluster.nodes;
-        for node in nodes {
-            node.process
-                .iter()
-                .try_for_each(|it| it.wait_feed_live(&node.directory))?;
-        }
-        let feeds = Vec::from_iter(nodes.iter().map(|node| node.feed));
-        print_how_to_watch(binary, &nodes[self.leader].directory, &feeds);
-        while !signals::stop_requested() {
-            let go_on = &mut |_: &_| !signals::stop_requested();
-            let traded = self
-                .flow
-                .trade(Duration::from_secs(1), STAY_RATE_PER_S, go_on);
-            traded.map_err(DemoError::of_clients)?;
-            if !signals::stop_requested() && self.flow.traders().are_down() {
-                self.find_leader()?;
-                print_line(&format!("node {} is the new leader", self.leader + 1));
-            }
-        }
-        (0..NODES).try_for_each(|at| self.cluster.stop(at).map(drop))?;
-        print_line("the nodes stopped");
-        Ok(())
     }
 
     /// Connects the clients to the leader. All sessions must be disconnected.

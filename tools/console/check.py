@@ -1,0 +1,232 @@
+"""Watches the consoles of `lockstep demo --stay --cluster` in headless Chromium while nodes and monitors fail.
+
+Screenshots and logs stay in the output directory. `failover.png` is the picture for the README.
+"""
+
+import argparse
+import os
+import re
+import shutil
+import signal
+import socket
+import struct
+import subprocess
+import time
+import tomllib
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from browser import Browser, wait_for
+
+START_SECONDS_MAX = 240
+PANELS = {"market", "latency", "cluster", "sessions", "features", "warnings"}
+# As much markup as fits into a SoupBinTCP user name.
+HOSTILE_USER = "<img/>"
+MARKUP = "<img src=x onerror=alert(1)>"
+# Adds markup to every free text in the monitor's responses, until `honest` is restored.
+INJECT = """
+const [markup] = arguments;
+const keys = ["text", "user", "firm_code", "name", "after", "session_name", "version"];
+window.honest = JSON.parse;
+JSON.parse = (text) => honest(text, (key, value) => {
+  if (key === "problems") return [markup];
+  if (key === "findings") return [{ side: "client", text: markup }];
+  return keys.includes(key) && typeof value === "string" ? value + markup : value;
+});
+"""
+
+
+@dataclass
+class Node:
+    number: int
+    is_leader: bool
+    pid: int
+    url: str
+    config: Path
+
+
+@contextmanager
+def running_demo(binary, directory):
+    """Yields the demo's process and its nodes. Checks that it leaves nothing behind."""
+    log = directory / "demo.log"
+    with log.open("w") as output:
+        command = [binary, "demo", "--stay", "--cluster", "--duration", "2s", "--dir", directory / "demo"]
+        demo = subprocess.Popen(command, stdout=output, stderr=output)
+
+    def consoles():
+        assert demo.poll() is None, f"the demo has exited:\n{log.read_text()}"
+        found = re.findall(r"console of node (\d) \((\w+), pid (\d+)\): (\S+)\n", log.read_text())
+        return len(found) == 3 and found
+
+    try:
+        yield demo, [Node(int(number), role == "leader", int(pid), url, directory / f"demo/live/node-{number}/venue.toml")
+                     for number, role, pid, url in wait_for("the demo prints its consoles", consoles, START_SECONDS_MAX)]
+        processes = children(demo.pid)
+    finally:
+        demo.terminate()
+        code = demo.wait(120)
+    assert code == 0, f"the demo exited with {code}:\n{log.read_text()}"
+    left = [path for path in processes if path.exists()] + list(Path("/dev/shm").glob(f"lockstep-demo-{demo.pid}-*"))
+    assert not left, f"the demo has left {left} behind"
+    shutil.rmtree(directory / "demo")
+
+
+def children(pid):
+    """The directories in /proc of a process's children."""
+    listed = subprocess.run(["pgrep", "--parent", str(pid)], capture_output=True, text=True, check=True)
+    return [Path("/proc", child) for child in listed.stdout.split()]
+
+
+def wait_for_stale(browser, panels):
+    """Waits until exactly these panels are marked as stale."""
+    script = ("return [...document.querySelectorAll('.badge')].filter((it) => it.checkVisibility() && "
+              "it.innerText.startsWith('STALE')).map((it) => it.closest('.panel').id)")
+    wait_for(f"the stale panels are {sorted(panels)}", lambda: set(browser.run(script)) == panels)
+
+
+def see_new_trade(browser):
+    browser.wait_for_text("#trades tbody tr", r"^\d\d:\d\d:\d\d\s+[▲▼] \d+\.\d\d\s+\d+$")
+    before = browser.texts("#trades tbody tr")[0]
+    wait_for("a new trade appears", lambda: browser.texts("#trades tbody tr")[0] > before)
+
+
+def check_healthy(browser, leader):
+    browser.wait_for_text("#role", rf"Leader\s+node {leader.number} leads")
+    browser.wait_for_text("#orders b", r"^[1-9]")
+    browser.wait_for_text("#p99 b", r"\d [µm]?s")
+    browser.wait_for_text("#sessions .note", "6 of 6 connected")
+    see_new_trade(browser)
+    wait_for("a book of several levels", lambda: min(len(browser.texts(f"#{side} tr")) for side in ("bids", "asks")) >= 5)
+    ladder = browser.texts(".side td:first-child")
+    assert ladder == sorted(set(ladder), key=float, reverse=True), f"the ladder is out of order: {ladder}"
+    wait_for_stale(browser, set())
+    for size in [(1366, 768), (1440, 900)]:
+        browser.resize(*size)
+        time.sleep(1.5)
+        browser.screenshot("healthy-{}x{}".format(*size))
+        page = browser.run("return [document.documentElement.scrollWidth, document.documentElement.scrollHeight]")
+        assert tuple(page) == size, f"the page takes {page} in a window of {size}"
+
+
+def check_controls(browser):
+    browser.click("option[value='MSFT-USD']")
+    browser.wait_for_text("#last-price", r"^4\d\d\.\d\d$")
+    browser.click(".stages [value=commit]")
+    browser.wait_for_text("#latency .note", "sequenced → committed")
+    # No float has these values.
+    exact = browser.run("return import('./decimal.js').then(({ decimal, units, places }) => "
+                        "arguments[0].map((text) => decimal(units(text) + 1n, places(text))))",
+                        ["92233720368.54775806", "-0.02", "9007199254740992"])
+    assert exact == ["92233720368.54775807", "-0.01", "9007199254740993"], exact
+
+
+def check_failover(browser, leader, follower):
+    """Kills the leader, whose console is the current window. Returns the new leader's number."""
+    old = browser.run("return location.href")
+    assert old.startswith(leader.url), old
+    os.kill(leader.pid, signal.SIGKILL)
+    browser.wait_for_text("#verdict", "Node is dead")
+    # The market comes from the other nodes.
+    wait_for_stale(browser, PANELS - {"market"})
+    browser.screenshot("dead-node")
+    browser.open(follower.url)
+    elected = browser.wait_for_text("#cluster tbody tr", rf"^(?!{leader.number})(\d).*leader")
+    see_new_trade(browser)
+    return int(elected[1])
+
+
+def check_hostile_text(browser, node):
+    host, port = tomllib.loads(node.config.read_text())["network"]["listen"].split(":")
+    login = f"L{HOSTILE_USER:6}{'password':10}{'':10}{1:20}".encode()
+    with socket.create_connection((host, int(port)), timeout=60) as client:
+        client.sendall(struct.pack(">H", len(login)) + login)
+        client.recv(100)
+    browser.wait_for_text("#warnings", re.escape(HOSTILE_USER))
+    browser.run(INJECT, MARKUP)
+    for selector in ["#facts", "#verdict", "#cluster", "#sessions", "#features", "#warnings"]:
+        browser.wait_for_text(selector, re.escape(MARKUP))
+    browser.screenshot("hostile-text")
+    assert browser.run("JSON.parse = honest; return document.images.length") == 1, "text became an element"
+
+
+def check_frozen_monitor(browser, demo, node):
+    (monitor,) = [int(path.name) for path in children(demo.pid)
+                  if {"monitor", str(node.config)} <= set((path / "cmdline").read_text().split("\0"))]
+    os.kill(monitor, signal.SIGSTOP)
+    try:
+        browser.wait_for_text("#verdict", "Monitor unreachable")
+        wait_for_stale(browser, PANELS)
+        browser.screenshot("monitor-unreachable")
+    finally:
+        os.kill(monitor, signal.SIGCONT)
+    wait_for_stale(browser, set())
+    see_new_trade(browser)
+
+
+def check_logs(browser, nodes):
+    errors = browser.take_errors()
+    assert not errors, "\n".join(errors)
+    hosts = browser.take_hosts()
+    assert hosts and hosts <= {urlsplit(node.url).netloc for node in nodes}, f"requests went to {hosts}"
+    # The policy is in force, and a violation would have been seen.
+    browser.run("document.head.append(Object.assign(document.createElement('script'), { textContent: 'window.ran = 1' }))")
+    wait_for("an inline script is reported", lambda: "Content Security Policy" in "".join(browser.take_errors()))
+    assert browser.run("return window.ran") is None
+
+
+def check(binary, browser, demo, nodes, linger_seconds):
+    (leader,) = [node for node in nodes if node.is_leader]
+    first_window = browser.open(leader.url)
+    check_healthy(browser, leader)
+    check_controls(browser)
+    print("a trade appears, and the page fits both screens", flush=True)
+
+    elected = nodes[check_failover(browser, leader, next(node for node in nodes if node is not leader)) - 1]
+    print(f"node {leader.number} is marked as dead, and node {elected.number} has replaced it", flush=True)
+    window = browser.open(elected.url)
+    browser.wait_for_text("#p99 b", r"\d [µm]?s")
+    time.sleep(linger_seconds)
+    subprocess.run([binary, "feature", "--config", elected.config, "activate", "quantity_max=5000"], check=True)
+    browser.wait_for_text("#features", r"quantity_max[\s\S]*→ 5000")
+    markers = "return fetch('api/history').then((it) => it.json()).then((it) => it.markers.map((marker) => marker.kind))"
+    wait_for("the failover and the activation are marked", lambda: {"failover", "feature"} <= set(browser.run(markers)))
+    time.sleep(linger_seconds)
+    browser.screenshot("failover")
+
+    check_hostile_text(browser, elected)
+    print("hostile text stays text", flush=True)
+    browser.switch_to(first_window)
+    browser.wait_for_text("#role", rf"Follower\s+node {elected.number} leads")
+    wait_for_stale(browser, set())
+    browser.screenshot("restarted-node")
+    browser.switch_to(window)
+    check_frozen_monitor(browser, demo, elected)
+    print("the page recovers from a dead node and from a frozen monitor", flush=True)
+    check_logs(browser, nodes)
+    print("no errors, policy violations or requests to other hosts", flush=True)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("output", type=Path)
+    parser.add_argument("--linger", type=int, default=0, metavar="SECONDS",
+                        help="trade this long before and after the activation, so that the charts fill")
+    arguments = parser.parse_args()
+    binary, directory = arguments.binary.resolve(), arguments.output.resolve()
+    shutil.rmtree(directory / "demo", ignore_errors=True)
+    directory.mkdir(parents=True, exist_ok=True)
+    with Browser(directory) as browser, running_demo(binary, directory) as (demo, nodes):
+        try:
+            check(binary, browser, demo, nodes, arguments.linger)
+        except AssertionError:
+            browser.screenshot("failure")
+            print(*browser.take_errors(), *browser.texts("body"), sep="\n")
+            raise
+    print(f"the screenshots are in {directory}")
+
+
+if __name__ == "__main__":
+    main()

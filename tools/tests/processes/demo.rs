@@ -43,6 +43,10 @@ fn demo_with_stay_shows_a_book_and_stops_cleanly() {
         .expect("the binary runs");
     let binary = crate::common::binary().canonicalize().expect("a path");
     let prefix = format!("  {} admin ", binary.display());
+    let console = demo.wait_for_line("console of node 1 ").expect("a URL");
+    let (_, address) = console.split_once("http://").expect("a URL");
+    let address = address.trim_end_matches('/');
+    std::net::TcpStream::connect(address).expect("the monitor listens");
     demo.wait_for_line(&prefix).expect("a command");
     let text = demo.stdout();
     let line = text.lines().find(|line| line.contains("show book AAPL"));

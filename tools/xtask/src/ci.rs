@@ -85,6 +85,11 @@ const LAST: &[Step] = &[
         run: interop,
     },
     Step {
+        name: "console",
+        about: "the web console in headless Chromium, during a failover",
+        run: console,
+    },
+    Step {
         name: "trials",
         about: "clusters of real processes under faults",
         run: trials,
@@ -254,6 +259,16 @@ fn interop(sh: &Shell) -> Result<()> {
         Transcript::of(command)?.check_skips(&[])?;
     }
     Ok(())
+}
+
+fn console(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("console");
+    let command = cmd!(
+        sh,
+        "timeout 10m python3 tools/console/check.py {lockstep} {output}"
+    );
+    Ok(command.run()?)
 }
 
 fn trials(sh: &Shell) -> Result<()> {

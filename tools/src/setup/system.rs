@@ -41,3 +41,17 @@ pub fn is_service(config: &Config) -> bool {
 pub fn share(path: &Path) -> Result<(), Fatal> {
     fs::set_permissions(path, Permissions::from_mode(0o640)).map_err(io_fatal("chmod", path))
 }
+
+#[cfg(test)]
+mod tests {
+    use lockstep_runtime::fatal::ExitCode;
+
+    #[test]
+    fn the_unit_restarts_after_every_exit_code_that_needs_no_operator() {
+        let codes = ExitCode::ALL.iter().filter(|code| code.needs_operator());
+        let codes: Vec<_> = codes.map(|code| (*code as u8).to_string()).collect();
+        let line = format!("\nRestartPreventExitStatus={}\n", codes.join(" "));
+        let unit = include_str!("../../dist/systemd/lockstep.service");
+        assert!(unit.contains(&line), "lockstep.service needs {line}");
+    }
+}

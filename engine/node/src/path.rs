@@ -10,6 +10,7 @@ use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_journal::writer::WriterOptions;
 use lockstep_journal::{Appender, LogBuffer};
+use lockstep_pipeline::batch_times::BatchTimes;
 use lockstep_pipeline::consensus::Solo;
 use lockstep_pipeline::consensus_agent::ConsensusParts;
 use lockstep_pipeline::digests::DigestHistory;
@@ -105,7 +106,7 @@ impl<S: Storage> OrderPath<S> {
         let depths = [ingress.gauge(), to_clients.gauge()];
         let (results, results_out, queries) = queries::create()
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("operator result ring: {e}")))?;
-        let status = status_of(&machine, wakers);
+        let status = status_of(&machine, wakers, platform);
         let (buffer, committed) = (Arc::clone(&log.buffer), log.end());
         let leadership = Arc::new(match log.member {
             Some(_) => Leadership::clustered(),
@@ -182,7 +183,7 @@ impl<S: Storage> OrderPath<S> {
     }
 }
 
-fn status_of(machine: &StateMachine, wakers: Wakers) -> Arc<Status> {
+fn status_of(machine: &StateMachine, wakers: Wakers, platform: &SharedPlatform) -> Arc<Status> {
     let applied = AppliedDigest {
         index: machine.last_index(),
         digest: machine.digest(),
@@ -190,6 +191,7 @@ fn status_of(machine: &StateMachine, wakers: Wakers) -> Arc<Status> {
     };
     let mut status = Status::new(applied, machine.last_index());
     status.wakers = wakers;
+    status.batch_times = BatchTimes::new(Some(Arc::clone(platform)));
     status.set_applied(applied, machine.last_sequence(), machine.next_deadline());
     Arc::new(status)
 }

@@ -21,6 +21,7 @@ mod harness;
 mod health;
 mod identity;
 mod joint_consensus;
+mod latency;
 mod links;
 mod long_batch;
 mod missed_rotation;

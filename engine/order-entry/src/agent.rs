@@ -98,6 +98,8 @@ impl<S: StreamSource, N: Network> Agent for OrderEntryAgent<S, N> {
         self.order_entry.refresh_leader(&self.setup.status);
         let mut work = self.order_entry.do_work(now.monotonic_ns, connections)?;
         self.driver.flush();
+        let times = &self.setup.status.batch_times;
+        self.order_entry.handle_flushed(times);
         work += self.driver.poll(&mut Callbacks {
             order_entry: &mut self.order_entry,
         });

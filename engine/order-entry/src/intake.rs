@@ -28,9 +28,19 @@ impl<S: StreamSource> OrderEntry<S> {
         if !has_packets {
             return passed;
         }
+        let stalled_since_ns = self.connection(id).and_then(|c| c.stalled_since_ns);
+        let received_ns = stalled_since_ns.unwrap_or(self.polled_ns);
+        let (first_frame, before) = (self.ingress.frames(), self.counters.messages_in.get());
         let consumed = passed + self.take_packets(id, &bytes[passed..], out);
+        // The requests are consecutive frames: the only other record of this call is a logout, which comes last.
+        let end_frame = first_frame + (self.counters.messages_in.get() - before);
+        self.latency
+            .handle_requests(first_frame..end_frame, received_ns);
         if let Some(connection) = self.connection(id) {
             connection.has_priority = false;
+            if !connection.paused {
+                connection.stalled_since_ns = None;
+            }
         }
         consumed
     }
@@ -112,6 +122,8 @@ impl<S: StreamSource> OrderEntry<S> {
             gateway: self.id,
         };
         if self.rate_limiter.is_exceeded(connection, now_ns) {
+            // The client causes this wait, so it is not latency of the venue.
+            connection.stalled_since_ns = None;
             self.slow_down(id, out);
             return Some(false);
         }
@@ -124,6 +136,7 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         let Some(space) = space else {
             self.counters.ingress_full.add(1);
+            connection.stalled_since_ns.get_or_insert(self.polled_ns);
             self.stalled.push_back(id);
             self.pause(id, out);
             return Some(false);

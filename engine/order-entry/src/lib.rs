@@ -13,6 +13,7 @@ mod delivery;
 mod eviction;
 mod history;
 mod intake;
+mod latency;
 mod login;
 mod login_limits;
 mod network;
@@ -34,8 +35,10 @@ pub use redirect::Redirector;
 use crate::passwords::Verifier;
 use client_log::ClientLog;
 use history::Readers;
+use latency::LatencyRecorder;
 use lockstep_api::config::AddressRange;
 use lockstep_net::ConnectionId;
+use lockstep_pipeline::batch_times::BatchTimes;
 use lockstep_record::command::{Disconnect, Login};
 use lockstep_record::{ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
@@ -114,6 +117,8 @@ struct Connection {
     /// True if the connection was just resumed. It may write although other connections are
     /// stalled.
     has_priority: bool,
+    /// When its unconsumed requests were received, if they wait for the ingress ring (monotonic ns).
+    stalled_since_ns: Option<u64>,
     /// The login while it is being verified and committed.
     login: Option<PendingLogin>,
     /// The user's session, set once the password is verified.
@@ -238,6 +243,8 @@ pub struct OrderEntry<S> {
     /// are measured up to this time: no client is closed because the venue has not read its input
     /// yet.
     read_ns: u64,
+    /// The last clock reading before the driver is polled: the receive time of new requests.
+    polled_ns: u64,
     /// [`Status::term_tag`](lockstep_pipeline::status::Status::term_tag) in this duty cycle.
     term_tag: u32,
     connections: Vec<Option<Connection>>,
@@ -284,6 +291,7 @@ pub struct OrderEntry<S> {
     day_over: bool,
     /// Redirects clients while another node leads; `None` on a standalone node.
     redirector: Option<Redirector>,
+    latency: LatencyRecorder,
     counters: OrderEntryCounters,
 }
 
@@ -334,6 +342,7 @@ impl<S: StreamSource> OrderEntry<S> {
             timing: parts.timing,
             now_ns: 0,
             read_ns: 0,
+            polled_ns: 0,
             term_tag: 0,
             connections: (0..slots).map(|_| None).collect(),
             connections_max: parts.connections_max,
@@ -368,6 +377,7 @@ impl<S: StreamSource> OrderEntry<S> {
             accepting: true,
             day_over: parts.day_over,
             redirector: parts.redirector,
+            latency: LatencyRecorder::new(counters),
             counters: OrderEntryCounters::new(counters),
         }
     }
@@ -388,6 +398,13 @@ impl<S: StreamSource> OrderEntry<S> {
         self.resume_slowed(out);
         self.poll_timers(out);
         Ok(work)
+    }
+
+    /// Called between the driver's flush and its poll. Records the latency of the requests whose responses have left.
+    #[inline]
+    pub fn handle_flushed(&mut self, times: &BatchTimes) {
+        let sent_ns = self.latency.handle_sent(times, self.egress.frames());
+        self.polled_ns = sent_ns.unwrap_or(self.now_ns);
     }
 
     /// Sets the term for which records are written from now on; 0 = this node does not lead.
@@ -411,6 +428,7 @@ impl<S: StreamSource> OrderEntry<S> {
             self.drop_connection(id, reason::TERM_ENDED, false, out);
         }
         self.waiting.clear();
+        self.latency.abandon();
     }
 
     /// Stops reading input for a shutdown. Messages are still delivered.
@@ -477,6 +495,7 @@ impl<S: StreamSource> OrderEntry<S> {
             paused: false,
             paid_until_ns: 0,
             has_priority: false,
+            stalled_since_ns: None,
             login: None,
             verified: SessionId::NONE,
             other_user_until: 0,

@@ -250,6 +250,8 @@ impl Agent for EngineAgent {
                 .apply_for(&info, batch.body(), &[], &mut sink)
                 .map_err(|e| apply_fatal(&e))?;
             self.record_digest();
+            let times = &self.status.batch_times;
+            times.handle_applied(info.index, self.sink.frames());
             begins_term |= info.kind.begins_term();
             applied += 1;
         }

@@ -3,6 +3,7 @@
 
 pub mod addresses;
 pub mod audit;
+pub mod batch_times;
 pub mod consensus;
 pub mod consensus_agent;
 pub mod digests;

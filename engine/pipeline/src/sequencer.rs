@@ -87,6 +87,7 @@ struct SequencerCounters {
 pub struct Sequencer<L, C> {
     log: L,
     clock: BatchClock<C>,
+    /// Order entry's ring is the last.
     inputs: Vec<Consumer>,
     next_ring: usize,
     /// The term in which this node leads, if it does.
@@ -139,6 +140,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
     pub fn release(&mut self) {
         self.term = None;
         self.status.set_leading(None);
+        self.status.batch_times.abandon();
         self.log.release();
     }
 
@@ -166,10 +168,13 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
             self.counters.log_full.add(1);
             return Ok(0);
         }
+        let first_frame = self.client_frames();
         let records = self.drain_inputs();
         if records == 0 && !deadline_due {
             self.log.erase();
         } else {
+            let (index, frames) = (self.tail.next_index, first_frame..self.client_frames());
+            self.status.batch_times.handle_sequenced(index, frames);
             self.seal(BatchKind::Commands, records, now)?;
         }
         // Release the ring space only now that the log holds the bytes.
@@ -198,6 +203,11 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         debug_assert!(fits, "the batch was opened with the record's length");
         self.seal(kind, 1, now)?;
         Ok(true)
+    }
+
+    /// Number of frames taken from order entry's ring.
+    fn client_frames(&self) -> u64 {
+        self.inputs.last().map_or(0, Consumer::frames)
     }
 
     fn has_input(&mut self) -> bool {

@@ -34,6 +34,8 @@ pub struct EgressSink {
     spill_read: usize,
     /// Later frames, if `spill` is full; empty if `spill` is. Growing `spill` would copy it, and stall the thread meanwhile.
     overflow: VecDeque<Vec<u8>>,
+    /// Number of frames in `spill` and `overflow`.
+    spilled_frames: u64,
     events: u64,
     /// Steps without an event of their own: frames moved from `spill` to the ring, and [`EventSink::progress`].
     steps: u64,
@@ -52,6 +54,7 @@ impl EgressSink {
             spill: Vec::with_capacity(spill_bytes.max(CHUNK_BYTES)),
             overflow: VecDeque::new(),
             spill_read: 0,
+            spilled_frames: 0,
             events: 0,
             steps: 0,
             full: 0,
@@ -67,6 +70,12 @@ impl EgressSink {
 
     pub fn events(&self) -> u64 {
         self.events
+    }
+
+    /// Number of frames emitted so far, including those that wait for space in the ring.
+    #[inline]
+    pub fn frames(&self) -> u64 {
+        self.ring.frames() + self.spilled_frames
     }
 
     /// A progress count that increases with every event and step.
@@ -115,6 +124,7 @@ impl EgressSink {
                 return false;
             }
             self.spill_read += 8 + length;
+            self.spilled_frames -= 1;
             self.steps += 1;
             if self.spill_read == self.spill.len() {
                 self.spill.clear();
@@ -131,6 +141,7 @@ impl EgressSink {
     #[cold]
     fn spill_frame(&mut self, tag: u32, payload: &[u8]) {
         self.full += 1;
+        self.spilled_frames += 1;
         let last = self.overflow.back().unwrap_or(&self.spill);
         if last.capacity() - last.len() < 8 + payload.len() {
             self.overflow.push_back(Vec::with_capacity(CHUNK_BYTES));
@@ -258,6 +269,7 @@ mod tests {
         });
         assert!(sink.spilled_length() > 3 * CHUNK_BYTES);
         assert_eq!(sink.spill.capacity(), CHUNK_BYTES);
+        assert_eq!(sink.frames(), 20_001);
         let mut expected = 1;
         let mut closed = false;
         while !closed {
@@ -276,5 +288,6 @@ mod tests {
             consumer.publish();
         }
         assert!(sink.drain());
+        assert_eq!(sink.frames(), consumer.frames());
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::addresses::Addresses;
 use crate::audit::PendingAudit;
+use crate::batch_times::BatchTimes;
 use crate::feed_status::FeedStatus;
 use crate::leader_history::LeaderHistory;
 use crate::repairs::Repairs;
@@ -94,6 +95,8 @@ pub struct Status {
     may_apply_held: AtomicBool,
     /// Only with `[feed]`.
     pub feed: FeedStatus,
+    /// For the latency histograms.
+    pub batch_times: BatchTimes,
     /// Wake the threads that park.
     pub wakers: Wakers,
 }
@@ -133,6 +136,7 @@ impl Status {
             held_index: AtomicU64::new(0),
             may_apply_held: AtomicBool::new(false),
             feed: FeedStatus::default(),
+            batch_times: BatchTimes::new(None),
             wakers: Wakers::default(),
         }
     }

@@ -304,8 +304,8 @@ fn membership<S: Storage>(
     };
     if membership.policy != configured.policy {
         tracing::warn!(
-            cluster = ?membership.policy,
-            file = ?configured.policy,
+            cluster = %membership.policy,
+            file = %configured.policy,
             "cluster: `acknowledge.policy` differs from the cluster's stored policy, which takes precedence; correct the file. \
             `lockstep cluster policy` changes the stored policy"
         );

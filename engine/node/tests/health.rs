@@ -1,8 +1,13 @@
 //! Health is true: stalled replicas, lost client interfaces and hung stream writes.
 
-use super::harness::Cluster;
-use lockstep_api::admin::protocol::{Command, MemberView, Outcome, RemoveNode, TransferLeadership};
+use super::harness::{Cluster, Node};
+use super::replacement::step;
+use lockstep_api::admin::protocol::{
+    AddNode, ChangeState, Command, MemberView, Outcome, RemoveNode, SwitchSite, TransferLeadership,
+};
 use lockstep_api::config::AgentName;
+use lockstep_journal::storage::MemoryStorage;
+use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::platform::Interface;
 use std::time::Duration;
 
@@ -124,5 +129,97 @@ fn leader_whose_stream_writes_hang_hands_over() {
     });
     let leader = cluster.leader().unwrap();
     let member = &cluster.view(leader).members[hung];
-    assert_eq!(member.problems, [MemberView::DISK_FAILING]);
+    assert_eq!(member.problems, [MemberView::DISK_STALLED]);
+}
+
+/// Regression: a new standby counted as caught up once it had replicated the log, while its engine still allocated the state. The
+/// site switch that `cluster rejoin` requested next was refused.
+#[test]
+fn new_node_has_caught_up_only_when_it_has_applied_the_log() {
+    for standby in [true, false] {
+        let mut cluster = Cluster::new();
+        let mut clients = cluster.log_in(Default::default());
+        cluster.trade(&mut clients, 1);
+        let leader = cluster.leader().unwrap();
+        let add = Command::AddNode(AddNode {
+            node: Some(4),
+            standby,
+        });
+        let state = |cluster: &mut Cluster| step(cluster, leader, &add).unwrap().state;
+        cluster.run("the learner", |cluster| {
+            state(cluster) == ChangeState::AwaitingNode
+        });
+        cluster.add(4, &[1, 2, 3, 4]);
+        cluster.nodes[3].hanging = Some(AgentName::Engine);
+        let waiting = [
+            ChangeState::AwaitingNode,
+            ChangeState::Copying,
+            ChangeState::CatchingUp,
+        ];
+        for _ in 0..500 {
+            let state = state(&mut cluster);
+            assert!(waiting.contains(&state), "{state:?}");
+        }
+        let members = cluster.view(leader).members;
+        assert_eq!(
+            members[3].lag_batches,
+            Some(0),
+            "it has replicated everything"
+        );
+        cluster.nodes[3].hanging = None;
+        cluster.run("the new node", |cluster| {
+            state(cluster) == ChangeState::Done
+        });
+        if standby {
+            let moved = cluster.command(leader, Command::SwitchSite(SwitchSite { to: 4 }));
+            assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
+        }
+    }
+}
+
+/// Regression: `admin status` did not show which node had responded, nor its role.
+#[test]
+fn status_names_the_node_and_its_role() {
+    let mut cluster = Cluster::new();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
+    for at in 0..3 {
+        let status = cluster.admin(at, r#""show_status""#);
+        assert_eq!(status["node"], at + 1);
+        assert_eq!(
+            status["role"],
+            if at == leader { "leader" } else { "follower" }
+        );
+    }
+}
+
+/// Regression: a restored node that waited for its promotion logged that its backup was stalled and ahead of its journal. The
+/// journal had every batch; the node only did not know yet that the last one was committed.
+#[test]
+fn backup_does_not_fail_while_the_node_waits_for_a_quorum() {
+    let mut cluster = Cluster::with(|config| config.archive.continuous = true);
+    cluster.nodes[0].running = None;
+    cluster.nodes[0].archive = Some(MemoryStorage::new());
+    cluster.nodes[0].start();
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+    cluster.run_for(Duration::from_millis(1_100));
+    let copied = cluster.nodes[0].counter(CounterId::BackupSequence);
+    cluster.nodes.iter_mut().for_each(Node::lose_power);
+    cluster.nodes[0].start();
+    for _ in 0..30 {
+        cluster.run_for(Duration::from_millis(500));
+        let node = &cluster.nodes[0];
+        assert!(node.counter(CounterId::AppliedSequence) < copied);
+        let mut workers = node.running.as_ref().unwrap().workers.iter();
+        let backup = workers.find(|worker| worker.name() == "backup").unwrap();
+        let pause_ns = backup.due_ns().unwrap() - node.machine.now().monotonic_ns;
+        assert!(pause_ns < 1_000_000_000, "it backs off after a failure");
+    }
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    cluster.run("the backup", |cluster| {
+        cluster.nodes[0].counter(CounterId::BackupSequence) >= copied
+    });
 }

@@ -6,8 +6,10 @@
 pub struct Health {
     /// The state machine lags far behind the commit index, so its clients would have to wait.
     pub engine_lags: bool,
-    /// Writes to the disk hang, or the disk is full.
-    pub disk_fails: bool,
+    /// Writes to the journal or the stream files hang.
+    pub disk_is_stalled: bool,
+    /// The disk has too little free space for new orders.
+    pub disk_is_full: bool,
     /// The interface for clients has lost its address or its carrier.
     pub client_interface_is_down: bool,
     /// The clock has stepped, or is skewed from that of a quorum.
@@ -34,23 +36,25 @@ impl Health {
 
     pub(crate) fn to_bits(self) -> u16 {
         u16::from(self.engine_lags)
-            | u16::from(self.disk_fails) << 1
+            | u16::from(self.disk_is_stalled) << 1
             | u16::from(self.clock_is_wrong) << 2
             | u16::from(self.is_catching_up) << 3
             | u16::from(self.is_bootstrapping) << 4
             | u16::from(self.lacks_cluster_time) << 5
             | u16::from(self.client_interface_is_down) << 8
+            | u16::from(self.disk_is_full) << 9
     }
 
     pub(crate) fn from_bits(bits: u16) -> Option<Self> {
         let health = Self {
             engine_lags: bits & 1 != 0,
-            disk_fails: bits & 2 != 0,
+            disk_is_stalled: bits & 2 != 0,
             clock_is_wrong: bits & 4 != 0,
             is_catching_up: bits & 8 != 0,
             is_bootstrapping: bits & 16 != 0,
             lacks_cluster_time: bits & 32 != 0,
             client_interface_is_down: bits & 256 != 0,
+            disk_is_full: bits & 512 != 0,
         };
         (health.to_bits() == bits).then_some(health)
     }

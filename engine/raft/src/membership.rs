@@ -1,6 +1,7 @@
 //! The membership of a cluster: voters, learners and the acknowledgement policy.
 
 use crate::NodeId;
+use std::fmt;
 use thiserror::Error;
 
 /// The maximum number of voters, and also of learners.
@@ -16,6 +17,15 @@ pub enum AcknowledgePolicy {
     /// When it is in the log buffer, which survives a process crash but not a power loss. On a single
     /// node, this policy is called `local`.
     Replicated,
+}
+
+impl fmt::Display for AcknowledgePolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Durable => "durable",
+            Self::Replicated => "replicated",
+        })
+    }
 }
 
 /// Up to [`VOTERS_MAX`] nodes in ascending order.
@@ -82,8 +92,19 @@ impl NodeSet {
     }
 }
 
-impl std::fmt::Debug for NodeSet {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+/// `1,2,3`, or `none`.
+impl fmt::Display for NodeSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some((first, others)) = self.as_slice().split_first() else {
+            return f.write_str("none");
+        };
+        write!(f, "{first}")?;
+        others.iter().try_for_each(|node| write!(f, ",{node}"))
+    }
+}
+
+impl fmt::Debug for NodeSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.iter().map(|n| n.0)).finish()
     }
 }

@@ -100,7 +100,12 @@ impl<S: Storage> Worker for BackupWorker<S> {
         match self.step() {
             Ok(true) => Wake::After(PAUSE),
             Ok(false) => Wake::After(PERIOD),
-            // After a start, the node takes a moment to learn the commit index.
+            // The journal has these batches, but the node does not know yet that they are committed. Without a quorum, as after
+            // a restore, that lasts until an operator acts.
+            Err(ArchiveError::Ahead { end, .. }) if end <= self.buffer.published_position() => {
+                Wake::After(PERIOD)
+            }
+            // After a start, the node takes a moment to catch up with its leader.
             Err(ArchiveError::Ahead { .. }) if self.was_ahead < AHEAD_MAX => {
                 self.was_ahead += 1;
                 Wake::After(PERIOD)

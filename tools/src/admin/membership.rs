@@ -16,8 +16,6 @@ use std::time::{Duration, Instant};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a change that has begun waits for a new leader.
 const ELECTION_WAIT: Duration = Duration::from_secs(30);
-/// How often `rejoin` requests the site switch. A request is idempotent, and waits 5 s for the standbys.
-const SWITCH_ATTEMPTS: u32 = 6;
 
 #[derive(Args)]
 pub struct RejoinArguments {
@@ -109,11 +107,7 @@ impl Membership<'_, '_> {
             });
         }
         if arguments.switch_site {
-            // Nodes that have just started may be busy for longer than one request waits for them.
-            let mut switch = || site::switch(self.options, self.connection, first);
-            if (1..SWITCH_ATTEMPTS).all(|_| switch().is_err()) {
-                switch()?;
-            }
+            site::switch(self.options, self.connection, first)?;
         }
         Ok(())
     }

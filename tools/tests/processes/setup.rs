@@ -287,6 +287,11 @@ fn a_lost_site_takes_over_again() {
         machines.status("node-4").fenced.is_empty()
     });
 
+    // Regression: log lines had Rust's debug text, such as `Membership { voters: {4}, … }` and `state=Live`.
+    let log = machines.log("node-4");
+    assert!(log.contains("membership change voters=5,6,7 "), "{log}");
+    assert!(log.contains("state=live"), "{log}");
+
     // Regression: the log buffers of the old journals were listed as orphaned, with the advice to remove them.
     let files = machines.shared_memory();
     let count = |state: &str| files.iter().filter(|it| it["state"] == state).count();

@@ -126,7 +126,8 @@ impl Names {
         let has_changed = addresses.len() != known.addresses.len()
             || addresses.iter().any(|new| !known.addresses.contains(new));
         if has_changed || had_failed {
-            tracing::info!(%name, ?addresses, "cluster: host name resolved");
+            let list = Vec::from_iter(addresses.iter().map(ToString::to_string)).join(",");
+            tracing::info!(%name, addresses = list, "cluster: host name resolved");
             known.addresses = addresses;
         }
         has_changed

@@ -175,7 +175,8 @@ impl HealthCheck {
         let is_down = sample.client_interface_is_down;
         Health {
             engine_lags: self.engine_lags(sample, passed_ns),
-            disk_fails: sample.disk_is_full || journal_hangs || streams_hang,
+            disk_is_stalled: journal_hangs || streams_hang,
+            disk_is_full: sample.disk_is_full,
             client_interface_is_down: self
                 .client_interface
                 .update(is_down, down_ns, passed_ns, sample),
@@ -199,6 +200,17 @@ mod tests {
             stream_progress: ms,
             ..Sample::default()
         }
+    }
+
+    /// Regression: a full disk and a stalled one were reported alike, although the remedies differ.
+    #[test]
+    fn a_full_disk_is_not_reported_as_stalled() {
+        let sample = Sample {
+            disk_is_full: true,
+            ..at(1)
+        };
+        let health = HealthCheck::new(100 * MS, 0).check(&sample);
+        assert!(health.disk_is_full && !health.disk_is_stalled && !health.is_healthy());
     }
 
     #[test]
@@ -261,7 +273,7 @@ mod tests {
                 durable,
                 ..at(ms)
             };
-            health_check.check(&last).disk_fails
+            health_check.check(&last).disk_is_stalled
         };
         assert!(!fails(1_000, 64, 64));
         assert!(!fails(1_010, 128, 64));
@@ -283,7 +295,7 @@ mod tests {
                 durable: 64,
                 ..at(ms)
             };
-            assert!(!health_check.check(&sample).disk_fails, "at {ms} ms");
+            assert!(!health_check.check(&sample).disk_is_stalled, "at {ms} ms");
         }
     }
 
@@ -306,7 +318,7 @@ mod tests {
                         leads: node == 0,
                         ..at(ms)
                     };
-                    health_checks[node].check(&sample).disk_fails
+                    health_checks[node].check(&sample).disk_is_stalled
                 });
                 has_failed |= fails[0];
                 assert!(!fails[0] || fails == [true; 3], "{fails:?} at {ms} ms");

@@ -563,9 +563,14 @@ fn log_health(before: Health, now: Health) {
     let all = [
         (before.engine_lags, now.engine_lags, "the engine lags"),
         (
-            before.disk_fails,
-            now.disk_fails,
-            "the disk is stalled or nearly full",
+            before.disk_is_stalled,
+            now.disk_is_stalled,
+            "writes to the disk are stalled",
+        ),
+        (
+            before.disk_is_full,
+            now.disk_is_full,
+            "the disk is nearly full",
         ),
         (
             before.client_interface_is_down,

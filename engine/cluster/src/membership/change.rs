@@ -33,7 +33,7 @@ pub enum ChangeProgress {
     AwaitingNode,
     /// The node is in state sync.
     Copying(TransferProgress),
-    /// The node replicates the log, with this lag.
+    /// The node replicates and applies the log. It has yet to apply this many batches.
     CatchingUp {
         lag_batches: u64,
     },
@@ -189,7 +189,9 @@ pub fn advance(
     // A voter counts only after it has reached every other voter once. Until then it would enlarge
     // the quorum without contributing to it.
     if let Ok(next) = log.raft.propose_change(change) {
-        let Some(unreached) = peer_reports.unreached(new) else {
+        let unreached = peer_reports.unreached(new);
+        let Some(unreached) = unreached.filter(|_| has_applied_history(log, new, peer_reports))
+        else {
             return Ok((
                 new,
                 sync_progress(log, new, peer_reports, (now_ns, silence_ns)),
@@ -231,7 +233,8 @@ fn add_standby(
 ) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
     if members.standbys.contains(new) {
-        let progress = if log.raft.is_caught_up(new) {
+        let progress = if log.raft.is_caught_up(new) && has_applied_history(log, new, peer_reports)
+        {
             ChangeProgress::Done
         } else {
             sync_progress(log, new, peer_reports, since)
@@ -246,6 +249,13 @@ fn add_standby(
         });
     }
     begin(log, new, MembershipChange::AddStandby(new))
+}
+
+/// Whether a new node has applied the log up to the newest membership, and so everything from before it was added. Having
+/// replicated it is not enough: the first batches allocate the whole state, which can take many seconds, and the node's health
+/// check reports that lag only after an election timeout.
+fn has_applied_history(log: &ReplicatedLog, node: NodeId, peer_reports: &PeerReports) -> bool {
+    peer_reports.has_applied(node, log.raft.membership_index().0)
 }
 
 /// Begins a change, or waits for the one that is in the log and not committed yet. It may be this one.
@@ -274,9 +284,15 @@ fn sync_progress(
     let is_up = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
     match peer {
         Some(peer) if peer.needs_state_sync && log.is_history_missing => ChangeProgress::Stuck,
-        Some(peer) if peer.last_contact_ns.is_some_and(is_up) => ChangeProgress::CatchingUp {
-            lag_batches: status.last.0.saturating_sub(peer.buffered.0),
-        },
+        Some(peer) if peer.last_contact_ns.is_some_and(is_up) => {
+            let report = peer_reports.iter().find(|report| report.node == new);
+            let applied = report
+                .and_then(|report| report.state)
+                .map_or(0, |state| state.index);
+            ChangeProgress::CatchingUp {
+                lag_batches: status.last.0.saturating_sub(applied),
+            }
+        }
         _ => ChangeProgress::AwaitingNode,
     }
 }

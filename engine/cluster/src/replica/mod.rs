@@ -379,7 +379,15 @@ impl<D: Driver> Consensus for Replica<D> {
 
     fn poll_proposal(&mut self) -> Option<Vec<u8>> {
         let membership = self.log.poll_membership()?;
-        tracing::info!(?membership, "cluster: membership change");
+        tracing::info!(
+            voters = %membership.voters,
+            leaving_voters = %membership.leaving_voters,
+            learners = %membership.learners,
+            standbys = %membership.standbys,
+            policy = %membership.policy,
+            timeline_id = membership.timeline_id,
+            "cluster: membership change"
+        );
         let promotion = self.lifecycle.promotion();
         let promotion = promotion.filter(|coming| coming.timeline_id == membership.timeline_id);
         Some(match promotion {

@@ -174,7 +174,7 @@ impl CommandContext {
                 return Err(Problem::new(ProblemCode::Refused, what));
             }
             Some(AdminResponse::SetPolicy(Ok(()))) => {
-                tracing::info!(?policy, identity, "cluster: policy change started");
+                tracing::info!(%policy, identity, "cluster: policy change started");
                 (true, false)
             }
             Some(AdminResponse::SetPolicy(Err(ChangeRefused::InProgress))) => (false, false),
@@ -401,7 +401,7 @@ fn cluster_policy(policy: AcknowledgePolicy) -> ClusterPolicy {
     }
 }
 
-fn role(role: Role) -> NodeRole {
+pub(super) fn role(role: Role) -> NodeRole {
     match role {
         Role::Leader => NodeRole::Leader,
         Role::Candidate => NodeRole::Candidate,
@@ -585,7 +585,8 @@ fn add_peer_status(view: &mut MemberView, peer: &PeerStatus, status: &ClusterSta
 fn problems(health: Health) -> Vec<String> {
     let all = [
         (health.engine_lags, MemberView::ENGINE_LAGGING),
-        (health.disk_fails, MemberView::DISK_FAILING),
+        (health.disk_is_stalled, MemberView::DISK_STALLED),
+        (health.disk_is_full, MemberView::DISK_FULL),
         (
             health.client_interface_is_down,
             MemberView::CLIENT_INTERFACE_DOWN,

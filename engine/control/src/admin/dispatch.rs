@@ -6,7 +6,7 @@ use super::records::{kind_name, malformed};
 use super::views::Page;
 use super::{feature, translate, views};
 use lockstep_api::admin::protocol::{
-    Applied, Command, CommandResult, CounterView, DayView, Outcome, Problem, ProblemCode,
+    Applied, Command, CommandResult, CounterView, DayView, NodeRole, Outcome, Problem, ProblemCode,
     RecordOutcome, Reply, SetPosition, SetReferencePrice, SetState, SettleInstrument,
     SnapshotState, SnapshotView, StatusView,
 };
@@ -253,9 +253,17 @@ impl CommandContext {
         let summary = summary.flatten().ok_or_else(views::timed_out)?;
         let counts = views::counts(&self.queries).await?;
         let space = self.space.space();
+        let (node, role) = if self.cluster.is_some() {
+            let consensus = self.cluster_status().await?.consensus;
+            (consensus.node.0, super::cluster::role(consensus.role))
+        } else {
+            (0, NodeRole::Leader)
+        };
         Ok(StatusView {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: std::process::id(),
+            node,
+            role,
             data_directory: self.config.data.directory.display().to_string(),
             policy: match self.config.acknowledge.policy {
                 // The configuration only sets a new cluster's initial policy.

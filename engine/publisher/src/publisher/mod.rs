@@ -233,7 +233,7 @@ impl<S: Storage> PublisherAgent<S> {
         let (state, before) = (self.state(), self.report.state);
         let is_live = state == FeedState::Live;
         if state != before && (is_live || before == FeedState::Live) && !self.is_stopping {
-            tracing::info!(?state, "feed: the state has changed");
+            tracing::info!(state = state.name(), "feed: the state has changed");
         }
         if (state == FeedState::Suppressed) != (before == FeedState::Suppressed) {
             // Its last messages may be wrong, and must not be retransmitted either.

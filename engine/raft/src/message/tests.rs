@@ -2,7 +2,7 @@ use super::*;
 use proptest::prelude::*;
 
 fn node_state() -> impl Strategy<Value = NodeState> {
-    let health = (0u16..512).prop_filter_map("an unknown bit", Health::from_bits);
+    let health = (0u16..1024).prop_filter_map("an unknown bit", Health::from_bits);
     (health, any::<[bool; 3]>()).prop_map(|(health, flags)| {
         let [is_recovering, acks_from_memory, is_volatile] = flags;
         NodeState {

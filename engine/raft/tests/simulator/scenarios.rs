@@ -338,7 +338,7 @@ fn leader_with_hung_disk_commits_and_transfers_leadership() {
         );
         // The node's health check detects the stall.
         let fails = Health {
-            disk_fails: true,
+            disk_is_stalled: true,
             ..Health::default()
         };
         world.with_raft(leader, |raft| raft.set_health(fails));

@@ -105,7 +105,12 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         };
         let (directory, name) = (self.archive.storage().describe(), segment_name(last.number));
         if last.number >= open {
-            return Err(ArchiveError::Ahead { directory, name });
+            let end = LogPosition((last.number + 1).saturating_mul(self.meta.segment_data_length));
+            return Err(ArchiveError::Ahead {
+                end,
+                directory,
+                name,
+            });
         }
         match self.journal.map(&name) {
             Ok(bytes) if Hash::from(Sha256::digest(&bytes[..])) != last.hash => {
@@ -192,7 +197,11 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
         }
         let there = begin.plus(file.length()?.saturating_sub(BLOCK_LENGTH));
         if there > until {
-            return Err(ArchiveError::Ahead { directory, name });
+            return Err(ArchiveError::Ahead {
+                end: there,
+                directory,
+                name,
+            });
         }
         file.write_at(0, block)?;
         file.sync()?;

@@ -65,6 +65,8 @@ pub enum ArchiveError {
          ahead of the journal\""
     )]
     Ahead {
+        /// The position up to which the archive has the log.
+        end: crate::LogPosition,
         /// Path of the archive.
         directory: String,
         /// Name of the file that is ahead.

@@ -479,10 +479,10 @@ mod tests {
         let standby = &mut with_standby.members[1];
         standby.lag_ms = Some(60_000);
         standby.version = Some("0.0.9".to_owned());
-        standby.problems = vec!["disk failing".to_owned()];
+        standby.problems = vec!["disk stalled".to_owned()];
         with_standby.switch_refused = Some("it is Sunday".to_owned());
         let text = status(&with_standby);
-        for problem in ["disk failing", "release 0.0.9", "lag is 60000 ms"] {
+        for problem in ["disk stalled", "release 0.0.9", "lag is 60000 ms"] {
             let begin = "STANDBY 2 IS NOT READY FOR FAILOVER";
             let mut warnings = text.lines().filter(|line| line.starts_with(begin));
             assert!(warnings.any(|line| line.contains(problem)), "{text}");

@@ -68,8 +68,14 @@ fn pairs(rows: &[(&str, String)]) -> String {
 }
 
 fn status(s: &StatusView) -> String {
+    let node = match s.node {
+        0 => "single node".to_owned(),
+        node => node.to_string(),
+    };
     pairs(&[
         ("version", s.version.clone()),
+        ("node", node),
+        ("role", s.role.to_string()),
         ("process", s.pid.to_string()),
         ("data directory", s.data_directory.clone()),
         ("policy", s.policy.clone()),

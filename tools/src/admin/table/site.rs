@@ -165,9 +165,10 @@ pub fn failover_blockers(view: &ClusterView, standby: &MemberView) -> Vec<Failov
 pub fn remedy(problem: &str) -> &'static str {
     match problem {
         MemberView::ENGINE_LAGGING => "Its CPU is too slow or too busy: check its load",
-        MemberView::DISK_FAILING => {
-            "Its disk hangs or is nearly full: free up space, or replace the disk"
+        MemberView::DISK_STALLED => {
+            "Its writes hang: check the device (`iostat -x` there), or replace it"
         }
+        MemberView::DISK_FULL => "Free up space on its disk",
         MemberView::CLIENT_INTERFACE_DOWN => {
             "Restore the address and the link of its interface for clients (`ip address` there)"
         }

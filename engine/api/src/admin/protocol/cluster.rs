@@ -418,8 +418,8 @@ pub struct MemberView {
     /// The time since the leader last received a message from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact_ms: Option<u64>,
-    /// Failed health checks, such as `engine lagging`, `disk failing`, `client interface down`, `no progress`, `clock skew`,
-    /// `no cluster time`, `catching up`, `waiting for peers`,
+    /// Failed health checks, such as `engine lagging`, `disk stalled`, `disk nearly full`, `client interface down`, `no progress`,
+    /// `clock skew`, `no cluster time`, `catching up`, `waiting for peers`,
     /// `bootstrapping`, `possible data loss`, `log tail truncated`, `damaged files`, `feed differs` or `behind the leader's oldest batch`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
@@ -439,7 +439,8 @@ pub struct MemberView {
 /// The entries of [`MemberView::problems`].
 impl MemberView {
     pub const ENGINE_LAGGING: &str = "engine lagging";
-    pub const DISK_FAILING: &str = "disk failing";
+    pub const DISK_STALLED: &str = "disk stalled";
+    pub const DISK_FULL: &str = "disk nearly full";
     pub const CLIENT_INTERFACE_DOWN: &str = "client interface down";
     /// The node responds, but lags and its log does not advance. It does not count as redundancy.
     pub const NO_PROGRESS: &str = "no progress";

@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 pub struct StatusView {
     pub version: String,
     pub pid: u32,
+    /// The id of the responding node; 0 if it is not in a cluster.
+    pub node: u64,
+    /// Its role. A single node is the leader.
+    pub role: super::NodeRole,
     pub data_directory: String,
     pub policy: String,
     pub term: u64,
@@ -90,6 +94,19 @@ pub enum FeedState {
     Failed,
     /// The node is fenced, or its state or its feed differs from its peers'.
     Suppressed,
+}
+
+impl FeedState {
+    /// The name in JSON and in the event log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Live => "live",
+            Self::CatchingUp => "catching_up",
+            Self::NoLeader => "no_leader",
+            Self::Failed => "failed",
+            Self::Suppressed => "suppressed",
+        }
+    }
 }
 
 /// A requested snapshot.

@@ -9,13 +9,14 @@ mod cluster;
 mod cpu;
 mod disk;
 mod finding;
-mod host;
 mod kernel;
 mod memory;
 mod network;
+mod placement;
 
 use crate::config_file::ConfigFile;
 use crate::output::print;
+use crate::tuning::{host, nic};
 use bypass::BypassPlan;
 use clap::Args;
 use cluster::ClusterPlan;
@@ -26,6 +27,7 @@ use lockstep_control::disk_space::Levels;
 use lockstep_node::descriptors::Requirement;
 use lockstep_node::feed::{Ports, check_addresses};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use placement::PlacementPlan;
 use std::path::PathBuf;
 
 #[derive(Args)]
@@ -67,16 +69,13 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(arguments: &DoctorArguments, host: &Host) -> Result<Self, Fatal> {
-        // Without a configuration, only the host is checked.
-        let file = arguments.config.find();
-        let config = file.as_deref().map(Config::load).transpose()?;
+    fn new(arguments: &DoctorArguments, config: Option<&Config>, host: &Host) -> Self {
         let mut interfaces = arguments.interface.clone();
         if interfaces.is_empty() {
-            interfaces = network::interfaces_up(host);
+            interfaces = nic::interfaces_up(host);
         }
         let Some(config) = config else {
-            return Ok(Self {
+            return Self {
                 cores: Vec::new(),
                 spins: true,
                 busy_poll_us: 0,
@@ -96,39 +95,40 @@ impl Plan {
                 interfaces,
                 cluster: None,
                 feed: None,
-            });
+            };
         };
         let wants_bypass = arguments.bypass || config.network.bypass != BypassChoice::Off;
         let pinned = || config.threads.iter().filter(|t| t.core.is_some());
-        let mut cores: Vec<u32> = pinned().filter_map(|t| t.core).collect();
-        cores.sort_unstable();
-        cores.dedup();
-        Ok(Self {
-            cluster: ClusterPlan::of_venue(&config),
+        Self {
+            cluster: ClusterPlan::of_venue(config),
             feed: (config.feed.as_ref())
-                .map(|_| check_addresses(&config, Ports::MayBeInUse).map_err(|why| why.message)),
-            cores,
+                .map(|_| check_addresses(config, Ports::MayBeInUse).map_err(|why| why.message)),
+            cores: config.pinned_cores(),
             spins: pinned().any(|t| t.idle == Idle::Spin),
             busy_poll_us: config.network.busy_poll_us,
             data: config.data.directory.clone(),
             levels: Levels::new(&config.disk, config.journal.segment_bytes),
             log_buffer_bytes: config.journal.log_buffer_bytes,
             connections_max: u64::from(config.network.connections_max),
-            open_files: Requirement::of(&config),
+            open_files: Requirement::of(config),
             interfaces,
             bypass: if wants_bypass {
-                BypassPlan::of_venue(&config)
+                BypassPlan::of_venue(config)
             } else {
                 BypassPlan::default()
             },
-        })
+        }
     }
 }
 
 pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let host = Host::new("/");
-    let plan = Plan::new(arguments, &host)?;
-    let findings = check(&host, &plan);
+    // Without a configuration, only the host is checked.
+    let file = arguments.config.find();
+    let config = file.as_deref().map(Config::load).transpose()?;
+    let plan = Plan::new(arguments, config.as_ref(), &host);
+    let placement = config.as_ref().map(PlacementPlan::of_venue);
+    let findings = check(&host, &plan, placement.as_ref());
     if arguments.json {
         print(&format!("{}\n", finding::json(&findings)))?;
     } else {
@@ -142,9 +142,10 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     Ok(())
 }
 
-fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
+fn check(host: &Host, plan: &Plan, placement: Option<&PlacementPlan>) -> Vec<Finding> {
     let mut findings = Vec::new();
     kernel::check(host, &mut findings);
+    placement::check(host, placement, &mut findings);
     cpu::check(host, plan, &mut findings);
     memory::check(host, plan, &mut findings);
     network::check(host, plan, &mut findings);
@@ -172,8 +173,8 @@ mod tests {
             json: false,
         };
         let host = Host::new("/");
-        let plan = Plan::new(&arguments, &host).unwrap();
-        let findings = check(&host, &plan);
+        let plan = Plan::new(&arguments, None, &host);
+        let findings = check(&host, &plan, None);
         assert!(findings.len() >= 20, "only {} checks", findings.len());
         let mut names: Vec<_> = findings.iter().map(|f| f.name.clone()).collect();
         names.sort();
@@ -204,7 +205,7 @@ mod tests {
             cluster: None,
             feed: None,
         };
-        for finding in check(&host, &plan) {
+        for finding in check(&host, &plan, None) {
             let uses_syscall =
                 ["io_uring", "storage", "disk space"].contains(&finding.name.as_str());
             assert!(

@@ -3,7 +3,8 @@
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::setup::bootstrap::{self, ClusterArguments};
 use crate::setup::node_file::NodeFile;
-use crate::setup::system;
+use crate::setup::{system, tuned};
+use crate::tuning::host::Host;
 use clap::{Args, ValueEnum};
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_journal::random_id;
@@ -36,14 +37,24 @@ pub struct InitArguments {
     /// Configure the packaged systemd service; without --hosts, write /etc/lockstep/venue.toml
     #[arg(long)]
     system: bool,
-    /// The kind of venue
-    #[arg(long, value_name = "KIND", value_enum, default_value_t = Preset::Equities, conflicts_with = "template")]
-    preset: Preset,
+    /// Pin spinning threads to this host's best cores, and print the kernel parameters and IRQ affinities to set
+    ///
+    /// If the configuration exists, only its thread entries are replaced. For a cluster, run this on each node's host,
+    /// after `init --hosts` or `join --no-start`.
+    #[arg(long)]
+    tuned: bool,
+    /// The clients' NIC, stored as network.interface [default: the one with the listen address]
+    #[arg(long, value_name = "NAME", requires = "tuned")]
+    interface: Option<String>,
+    /// The kind of venue [default: equities]
+    #[arg(long, value_name = "KIND", value_enum, conflicts_with = "template")]
+    preset: Option<Preset>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 enum Preset {
     /// Trading days that open and close, with two stocks
+    #[default]
     Equities,
     /// A 24/7 venue whose day rolls, with three currency pairs
     Continuous,
@@ -63,43 +74,70 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     if !arguments.cluster.hosts.is_empty() {
         return run_for_cluster(arguments);
     }
-    let (text, passwords) = configuration(arguments.preset)?;
-    let (text, default_path) = if arguments.system {
-        let mut file = NodeFile::parse(&text).map_err(|why| Fatal::new(ExitCode::Setup, why))?;
-        system::configure(&mut file);
-        (file.to_string(), system::CONFIG)
+    let default_path = if arguments.system {
+        system::CONFIG
     } else {
-        (text, DEFAULT_PATHS[0])
+        DEFAULT_PATHS[0]
     };
     let path = arguments.config.named().unwrap_or(default_path.into());
+    let (host, interface) = (Host::new("/"), arguments.interface.as_deref());
+    // A preset asks for a new file.
+    if arguments.tuned && arguments.preset.is_none() && path.exists() {
+        let summary = tuned::tune_file(&host, &path, interface)?;
+        let next = format!("next:\n  lockstep doctor --config {}", path.display());
+        return crate::output::print(&format!("{summary}\n{next}\n"));
+    }
+    let (mut text, passwords) = configuration(arguments.preset.unwrap_or_default())?;
+    if arguments.system {
+        let mut file = NodeFile::parse(&text).map_err(|why| Fatal::new(ExitCode::Setup, why))?;
+        system::configure(&mut file);
+        text = file.to_string();
+    }
+    let mut report = String::new();
+    if arguments.tuned {
+        let tuned = tuned::tune(&host, &text, interface)?;
+        text = tuned.text;
+        report = tuned.report + "\nThen check the host with `lockstep doctor`.\n\n";
+    }
+    create(&path, &text, arguments.system)?;
+    let file = path.display();
+    let next = if arguments.system {
+        system::share(&path)?;
+        system::NEXT.to_owned()
+    } else {
+        format!(
+            "  lockstep format --config {file}    # creates the journal, once\n  lockstep serve --config {file}     # runs the venue\n"
+        )
+    };
+    let passwords = password_list(&passwords);
+    crate::output::print(&format!(
+        "wrote {file}\n\n{report}{passwords}\nnext:\n{next}"
+    ))
+}
+
+fn create(path: &Path, text: &str, is_system: bool) -> Result<(), Fatal> {
     // Only the owner may read the hashes.
     let mut options = OpenOptions::new();
-    let file = options.write(true).create_new(true).mode(0o600).open(&path);
+    let file = options.write(true).create_new(true).mode(0o600).open(path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|e| {
         let advice = match e.kind() {
             ErrorKind::AlreadyExists => "name a file that does not exist yet with --config FILE",
-            _ if arguments.system => "install the package, and run this with `sudo -u lockstep`",
+            _ if is_system => "install the package, and run this with `sudo -u lockstep`",
             ErrorKind::NotFound => "create its directory first",
             _ => "name a writable path",
         };
         let message = format!("{}: {e}; {advice}", path.display());
         Fatal::new(ExitCode::Usage, message)
-    })?;
-    let mut summary = format!("wrote {}\n\n{}", path.display(), password_list(&passwords));
-    if arguments.system {
-        system::share(&path)?;
-        return crate::output::print(&format!("{summary}\nnext:\n{}", system::NEXT));
-    }
-    let file = path.display();
-    let _ = write!(
-        summary,
-        "\nnext:\n  lockstep format --config {file}    # creates the journal, once\n  lockstep serve --config {file}     # runs the venue\n"
-    );
-    crate::output::print(&summary)
+    })
 }
 
 fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
+    if arguments.tuned {
+        let what = "--tuned reads this host's topology, so it cannot be combined with --hosts: write the cluster without it, \
+                    then run `lockstep init --tuned` in each node's directory, on its host";
+        return Err(Fatal::new(ExitCode::Usage, what));
+    }
     if let Some(path) = arguments.config.named() {
         let what = format!(
             "`init --hosts` writes its directories into the current one, so --config or LOCKSTEP_CONFIG must not be set. To start \
@@ -111,7 +149,7 @@ fn run_for_cluster(arguments: &InitArguments) -> Result<(), Fatal> {
     let (mut template, passwords) = match &arguments.cluster.template {
         Some(path) => (NodeFile::read(path)?, String::new()),
         None => {
-            let (text, passwords) = configuration(arguments.preset)?;
+            let (text, passwords) = configuration(arguments.preset.unwrap_or_default())?;
             let sample = text.find("[data]").map_or(&*text, |at| &text[at..]);
             let file = NodeFile::parse(&format!("{CLUSTER_COMMENT}{sample}"));
             let file = file.map_err(|why| Fatal::new(ExitCode::Setup, why))?;

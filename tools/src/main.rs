@@ -21,6 +21,7 @@ mod reference;
 mod serve;
 mod setup;
 mod snapshotter;
+mod tuning;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -181,6 +181,7 @@ impl Node {
     /// address. The calling thread drops its kernel bypass capabilities.
     #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
+        let are_workers_isolated = keep_workers_off_pinned_cores(config);
         let platform = ThisMachine::holding(config.state_bytes_max());
         let report = options.report;
         let descriptors = descriptors::prepare(config, report)?;
@@ -213,7 +214,6 @@ impl Node {
         lockstep_cluster::state_sync::refuse_incomplete(&data)?;
         let mut recovered = recover_and_repair(config, &mut parts, &data)?;
         recovered.streams.keep_open(descriptors.open_writers_max);
-        let are_workers_isolated = keep_workers_off_pinned_cores(config);
         if let Err(error) = mlock::prefault_binary() {
             tracing::warn!(%error, "cannot prefault the binary; its code is paged in on first use");
         }
@@ -417,7 +417,7 @@ fn join(threads: Vec<JoinHandle<()>>, stop: &Stop) {
 /// Restricts this thread to cores without pinned agents. Worker threads inherit the affinity, so
 /// this must run before any of them starts. Returns whether such a core exists.
 fn keep_workers_off_pinned_cores(config: &Config) -> bool {
-    let pinned: Vec<u32> = config.threads.iter().filter_map(|t| t.core).collect();
+    let pinned = config.pinned_cores();
     if pinned.is_empty() {
         return false;
     }

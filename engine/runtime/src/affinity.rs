@@ -14,13 +14,11 @@ pub fn cores() -> io::Result<Vec<u32>> {
     Ok(cores.map(|core| core as u32).collect())
 }
 
-/// Removes `taken` from the cores of the calling thread and of threads that it starts later. Returns false, and changes
-/// nothing, if no core would be left.
+/// Removes `taken` from the cores of the calling thread and of threads that it starts later, and their SMT siblings
+/// too unless only those are left. Returns false, and changes nothing, if no core would be left.
 pub fn keep_off(taken: &[u32]) -> io::Result<bool> {
-    let left: Vec<u32> = cores()?
-        .into_iter()
-        .filter(|core| !taken.contains(core))
-        .collect();
+    let siblings: Vec<u32> = taken.iter().copied().flat_map(siblings).collect();
+    let left = remaining(cores()?, taken, &siblings);
     if left.is_empty() {
         return Ok(false);
     }
@@ -30,6 +28,38 @@ pub fn keep_off(taken: &[u32]) -> io::Result<bool> {
     }
     sched_setaffinity(None, &mask)?;
     Ok(true)
+}
+
+fn remaining(mut cores: Vec<u32>, taken: &[u32], siblings: &[u32]) -> Vec<u32> {
+    cores.retain(|core| !taken.contains(core));
+    if cores.iter().any(|core| !siblings.contains(core)) {
+        cores.retain(|core| !siblings.contains(core));
+    }
+    cores
+}
+
+/// The hardware threads of the physical core of `core`; none if the kernel does not report them.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
+fn siblings(core: u32) -> Vec<u32> {
+    let path = format!("/sys/devices/system/cpu/cpu{core}/topology/thread_siblings_list");
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    parse_cores(text.trim()).unwrap_or_default()
+}
+
+/// Parses the kernel's CPU list format. Empty text is an empty list.
+pub fn parse_cores(text: &str) -> Option<Vec<u32>> {
+    /// More cores than any host has. This limit is needed because the text comes from a file.
+    const CORES_MAX: u32 = 1 << 16;
+    let mut cores = Vec::new();
+    for part in text.split(',').filter(|p| !p.is_empty()) {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+        if last >= CORES_MAX {
+            return None;
+        }
+        cores.extend(first..=last);
+    }
+    Some(cores)
 }
 
 /// Sets the nice value of the calling thread, if one is configured. A refusal is logged.
@@ -50,6 +80,22 @@ fn set_nice(nice: i32) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parses_cpu_lists() {
+        assert_eq!(parse_cores(""), Some(vec![]));
+        assert_eq!(parse_cores("3"), Some(vec![3]));
+        assert_eq!(parse_cores("0-2,5,7-8"), Some(vec![0, 1, 2, 5, 7, 8]));
+        assert_eq!(parse_cores("x"), None);
+        assert_eq!(parse_cores("0-4294967295"), None);
+    }
+
+    /// Regression: workers ran on the SMT sibling of a spinning core, and took its execution units and its L1 cache.
+    #[test]
+    fn smt_siblings_are_used_only_if_nothing_else_is_left() {
+        assert_eq!(remaining(vec![0, 1, 2, 3], &[1], &[1, 3]), [0, 2]);
+        assert_eq!(remaining(vec![1, 3], &[1], &[1, 3]), [3]);
+    }
 
     /// A higher nice value needs no privilege. Other threads keep theirs.
     #[test]

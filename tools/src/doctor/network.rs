@@ -4,21 +4,11 @@
 use super::Plan;
 use super::finding::Finding;
 use super::host::Host;
+use crate::tuning::nic::NET;
 use lockstep_xdp::NicSettings;
-
-const NET: &str = "/sys/class/net";
 
 /// Longest acceptable delay of a receive interrupt, in µs.
 const COALESCING_US_MAX: u32 = 10;
-
-/// Physical interfaces that are up.
-pub fn interfaces_up(host: &Host) -> Vec<String> {
-    let names = host.names(NET).into_iter();
-    names
-        .filter(|name| host.exists(&format!("{NET}/{name}/device")))
-        .filter(|name| host.text(&format!("{NET}/{name}/operstate")).as_deref() != Some("down"))
-        .collect()
-}
 
 pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     findings.push(congestion_control(host));
@@ -177,18 +167,6 @@ mod tests {
         assert_eq!(busy_poll(&host, true, 0).status, Status::Pass);
         assert_eq!(busy_poll(&host, false, 0).status, Status::Warn);
         assert_eq!(busy_poll(&host, false, 50).status, Status::Pass);
-    }
-
-    #[test]
-    fn lists_only_physical_interfaces_that_are_up() {
-        let (_directory, host) = fake(&[
-            ("/sys/class/net/lo/operstate", "unknown"),
-            ("/sys/class/net/eth0/operstate", "up"),
-            ("/sys/class/net/eth0/device/vendor", "1"),
-            ("/sys/class/net/eth1/operstate", "down"),
-            ("/sys/class/net/eth1/device/vendor", "1"),
-        ]);
-        assert_eq!(interfaces_up(&host), ["eth0"]);
     }
 
     #[test]

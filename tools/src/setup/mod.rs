@@ -8,6 +8,7 @@ pub mod join;
 pub mod node_file;
 pub mod set_aside;
 pub mod system;
+pub mod tuned;
 
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt::Display;

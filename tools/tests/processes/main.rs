@@ -55,6 +55,7 @@ mod standbys;
 mod state_sync;
 mod streams;
 mod transient_faults;
+mod tuned;
 mod tutorial;
 mod upgrade;
 mod workers;

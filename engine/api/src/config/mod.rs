@@ -160,6 +160,11 @@ impl Config {
         threads::add_defaults(&mut self.threads, &optional);
     }
 
+    /// The cores to which a `[[thread]]` is pinned, in the order of the file.
+    pub fn pinned_cores(&self) -> Vec<u32> {
+        self.threads.iter().filter_map(|it| it.core).collect()
+    }
+
     /// The memory that the tables of one copy of the state may take: `memory.state_bytes_max`, or its default.
     pub fn state_bytes_max(&self) -> u64 {
         // The engine, the snapshot writer and the publisher each have a copy.

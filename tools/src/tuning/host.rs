@@ -1,5 +1,6 @@
 //! Reads `/proc` and `/sys` below a root directory, so that tests can use a fake host.
 
+use lockstep_runtime::affinity::parse_cores;
 use std::path::PathBuf;
 
 #[derive(Debug)]
@@ -40,6 +41,12 @@ impl Host {
 
     pub fn exists(&self, path: &str) -> bool {
         self.path(path).exists()
+    }
+
+    /// Whether the file's mode forbids all writes.
+    pub fn is_read_only(&self, path: &str) -> bool {
+        let metadata = self.path(path).metadata();
+        metadata.is_ok_and(|it| it.permissions().readonly())
     }
 
     /// The cores in a file with the kernel's list format (`0-3,8`).
@@ -85,22 +92,6 @@ impl Host {
     }
 }
 
-/// Parses the kernel's CPU list format. Empty text is an empty list.
-pub fn parse_cores(text: &str) -> Option<Vec<u32>> {
-    /// More cores than any host has. This limit is needed because the text comes from a file.
-    const CORES_MAX: u32 = 1 << 16;
-    let mut cores = Vec::new();
-    for part in text.split(',').filter(|p| !p.is_empty()) {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
-        if last >= CORES_MAX {
-            return None;
-        }
-        cores.extend(first..=last);
-    }
-    Some(cores)
-}
-
 /// The value in brackets in files like `always [madvise] never`.
 pub fn chosen(text: &str) -> Option<&str> {
     text.split_once('[')?.1.split_once(']').map(|(c, _)| c)
@@ -122,15 +113,6 @@ pub fn fake(files: &[(&str, &str)]) -> (tempfile::TempDir, Host) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_cpu_lists() {
-        assert_eq!(parse_cores(""), Some(vec![]));
-        assert_eq!(parse_cores("3"), Some(vec![3]));
-        assert_eq!(parse_cores("0-2,5,7-8"), Some(vec![0, 1, 2, 5, 7, 8]));
-        assert_eq!(parse_cores("x"), None);
-        assert_eq!(parse_cores("0-4294967295"), None);
-    }
 
     #[test]
     fn limits_and_memory() {

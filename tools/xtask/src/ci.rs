@@ -3,7 +3,7 @@
 use crate::cargo::{release_binary, target_dir};
 use crate::step::{Selection, Step, run_all};
 use crate::transcript::Transcript;
-use crate::{fuzz, mutants, ratchet, sim};
+use crate::{dist, fuzz, mutants, ratchet, sim};
 use anyhow::{Context, Result, ensure};
 use std::fs::File;
 use std::process::Command;
@@ -88,6 +88,11 @@ const LAST: &[Step] = &[
         name: "console",
         about: "the web console in headless Chromium, during a failover",
         run: console,
+    },
+    Step {
+        name: "package",
+        about: "the Debian package and the tarball: lintian, installation, upgrade and removal",
+        run: dist::check_package,
     },
     Step {
         name: "trials",

@@ -4,6 +4,7 @@
 
 mod cargo;
 mod ci;
+mod dist;
 mod fuzz;
 mod mutants;
 mod nightly;
@@ -27,6 +28,8 @@ enum Task {
     Ci(Selection),
     /// Run the long checks; each part takes at most about 30 minutes on two cores
     Nightly(Selection),
+    /// Build the Debian package and the tarball, in target/dist
+    Dist(dist::Arguments),
     /// Count the instructions per operation of the release binary
     Ratchet(ratchet::Arguments),
     /// Run fuzz targets
@@ -41,7 +44,7 @@ fn main() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     sh.change_dir(root.expect("this crate is in tools/xtask"));
     sh.set_var("RUST_BACKTRACE", "1");
-    // `.ci/install` puts cargo-deny and actionlint there.
+    // `.ci/install` puts cargo-deb, cargo-deny and actionlint there.
     let tools = sh.current_dir().join("target/tools/bin");
     let path = sh.var_os("PATH").unwrap_or_default();
     sh.set_var(
@@ -51,6 +54,7 @@ fn main() -> Result<()> {
     match task {
         Task::Ci(selection) => ci::run(&sh, &selection),
         Task::Nightly(selection) => selection.run(&sh, &nightly::parts()),
+        Task::Dist(arguments) => dist::run(&sh, &arguments),
         Task::Ratchet(arguments) => ratchet::run(&sh, &arguments),
         Task::Fuzz(arguments) => fuzz::run(&sh, &arguments),
         Task::Mutants(arguments) => mutants::run(&sh, &arguments),

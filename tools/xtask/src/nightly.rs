@@ -3,7 +3,7 @@
 use crate::ci::{expected_skips, run_trials};
 use crate::step::Step;
 use crate::transcript::Transcript;
-use crate::{fuzz, mutants, qemu, sim};
+use crate::{dist, fuzz, mutants, qemu, sim};
 use anyhow::Result;
 use std::time::{SystemTime, UNIX_EPOCH};
 use xshell::{Shell, cmd};
@@ -23,6 +23,11 @@ const PARTS: &[Step] = &[
         name: "operations",
         about: "real clusters whose operator commands are interrupted by random faults",
         run: operations,
+    },
+    Step {
+        name: "systemd",
+        about: "the packaged services under a real systemd: restarts, the watchdog, upgrades, a cluster",
+        run: dist::check_systemd,
     },
     Step {
         name: "differential",

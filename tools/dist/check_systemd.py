@@ -1,0 +1,186 @@
+"""check_systemd.py DIRECTORY: runs the Debian package that `cargo xtask dist` wrote there under a real systemd."""
+
+import re
+import shutil
+import time
+
+from machines import Machine, check, guide, next_release, run_isolated, wait_until
+
+MONITOR = "http://127.0.0.1:9190"
+UNITS = ["lockstep", "lockstep-monitor", "lockstep-feed"]
+CONFIG = "/etc/lockstep/venue.toml"
+# Everything that a sandbox could break. Under `local`, the log buffer holds acknowledged orders.
+DEMANDING = f"""
+sed -i -e 's/^policy = .*/policy = "local"/' -e 's/^.network.$/&\\ndriver = "io_uring"/' {CONFIG}
+cat >>{CONFIG} <<END
+[memory]
+lock = true
+[[thread]]
+core = 0
+nice = -1
+idle = "park"
+agents = ["order_entry", "sequencer", "consensus", "engine", "journal", "stream", "snapshot", "publisher", "feed_server"]
+END
+systemctl restart lockstep
+"""
+
+
+def boot(scratch, number, deb):
+    machine = Machine(scratch, number)
+    machine.start(systemd=True)
+    machine.receive(deb)
+    machine.run(*guide("Install the package"))
+    return machine
+
+
+def unit(machine, name, service="lockstep"):
+    return machine.run(f"systemctl show --value --property={name} {service}")
+
+
+def executable(machine, service="lockstep"):
+    return machine.run(f"readlink /proc/{unit(machine, 'MainPID', service)}/exe")
+
+
+def signal_and_await_restart(machine, signal):
+    """Enters an order, and checks that it survives the restart that the signal causes."""
+    restarts = int(unit(machine, "NRestarts"))
+    price = f"{50 + restarts}.17"
+    machine.rest_order(price)
+    machine.run(f"systemctl kill --kill-whom=main --signal={signal} lockstep")
+    wait_until("the node is restarted", lambda: int(unit(machine, "NRestarts")) > restarts and unit(machine, "ActiveState") == "active")
+    assert price in machine.admin("show book AAPL")
+
+
+def check_start(machine):
+    with check("the guide's commands give a trading venue, its console and its JSON feed"):
+        assert unit(machine, "ActiveState") == "inactive"
+        start, order = guide("Start a single node")
+        machine.initialise(start)
+        machine.run(order, password=machine.passwords["ALFA01"])
+        machine.rest_order(100)
+        assert "executed" in machine.order("BETA01", "sell 10 AAPL 100").lower()
+        machine.run(*guide("Serve JSON market data"))
+        wait_until("the feed has the instruments", lambda: "AAPL" in machine.get("http://127.0.0.1:9180/products"))
+        wait_until("the monitor reports a leader", lambda: machine.get(f"{MONITOR}/leader"))
+        assert "\nlockstep_up 1" in machine.get(f"{MONITOR}/metrics") and "<html" in machine.get(MONITOR)
+        wait_until("the console has the sessions from the admin socket", lambda: "BETA01" in machine.get(f"{MONITOR}/api/state"))
+        for service in UNITS:
+            assert machine.run(f"stat -c %U /proc/{unit(machine, 'MainPID', service)}") == service
+    with check("an operator's command is logged with her name"):
+        grant, commands = guide("Give operators access")
+        machine.run("useradd anna")
+        assert not machine.succeeds("lockstep admin --socket /run/lockstep/admin.sock status", user="anna")
+        machine.run(grant)
+        machine.run(commands, user="anna")
+        wait_until("the command is logged", lambda: "anna (uid" in machine.run("journalctl -u lockstep"))
+
+
+def check_sandbox(machine):
+    with check("io_uring, mlock, pinning and nice work in the sandbox"):
+        machine.run(DEMANDING)
+        process = f"/proc/{unit(machine, 'MainPID')}"
+        assert "io_uring" in machine.run(f"ls -l {process}/fd")
+        assert re.search(r"VmLck:\s+[1-9]", machine.run(f"cat {process}/status"))
+        assert re.search(r"(?m)^Cpus_allowed_list:\s+0$", machine.run(f"cat {process}/task/*/status"))
+        assert "-1" in machine.run(f"ps -L -o nice= -p {process[6:]}").split()
+    with check("the log buffer outlives the service"):
+        machine.rest_order("70.17")
+        machine.run("systemctl kill --kill-whom=main --signal=KILL lockstep; systemctl stop lockstep")
+        assert "the next start recovers it" in machine.run("lockstep journal buffers", user="lockstep")
+        assert "\nlockstep_up 0" in machine.get(f"{MONITOR}/metrics")
+        machine.run("systemctl start lockstep")
+        assert "70.17" in machine.admin("show book AAPL")
+
+
+def check_upgrade(machine, newer):
+    install, activate, rollback = guide("Upgrade and roll back")
+    old = executable(machine)
+    with check("an upgrade restarts nothing; kill -9 loses nothing and restarts the same release"):
+        pids = [unit(machine, "MainPID", service) for service in UNITS]
+        machine.receive(newer)
+        machine.run(install)
+        assert pids == [unit(machine, "MainPID", service) for service in UNITS]
+        signal_and_await_restart(machine, "KILL")
+        assert executable(machine) == old != machine.release("latest")
+    with check("activate and rollback restart all services, once"):
+        for command, expected in [(activate, machine.release("latest")), (rollback, old)]:
+            machine.run(command)
+            assert [executable(machine, service) for service in UNITS] == [expected] * 3
+            assert "restarting" not in machine.run(command)
+
+
+def check_failures(machine):
+    with check("SIGSTOP trips the watchdog"):
+        assert "Watchdog timeout" not in machine.run("journalctl -u lockstep")
+        signal_and_await_restart(machine, "STOP")
+        assert "Watchdog timeout" in machine.run("journalctl -u lockstep")
+    with check("an invalid configuration is not restarted"):
+        machine.run(f"cp {CONFIG} good.toml; echo 'speed = 1' >>{CONFIG}")
+        machine.run("systemctl restart lockstep", code=1)
+        # A unit that waits for its restart is `activating`.
+        wait_until("the unit has failed", lambda: unit(machine, "ActiveState") == "failed")
+        assert (unit(machine, "ExecMainStatus"), unit(machine, "NRestarts")) == ("10", "0")
+        machine.run(f"cat good.toml >{CONFIG}")
+    with check("a reboot starts the services with the active release"):
+        machine.reboot()
+        wait_until("the node is ready", lambda: machine.get(f"{MONITOR}/leader"))
+        assert executable(machine) != machine.release("latest") and "70.17" in machine.admin("show book AAPL")
+
+
+def check_bypass(machine):
+    with check("kernel bypass needs the drop-in, and works with it"):
+        machine.run(f"""sed -i 's/^listen = "127.0.0.1:9001"/listen = "10.0.0.9:9001"\\nbypass = "required"/' {CONFIG}""")
+        machine.run("systemctl restart lockstep", code=1)
+        wait_until("the reason is logged", lambda: "CAP_BPF" in machine.run("journalctl -u lockstep"))
+        machine.run(*guide("Permit kernel bypass"))
+        assert "xdp" in machine.run("ip link show eth0")
+
+
+def check_cluster(scratch, deb):
+    initialise, start, status, join = guide("Start a cluster")
+    first, *others = voters = [boot(scratch, number, deb) for number in [1, 2, 3]]
+    with check("the guide's commands give a cluster, whose key the monitor cannot read"):
+        first.initialise(initialise)
+        for number, machine in enumerate(voters, 1):
+            shutil.copytree(first.work / f"node-{number}", machine.work, dirs_exist_ok=True)
+            machine.run(start)
+        wait_until("a leader is elected", lambda: any(machine.get(f"{MONITOR}/leader") for machine in voters))
+        first.rest_order(100)
+        wait_until("the cluster is healthy", lambda: first.succeeds(status))
+        assert "denied" in first.run("cat /etc/lockstep/cluster.key", user="lockstep-monitor", code=1)
+    with check("a fourth node joins"):
+        new = boot(scratch, 4, deb)
+        shutil.copy(first.root / "etc/lockstep/cluster.key", new.work)
+        first.run("sudo -u lockstep lockstep cluster add >add.log 2>&1 &")
+        printed = wait_until("the command is printed", lambda: re.search(r"lockstep join (\d.*)", first.run("cat add.log")))
+        new.run(join.replace("ARGUMENTS", printed[1]))
+        wait_until("it has the order", lambda: "100" in new.attempt("lockstep admin show book AAPL", user="lockstep").stdout)
+        wait_until("its monitor works", lambda: new.get(f"{MONITOR}/ready"))
+    with check("a lost quorum does not trip the watchdog"):
+        pid = unit(first, "MainPID")
+        for machine in [*others, new]:
+            machine.run("systemctl kill --kill-whom=main --signal=KILL lockstep; systemctl stop lockstep")
+        time.sleep(2 * int(unit(first, "WatchdogUSec").removesuffix("s")))
+        assert not first.get(f"{MONITOR}/leader") and unit(first, "MainPID") == pid
+        for machine in others:
+            machine.run("systemctl start lockstep")
+        assert "executed" in first.order("BETA01", "sell 10 AAPL 100").lower()
+
+
+def main(packages, scratch):
+    [deb] = packages.glob("*.deb")
+    machine = boot(scratch, 9, deb)
+    check_start(machine)
+    check_sandbox(machine)
+    check_upgrade(machine, next_release(deb, scratch))
+    check_failures(machine)
+    check_bypass(machine)
+    with check("removing the package stops the node cleanly"):
+        pid = unit(machine, "MainPID")
+        machine.run(*guide("Remove"))
+        wait_until("the stop is logged", lambda: "stopped cleanly" in machine.run(f"journalctl _PID={pid}"))
+    check_cluster(scratch, deb)
+
+
+if __name__ == "__main__":
+    run_isolated(main)

@@ -19,13 +19,34 @@ const DOCS: &str = "share/doc/lockstep";
 /// Files and directories of the repository, and their paths in the staged tree.
 const FILES: &[(&str, &str)] = &[
     ("tools/dist/lockstep-release", "sbin/lockstep-release"),
-    ("tools/dist/lockstep-release.8", "share/man/man8/lockstep-release.8"),
-    ("tools/dist/systemd/sysusers.conf", "lib/sysusers.d/lockstep.conf"),
-    ("tools/dist/systemd/tmpfiles.conf", "lib/tmpfiles.d/lockstep.conf"),
-    ("tools/dist/systemd/bypass.conf", "share/lockstep/bypass.conf"),
-    ("tools/dist/monitoring/dashboard.json", "share/lockstep/dashboard.json"),
-    ("tools/dist/monitoring/alerts.yml", "share/lockstep/alerts.yml"),
-    ("tools/dist/monitoring/prometheus.yml", "share/lockstep/prometheus.yml"),
+    (
+        "tools/dist/lockstep-release.8",
+        "share/man/man8/lockstep-release.8",
+    ),
+    (
+        "tools/dist/systemd/sysusers.conf",
+        "lib/sysusers.d/lockstep.conf",
+    ),
+    (
+        "tools/dist/systemd/tmpfiles.conf",
+        "lib/tmpfiles.d/lockstep.conf",
+    ),
+    (
+        "tools/dist/systemd/bypass.conf",
+        "share/lockstep/bypass.conf",
+    ),
+    (
+        "tools/dist/monitoring/dashboard.json",
+        "share/lockstep/dashboard.json",
+    ),
+    (
+        "tools/dist/monitoring/alerts.yml",
+        "share/lockstep/alerts.yml",
+    ),
+    (
+        "tools/dist/monitoring/prometheus.yml",
+        "share/lockstep/prometheus.yml",
+    ),
     ("docs", DOCS),
     ("CHANGELOG.md", "share/doc/lockstep/changelog"),
 ];
@@ -48,13 +69,21 @@ pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
 /// The CI step: lintian, and the packages' life cycle on a machine without a running systemd.
 pub fn check_package(sh: &Shell) -> Result<()> {
     build(sh, &release_binary(sh)?)?;
-    Ok(cmd!(sh, "timeout 10m python3 tools/dist/check_package.py {OUTPUT}").run()?)
+    Ok(cmd!(
+        sh,
+        "timeout 10m python3 tools/dist/check_package.py {OUTPUT}"
+    )
+    .run()?)
 }
 
 /// The nightly part: the units under a real systemd.
 pub fn check_systemd(sh: &Shell) -> Result<()> {
     build(sh, &release_binary(sh)?)?;
-    Ok(cmd!(sh, "timeout 25m python3 tools/dist/check_systemd.py {OUTPUT}").run()?)
+    Ok(cmd!(
+        sh,
+        "timeout 25m python3 tools/dist/check_systemd.py {OUTPUT}"
+    )
+    .run()?)
 }
 
 /// Writes both packages and `SHA256SUMS` into [`OUTPUT`].
@@ -94,8 +123,15 @@ fn stage(sh: &Shell, binary: &Path) -> Result<()> {
 /// The licence texts of the crates in the binary and of the console's libraries, each distinct text once.
 fn third_party_licenses(sh: &Shell) -> Result<String> {
     let host = host(sh)?;
-    let linked = cmd!(sh, "cargo tree --locked --package lockstep --edges normal,no-proc-macro --prefix none").read()?;
-    let metadata = cmd!(sh, "cargo metadata --locked --format-version 1 --filter-platform {host}");
+    let linked = cmd!(
+        sh,
+        "cargo tree --locked --package lockstep --edges normal,no-proc-macro --prefix none"
+    )
+    .read()?;
+    let metadata = cmd!(
+        sh,
+        "cargo metadata --locked --format-version 1 --filter-platform {host}"
+    );
     let metadata: Value = serde_json::from_str(&metadata.read()?)?;
     let mut page = "The binary is statically linked with the Rust standard library (MIT OR Apache-2.0), the GNU C library\n\
         (LGPL-2.1-or-later) and these crates:\n\n"
@@ -104,17 +140,25 @@ fn third_party_licenses(sh: &Shell) -> Result<String> {
     for package in metadata["packages"].as_array().context("no packages")? {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
         let name = format!("{} v{}", field("name"), field("version"));
-        let is_linked = linked.lines().any(|line| line.trim_end_matches(" (*)") == name);
+        let is_linked = linked
+            .lines()
+            .any(|line| line.trim_end_matches(" (*)") == name);
         if !is_linked {
             continue;
         }
         page += &format!("{name}: {}\n", field("license"));
         for file in license_files(sh, &Path::new(field("manifest_path")).with_file_name(""))? {
-            texts.entry(sh.read_file(file)?).or_default().push(name.clone());
+            texts
+                .entry(sh.read_file(file)?)
+                .or_default()
+                .push(name.clone());
         }
     }
     for file in license_files(sh, Path::new("net/monitor/assets"))? {
-        texts.entry(sh.read_file(file)?).or_default().push("the web console".to_owned());
+        texts
+            .entry(sh.read_file(file)?)
+            .or_default()
+            .push("the web console".to_owned());
     }
     for (text, users) in texts {
         page += &format!("\n======== {}\n\n{text}", users.join(", "));
@@ -124,7 +168,11 @@ fn third_party_licenses(sh: &Shell) -> Result<String> {
 
 fn license_files(sh: &Shell, directory: &Path) -> Result<Vec<String>> {
     let pattern = r".*/[^/]*\(licen[cs]e\|copying\|notice\)[^/]*";
-    let found = cmd!(sh, "find {directory} -maxdepth 2 -type f -iregex {pattern} ! -name *.rs").read()?;
+    let found = cmd!(
+        sh,
+        "find {directory} -maxdepth 2 -type f -iregex {pattern} ! -name *.rs"
+    )
+    .read()?;
     Ok(found.lines().map(str::to_owned).collect())
 }
 
@@ -145,10 +193,20 @@ fn debian_package(sh: &Shell, time: &str) -> Result<String> {
          -- The Lockstep authors <maintainers@lockstep.example>  {date}\n"
     );
     let changelog = format!("{OUTPUT}/changelog.Debian.gz");
-    sh.write_file(&changelog, cmd!(sh, "gzip -9n").stdin(entry).output()?.stdout)?;
+    sh.write_file(
+        &changelog,
+        cmd!(sh, "gzip -9n").stdin(entry).output()?.stdout,
+    )?;
     let architecture = cmd!(sh, "dpkg --print-architecture").read()?;
     let name = format!("lockstep_{version}_{architecture}.deb");
-    let options = ["--no-build", "--no-strip", "--no-dbgsym", "--fast", "--compress-type=gz", "--compress-system"];
+    let options = [
+        "--no-build",
+        "--no-strip",
+        "--no-dbgsym",
+        "--fast",
+        "--compress-type=gz",
+        "--compress-system",
+    ];
     cmd!(sh, "cargo deb --quiet --locked --package lockstep {options...} --deb-version {version} --output {OUTPUT}/{name}").run()?;
     sh.remove_path(changelog)?;
     Ok(name)
@@ -164,7 +222,9 @@ fn tarball(sh: &Shell, time: &str) -> Result<String> {
         sh.copy_file(license, format!("{STAGE}/{DOCS}"))?;
     }
     let zsh = format!("{STAGE}/share/zsh");
-    cmd!(sh, "mv {zsh}/vendor-completions {zsh}/site-functions").quiet().run()?;
+    cmd!(sh, "mv {zsh}/vendor-completions {zsh}/site-functions")
+        .quiet()
+        .run()?;
     let version = env!("CARGO_PKG_VERSION");
     let name = format!("lockstep-{version}-{}-linux", std::env::consts::ARCH);
     let options = ["--sort=name", "--owner=0", "--group=0", "--mode=a+rX,go-w"];

@@ -83,7 +83,7 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
     Ok(())
 }
 
-fn resolve(names: &[HostPort]) -> Result<Vec<SocketAddr>, Fatal> {
+pub fn resolve(names: &[HostPort]) -> Result<Vec<SocketAddr>, Fatal> {
     let platform = ThisMachine::shared();
     let mut nodes = Vec::new();
     for name in names {

@@ -15,6 +15,7 @@ mod doctor;
 mod feed;
 mod init;
 mod journal;
+mod monitor;
 mod order;
 mod output;
 mod reference;
@@ -67,6 +68,11 @@ enum Command {
     /// It follows the TCP feed of any live node, and switches nodes without a gap. It reads no configuration file, and
     /// leaves TLS to a reverse proxy (docs/how-to/nginx-feed.conf). SIGTERM stops it cleanly.
     Feed(feed::FeedArguments),
+    /// Serve a node's Prometheus metrics, health checks and read-only web console
+    ///
+    /// Run one beside each node. It may start before the node, and keeps running when the node stops or restarts. It
+    /// reads no key, and needs only the admin role view (docs/how-to/monitoring.md). SIGTERM stops it cleanly.
+    Monitor(monitor::MonitorArguments),
     /// Measure: load generator, order book, journal, market replay
     Bench(Box<lockstep_bench::cli::BenchArgs>),
     /// Trade on a temporary venue, kill it under load, restart it and verify that nothing was lost
@@ -115,6 +121,7 @@ fn main() -> std::process::ExitCode {
         Command::Format(a) => serve::format(&a),
         Command::Order(a) => order::run(&a),
         Command::Feed(a) => feed::run(&a),
+        Command::Monitor(a) => monitor::run(&a),
         Command::Bench(c) => bench(&c),
         Command::Demo(a) => demo::run(&a),
         Command::Journal(c) => journal::run(&c),

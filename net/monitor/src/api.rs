@@ -58,6 +58,8 @@ pub struct Node {
     pub values: BTreeMap<String, f64>,
     /// Those with a label, by name and label value: `families.capacity_used.open_orders`.
     pub families: BTreeMap<String, BTreeMap<String, f64>>,
+    /// The orders rejected in the last minute, by reason. A reason without any is left out.
+    pub rejects: BTreeMap<String, u64>,
     /// Is it us or the client? The venue's findings come first. Empty if nothing is wrong.
     pub findings: Vec<Finding>,
     /// The last warnings and errors of the event log, newest first. They include those of earlier processes.
@@ -138,7 +140,7 @@ pub enum Feed {
 #[derive(Debug, Default, Serialize)]
 pub struct History {
     pub time_ms: Vec<u64>,
-    /// By stage: `sequence`, `commit`, `apply`, `send` and `total`. A stage is missing until the node has been up.
+    /// By stage: `sequence`, `commit`, `apply`, `send` and `total`.
     pub latency: BTreeMap<String, Percentiles>,
     /// Per second: `requests`, `orders`, `rejects`, `trades`, `messages_sent` and `records`. Null while the node is not up.
     pub rates: BTreeMap<&'static str, Vec<Option<u64>>>,

@@ -360,6 +360,10 @@ impl SharedHub {
         Self(Arc::new(Mutex::new(Hub::new(limits))))
     }
 
+    pub(crate) fn connections_max(&self) -> u32 {
+        self.lock().limits.connections_max
+    }
+
     pub fn lock(&self) -> MutexGuard<'_, Hub> {
         self.0.lock().expect("a panic ends the process")
     }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use tokio::sync::{Mutex, OwnedSemaphorePermit};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 use tungstenite::handshake::server::create_response_with_body;
 
@@ -39,6 +39,7 @@ struct Api {
     memory: Memory,
     memory_bytes_max: usize,
     builder: Arc<Mutex<Builder>>,
+    websockets: Arc<Semaphore>,
 }
 
 /// Builds the responses whose size has no small limit, one at a time.
@@ -59,7 +60,7 @@ struct Json(Bytes);
 struct Failure(StatusCode, String);
 type Reply = Result<Json, Failure>;
 
-pub(crate) fn router(hub: &SharedHub) -> Router {
+pub(crate) fn router(hub: &SharedHub, websockets_max: u32) -> Router {
     let builder = Builder {
         next_build: Instant::now(),
         built: HashMap::new(),
@@ -69,6 +70,7 @@ pub(crate) fn router(hub: &SharedHub) -> Router {
         memory: Memory::default(),
         memory_bytes_max: hub.lock().limits().memory_bytes_max / 4,
         builder: Arc::new(Mutex::new(builder)),
+        websockets: Arc::new(Semaphore::new(websockets_max as usize)),
     };
     Router::new()
         .route("/", get(upgrade))
@@ -99,12 +101,14 @@ async fn upgrade(
             "/ is the WebSocket endpoint, and REST begins at /products: {error}"
         ))
     })?;
+    let slot = Arc::clone(&api.websockets).try_acquire_owned();
+    let slot = slot.map_err(|_| unavailable("too many WebSocket connections"))?;
     let upgrade = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         if let Ok(upgraded) = upgrade.await {
             websocket::serve(upgraded, &api.hub).await;
         }
-        drop(permit);
+        drop((slot, permit));
     });
     Ok(response)
 }

@@ -11,14 +11,15 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use lockstep_runtime::event_log::Bucket;
+use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::runtime::Runtime;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -46,18 +47,54 @@ pub struct Server {
     acceptor: JoinHandle<()>,
 }
 
+/// What a new connection gets when the limit is reached.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Overload {
+    Refuse,
+    /// The slot of the oldest connection that is not a WebSocket.
+    Evict,
+}
+
 impl Server {
     /// Listens on `address`, and serves `hub` within its limits.
     pub fn start(address: SocketAddr, hub: &SharedHub) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .thread_name("web")
-            .enable_all()
-            .build()?;
+        let router = rest::router(hub, hub.connections_max());
+        let runtime = &mut Builder::new_multi_thread();
+        Self::launch(runtime, address, hub, router, Overload::Refuse)
+    }
+
+    /// Serves another application on two threads. `application` gets the routes of `hub`, and returns all routes.
+    ///
+    /// Clients that hold connections cannot keep a new one out: WebSockets get a quarter of the limit, and at the limit the
+    /// oldest other connection is closed.
+    pub fn start_application(
+        address: SocketAddr,
+        hub: &SharedHub,
+        application: impl FnOnce(Router) -> Router,
+    ) -> io::Result<Self> {
+        let router = application(rest::router(hub, hub.connections_max() / 4));
+        let mut runtime = Builder::new_multi_thread();
+        Self::launch(
+            runtime.worker_threads(2),
+            address,
+            hub,
+            router,
+            Overload::Evict,
+        )
+    }
+
+    fn launch(
+        runtime: &mut Builder,
+        address: SocketAddr,
+        hub: &SharedHub,
+        router: Router,
+        overload: Overload,
+    ) -> io::Result<Self> {
+        let runtime = runtime.thread_name("web").enable_all().build()?;
         let listener = runtime.block_on(async { listen(address) })?;
         let address = listener.local_addr()?;
-        let connections_max = hub.lock().limits().connections_max;
-        let permits = Arc::new(Semaphore::new(connections_max as usize));
-        let acceptor = runtime.spawn(accept(listener, rest::router(hub), Arc::clone(&permits)));
+        let permits = Arc::new(Semaphore::new(hub.connections_max() as usize));
+        let acceptor = runtime.spawn(accept(listener, router, Arc::clone(&permits), overload));
         Ok(Self {
             runtime,
             address,
@@ -75,7 +112,7 @@ impl Server {
     pub fn stop(self) {
         self.acceptor.abort();
         self.hub.lock().close_all();
-        let connections_max = self.hub.lock().limits().connections_max;
+        let connections_max = self.hub.connections_max();
         self.runtime.block_on(async {
             let _ = timeout(STOP_TIMEOUT, self.permits.acquire_many(connections_max)).await;
         });
@@ -95,7 +132,13 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(LISTEN_BACKLOG)
 }
 
-async fn accept(listener: TcpListener, router: Router, permits: Arc<Semaphore>) {
+async fn accept(
+    listener: TcpListener,
+    router: Router,
+    permits: Arc<Semaphore>,
+    overload: Overload,
+) {
+    let mut evictable = VecDeque::new();
     let mut warnings = Bucket::new(1, 10_000_000_000);
     let mut warn = |what: &dyn std::fmt::Display| {
         if let Some(suppressed) = warnings.take(Now::read().monotonic_ns) {
@@ -112,13 +155,32 @@ async fn accept(listener: TcpListener, router: Router, permits: Arc<Semaphore>) 
                 continue;
             }
         };
-        if let Ok(permit) = Arc::clone(&permits).try_acquire_owned() {
-            tokio::spawn(serve(stream, router.clone(), Arc::new(permit)));
+        if let Some(permit) = acquire(&permits, &mut evictable).await {
+            let task = tokio::spawn(serve(stream, router.clone(), Arc::new(permit)));
+            if overload == Overload::Evict {
+                evictable.push_back(task);
+            }
         } else {
             warn(&"--connections-max is reached");
             // The socket is non-blocking, and its buffer is empty.
             let _ = (stream.into_std()).and_then(|mut stream| stream.write_all(OVERLOADED));
         }
+    }
+}
+
+/// Takes a free slot, or ends the oldest tasks until one is free. A connection's task ends when it becomes a WebSocket.
+async fn acquire(
+    permits: &Arc<Semaphore>,
+    evictable: &mut VecDeque<JoinHandle<()>>,
+) -> Option<OwnedSemaphorePermit> {
+    evictable.retain(|task| !task.is_finished());
+    loop {
+        if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
+            return Some(permit);
+        }
+        let oldest = evictable.pop_front()?;
+        oldest.abort();
+        let _ = oldest.await;
     }
 }
 

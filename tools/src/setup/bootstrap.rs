@@ -189,6 +189,7 @@ mod tests {
                     "127.0.0.1:9100"
                 }
             );
+            assert_eq!(config.monitor.listen.port(), 9190 + u16::from(node == 2));
             let cluster = &config.cluster;
             assert_eq!((cluster.node, cluster.heartbeat_ms), (node, 20));
             assert_eq!(cluster.listen.is_some(), node <= 2, "localhost stays local");

@@ -1,6 +1,6 @@
 //! A node's addresses on the command line: `HOST[:PORT][/HOST[:PORT]]`, first for peers, then for clients.
 
-use lockstep_api::config::{ClusterNode, HostPort};
+use lockstep_api::config::{ClusterNode, HostPort, MONITOR_PORT};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::str::FromStr;
@@ -11,6 +11,8 @@ pub const PEER_PORT: u16 = 9501;
 pub const CLIENT_PORT: u16 = 9001;
 /// The default port of the feed, and those for further nodes on the same host. `lockstep feed` has the next one.
 pub const FEED_PORTS: std::ops::Range<u16> = 9100..9180;
+/// The default port of the monitor, and those for further nodes on the same host.
+pub const MONITOR_PORTS: std::ops::Range<u16> = MONITOR_PORT..MONITOR_PORT + 80;
 
 /// The addresses of a node, whose ports may still be open.
 #[derive(Clone, Debug, PartialEq, Eq)]

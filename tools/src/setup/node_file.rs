@@ -1,8 +1,8 @@
 //! Edits a configuration file, and keeps its comments and all other settings.
 
-use super::host::{CLIENT_PORT, FEED_PORTS, bound};
+use super::host::{CLIENT_PORT, FEED_PORTS, MONITOR_PORTS, bound};
 use super::{io_fatal, refused};
-use lockstep_api::config::{ClusterNode, Config};
+use lockstep_api::config::{ClusterNode, Config, MonitorConfig};
 use lockstep_runtime::fatal::Fatal;
 use std::fmt;
 use std::net::SocketAddr;
@@ -110,6 +110,7 @@ impl NodeFile {
     /// Sets the bound addresses from the advertised ones. `nodes` are the cluster's.
     pub fn listen_at(&mut self, this: &ClusterNode, nodes: &[ClusterNode]) {
         self.place_feed(this, nodes);
+        self.place_monitor(this, nodes);
         self.set("network", "listen", bound(&this.clients).to_string());
         self.remove_from_cluster("listen");
         if this.address.socket_addr().is_none() && bound(&this.address).ip().is_loopback() {
@@ -141,6 +142,29 @@ impl NodeFile {
                 address.set_port(first.saturating_add(offset));
             }
             self.set("feed", key, address.to_string());
+        }
+    }
+
+    /// Keeps the monitors of nodes on one host apart, like their feeds. All loopback addresses count as one host.
+    fn place_monitor(&mut self, this: &ClusterNode, nodes: &[ClusterNode]) {
+        let is_local = |it: &ClusterNode| bound(&it.clients).ip().is_loopback();
+        let is_neighbour = |it: &ClusterNode| {
+            let is_same_host = it.clients.host() == this.clients.host();
+            it.node != this.node && (is_same_host || (is_local(it) && is_local(this)))
+        };
+        let address = self.address("monitor", "listen");
+        let mut address = address.unwrap_or(MonitorConfig::default().listen);
+        if address.port() != 0 && nodes.iter().any(is_neighbour) {
+            // The file may be a copy of a neighbour's.
+            let is_default = MONITOR_PORTS.contains(&address.port());
+            let first = if is_default {
+                MONITOR_PORTS.start
+            } else {
+                address.port()
+            };
+            let offset = this.node.saturating_sub(1) % MONITOR_PORTS.len() as u64;
+            address.set_port(first.saturating_add(offset as u16));
+            self.set("monitor", "listen", address.to_string());
         }
     }
 

@@ -98,7 +98,7 @@ impl AdminClient {
     }
 
     /// Sends one request and returns its response. Sets `after` to the cursor of the next page.
-    fn exchange(&mut self, request: &mut Request) -> Result<Reply, ClientError> {
+    pub fn exchange(&mut self, request: &mut Request) -> Result<Reply, ClientError> {
         let deadline = Instant::now() + self.timeout;
         self.last_id += 1;
         request.id = self.last_id;

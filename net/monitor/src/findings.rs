@@ -1,0 +1,200 @@
+//! Answers "is it us or the client?": lists what the metrics show to be wrong, and on which side.
+
+use crate::api::{Finding, Side};
+use crate::reading::Reading;
+use lockstep_runtime::counters::CounterId as Id;
+use lockstep_runtime::health::Health;
+
+/// A 99th percentile above this is reported, under any acknowledgement policy.
+const SLOW_NS: u64 = 100_000_000;
+/// The use of a capacity that is reported, in percent.
+const CAPACITY_PERCENT: u128 = 90;
+/// Reject reasons that a valid order can get.
+const VENUE_REJECTS: [&str; 3] = ["destination_closed", "halted", "processing_error"];
+
+/// Gauges that should be 0. `{}` stands for the value.
+#[rustfmt::skip]
+const GAUGES: [(Id, Side, &str); 5] = [
+    (Id::DiskCancelOnly, Side::Venue, "The disk is nearly full, so only cancels are accepted"),
+    (Id::DiskLow, Side::Venue, "Disk space is low"),
+    (Id::DamagedFiles, Side::Venue, "Damaged files: {}"),
+    (Id::BypassRefused, Side::Venue, "Kernel bypass is configured, but unavailable"),
+    (Id::SessionsSendBlocked, Side::Client, "Sessions that do not read their messages: {}"),
+];
+/// Counters that should not grow.
+#[rustfmt::skip]
+const COUNTERS: [(Id, Side, &str); 11] = [
+    (Id::LeaderChanges, Side::Venue, "Leader changes"),
+    (Id::JournalSlowWrites, Side::Venue, "Journal writes that took over 100 ms"),
+    (Id::LogBufferFull, Side::Venue, "Times the log buffer was full"),
+    (Id::IngressFull, Side::Venue, "Times the ingress ring was full"),
+    (Id::EgressFull, Side::Venue, "Times the egress ring was full"),
+    (Id::ConnectionsRefused, Side::Venue, "Connections refused for lack of slots"),
+    (Id::SnapshotFailures, Side::Venue, "Failed snapshots"),
+    (Id::FeedMismatches, Side::Venue, "Market data mismatches between nodes"),
+    (Id::LoginsRejected, Side::Client, "Rejected logins"),
+    (Id::Violations, Side::Client, "Protocol violations"),
+    (Id::ConnectionsThrottled, Side::Client, "Times a client exceeded its request rate"),
+];
+
+/// `earlier` is a reading of the same run, up to a minute old.
+pub(crate) fn findings(now: &Reading, earlier: &Reading) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let mut add = |side, text| found.push(Finding { side, text });
+    if let Some(text) = unavailability(now) {
+        add(Side::Venue, text);
+        return found;
+    }
+    conditions(now, |text| add(Side::Venue, text));
+    for (id, side, text) in GAUGES {
+        if let Some(value @ 1..) = now.value(id) {
+            add(side, text.replace("{}", &value.to_string()));
+        }
+    }
+    events(now, earlier, add);
+    found.sort_by_key(|finding| finding.side);
+    found
+}
+
+fn unavailability(now: &Reading) -> Option<String> {
+    match (&now.error, now.health) {
+        (Some(error), _) => Some(format!("The monitor cannot read the metrics file {error}")),
+        (_, Health::Dead) => Some("The node is not running".to_owned()),
+        (_, Health::Frozen { heartbeat_age }) => Some(format!(
+            "The node has been frozen for {} s",
+            heartbeat_age.as_secs()
+        )),
+        (_, health) => {
+            (!health.is_ready()).then(|| format!("The node is not ready: {}", words(health.name())))
+        }
+    }
+}
+
+/// The venue's problems that follow from several gauges.
+fn conditions(now: &Reading, mut add: impl FnMut(String)) {
+    let is = |id, value| now.value(id) == Some(value);
+    if is(Id::HasLeader, 0) {
+        add("This node has no leader".to_owned());
+    } else if now.role() == Some("leader") && is(Id::Serving, 0) {
+        add("This node leads, but serves no clients".to_owned());
+    }
+    for reason in now.labels_set(Id::Unhealthy) {
+        add(format!(
+            "This node fails the health check: {}",
+            words(reason)
+        ));
+    }
+    if let Some((healthy, voters)) = now.value(Id::VotersHealthy).zip(now.value(Id::Voters))
+        && healthy < voters
+    {
+        add(format!("Healthy voters: {healthy} of {voters}"));
+    }
+    if is(Id::FeedEnabled, 1) && is(Id::FeedLive, 0) {
+        add("This node's market data is not live".to_owned());
+    }
+    for used in now
+        .series(Id::CapacityUsed)
+        .iter()
+        .filter(|it| it.value != 0)
+    {
+        let mut limits = now.series(Id::CapacityLimit).iter();
+        if let Some(limit) = limits.find(|it| it.label_value == used.label_value)
+            && u128::from(used.value) * 100 >= u128::from(limit.value) * CAPACITY_PERCENT
+        {
+            add(format!(
+                "Capacity {}: {} of {} in use",
+                used.label_value, used.value, limit.value
+            ));
+        }
+    }
+}
+
+/// What has happened since `earlier`.
+fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
+    let mut stages = now.pairs(earlier, Id::OrderLatency);
+    let total = stages.find(|(it, _)| it.label_value == "total");
+    let p99 = total.and_then(|(now, before)| {
+        now.distribution()
+            .since(&before.distribution())
+            .quantile_ns(0.99)
+    });
+    if let Some(ns) = p99.filter(|ns| *ns > SLOW_NS) {
+        add(
+            Side::Venue,
+            format!(
+                "The 99th percentile of latency was {} ms in the last minute",
+                ns / 1_000_000
+            ),
+        );
+    }
+    let mut count = |side, what: &str, count: u64| {
+        if count != 0 {
+            add(side, format!("{what} in the last minute: {count}"));
+        }
+    };
+    for (id, side, what) in COUNTERS {
+        count(side, what, now.increase(earlier, id));
+    }
+    for (reason, rejects) in now.increases(earlier, Id::OrdersRejected) {
+        let side = if VENUE_REJECTS.contains(&reason) {
+            Side::Venue
+        } else {
+            Side::Client
+        };
+        count(side, &format!("Rejects ({})", words(reason)), rejects);
+    }
+    for (reason, sessions) in now.increases(earlier, Id::Disconnects) {
+        if ["timeout", "too_slow"].contains(&reason) {
+            count(
+                Side::Client,
+                &format!("Sessions disconnected ({})", words(reason)),
+                sessions,
+            );
+        }
+    }
+}
+
+fn words(label: &str) -> String {
+    label.replace('_', " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reading::tests::TestNode;
+
+    #[test]
+    fn only_recent_events_count_and_the_venue_comes_first() {
+        let node = TestNode::new();
+        let counters = &node.counters;
+        counters.counter(Id::Violations).add(7);
+        let earlier = node.read();
+        assert_eq!(findings(&earlier, &earlier), []);
+        counters
+            .labelled(Id::OrdersRejected, "invalid_price")
+            .add(2);
+        counters.labelled(Id::Disconnects, "logged_out").add(1);
+        counters.labelled(Id::Disconnects, "too_slow").add(1);
+        VENUE_REJECTS
+            .iter()
+            .for_each(|it| drop(counters.labelled(Id::OrdersRejected, it)));
+        counters.labelled(Id::OrdersRejected, "halted").add(1);
+        counters.labelled(Id::CapacityUsed, "open_orders").set(9);
+        counters.labelled(Id::CapacityLimit, "open_orders").set(10);
+        let found = findings(&node.read(), &earlier);
+        let found: Vec<_> = found.iter().map(|it| (it.side, it.text.as_str())).collect();
+        let expected = [
+            (Side::Venue, "Capacity open_orders: 9 of 10 in use"),
+            (Side::Venue, "Rejects (halted) in the last minute: 1"),
+            (
+                Side::Client,
+                "Rejects (invalid price) in the last minute: 2",
+            ),
+            (
+                Side::Client,
+                "Sessions disconnected (too slow) in the last minute: 1",
+            ),
+        ];
+        assert_eq!(found, expected);
+    }
+}

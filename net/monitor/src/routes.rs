@@ -1,0 +1,162 @@
+//! The endpoints. A handler reads only the caches and the metrics file, so it never waits for the node.
+
+use crate::access::{self, Access};
+use crate::api;
+use crate::assets::ASSETS;
+use crate::cache::{Recent, lock, unix_ms};
+use crate::export;
+use crate::poller::Views;
+use crate::reading::Reading;
+use crate::sampler::Sampler;
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::from_fn_with_state;
+use axum::response::IntoResponse;
+use axum::routing::get;
+use lockstep_web::{Now, SharedHub};
+use serde::Serialize;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// Each reading takes cache lines from the node's threads, so all requests within this time share one.
+const READING_LIFETIME: Duration = Duration::from_millis(50);
+/// Serialised JSON is shared for this long, which limits the work that clients can cause.
+const JSON_LIFETIME: Duration = Duration::from_millis(250);
+
+/// What the threads share.
+pub(crate) struct Caches {
+    pub hub: SharedHub,
+    pub has_feed: AtomicBool,
+    pub sampler: Mutex<Sampler>,
+    pub views: Mutex<Views>,
+    metrics_file: PathBuf,
+    reading: Recent<Arc<Reading>>,
+    metrics: Recent<Bytes>,
+    state: Recent<Bytes>,
+    history: Recent<Bytes>,
+}
+
+impl Caches {
+    pub fn new(metrics_file: PathBuf, hub: SharedHub) -> Self {
+        Self {
+            hub,
+            has_feed: AtomicBool::new(false),
+            sampler: Mutex::default(),
+            views: Mutex::default(),
+            metrics_file,
+            reading: Recent::new(READING_LIFETIME),
+            metrics: Recent::new(READING_LIFETIME),
+            state: Recent::new(JSON_LIFETIME),
+            history: Recent::new(JSON_LIFETIME),
+        }
+    }
+
+    /// Adds a reading to the history.
+    pub fn sample(&self) {
+        let reading = Reading::take(&self.metrics_file);
+        lock(&self.sampler).add(reading, Instant::now(), unix_ms());
+    }
+
+    fn reading(&self) -> Arc<Reading> {
+        self.reading
+            .get(|| Arc::new(Reading::take(&self.metrics_file)))
+    }
+
+    fn state(&self) -> api::State {
+        let node = lock(&self.sampler).node.section();
+        let feed = if !self.has_feed.load(Ordering::Relaxed) {
+            api::Feed::Off
+        } else if self.hub.lock().is_live(Now::read()) {
+            api::Feed::Live
+        } else {
+            api::Feed::Stale
+        };
+        let mut views = lock(&self.views);
+        views.last_request = Some(Instant::now());
+        api::State {
+            time_ms: unix_ms(),
+            node,
+            status: views.status.section(),
+            cluster: views.cluster.section(),
+            sessions: views.sessions.section(),
+            features: views.features.section(),
+            feed,
+        }
+    }
+}
+
+/// `feed` has the routes of the market data.
+pub(crate) fn router(caches: &Arc<Caches>, access: Access, feed: Router) -> Router {
+    let mut router = Router::new()
+        .route("/metrics", get(metrics))
+        .route("/ready", get(ready))
+        .route("/leader", get(leader))
+        .route("/api/state", get(state))
+        .route("/api/history", get(history))
+        .with_state(Arc::clone(caches));
+    for &(path, content_type, content) in ASSETS {
+        router = router.route(
+            path,
+            get(move || async move { ([(CONTENT_TYPE, content_type)], content) }),
+        );
+    }
+    let not_found = "no such path; try /, /metrics, /ready or /leader\n";
+    router
+        .nest("/feed/", feed)
+        .fallback(move || async move { (StatusCode::NOT_FOUND, not_found) })
+        .layer(from_fn_with_state(Arc::new(access), access::guard))
+}
+
+async fn metrics(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
+    let text = caches.metrics.get(|| export::text(caches.reading()).into());
+    ([(CONTENT_TYPE, export::CONTENT_TYPE)], text)
+}
+
+async fn ready(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
+    let health = caches.reading().health;
+    verdict(health.is_ready(), health.name())
+}
+
+async fn leader(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
+    let reading = caches.reading();
+    if reading.health.is_ready() {
+        let role = reading.role().unwrap_or("unknown");
+        verdict(role == "leader", role)
+    } else {
+        verdict(false, reading.health.name())
+    }
+}
+
+fn verdict(is_ok: bool, word: &str) -> (StatusCode, String) {
+    let status = if is_ok {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    (status, format!("{word}\n"))
+}
+
+async fn state(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
+    json(&caches.state, || caches.state())
+}
+
+async fn history(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
+    json(&caches.history, || lock(&caches.sampler).history())
+}
+
+fn json<T: Serialize>(
+    cache: &Recent<Bytes>,
+    build: impl FnOnce() -> T,
+) -> ([(&'static str, &'static str); 1], Bytes) {
+    let text = cache.get(|| {
+        serde_json::to_vec(&build())
+            .expect("all keys are strings")
+            .into()
+    });
+    ([("content-type", "application/json")], text)
+}

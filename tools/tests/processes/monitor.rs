@@ -1,0 +1,445 @@
+//! `lockstep monitor` beside real nodes.
+
+use crate::cluster::Cluster;
+use crate::common::{Fixture, TIMEOUT, binary, plan, run, stop_cleanly, wait_until};
+use crate::drop_copy::leader;
+use crate::raw::{Packet, Raw, bid, login_packet, order};
+use crate::replace::{CLUSTER, NODES};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_api::admin::frame::FrameReader;
+use lockstep_record::Side;
+use lockstep_runtime::counters::CounterId;
+use lockstep_runtime::signals;
+use lockstep_testkit::child::{Running, WithDeadline};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::Instant;
+use tungstenite::{Message, WebSocket};
+
+/// The headers that open a WebSocket.
+const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+    Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
+
+struct Monitor {
+    process: Running,
+    address: String,
+}
+
+struct Response {
+    status: u16,
+    head: String,
+    body: String,
+}
+
+impl Monitor {
+    fn beside(directory: &VenueDir) -> Self {
+        Self::start(&[("--config", &directory.config())])
+    }
+
+    fn start(flags: &[(&str, &Path)]) -> Self {
+        let mut command = Command::new(binary());
+        command.args(["monitor", "--listen", "127.0.0.1:0"]);
+        for (flag, path) in flags {
+            command.arg(flag).arg(path);
+        }
+        let mut process = command.start().expect("the binary runs");
+        let address = process.wait_for_line("listening on ").expect("an address");
+        Self { process, address }
+    }
+
+    fn connect(&self) -> TcpStream {
+        let stream = TcpStream::connect(&self.address).expect("a connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        stream
+    }
+
+    /// `line` is the method and the path. Each of `headers` ends with CRLF.
+    fn request(&self, line: &str, headers: &str) -> Response {
+        let (mut stream, mut text) = (self.connect(), String::new());
+        let request = format!("{line} HTTP/1.0\r\n{headers}\r\n");
+        stream.write_all(request.as_bytes()).expect("a request");
+        stream.read_to_string(&mut text).expect("a response");
+        let (head, body) = text.split_once("\r\n\r\n").expect("a header");
+        Response {
+            status: head[9..12].parse().expect("a status"),
+            head: head.to_owned(),
+            body: body.to_owned(),
+        }
+    }
+
+    /// Tries to open the WebSocket. Returns the status and the connection.
+    fn upgrade(&self, headers: &str) -> (u16, TcpStream) {
+        let (mut stream, mut line) = (self.connect(), [0; 12]);
+        let request = format!("GET /feed/ HTTP/1.1\r\n{UPGRADE}{headers}\r\n");
+        stream.write_all(request.as_bytes()).expect("a request");
+        stream.read_exact(&mut line).expect("a response");
+        let status = String::from_utf8_lossy(&line[9..]).parse();
+        (status.expect("a status"), stream)
+    }
+
+    fn get(&self, path: &str) -> Response {
+        self.request(&format!("GET {path}"), "Host: localhost:1\r\n")
+    }
+
+    fn json(&self, path: &str) -> Value {
+        serde_json::from_str(&self.get(path).body).expect("JSON")
+    }
+
+    /// The samples of a scrape.
+    fn scrape(&self) -> Vec<String> {
+        let response = self.get("/metrics");
+        assert_eq!(response.status, 200);
+        let samples = response.body.lines().filter(|line| !line.starts_with('#'));
+        samples.map(str::to_owned).collect()
+    }
+
+    /// Waits until `/ready` names this state, then checks all three endpoints. Returns the samples.
+    #[track_caller]
+    fn expect(&self, state: &str, is_up: bool) -> Vec<String> {
+        wait_until(state, || self.get("/ready").body.trim() == state);
+        let (samples, is_ready) = (self.scrape_until(is_up), state == "running");
+        assert_eq!(self.get("/ready").status, if is_ready { 200 } else { 503 });
+        assert!(is_ready || self.get("/leader").status == 503);
+        samples
+    }
+
+    fn scrape_until(&self, is_up: bool) -> Vec<String> {
+        let (mut samples, up) = (Vec::new(), format!("lockstep_up {}", u8::from(is_up)));
+        wait_until(&up, || {
+            samples = self.scrape();
+            samples.contains(&up)
+        });
+        samples
+    }
+
+    fn await_state(&self, what: &str, is_done: impl Fn(&Value) -> bool) -> Value {
+        let mut state = Value::Null;
+        wait_until(what, || {
+            state = self.json("/api/state");
+            is_done(&state)
+        });
+        state
+    }
+
+    fn await_marker(&self, kind: &str) {
+        wait_until(kind, || {
+            let history = self.json("/api/history");
+            let mut markers = history["markers"].as_array().expect("markers").iter();
+            markers.any(|marker| marker["kind"] == kind)
+        });
+    }
+
+    fn subscribe(&self) -> WebSocket<TcpStream> {
+        let (mut socket, _) =
+            tungstenite::client("ws://localhost/feed/", self.connect()).expect("a WebSocket");
+        let request =
+            json!({"type": "subscribe", "product_ids": ["AAPL-XXX"], "channels": ["matches"]});
+        socket
+            .send(Message::text(request.to_string()))
+            .expect("a request");
+        await_message(&mut socket, "subscriptions");
+        socket
+    }
+
+    fn stop(mut self) {
+        signals::terminate(self.process.id()).expect("a signal");
+        let output = self.process.finish().expect("an exit");
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+fn await_message(socket: &mut WebSocket<TcpStream>, kind: &str) {
+    let wanted = format!("\"type\":\"{kind}\"");
+    while !socket
+        .read()
+        .expect("a message")
+        .to_string()
+        .contains(&wanted)
+    {}
+}
+
+fn with_feed() -> VenueOptions {
+    VenueOptions {
+        feed: Some(String::new()),
+        ..plan()
+    }
+}
+
+#[test]
+fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
+    let fixture = Fixture::formatted(with_feed());
+    let monitor = Monitor::beside(&fixture.directory);
+    let dead = ["lockstep_up 0", "lockstep_ready 0"];
+    assert_eq!(monitor.expect("dead", false), dead);
+
+    let venue = fixture.start();
+    monitor.expect("running", true);
+    wait_until("a leader", || monitor.get("/leader").status == 200);
+    let state = monitor.await_state("the feed", |it| {
+        it["feed"] == "live" && it["cluster"]["stale"] == false
+    });
+    assert_eq!(state["cluster"]["data"], Value::Null);
+
+    venue.freeze().expect("a signal");
+    let samples = monitor.expect("frozen", false);
+    assert_eq!(samples[..2], dead);
+    assert!(matches!(&samples[2..], [age] if age.starts_with("lockstep_heartbeat_age_seconds ")));
+    let state = monitor.await_state("stale data", |it| {
+        it["node"]["data"]["state"] == "frozen" && it["status"]["stale"] == true
+    });
+    assert_eq!(state["status"]["data"]["pid"], venue.id());
+    assert_eq!(state["node"]["data"]["findings"][0]["side"], "venue");
+    monitor.await_marker("down");
+
+    venue.kill().expect("an exit");
+    assert_eq!(monitor.expect("dead", false), dead);
+
+    let venue = fixture.start();
+    monitor.expect("running", true);
+    monitor.await_marker("restart");
+    monitor.await_state("the new process", |it| {
+        it["status"]["data"]["pid"] == venue.id() && it["feed"] == "live"
+    });
+    let (mut client, mut user_ref) = (Raw::logged_in(venue.address, &fixture.directory, 1, 0), 0);
+    wait_until("a latency sample", || {
+        user_ref += 1;
+        client.message(&bid(user_ref));
+        client.receive_for(b'A', user_ref);
+        let history = monitor.json("/api/history");
+        let has_sample = |column: &Value| {
+            column
+                .as_array()
+                .is_some_and(|it| it.iter().any(|it| it.as_u64() > Some(0)))
+        };
+        has_sample(&history["latency"]["total"]["p99"]) && has_sample(&history["rates"]["orders"])
+    });
+    monitor.stop();
+    stop_cleanly(venue);
+}
+
+#[test]
+fn leader_check_follows_a_failover_and_a_joining_node_is_not_ready() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let mut cluster =
+        Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER).expect("three nodes");
+    // No peer runs yet, so this node cannot finish its start.
+    let joining = cluster.create_additional(4).expect("a fourth node");
+    let directory = &cluster.nodes[joining].directory;
+    let (monitor, process) = (
+        Monitor::beside(directory),
+        VenueProcess::spawn(binary(), directory, &[]),
+    );
+    let samples = monitor.expect("state_sync", true);
+    assert!(samples.contains(&"lockstep_ready 0".to_owned()));
+    process.expect("a process").kill().expect("an exit");
+
+    let monitors = cluster.nodes[..NODES]
+        .iter()
+        .map(|it| Monitor::beside(&it.directory));
+    let monitors: Vec<_> = monitors.collect();
+    let await_leader = |cluster: &Cluster| {
+        let mut at = 0;
+        wait_until("only the leader passes", || {
+            at = leader(cluster);
+            (0..NODES)
+                .filter(|it| monitors[*it].get("/leader").status == 200)
+                .eq([at])
+        });
+        at
+    };
+    (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
+    let first = await_leader(&cluster);
+    let follower = &monitors[(first + 1) % NODES];
+    follower.expect("running", true);
+    follower.await_state("the leader", |it| {
+        it["node"]["data"]["leader"].is_u64() && it["cluster"]["data"]["leader"].is_u64()
+    });
+    cluster.kill(first).expect("an exit");
+    assert_ne!(await_leader(&cluster), first);
+    follower.await_marker("failover");
+}
+
+#[test]
+fn client_text_and_password_hashes_reach_no_response() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let monitor = Monitor::beside(&fixture.directory);
+    monitor.expect("running", true);
+    // The user name follows the packet's length and type.
+    let mut login = login_packet(&fixture.directory.login(1, 0).expect("a login"));
+    login[3..9].copy_from_slice(b"<q>\"}\\");
+    let mut client = Raw::connect(venue.address);
+    client.send(&login);
+    assert!(matches!(client.next_packet(), Packet::Rejected(_)));
+    let mut hostile = bid(1);
+    let symbol = hostile
+        .windows(4)
+        .position(|it| it == b"AAPL")
+        .expect("a symbol");
+    hostile[symbol..symbol + 8].copy_from_slice(b"<q>\"}\\=,");
+    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 0);
+    client.message(&hostile);
+    client.receive_for(b'J', 1);
+
+    let state = monitor.await_state("both events", |it| {
+        let node = &it["node"]["data"];
+        let reasons = node["families"]["orders_rejected_total"].as_object();
+        let is_rejected = reasons.is_some_and(|it| it.values().any(|count| count == 1.0));
+        is_rejected
+            && node["values"]["logins_rejected_total"] == 1.0
+            && it["sessions"]["data"].is_object()
+    });
+    assert_eq!(state["sessions"]["data"]["rows"][0]["user"], "T1");
+    assert!(!monitor.get("/metrics").body.contains("<q>"));
+    for path in ["/api/state", "/api/history"] {
+        let Response { head, body, .. } = monitor.get(path);
+        assert!(head.contains("content-type: application/json") && head.contains("nosniff"));
+        assert!(!body.contains("$argon2") && !body.contains(&fixture.directory.password));
+    }
+    stop_cleanly(venue);
+}
+
+#[test]
+fn foreign_requests_are_refused_and_held_connections_block_no_scrape() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let [metrics, token] = ["metrics", "token"].map(|name| temporary.path().join(name));
+    let output = run(&[
+        "monitor",
+        "--listen",
+        "0.0.0.0:0",
+        "--metrics",
+        "/nonexistent",
+    ]);
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("requires a token"),
+        "{output:?}"
+    );
+    std::fs::write(&metrics, "not a metrics file").expect("a file");
+    std::fs::write(&token, "0123456789abcdef\n").expect("a file");
+    std::fs::set_permissions(&token, PermissionsExt::from_mode(0o600)).expect("a mode");
+    let monitor = Monitor::start(&[("--metrics", &metrics), ("--token-file", &token)]);
+
+    let own = "Host: localhost:1\r\nAuthorization: Bearer 0123456789abcdef\r\n";
+    let rebound = own.replace("localhost", "evil.example");
+    let foreign = format!("{own}Origin: http://evil.example\r\n");
+    for (line, headers, status) in [
+        ("GET /", own, 200),
+        ("HEAD /metrics", own, 200),
+        ("GET /feed/time", own, 200),
+        ("GET /nothing", own, 404),
+        ("GET /ready", "", 503),
+        ("GET /metrics", "", 401),
+        ("GET /feed/time", "", 401),
+        ("POST /api/state", own, 405),
+        ("GET /api/state", &rebound, 403),
+        ("GET /api/state", &foreign, 403),
+    ] {
+        let response = monitor.request(line, headers);
+        assert_eq!(response.status, status, "{line} {headers}");
+        assert!(
+            response.head.contains("default-src 'none'") && !response.head.contains("allow-origin")
+        );
+    }
+    for (headers, status) in [
+        (&*rebound, 403),
+        (&foreign, 403),
+        ("Host: localhost\r\n", 401),
+    ] {
+        assert_eq!(monitor.upgrade(headers).0, status, "{headers}");
+    }
+
+    let same_origin = format!("{own}Origin: http://localhost:1\r\n");
+    let sockets: Vec<_> = (0..64).map(|_| monitor.upgrade(&same_origin)).collect();
+    assert!(sockets.iter().all(|(status, _)| *status == 101));
+    assert_eq!(monitor.upgrade(&same_origin).0, 503);
+    // Together with the WebSockets, these exceed the limit of 256.
+    let _held: Vec<_> = (0..200).map(|_| monitor.connect()).collect();
+    assert!(
+        monitor
+            .request("GET /metrics", own)
+            .body
+            .contains("lockstep_up 0")
+    );
+}
+
+/// Forwards a Unix socket, and counts its connections and requests.
+fn counting_proxy(path: &Path, node: PathBuf) -> Arc<[AtomicU64; 2]> {
+    let listener = UnixListener::bind(path).expect("a socket");
+    let shared = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
+    let counts = Arc::clone(&shared);
+    thread::spawn(move || {
+        for mut client in listener.incoming().map_while(Result::ok) {
+            let Ok(mut node) = UnixStream::connect(&node) else {
+                return;
+            };
+            counts[0].fetch_add(1, Ordering::Relaxed);
+            let [mut from, mut to] =
+                [&node, &client].map(|it| it.try_clone().expect("a descriptor"));
+            thread::spawn(move || std::io::copy(&mut from, &mut to));
+            let counts = Arc::clone(&counts);
+            thread::spawn(move || {
+                let (mut frames, mut bytes) = (FrameReader::new(1 << 16), [0; 4096]);
+                while let Ok(length @ 1..) = client.read(&mut bytes) {
+                    frames.push(&bytes[..length]);
+                    while let Ok(Some(_)) = frames.next_frame() {
+                        counts[1].fetch_add(1, Ordering::Relaxed);
+                    }
+                    let _ = node.write_all(&bytes[..length]);
+                }
+            });
+        }
+    });
+    shared
+}
+
+#[test]
+fn ten_consoles_cause_no_more_work_in_the_node_than_one() {
+    let (fixture, venue) = Fixture::serving(with_feed());
+    let directory = &fixture.directory;
+    let socket = directory.path.join("proxy.sock");
+    let counts = counting_proxy(&socket, directory.admin_socket());
+    let count = |at: usize| counts[at].load(Ordering::Relaxed);
+    let monitor = Monitor::start(&[("--metrics", &directory.counters()), ("--socket", &socket)]);
+    monitor.expect("running", true);
+    wait_until("two samples", || {
+        monitor.json("/api/history")["time_ms"][1].is_u64()
+    });
+    assert_eq!(count(0), 0, "only a console needs the admin socket");
+
+    monitor.await_state("the feed", |it| it["feed"] == "live");
+    let feed_connections = || fixture.counter(CounterId::FeedConnections);
+    let mut consoles = vec![monitor.subscribe()];
+    wait_until("one feed connection", || feed_connections() == 1);
+    consoles.extend((1..10).map(|_| monitor.subscribe()));
+    let (began, before) = (Instant::now(), count(1));
+    wait_until("three rounds", || {
+        consoles
+            .iter()
+            .for_each(|_| drop(monitor.json("/api/state")));
+        count(1) >= before + 9
+    });
+    // One console causes a round of at most four requests a second, however fast the host is.
+    let (requests, rounds_max) = (count(1) - before, began.elapsed().as_secs() + 2);
+    assert!(
+        requests <= 4 * rounds_max,
+        "{requests} requests in {rounds_max} rounds"
+    );
+
+    for (session, side) in [(1, Side::Buy), (2, Side::Sell)] {
+        let mut client = Raw::logged_in(venue.address, directory, session, 0);
+        client.message(&order(1, side, 10_000));
+        client.receive_for(b'A', 1);
+    }
+    consoles
+        .iter_mut()
+        .for_each(|it| await_message(it, "match"));
+    wait_until("still one feed connection", || feed_connections() == 1);
+    stop_cleanly(venue);
+}

@@ -197,14 +197,17 @@ fn the_wait_for_a_full_ingress_ring_is_included() {
     venue.nodes[0].hanging = None;
     venue.run("all samples", |venue| {
         client.poll();
-        counts(&venue.nodes[0]) == [ORDERS.into(); 5]
+        counts(&venue.nodes[0]) == [u64::from(ORDERS); 5]
     });
     let [sequence, ..] = histograms(&venue.nodes[0]);
     let mut bounds = sequence.cumulative();
     let half = bounds.find(|(bound_ns, _)| Duration::from_nanos(*bound_ns) > STALL / 2);
     let slow = u64::from(ORDERS) - half.unwrap().1;
     assert!(slow > in_ring, "{slow} of {in_ring}");
-    assert!(slow < ORDERS.into(), "the stall is not charged for ever");
+    assert!(
+        slow < u64::from(ORDERS),
+        "the stall is not charged for ever"
+    );
 }
 
 #[test]

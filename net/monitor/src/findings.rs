@@ -9,6 +9,8 @@ use lockstep_runtime::health::Health;
 const SLOW_NS: u64 = 100_000_000;
 /// The use of a capacity that is reported, in percent.
 const CAPACITY_PERCENT: u128 = 90;
+/// Every venue rejects a few invalid orders, so a reason is reported only from this percentage of the requests.
+const REJECT_PERCENT: u128 = 5;
 /// Reject reasons that a valid order can get.
 const VENUE_REJECTS: [&str; 3] = ["destination_closed", "halted", "processing_error"];
 
@@ -99,7 +101,7 @@ fn conditions(now: &Reading, mut add: impl FnMut(String)) {
     {
         let mut limits = now.series(Id::CapacityLimit).iter();
         if let Some(limit) = limits.find(|it| it.label_value == used.label_value)
-            && u128::from(used.value) * 100 >= u128::from(limit.value) * CAPACITY_PERCENT
+            && is_percent_of(used.value, CAPACITY_PERCENT, limit.value)
         {
             add(format!(
                 "Capacity {}: {} of {} in use",
@@ -135,13 +137,14 @@ fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
     for (id, side, what) in COUNTERS {
         count(side, what, now.increase(earlier, id));
     }
+    let requests = now.increase(earlier, Id::MessagesIn);
     for (reason, rejects) in now.increases(earlier, Id::OrdersRejected) {
-        let side = if VENUE_REJECTS.contains(&reason) {
-            Side::Venue
-        } else {
-            Side::Client
-        };
-        count(side, &format!("Rejects ({})", words(reason)), rejects);
+        let what = format!("Rejects ({})", words(reason));
+        if VENUE_REJECTS.contains(&reason) {
+            count(Side::Venue, &what, rejects);
+        } else if is_percent_of(rejects, REJECT_PERCENT, requests) {
+            count(Side::Client, &what, rejects);
+        }
     }
     for (reason, sessions) in now.increases(earlier, Id::Disconnects) {
         if ["timeout", "too_slow"].contains(&reason) {
@@ -152,6 +155,11 @@ fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
             );
         }
     }
+}
+
+/// Whether `part` is at least `percent` of `whole`.
+fn is_percent_of(part: u64, percent: u128, whole: u64) -> bool {
+    u128::from(part) * 100 >= u128::from(whole) * percent
 }
 
 fn words(label: &str) -> String {
@@ -173,6 +181,8 @@ mod tests {
         counters
             .labelled(Id::OrdersRejected, "invalid_price")
             .add(2);
+        counters.labelled(Id::OrdersRejected, "invalid_side").add(1);
+        counters.counter(Id::MessagesIn).add(40);
         counters.labelled(Id::Disconnects, "logged_out").add(1);
         counters.labelled(Id::Disconnects, "too_slow").add(1);
         VENUE_REJECTS

@@ -226,22 +226,30 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
 }
 
 #[test]
-fn leader_check_follows_a_failover_and_a_joining_node_is_not_ready() {
+fn starting_node_is_up_but_not_ready() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    // A joining node waits for its peers, and none of them runs.
+    let join = format!("join = \"{}\"", "1".repeat(64));
+    let cluster =
+        Cluster::create(binary(), temporary.path(), NODES, &plan(), &join).expect("three nodes");
+    let directory = &cluster.nodes[0].directory;
+    let _node = VenueProcess::spawn(binary(), directory, &[]).expect("a process");
+    let samples = Monitor::beside(directory).expect("state_sync", true);
+    for sample in [
+        "lockstep_ready 0",
+        "lockstep_node_state{state=\"state_sync\"} 1",
+    ] {
+        assert!(samples.iter().any(|it| it == sample), "{samples:?}");
+    }
+}
+
+#[test]
+fn leader_check_follows_a_failover() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster =
         Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER).expect("three nodes");
-    // No peer runs yet, so this node cannot finish its start.
-    let joining = cluster.create_additional(4).expect("a fourth node");
-    let directory = &cluster.nodes[joining].directory;
-    let (monitor, process) = (
-        Monitor::beside(directory),
-        VenueProcess::spawn(binary(), directory, &[]),
-    );
-    let samples = monitor.expect("state_sync", true);
-    assert!(samples.contains(&"lockstep_ready 0".to_owned()));
-    process.expect("a process").kill().expect("an exit");
-
-    let monitors = cluster.nodes[..NODES]
+    let monitors = cluster
+        .nodes
         .iter()
         .map(|it| Monitor::beside(&it.directory));
     let monitors: Vec<_> = monitors.collect();

@@ -74,6 +74,11 @@ pub fn run(arguments: &FeedArguments) -> Result<(), Fatal> {
         Fatal::new(ExitCode::Bind, what)
     })?;
     event_log::print(&format!("listening on {}", server.address()));
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        event_log::print(&format!(
+            "warning: cannot notify the service manager at NOTIFY_SOCKET: {error}"
+        ));
+    }
     while !signals::stop_requested() {
         upstream.poll();
     }

@@ -4,6 +4,7 @@
     reason = "runs agents on threads; the simulator steps them instead"
 )]
 
+use crate::health::Pulse;
 use crate::stage::MakeAgent;
 use crate::stage::{Stage, run_cycle};
 use lockstep_api::config::{AgentName, Idle, ThreadConfig};
@@ -23,7 +24,9 @@ pub fn run_thread(
     waker: Option<Waker>,
     stop: &Arc<Stop>,
     platform: &SharedPlatform,
+    pulse: &Pulse,
 ) {
+    pulse.attach();
     if let Some(core) = config.core
         && !core_affinity::set_for_current(core_affinity::CoreId { id: core as usize })
     {
@@ -44,7 +47,7 @@ pub fn run_thread(
         Parker::TIMEOUT_MAX
     };
     let idler = Idler::new(config.idle, waker, timeout_max);
-    if let Err(fatal) = run_stages(idler, agents, stop, platform) {
+    if let Err(fatal) = run_stages(idler, agents, stop, platform, pulse) {
         stop.fail(fatal);
     }
 }
@@ -60,6 +63,7 @@ fn run_stages(
     agents: Vec<(AgentName, MakeAgent)>,
     stop: &Arc<Stop>,
     platform: &SharedPlatform,
+    pulse: &Pulse,
 ) -> Result<(), Fatal> {
     let mut stages = Vec::with_capacity(agents.len());
     for (name, make) in agents {
@@ -67,7 +71,7 @@ fn run_stages(
     }
     let stages = &mut stages[..];
     while !stop.is_requested() {
-        let work = run_cycle(stages, || now(platform))?;
+        let work = run_cycle(stages, || pulse.beat(now(platform)))?;
         idler.after(work, stages);
     }
     drain(stages, stop, platform)
@@ -255,6 +259,45 @@ mod tests {
         assert_eq!(timeouts_ms(2, 0), [1]);
     }
 
+    /// An engine whose only duty cycle is one long batch.
+    struct LongBatch(Arc<Pulse>, Arc<Stop>);
+
+    impl Agent for LongBatch {
+        fn name(&self) -> &'static str {
+            "engine"
+        }
+        fn do_work(&mut self, _: Now) -> Result<usize, Fatal> {
+            Ok(0)
+        }
+        fn do_work_yielding(
+            &mut self,
+            _: Now,
+            yield_now: &mut dyn FnMut(),
+        ) -> Result<usize, Fatal> {
+            for _ in 0..3 {
+                let before = self.0.get();
+                std::thread::sleep(Duration::from_millis(1));
+                assert_eq!(self.0.get(), before, "a hung engine has no pulse");
+                yield_now();
+                assert!(self.0.get() > before);
+            }
+            self.1.request();
+            Ok(1)
+        }
+    }
+
+    #[test]
+    fn the_pulse_continues_within_a_long_batch() {
+        let (pulse, stop) = (Arc::<Pulse>::default(), Arc::<Stop>::default());
+        stop.expect(1);
+        // The stages that stop before the engine.
+        (0..3).for_each(|stage| stop.set_finished(stage));
+        let engine = crate::stage::prebuilt(LongBatch(Arc::clone(&pulse), Arc::clone(&stop)));
+        let idler = Idler::new(Idle::Yield, None, Parker::TIMEOUT_MAX);
+        let agents = vec![(AgentName::Engine, engine)];
+        run_stages(idler, agents, &stop, &ThisMachine::shared(), &pulse).unwrap();
+    }
+
     /// Regression: a shutdown took up to 25 s. Agents waiting for the last disk write yielded a
     /// million times a second, which starved the kernel worker that completes it.
     #[test]
@@ -283,6 +326,7 @@ mod tests {
             None,
             &stop,
             &ThisMachine::shared(),
+            &Pulse::default(),
         );
         assert!(!stop.has_failed());
         // A sleep takes at least the requested time.

@@ -4,6 +4,7 @@
 pub mod descriptors;
 pub mod feed;
 pub mod gauges;
+pub mod health;
 pub mod host;
 pub mod path;
 pub mod pipeline;
@@ -12,6 +13,7 @@ pub mod replica;
 pub mod stage;
 pub mod stepped;
 
+use crate::health::{HealthReporter, Pulse, scheduler_state};
 use crate::host::run_thread;
 use crate::pipeline::{Parts, Pipeline, WorkerParts};
 use crate::repair::RepairingNode;
@@ -28,9 +30,10 @@ use lockstep_pipeline::status::{FinalState, Status};
 use lockstep_pipeline::wakers::Wakers;
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::capabilities::{self, Retain};
-use lockstep_runtime::counters::{Counters, remove_orphans};
+use lockstep_runtime::counters::{CounterId, Counters, remove_orphans};
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::health::NodeState;
 use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::system_time_ns;
@@ -78,6 +81,7 @@ pub struct Node {
     status: Arc<Status>,
     snapshot_request: Arc<SnapshotRequest>,
     finish: Finish,
+    health: HealthReporter,
     /// Holds the lock by which readers know that the node lives.
     _counters: Counters,
 }
@@ -155,16 +159,9 @@ pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
 
 /// Returns whether the process named in a lock file has exited. The caller does not hold the lock,
 /// so its own PID there belongs to an earlier process.
-#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn is_dead(process: u32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"));
-    // The state follows the command name, which is in parentheses and may itself contain
-    // parentheses.
-    let state = stat
-        .as_deref()
-        .ok()
-        .and_then(|stat| stat.rsplit(") ").next());
-    let is_gone = state.is_none_or(|state| state.starts_with(['Z', 'X']));
+    let state = scheduler_state(&format!("/proc/{process}/stat"));
+    let is_gone = matches!(state, None | Some('Z' | 'X'));
     is_gone || process == std::process::id()
 }
 
@@ -198,6 +195,8 @@ impl Node {
             );
         }
         let counters = create_counters(config)?;
+        let health =
+            HealthReporter::start(&counters, &platform).map_err(|e| thread_fatal("health", &e))?;
         let mut parts = Parts {
             platform: Arc::clone(&platform),
             network,
@@ -209,10 +208,12 @@ impl Node {
         };
         let data = DirectStorage::at(&config.data.directory);
         if let Some(key) = &parts.cluster_key {
-            lockstep_cluster::state_sync::run(config, &data, key, &platform, report)?;
+            let begin = || health.set_state(NodeState::StateSync);
+            lockstep_cluster::state_sync::run(config, &data, key, &platform, report, begin)?;
         }
         lockstep_cluster::state_sync::refuse_incomplete(&data)?;
-        let mut recovered = recover_and_repair(config, &mut parts, &data)?;
+        let mut recovered = recover_and_repair(config, &mut parts, &data, &counters, &health)?;
+        health.set_state(NodeState::Starting);
         recovered.streams.keep_open(descriptors.open_writers_max);
         if let Err(error) = mlock::prefault_binary() {
             tracing::warn!(%error, "cannot prefault the binary; its code is paged in on first use");
@@ -261,7 +262,17 @@ impl Node {
             _ => (name, make),
         });
         let wakers = &pipeline.status.wakers;
-        let agents = start_threads(config, agents.collect(), wakers, &pipeline.stop, &platform)?;
+        let agents = start_threads(
+            config,
+            agents.collect(),
+            wakers,
+            &pipeline.stop,
+            &platform,
+            &health,
+        )?;
+        if config.cluster.is_enabled() {
+            health.show_leader(Arc::clone(&pipeline.status));
+        }
         capabilities::restrict(Retain::Nothing);
         Ok(Self {
             stop: pipeline.stop,
@@ -274,6 +285,7 @@ impl Node {
             status: pipeline.status,
             snapshot_request: pipeline.snapshot_request,
             finish: pipeline.finish,
+            health,
             _counters: counters,
         })
     }
@@ -285,14 +297,17 @@ impl Node {
     }
 
     /// Returns the listen address and the driver name once, after order entry and the feed have started
-    /// listening.
+    /// listening. The node reports itself as ready from then on.
     pub fn listening(&mut self) -> Option<(SocketAddr, &'static str)> {
         let listening = self
             .status
             .listening()
             .filter(|_| !self.has_reported_address)
             .filter(|_| !self.has_feed || self.feed_addresses().is_some());
-        self.has_reported_address |= listening.is_some();
+        if listening.is_some() {
+            self.has_reported_address = true;
+            self.health.set_state(NodeState::Running);
+        }
         listening
     }
 
@@ -314,6 +329,7 @@ impl Node {
     /// Shuts the node down cleanly and joins its threads. Returns the final state, or the first
     /// fatal error of any thread.
     pub fn stop(self) -> Result<Option<FinalState>, Fatal> {
+        self.health.set_state(NodeState::Stopping);
         self.stop.request();
         join(self.agents, &self.stop);
         self.agents_done.store(true, Ordering::Release);
@@ -369,11 +385,15 @@ fn recover_and_repair(
     config: &Config,
     parts: &mut Parts<Sockets>,
     data: &DirectStorage,
+    counters: &Counters,
+    health: &HealthReporter,
 ) -> Result<Recovered, Fatal> {
     let mut repaired_files = 0;
     loop {
+        health.set_state(NodeState::Recovering);
         let failure = match parts.try_recover(config, data) {
             Ok(recovered) => {
+                counters.counter(CounterId::DamagedFiles).set(0);
                 return Ok(Recovered {
                     repaired_files,
                     ..recovered
@@ -386,8 +406,8 @@ fn recover_and_repair(
             .filter(|path| path.exists());
         let archive = config.archive.directory.clone().or(default);
         let archive = archive.as_deref().map(DirectStorage::at);
-        let counters = create_counters(config)?;
-        let mut node = RepairingNode::new(config, parts, (data, archive), failure, &counters)?;
+        let mut node = RepairingNode::new(config, parts, (data, archive), failure, counters)?;
+        health.set_state(NodeState::Repairing);
         repaired_files += loop {
             if parts.platform.must_stop() {
                 return Err(Fatal::stop(
@@ -469,6 +489,7 @@ fn start_threads(
     wakers: &Wakers,
     stop: &Arc<Stop>,
     platform: &SharedPlatform,
+    health: &HealthReporter,
 ) -> Result<Vec<JoinHandle<()>>, Fatal> {
     stop.expect(plans.len());
     let mut threads = Vec::new();
@@ -489,9 +510,18 @@ fn start_threads(
         let (thread, stop) = (thread.clone(), Arc::clone(stop));
         let platform = Arc::clone(platform);
         let name = format!("agents-{i}");
+        let pulse = Arc::<Pulse>::default();
+        // The other agents may block on the disk, and no order waits for them.
+        if AgentName::ALL
+            .iter()
+            .any(|agent| thread.agents.contains(agent))
+        {
+            let names = Vec::from_iter(thread.agents.iter().map(ToString::to_string));
+            health.watch(format!("{name} ({})", names.join(", ")), Arc::clone(&pulse));
+        }
         let handle = std::thread::Builder::new()
             .name(name.clone())
-            .spawn(move || run_thread(&thread, agents, waker, &stop, &platform))
+            .spawn(move || run_thread(&thread, agents, waker, &stop, &platform, &pulse))
             .map_err(|e| thread_fatal(&name, &e))?;
         threads.push(handle);
     }

@@ -55,6 +55,7 @@ mod snapshots;
 mod standbys;
 mod state_sync;
 mod streams;
+mod supervision;
 mod transient_faults;
 mod tuned;
 mod tutorial;

@@ -53,6 +53,23 @@ impl AgentName {
     pub const FEED: [Self; 2] = [Self::Publisher, Self::FeedServer];
 }
 
+/// The name in the configuration.
+impl std::fmt::Display for AgentName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::OrderEntry => "order_entry",
+            Self::Sequencer => "sequencer",
+            Self::Consensus => "consensus",
+            Self::Journal => "journal",
+            Self::Engine => "engine",
+            Self::Stream => "stream",
+            Self::Snapshot => "snapshot",
+            Self::Publisher => "publisher",
+            Self::FeedServer => "feed_server",
+        })
+    }
+}
+
 /// A thread and the agents that it runs. Without any entry, one thread runs all agents with the idle strategy
 /// `park`.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]

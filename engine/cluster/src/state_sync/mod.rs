@@ -46,13 +46,14 @@ const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 /// The peers in the configuration.
 type PeerAddresses = [(NodeId, HostPort)];
 
-/// Runs a state sync, if the journal is empty and a peer offers files.
+/// Runs a state sync, if the journal is empty and a peer offers files. It calls `on_attempt` before each attempt to reach one.
 pub fn run(
     config: &Config,
     data: &DirectStorage,
     keys: &ClusterKeys,
     platform: &SharedPlatform,
     report: fn(&str),
+    on_attempt: impl Fn(),
 ) -> Result<(), Fatal> {
     let node = config.cluster.node;
     let peers = config.cluster.nodes.iter();
@@ -110,6 +111,7 @@ pub fn run(
                 return Ok(());
             }
         };
+        on_attempt();
         let outcome = sync_once(&mut receiver, &local, &peers, report);
         let done = receiver.copied().done;
         must_copy |= receiver.is_resumed() || receiver.file_count() != 0;

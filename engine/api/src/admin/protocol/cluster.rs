@@ -143,7 +143,7 @@ pub struct MembershipChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
     pub state: ChangeState,
-    /// While `catching_up`: the new node's replication lag.
+    /// While `catching_up`: the batches that the new node has yet to apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_batches: Option<u64>,
     /// While `copying`: the progress of the state sync.

@@ -1,0 +1,243 @@
+//! What a node reports to systemd and in its metrics file: state, readiness and the watchdog. The test is the service manager.
+#![allow(unsafe_code)]
+
+use crate::cluster::Cluster;
+use crate::common::{Fixture, TIMEOUT, binary, plan, stop_cleanly, wait_until};
+use crate::replace::{CLUSTER, NODES};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_api::config::ClusterIds;
+use lockstep_journal::directory::read_meta;
+use lockstep_journal::storage::DirectStorage;
+use lockstep_runtime::counters::CountersView;
+use lockstep_runtime::health::{Health, NodeState};
+use lockstep_testkit::child::Running;
+use std::fs;
+use std::os::unix::net::UnixDatagram;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Instant;
+use tempfile::TempDir;
+
+const FEED: &str = "WATCHDOG=1";
+
+/// Receives the notifications of one process. A thread drains the socket, because a full one blocks the sender.
+struct Manager {
+    directory: TempDir,
+    lines: Receiver<String>,
+}
+
+impl Manager {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().expect("temporary directory");
+        let socket = UnixDatagram::bind(directory.path().join("notify")).expect("a socket");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        let (sender, lines) = channel();
+        std::thread::spawn(move || {
+            let mut bytes = [0; 1024];
+            loop {
+                match socket.recv(&mut bytes) {
+                    Ok(length) => {
+                        let line = String::from_utf8_lossy(&bytes[..length]);
+                        let _ = sender.send(line.trim_end().to_owned());
+                    }
+                    Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                    Err(_) => return,
+                }
+            }
+        });
+        Self { directory, lines }
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new(binary());
+        command.env("NOTIFY_SOCKET", self.directory.path().join("notify"));
+        command
+            .env("WATCHDOG_USEC", "400000")
+            .env_remove("WATCHDOG_PID");
+        command
+    }
+
+    fn serve(&self, directory: &VenueDir) -> VenueProcess {
+        VenueProcess::spawn_command(self.command(), directory, &[]).expect("a process")
+    }
+
+    /// Waits for a notification, and returns those before it.
+    #[track_caller]
+    fn expect(&self, wanted: &str) -> Vec<String> {
+        let (mut before, until) = (Vec::new(), Instant::now() + TIMEOUT);
+        loop {
+            match self
+                .lines
+                .recv_timeout(until.saturating_duration_since(Instant::now()))
+            {
+                Ok(line) if line == wanted => return before,
+                Ok(line) => before.push(line),
+                Err(_) => panic!("no {wanted}, but {before:?}"),
+            }
+        }
+    }
+
+    /// Waits for ten timeouts' worth of feeds.
+    #[track_caller]
+    fn expect_feeds(&self) {
+        (0..40).for_each(|_| drop(self.expect(FEED)));
+    }
+}
+
+fn health(directory: &VenueDir) -> Health {
+    CountersView::open(&directory.counters())
+        .expect("the metrics file")
+        .health()
+}
+
+#[track_caller]
+fn await_state(directory: &VenueDir, state: NodeState) {
+    wait_until(state.name(), || health(directory).state() == Some(state));
+}
+
+/// One thread of a child, stopped by ptrace(2) until this is dropped.
+struct StoppedThread(libc::pid_t);
+
+impl StoppedThread {
+    fn new(process: u32, name: &str) -> Self {
+        let tasks = fs::read_dir(format!("/proc/{process}/task")).expect("threads");
+        let mut paths = tasks.map(|task| task.expect("a thread").path());
+        let path = paths.find(|path| {
+            fs::read_to_string(path.join("comm")).is_ok_and(|comm| comm.trim() == name)
+        });
+        let path = path.expect("the thread");
+        let id = path.file_name().and_then(|id| id.to_str()?.parse().ok());
+        let this = Self(id.expect("its id"));
+        for request in [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT] {
+            assert!(
+                this.trace(request),
+                "ptrace: {}",
+                std::io::Error::last_os_error()
+            );
+        }
+        // SAFETY: no memory is passed.
+        let stopped = unsafe { libc::waitpid(this.0, std::ptr::null_mut(), libc::__WALL) };
+        assert_eq!(stopped, this.0);
+        let status = fs::read_to_string(path.join("status")).expect("its status");
+        assert!(status.contains("tracing stop"), "{status}");
+        this
+    }
+
+    fn trace(&self, request: libc::c_uint) -> bool {
+        // SAFETY: these requests take no address and no data.
+        unsafe { libc::ptrace(request, self.0, 0_usize, 0_usize) == 0 }
+    }
+}
+
+impl Drop for StoppedThread {
+    fn drop(&mut self) {
+        self.trace(libc::PTRACE_DETACH);
+    }
+}
+
+#[test]
+fn a_stuck_order_thread_starves_the_watchdog_and_ends_readiness() {
+    let layout = "[[thread]]\nidle = \"park\"\nagents = [\"order_entry\", \"sequencer\", \"consensus\", \"journal\", \"stream\"]\n\
+        [[thread]]\nidle = \"park\"\nagents = [\"engine\"]\n\
+        [[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
+    let fixture = Fixture::formatted(VenueOptions {
+        more: layout.to_owned(),
+        ..plan()
+    });
+    let (manager, directory) = (Manager::new(), &fixture.directory);
+    let mut venue = manager.serve(directory);
+    let start = manager.expect("READY=1");
+    assert!(
+        start.iter().any(|line| line == "STATUS=recovering"),
+        "{start:?}"
+    );
+    assert_eq!(start.last().map(String::as_str), Some("STATUS=running"));
+    venue.wait_listening().expect("it listens");
+
+    // Neither an idle venue nor a thread outside the order path matters.
+    let snapshots = StoppedThread::new(venue.id(), "agents-2");
+    manager.expect_feeds();
+    await_state(directory, NodeState::Running);
+    drop(snapshots);
+
+    let engine = StoppedThread::new(venue.id(), "agents-1");
+    let stalled = "STATUS=stalled: thread agents-1 (engine) makes no progress";
+    manager.expect(stalled);
+    await_state(directory, NodeState::Stalled);
+    // The heartbeat goes on, but the watchdog is not fed.
+    for _ in 0..8 {
+        let mut oldest = std::time::Duration::ZERO;
+        wait_until("a heartbeat", || {
+            let age = health(directory).heartbeat_age().expect("it lives");
+            age < std::mem::replace(&mut oldest, age)
+        });
+    }
+    assert!(manager.lines.try_iter().all(|line| line != FEED));
+    assert!(!health(directory).is_ready());
+    drop(engine);
+    manager.expect("STATUS=running");
+    manager.expect(FEED);
+
+    // A shutdown that waits for a thread is limited by the stop timeout, not by the watchdog.
+    let engine = StoppedThread::new(venue.id(), "agents-1");
+    lockstep_runtime::signals::terminate(venue.id()).expect("a signal");
+    manager.expect("STOPPING=1");
+    manager.expect_feeds();
+    await_state(directory, NodeState::Stopping);
+    drop(engine);
+    let ended = venue.ended(TIMEOUT).expect("an exit");
+    assert_eq!(ended.code(), Some(0), "{}", ended.log);
+    assert!(
+        ended.log.contains("this node is not ready"),
+        "{}",
+        ended.log
+    );
+    wait_until("a dead node", || health(directory) == Health::Dead);
+}
+
+/// `systemctl start` must return on the first node, or a script could never start the second.
+#[test]
+fn a_node_without_peers_completes_its_start_and_feeds_the_watchdog() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
+    let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+    let cluster = cluster.expect("three nodes");
+    let (first, joining) = (&cluster.nodes[0].directory, &cluster.nodes[1].directory);
+
+    let manager = Manager::new();
+    let venue = manager.serve(first);
+    manager.expect("STATUS=running without a leader");
+    manager.expect_feeds();
+    await_state(first, NodeState::Running);
+    stop_cleanly(venue);
+
+    let journal = DirectStorage::open(&joining.journal()).expect("a journal");
+    let meta = read_meta(&journal).expect("its identity");
+    let ids = ClusterIds {
+        cluster_id: meta.cluster_id,
+        timeline_id: meta.timeline_id,
+    };
+    let text = fs::read_to_string(joining.config()).expect("its file");
+    let text = text.replace("[cluster]\n", &format!("[cluster]\njoin = \"{ids}\"\n"));
+    fs::write(joining.config(), text).expect("its file");
+    let manager = Manager::new();
+    let _venue = manager.serve(joining);
+    manager.expect("STATUS=state sync");
+    manager.expect("READY=1");
+    manager.expect(FEED);
+    await_state(joining, NodeState::StateSync);
+}
+
+#[test]
+fn the_json_feed_is_ready_without_its_upstream() {
+    let manager = Manager::new();
+    let mut command = manager.command();
+    command.args([
+        "feed",
+        "--upstream",
+        "127.0.0.1:1",
+        "--listen",
+        "127.0.0.1:0",
+    ]);
+    let _feed = Running::spawn(command.stdout(Stdio::piped())).expect("a process");
+    manager.expect("READY=1");
+}

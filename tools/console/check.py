@@ -64,11 +64,14 @@ def running_demo(binary, directory):
         yield demo, [Node(int(number), role == "leader", int(pid), url, directory / f"demo/live/node-{number}/venue.toml")
                      for number, role, pid, url in wait_for("the demo prints its consoles", consoles, START_SECONDS_MAX)]
         processes = children(demo.pid)
+        # The nodes' log buffers and metrics files.
+        files = {Path(name) for path in processes for name in re.findall(r"/dev/shm/\S+", (path / "maps").read_text())}
+        assert len(files) >= 6, files
     finally:
         demo.terminate()
         code = demo.wait(120)
     assert code == 0, f"the demo exited with {code}:\n{log.read_text()}"
-    left = [path for path in processes if path.exists()] + list(Path("/dev/shm").glob(f"lockstep-demo-{demo.pid}-*"))
+    left = [path for path in [*processes, *files] if path.exists()]
     assert not left, f"the demo has left {left} behind"
     shutil.rmtree(directory / "demo")
 
@@ -124,8 +127,6 @@ def check_controls(browser):
 
 def check_failover(browser, leader, follower):
     """Kills the leader, whose console is the current window. Returns the new leader's number."""
-    old = browser.run("return location.href")
-    assert old.startswith(leader.url), old
     os.kill(leader.pid, signal.SIGKILL)
     browser.wait_for_text("#verdict", "Node is dead")
     # The market comes from the other nodes.

@@ -7,9 +7,7 @@ import { latest } from "./latency.js";
 const { NONE } = format;
 const RATE_SECONDS = 5;
 const REJECT_SECONDS = 60;
-
-/** The reject counters of the last minute, oldest first. */
-let rejectSamples = [];
+const ON_LEADER = "measured on the leader";
 
 export function drawSummary({ state, history, unreachable, section }) {
   const { data: node, stale, error } = section("node");
@@ -18,10 +16,10 @@ export function drawSummary({ state, history, unreachable, section }) {
   drawTop(state, node, section("status"));
   const tiles = node.up && {
     role: role(node),
-    orders: orders(history),
+    orders: orders(node, history),
     p99: p99(node, history),
-    rejects: rejects(state.time_ms, node, history),
-    lag: lag(node, section("cluster")),
+    rejects: rejects(node, history),
+    lag: lag(node),
   };
   for (const tile of document.querySelectorAll(".tile")) {
     const [value, detail] = tiles ? tiles[tile.id] : [NONE];
@@ -82,34 +80,34 @@ function mean(history, name, seconds) {
   return samples.length ? samples.reduce((sum, sample) => sum + sample) / samples.length : null;
 }
 
-function orders(history) {
+function orders(node, history) {
+  if (node.role !== "leader") return [NONE, ON_LEADER];
   const rate = (name) => format.rate(mean(history, name, RATE_SECONDS));
   return [rate("orders"), `${rate("trades")} trades per second`];
 }
 
 function p99(node, history) {
   const total = latest(history, "total");
-  if (!total) return [NONE, node.role === "leader" ? "no recent orders" : "measured on the leader"];
+  if (!total) return [NONE, node.role === "leader" ? "no recent orders" : ON_LEADER];
   return [format.latency(total.p99), `median ${format.latency(total.p50)}`];
 }
 
-function rejects(nowMs, node, history) {
-  const counters = node.families.orders_rejected_total ?? {};
-  rejectSamples = rejectSamples.filter(({ ms }) => ms < nowMs && ms >= nowMs - 1000 * REJECT_SECONDS);
-  rejectSamples.push({ ms: nowMs, counters });
-  const increases = Object.entries(counters).map(([reason, total]) => [reason, total - rejectSamples[0].counters[reason]]);
-  const [reason] = increases.filter(([, increase]) => increase > 0).sort((a, b) => b[1] - a[1])[0] ?? [];
+function rejects(node, history) {
   const [rejected, accepted] = ["rejects", "orders"].map((name) => mean(history, name, REJECT_SECONDS));
-  if (!rejected) return [accepted ? "0%" : NONE, "no rejects"];
-  const detail = reason ? `most: ${format.words(reason)}` : `${format.rate(rejected)} per second`;
-  return [format.percent(rejected / (rejected + accepted)), detail];
+  const [reason, count] = largest(node.rejects);
+  if (!count || !rejected) return [accepted ? "0%" : NONE, node.role === "leader" ? "no rejects" : ON_LEADER];
+  return [format.percent(rejected / (rejected + accepted)), `${format.count(count)} × ${format.words(reason)}`];
 }
 
-function lag(node, { data: cluster, stale }) {
+function lag(node) {
   if (!node.id) return [NONE, "single node"];
-  if (node.role !== "leader") return [NONE, "measured on the leader"];
-  const [peer, records] = Object.entries(node.families.replication_lag_records ?? {}).sort((a, b) => b[1] - a[1])[0] ?? [];
-  const hasStandby = !stale && cluster?.members.some((member) => member.standby);
-  const rpo = hasStandby ? `, RPO ${format.latency(1e9 * (node.values.standby_lag_seconds ?? 0))}` : "";
-  return [format.count(records), `records${records ? `, node ${peer}` : ""}${rpo}`];
+  const rpo = node.values.standby_lag_seconds;
+  if (node.role !== "leader") return rpo == null ? [NONE, ON_LEADER] : [format.latency(1e9 * rpo), "RPO"];
+  const [peer, records] = largest(node.families.replication_lag_records);
+  return [format.count(records), `records${records ? `, node ${peer}` : ""}${rpo == null ? "" : `, RPO ${format.latency(1e9 * rpo)}`}`];
+}
+
+/** The key and the value of the largest entry, if there is one. */
+function largest(values = {}) {
+  return Object.entries(values).sort((a, b) => b[1] - a[1])[0] ?? [];
 }

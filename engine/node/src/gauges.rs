@@ -6,7 +6,7 @@ use lockstep_api::config::Config;
 use lockstep_journal::LogBuffer;
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
-use lockstep_runtime::housekeeping::Sampler;
+use lockstep_runtime::housekeeping::{PERIOD, Sampler};
 use lockstep_runtime::ring::DepthGauge;
 use std::sync::Arc;
 
@@ -17,6 +17,9 @@ pub struct Gauges {
     rings: [(DepthGauge, Counter); 2],
     log_buffer: Counter,
     journal_backlog: Counter,
+    journal_stalled: Counter,
+    /// The durable position at the last sample, if there was a backlog.
+    backlog_from: Option<u64>,
     serving: Counter,
     /// Only on a single node. In a cluster the replica writes the term.
     term: Option<Counter>,
@@ -56,6 +59,7 @@ impl Gauges {
                 counter(id).set(1);
             }
         }
+        counter(CounterId::NodeId).set(if is_single { 0 } else { config.cluster.node });
         let has_feed = config.feed.is_some();
         counter(CounterId::FeedEnabled).set(has_feed.into());
         Self {
@@ -64,6 +68,8 @@ impl Gauges {
             rings: [ring("ingress", ingress), ring("egress", egress)],
             log_buffer: queue("log_buffer", buffer.identity().ring_length),
             journal_backlog: counter(CounterId::JournalBacklog),
+            journal_stalled: counter(CounterId::JournalStalledS),
+            backlog_from: None,
             serving: counter(CounterId::Serving),
             term: is_single.then(|| counter(CounterId::Term)),
             feed: has_feed.then(|| (counter(CounterId::FeedIndex), counter(CounterId::FeedLag))),
@@ -78,7 +84,14 @@ impl Sampler for Gauges {
             depth.set(ring.depth_bytes());
         }
         let published = self.buffer.published_position().0;
-        let backlog = published.saturating_sub(self.buffer.durable_position().0);
+        let durable = self.buffer.durable_position().0;
+        let backlog = published.saturating_sub(durable);
+        let before = std::mem::replace(&mut self.backlog_from, (backlog != 0).then_some(durable));
+        if backlog != 0 && before == Some(durable) {
+            self.journal_stalled.add(PERIOD.as_secs());
+        } else {
+            self.journal_stalled.set(0);
+        }
         let uncommitted = published.saturating_sub(self.buffer.commit_position().0);
         self.journal_backlog.set(backlog);
         self.log_buffer.set(backlog.max(uncommitted));

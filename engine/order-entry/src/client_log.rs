@@ -4,8 +4,11 @@
 use super::{OrderEntry, StreamSource, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
+use lockstep_runtime::counters::DISCONNECT_CAUSES;
 use lockstep_runtime::event_log::{Bucket, DisconnectCause, LogEvent, LoginRefusal, emit};
 use std::net::SocketAddr;
+
+const _: () = assert!(DisconnectCause::TermEnded as usize + 1 == DISCONNECT_CAUSES.len());
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -97,6 +100,7 @@ impl<S: StreamSource> OrderEntry<S> {
         address: SocketAddr,
         why: DisconnectCause,
     ) {
+        self.counters.disconnects[why as usize].add(1);
         if let Some(suppressed) = self.client_log.participants.take(self.now_ns) {
             emit(LogEvent::Disconnected {
                 session: session.0,

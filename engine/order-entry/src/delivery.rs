@@ -7,6 +7,7 @@ use lockstep_net::ConnectionId;
 use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_record::SessionId;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
+use lockstep_runtime::counters::Counter;
 use lockstep_runtime::event_log::{DisconnectCause, LoginRefusal};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_storage::streams::StreamDay;
@@ -37,6 +38,7 @@ impl<S: StreamSource> OrderEntry<S> {
                             &mut self.sessions,
                             &mut self.connections,
                             &mut self.lagging,
+                            &self.counters.send_buffer_full,
                             self.now_ns,
                             &message,
                             out,
@@ -155,6 +157,7 @@ impl<S: StreamSource> OrderEntry<S> {
             && entry.slot == Some(id.slot())
         {
             entry.slot = None;
+            self.counters.count_logout();
         }
         self.close(id, true, out);
     }
@@ -173,6 +176,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 self.end_connection(id, false, out);
             }
         }
+        self.counters.logged_in.set(0);
         for entry in &mut self.sessions {
             *entry = super::SessionEntry {
                 slot: None,
@@ -220,8 +224,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 Replay::SendBlocked => self.lagging_blocked += 1,
             }
         }
-        let lagging = self.lagging.len() + self.lagging_blocked;
-        self.counters.lagging.set(lagging as u64);
+        self.publish_backlogs();
         Ok(work)
     }
 
@@ -306,6 +309,7 @@ fn deliver(
     sessions: &mut [super::SessionEntry],
     connections: &mut [Option<Connection>],
     lagging: &mut VecDeque<u32>,
+    send_buffer_full: &Counter,
     now_ns: u64,
     message: &Message<'_>,
     out: &mut impl Out,
@@ -326,6 +330,7 @@ fn deliver(
         connection.soup.handle_sent(now_ns);
         return true;
     }
+    send_buffer_full.add(1);
     connection.lagging = true;
     lagging.push_back(slot);
     false

@@ -9,6 +9,7 @@
 
 mod agent;
 mod client_log;
+mod counters;
 mod delivery;
 mod eviction;
 mod history;
@@ -34,6 +35,7 @@ pub use redirect::Redirector;
 
 use crate::passwords::Verifier;
 use client_log::ClientLog;
+use counters::OrderEntryCounters;
 use history::Readers;
 use latency::LatencyRecorder;
 use lockstep_api::config::AddressRange;
@@ -41,7 +43,7 @@ use lockstep_net::ConnectionId;
 use lockstep_pipeline::batch_times::BatchTimes;
 use lockstep_record::command::{Disconnect, Login};
 use lockstep_record::{ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source};
-use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::DisconnectCause;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::keyed_hash::KeyedHash;
@@ -177,53 +179,6 @@ mod reason {
     pub const TOO_SLOW: u8 = 6;
     /// Only for the event log: no record is written after a term has ended.
     pub const TERM_ENDED: u8 = u8::MAX;
-}
-
-#[derive(Debug)]
-struct OrderEntryCounters {
-    accepted: Counter,
-    open: Counter,
-    logins_accepted: Counter,
-    logins_rejected: Counter,
-    logins_limited: Counter,
-    hashed: Counter,
-    violations: Counter,
-    messages_in: Counter,
-    messages_out: Counter,
-    replayed: Counter,
-    ingress_full: Counter,
-    lagging: Counter,
-    heartbeats: Counter,
-    timed_out: Counter,
-    earlier: Counter,
-    evicted: Counter,
-    refused: Counter,
-    slowed: Counter,
-}
-
-impl OrderEntryCounters {
-    fn new(counters: &Counters) -> Self {
-        Self {
-            accepted: counters.counter(CounterId::ConnectionsAccepted),
-            open: counters.counter(CounterId::ConnectionsOpen),
-            logins_accepted: counters.counter(CounterId::LoginsAccepted),
-            logins_rejected: counters.counter(CounterId::LoginsRejected),
-            logins_limited: counters.counter(CounterId::LoginsLimited),
-            hashed: counters.counter(CounterId::PasswordsHashed),
-            violations: counters.counter(CounterId::Violations),
-            messages_in: counters.counter(CounterId::MessagesIn),
-            messages_out: counters.counter(CounterId::MessagesOut),
-            replayed: counters.counter(CounterId::MessagesReplayed),
-            ingress_full: counters.counter(CounterId::IngressFull),
-            lagging: counters.counter(CounterId::SessionsReplaying),
-            heartbeats: counters.counter(CounterId::HeartbeatsOut),
-            timed_out: counters.counter(CounterId::PeersTimedOut),
-            earlier: counters.counter(CounterId::EarlierDayReaders),
-            evicted: counters.counter(CounterId::ConnectionsEvicted),
-            refused: counters.counter(CounterId::ConnectionsRefused),
-            slowed: counters.counter(CounterId::ConnectionsThrottled),
-        }
-    }
 }
 
 /// Most bytes copied from a stream file in one step for one connection.
@@ -537,6 +492,7 @@ impl<S: StreamSource> OrderEntry<S> {
             && entry.slot == Some(slot)
         {
             entry.slot = None;
+            self.counters.count_logout();
             if let Some(leaving) = connection.leaving {
                 // Its Logout record already ends the connection in the log.
                 self.log_session_end(connection.session, connection.peer, leaving);
@@ -572,6 +528,7 @@ impl<S: StreamSource> OrderEntry<S> {
             && entry.slot == Some(id.slot())
         {
             entry.slot = None;
+            self.counters.count_logout();
             self.log_disconnect(session, peer, why);
             self.waiting
                 .push_back(Waiting::Disconnect(id, session, epoch, why));
@@ -646,10 +603,20 @@ impl<S: StreamSource> OrderEntry<S> {
         work
     }
 
+    fn publish_backlogs(&self) {
+        let counters = &self.counters;
+        counters
+            .lagging
+            .set((self.lagging.len() + self.lagging_blocked) as u64);
+        counters.send_blocked.set(self.lagging_blocked as u64);
+        counters.stalled.set(self.stalled.len() as u64);
+    }
+
     fn poll_timers(&mut self, out: &mut impl Out) {
         if self.now_ns < self.timer_due_ns {
             return;
         }
+        self.publish_backlogs();
         let steps = self.connections.len().div_ceil(TIMER_SCAN) as u64;
         self.timer_due_ns = self.now_ns + TIMER_PERIOD_NS / steps;
         for _ in 0..TIMER_SCAN.min(self.connections.len()) {

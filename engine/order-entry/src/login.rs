@@ -221,7 +221,8 @@ impl<S: StreamSource> OrderEntry<S> {
             self.read_closed_day(id, lagging, &response, out);
             return;
         }
-        self.sessions[at].slot = Some(id.slot());
+        let before = self.sessions[at].slot.replace(id.slot());
+        self.counters.logged_in.add(before.is_none().into());
         self.counters.logins_accepted.add(1);
         out.send_all(id, &response);
         self.resume(id, out);

@@ -49,7 +49,7 @@ pub trait Network: Send + Debug {
         None
     }
 
-    /// Counts and logs the driver's failed kernel fallbacks. Called in every duty cycle.
+    /// Publishes the driver's bypass metrics, and logs its failed kernel fallbacks. Called in every duty cycle.
     fn report_failures(&mut self, _driver: &Self::Driver, _now_ns: u64) {}
 
     /// Moves bypassed connections to the kernel before the driver is dropped, so that a failure is still reported.
@@ -102,6 +102,8 @@ pub struct Sockets {
     requests: BypassRequests,
     /// Counts starts at which the bypass was requested but unavailable.
     refused: Option<Counter>,
+    /// The numbers of bypassed sessions and of fallbacks.
+    bypassed: Option<[Counter; 2]>,
     fallback_failures: FallbackFailures,
     address: Option<SocketAddr>,
     reserved: Option<ReservedAddress>,
@@ -128,6 +130,7 @@ impl Sockets {
             bypass_sessions_max: 0,
             requests: BypassRequests::default(),
             refused: None,
+            bypassed: None,
             fallback_failures: FallbackFailures::default(),
             address: None,
             reserved: None,
@@ -136,6 +139,8 @@ impl Sockets {
 
     pub fn count(&mut self, counters: &Counters) {
         self.refused = Some(counters.counter(CounterId::BypassRefused));
+        let ids = [CounterId::BypassSessions, CounterId::BypassFallbacks];
+        self.bypassed = Some(ids.map(|id| counters.counter(id)));
         self.fallback_failures.counter = Some(counters.counter(CounterId::BypassFallbacksFailed));
     }
 
@@ -232,9 +237,14 @@ impl Network for Sockets {
 
     #[inline]
     fn report_failures(&mut self, driver: &HostDriver, now_ns: u64) {
-        if let Some(stats) = driver.bypass_stats()
-            && stats.fallbacks_failed != self.fallback_failures.logged
-        {
+        let Some(stats) = driver.bypass_stats() else {
+            return;
+        };
+        if let Some([sessions, fallbacks]) = &self.bypassed {
+            sessions.set(stats.bypassed);
+            fallbacks.set(stats.returned);
+        }
+        if stats.fallbacks_failed != self.fallback_failures.logged {
             self.fallback_failures.report(stats, now_ns);
         }
     }

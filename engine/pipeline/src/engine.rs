@@ -10,6 +10,7 @@ use crate::poison::{Decision, Hold, apply_skips, mark, skip_in};
 use crate::queries::QuerySlot;
 use crate::sink::{EgressSink, YieldingSink};
 use crate::status::{AppliedDigest, FinalState, Status};
+use crate::trading_metrics::TradingMetrics;
 use lockstep_api::config::AgentName;
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::{BatchHeader, LogBuffer, LogBufferReader, LogPosition};
@@ -52,6 +53,7 @@ pub struct EngineAgent {
     /// Set only while a poison record is unresolved.
     hold: Option<Hold>,
     counters: EngineCounters,
+    trading: TradingMetrics,
 }
 
 impl std::fmt::Debug for EngineAgent {
@@ -73,6 +75,7 @@ impl EngineAgent {
         counters: &Counters,
     ) -> Self {
         Self {
+            trading: TradingMetrics::new(&machine, counters),
             machine,
             log,
             buffer,
@@ -200,6 +203,12 @@ impl EngineAgent {
         }
     }
 
+    fn publish_trading(&mut self, now: Now) {
+        let tally = &mut self.sink.tally;
+        self.trading
+            .publish(now, &self.machine, tally, &self.status);
+    }
+
     fn publish_status(&self) {
         let applied = AppliedDigest {
             index: self.machine.last_index(),
@@ -230,7 +239,7 @@ impl Agent for EngineAgent {
         self.do_work_yielding(now, &mut || ())
     }
 
-    fn do_work_yielding(&mut self, _: Now, yield_now: &mut dyn FnMut()) -> Result<usize, Fatal> {
+    fn do_work_yielding(&mut self, now: Now, yield_now: &mut dyn FnMut()) -> Result<usize, Fatal> {
         let (mut applied, mut begins_term) = (0, false);
         let mut batches_max = BATCHES_MAX;
         if self.hold.is_some() {
@@ -241,6 +250,8 @@ impl Agent for EngineAgent {
                 break;
             };
             let info = batch_info(&batch.header)?;
+            self.trading
+                .handle_batch(info.term, &mut self.sink.tally, &self.status);
             let mut sink = YieldingSink {
                 sink: &mut self.sink,
                 status: &self.status,
@@ -272,6 +283,9 @@ impl Agent for EngineAgent {
                 self.status.wakers.wake(AgentName::Consensus);
             }
         }
+        if self.trading.is_due(now) {
+            self.publish_trading(now);
+        }
         // At most one query, between two batches: the state is consistent there, and trading is
         // delayed only briefly.
         let served = self.queries.serve(&self.machine);
@@ -286,7 +300,8 @@ impl Agent for EngineAgent {
         }
     }
 
-    fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
+    fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
+        self.publish_trading(now);
         // In a cluster, the last batches may still be uncommitted. Shutdown does not wait for them.
         let (must_hold, committed) = (self.hold.is_some(), self.buffer.commit_position());
         let all = self.log.position() == committed;

@@ -24,6 +24,9 @@ const LAZY_BYTES: u64 = 256 << 10;
 /// p99.
 const LAZY_NS: u64 = 50_000_000;
 
+/// A disk that completes no write for this long is slow. Deferred writes are noticed up to [`LAZY_NS`] late.
+const SLOW_WRITE_NS: u64 = 200_000_000;
+
 /// What the journal agent does in one duty cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum WriteAction {
@@ -42,6 +45,9 @@ pub struct JournalAgent<S: Storage> {
     next_write_ns: u64,
     /// Whether the last duty cycle did not run the writer, which then has no reason to keep the thread awake.
     is_deferring: bool,
+    /// Since when writes have been in flight without progress.
+    waiting_since_ns: Option<u64>,
+    slow_writes: Counter,
     durable: Counter,
     writes: Counter,
     stalls: Counter,
@@ -61,6 +67,8 @@ impl<S: Storage> JournalAgent<S> {
             status,
             next_write_ns: 0,
             is_deferring: false,
+            waiting_since_ns: None,
+            slow_writes: counters.counter(CounterId::JournalSlowWrites),
             durable: counters.counter(CounterId::DurablePosition),
             writes: counters.counter(CounterId::JournalWrites),
             stalls: counters.counter(CounterId::JournalStalls),
@@ -86,7 +94,7 @@ impl<S: Storage> JournalAgent<S> {
         }
     }
 
-    fn write(&mut self, action: WriteAction) -> Result<usize, Fatal> {
+    fn write(&mut self, action: WriteAction, now: Now) -> Result<usize, Fatal> {
         let stalls = self.writer.counts().stalls;
         let worked = match action {
             WriteAction::Wait => return Ok(0),
@@ -96,7 +104,7 @@ impl<S: Storage> JournalAgent<S> {
         let work = worked.map_err(|e| journal_fatal(&e))?;
         let counts = self.writer.counts();
         if work != 0 {
-            self.durable.set(self.buffer.durable_position().0);
+            self.publish_progress(now);
             self.writes.set(counts.writes);
             self.changes.set(counts.changes);
             self.status.wakers.wake(AgentName::Consensus);
@@ -106,6 +114,19 @@ impl<S: Storage> JournalAgent<S> {
             self.stalls.set(counts.stalls);
         }
         Ok(work)
+    }
+
+    fn publish_progress(&mut self, now: Now) {
+        let durable = self.buffer.durable_position().0;
+        if durable != self.durable.get() {
+            self.durable.set(durable);
+            let since_ns = self.waiting_since_ns.take();
+            if since_ns.is_some_and(|since_ns| now.monotonic_ns > since_ns + SLOW_WRITE_NS) {
+                self.slow_writes.add(1);
+            }
+        }
+        let since_ns = self.waiting_since_ns.unwrap_or(now.monotonic_ns);
+        self.waiting_since_ns = (self.writer.unfinished().in_flight != 0).then_some(since_ns);
     }
 }
 
@@ -121,7 +142,7 @@ impl<S: Storage> Agent for JournalAgent<S> {
         }
         let action = self.action(now);
         self.is_deferring = action == WriteAction::Wait;
-        self.write(action)
+        self.write(action, now)
     }
 
     fn prepare_wait(&mut self, wait: &mut WaitSet) {
@@ -130,9 +151,9 @@ impl<S: Storage> Agent for JournalAgent<S> {
         }
     }
 
-    fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
+    fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
         if !self.writer.is_drained() {
-            self.write(WriteAction::Write)?;
+            self.write(WriteAction::Write, now)?;
             return Ok(false);
         }
         self.writer.sync().map_err(|e| journal_fatal(&e))?;

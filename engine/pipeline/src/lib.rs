@@ -24,4 +24,5 @@ pub mod sequencer;
 pub mod sink;
 pub mod status;
 pub mod timeline;
+mod trading_metrics;
 pub mod wakers;

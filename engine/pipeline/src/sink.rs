@@ -8,6 +8,7 @@ use crate::egress::{self, MESSAGE_HEADER, TAG_CONTROL, TAG_MESSAGE};
 use crate::poison::mark;
 use crate::queries::RecordResultSender;
 use crate::status::Status;
+use crate::trading_metrics::Tally;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
 use lockstep_runtime::ring::Producer;
@@ -43,6 +44,7 @@ pub struct EgressSink {
     full: u64,
     /// Results of operator records go to the control thread, not to order entry.
     results: Option<RecordResultSender>,
+    pub(crate) tally: Tally,
 }
 
 impl EgressSink {
@@ -59,6 +61,7 @@ impl EgressSink {
             steps: 0,
             full: 0,
             results: None,
+            tally: Tally::EMPTY,
         }
     }
 
@@ -170,6 +173,7 @@ impl EventSink for EgressSink {
     #[inline]
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         self.events += 1;
+        self.tally.count(&event);
         if self.spill.is_empty()
             && let Some(space) = self.ring.claim(FRAME_MAX)
         {
@@ -183,6 +187,7 @@ impl EventSink for EgressSink {
 
     fn control(&mut self, control: &Control) {
         self.events += 1;
+        self.tally.count_control(control);
         if let Control::OperatorResult { .. } = control {
             if let Some(results) = &mut self.results {
                 results.send(control);

@@ -49,6 +49,17 @@ pub struct PeerStatus {
     pub is_stalled: bool,
 }
 
+impl PeerStatus {
+    /// Whether the peer is responsive, unrestricted and makes progress, so that a quorum can rely on it if it is a voter.
+    pub fn supports_quorum(&self, now_ns: u64, silence_ns: u64) -> bool {
+        let is_recent = |at_ns| now_ns.saturating_sub(at_ns) <= silence_ns;
+        !self.is_recovering
+            && !self.is_stalled
+            && self.health.counts()
+            && self.last_contact_ns.is_some_and(is_recent)
+    }
+}
+
 impl Status {
     /// Whether the cluster would keep its quorum without `node`, counting only responsive,
     /// unrestricted voters that make progress. `None` unless this node is the leader.
@@ -60,13 +71,7 @@ impl Status {
             member != node
                 && (member == self.node
                     || self.peers.iter().any(|peer| {
-                        peer.node == member
-                            && !peer.is_recovering
-                            && !peer.is_stalled
-                            && peer.health.counts()
-                            && peer
-                                .last_contact_ns
-                                .is_some_and(|at| now_ns.saturating_sub(at) <= silence_ns)
+                        peer.node == member && peer.supports_quorum(now_ns, silence_ns)
                     }))
         };
         let majority = |set: &crate::NodeSet| {

@@ -50,6 +50,9 @@ impl<S: Storage> BackupWorker<S> {
         buffer: Arc<LogBuffer>,
         counters: &Counters,
     ) -> Self {
+        let copied = counters.counter(CounterId::BackupSequence);
+        // The series must exist even if no step ever succeeds.
+        copied.set(0);
         Self {
             journal: journal.clone(),
             meta: *meta,
@@ -58,7 +61,7 @@ impl<S: Storage> BackupWorker<S> {
             copy: None,
             has_failed: false,
             was_ahead: 0,
-            copied: counters.counter(CounterId::BackupSequence),
+            copied,
         }
     }
 

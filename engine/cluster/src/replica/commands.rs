@@ -4,7 +4,7 @@ use super::Replica;
 use crate::admin::{AdminRequest, AdminResponse, ClusterStatus};
 use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline;
-use crate::membership::change::{self, ChangeProgress, is_healthy};
+use crate::membership::change::{self, ChangeProgress};
 use crate::membership::loss::{self, LossExceeded, LossRefused, PromotionPreview};
 use crate::membership::promotion::{ClusterState, Promotion, PromotionRefused, PromotionRequest};
 use crate::protocol::control::ControlMessage;
@@ -16,9 +16,6 @@ use lockstep_api::config::ClusterIds;
 use lockstep_net::Driver;
 use lockstep_raft::{ChangeRefused, MembershipChange, NodeId, PeerStatus, Term};
 use lockstep_runtime::agent::Now;
-
-/// A standby with a higher replication lag is not ready.
-const LAG_MS_MAX: u64 = 1_000;
 
 impl<D: Driver> Replica<D> {
     /// Accepts possible data loss on behalf of an operator, so that the cluster continues with the
@@ -141,43 +138,10 @@ impl<D: Driver> Replica<D> {
         update.is_some()
     }
 
-    /// Updates the counters that show what the loss of a site would cost now.
-    #[cold]
-    pub(super) fn update_standby_metrics(&mut self, now: Now) {
-        self.standbys.updated_ns = now.monotonic_ns;
-        let members = *self.log.raft.membership();
-        let wall_ns = self.host.platform.wall_ns();
-        let (mut ready, mut least) = (0, None);
-        if self.log.raft.is_leader() {
-            let peers = self.log.raft.status().peers;
-            for (node, lag) in self.lags() {
-                let lag_ms = lag.age_ms(wall_ns);
-                if members.standbys.contains(node)
-                    && self.peers.is_up(node)
-                    && is_healthy(&peers, node)
-                {
-                    ready += u64::from(lag_ms <= LAG_MS_MAX);
-                    let lag = (lag.records, lag_ms);
-                    least = Some(least.map_or(lag, |least: (u64, u64)| least.min(lag)));
-                }
-            }
-        } else if members.standbys.contains(self.node) {
-            let preview = self.cluster_state(now).preview();
-            ready = u64::from(self.log.raft.health().is_healthy());
-            least = Some((preview.lag_records, preview.lag_ns / 1_000_000));
-        }
-        let (records, ms) = least.unwrap_or_default();
-        self.standbys.had_standbys = !members.standbys.is_empty();
-        self.standbys.counters.ready.set(ready);
-        self.standbys.counters.lag_records.set(records);
-        self.standbys.counters.lag_ms.set(ms);
-    }
-
     /// The replication lag of each peer behind this leader.
-    fn lags(&self) -> Vec<(NodeId, Lag)> {
+    pub(super) fn lags(&self) -> impl Iterator<Item = (PeerStatus, Lag)> {
         let own = self.health.position(&self.log);
-        let peers = self.log.raft.status().peers;
-        let lag = |peer: &PeerStatus| {
+        let lag = move |peer: PeerStatus| {
             let position = self
                 .health
                 .peer_reports
@@ -192,13 +156,13 @@ impl<D: Driver> Replica<D> {
             };
             peer.last_contact_ns?;
             let lag = self.log.lag_after(peer.buffered).or_else(by_position)?;
-            Some((peer.node, lag))
+            Some((peer, lag))
         };
-        peers.iter().filter_map(lag).collect()
+        self.log.raft.peer_statuses().filter_map(lag)
     }
 
     /// The view on which a forced promotion or recovery is decided.
-    fn cluster_state(&self, now: Now) -> ClusterState {
+    pub(super) fn cluster_state(&self, now: Now) -> ClusterState {
         let is_member = self.membership.is_member_in_log
             || members::is_member(&self.persistence.stored.membership, self.node);
         let is_up = |node| self.peers.is_up(node);
@@ -230,7 +194,7 @@ impl<D: Driver> Replica<D> {
                 position: self.health.position(&self.log),
                 peer_reports: self.health.peer_reports.iter().copied().collect(),
                 preview: self.cluster_state(now).preview(),
-                lags: self.lags(),
+                lags: self.lags().map(|(peer, lag)| (peer.node, lag)).collect(),
                 fenced: self.fenced_nodes(),
                 switch_refused: self.switch_refused(),
                 ids: ClusterIds {

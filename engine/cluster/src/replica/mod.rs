@@ -4,6 +4,7 @@ mod addresses;
 mod commands;
 mod fence;
 mod gossip;
+mod metrics;
 pub mod parts;
 mod persist;
 mod repairs;
@@ -28,12 +29,10 @@ use lockstep_record::Term;
 use lockstep_record::command::StartTimeline;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use parts::{AdminLink, Fencing, Host, MembershipState, Persistence, ReplicaParts, StandbyMetrics};
+use metrics::ReplicaMetrics;
+use parts::{AdminLink, Fencing, Host, MembershipState, Persistence, ReplicaParts};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The interval between updates of the standby counters.
-const STANDBY_METRICS_NS: u64 = 100_000_000;
 
 /// The consensus of a node in a cluster, with its connections.
 #[derive(Debug)]
@@ -54,7 +53,7 @@ pub struct Replica<D> {
     membership: MembershipState,
     fencing: Fencing,
     health: HealthMonitor,
-    standbys: StandbyMetrics,
+    metrics: ReplicaMetrics,
     repairs: repairs::RepairState,
     admin: AdminLink,
     host: Host,
@@ -121,11 +120,7 @@ impl<D: Driver> Replica<D> {
             },
             has_appended: false,
             repairs: repairs::RepairState::default(),
-            standbys: StandbyMetrics {
-                counters: parts.counters.standbys.clone(),
-                updated_ns: 0,
-                had_standbys: false,
-            },
+            metrics: ReplicaMetrics::new(parts.counters.role.clone()),
             peers: Peers::new(
                 parts.identity,
                 parts.keys,
@@ -283,6 +278,9 @@ impl<D: Driver> Replica<D> {
     /// Publishes the leader to the other threads of the node.
     fn publish_leader(&mut self) {
         let (raft, status) = (&self.log.raft, &self.host.status);
+        if raft.leader().map_or(0, |leader| leader.0) != status.leader() {
+            self.metrics.invalidate();
+        }
         match raft.leader() {
             Some(leader) => status.set_leader(leader.0, raft.term().0),
             None => status.set_leader(0, 0),
@@ -300,6 +298,7 @@ impl<D: Driver> Consensus for Replica<D> {
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
         self.peers.set_now(now.monotonic_ns);
         if let Some(by) = self.peers.superseded_by {
+            self.poll_metrics(now);
             return self.do_fenced_work(by, now);
         }
         assert!(!self.lifecycle.is_fenced(), "fencing is final");
@@ -321,12 +320,7 @@ impl<D: Driver> Consensus for Replica<D> {
             self.check_accepted_loss(checked.as_ref().err())?;
             checked?;
         }
-        let has_standbys = !self.log.raft.membership().standbys.is_empty();
-        if (has_standbys || self.standbys.had_standbys)
-            && now.monotonic_ns.saturating_sub(self.standbys.updated_ns) >= STANDBY_METRICS_NS
-        {
-            self.update_standby_metrics(now);
-        }
+        self.poll_metrics(now);
         self.log.raft.tick(now.monotonic_ns);
         self.log.request_archived_terms();
         self.persist()?;

@@ -11,7 +11,7 @@ use crate::health::cluster_time::ClusterTime;
 use crate::mailbox::{Requester, Responder};
 use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
-use crate::transport::{self, LinkCounters, LocalKeys, StandbyCounters};
+use crate::transport::{self, LinkCounters, LocalKeys};
 use lockstep_api::config::AgentName;
 use lockstep_journal::directory::{JournalMeta, StoredMembership};
 use lockstep_journal::{Follower, LogTail};
@@ -135,12 +135,4 @@ pub(crate) struct Host {
     pub platform: SharedPlatform,
     pub logins: Arc<SharedLogins>,
     pub capabilities: ReportMember,
-}
-
-#[derive(Debug)]
-pub(crate) struct StandbyMetrics {
-    pub counters: StandbyCounters,
-    pub updated_ns: u64,
-    /// There were standbys at the last update, so the counters must be cleared if there are none now.
-    pub had_standbys: bool,
 }

@@ -46,7 +46,7 @@ mod status;
 
 pub use connect::Callbacks;
 pub use rotation::LocalKeys;
-pub use status::{LinkCounters, LinkStatus, StandbyCounters};
+pub use status::{LinkCounters, LinkStatus, RoleCounters};
 
 const MS: u64 = 1_000_000;
 /// The interval between connection attempts.

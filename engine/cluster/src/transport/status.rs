@@ -7,7 +7,7 @@ use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::channel::Channel;
 use lockstep_raft::NodeId;
 use lockstep_record::command::ReportMember;
-use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::counters::{Counter, CounterId, Counters, PeerGauges};
 use std::fmt::Display;
 use std::net::SocketAddr;
 
@@ -36,15 +36,27 @@ pub struct LinkCounters {
     pub up: Counter,
     pub refused: Counter,
     pub feed_mismatches: Counter,
-    pub standbys: StandbyCounters,
+    pub role: RoleCounters,
 }
 
-/// What the loss of a site would cost now. A standby reports its own values.
+/// The metrics that a replica writes about its role, the quorum and replication.
 #[derive(Clone, Debug)]
-pub struct StandbyCounters {
-    pub ready: Counter,
-    pub lag_records: Counter,
-    pub lag_ms: Counter,
+pub struct RoleCounters {
+    pub roles: Vec<Counter>,
+    pub faults: Vec<Counter>,
+    pub term: Counter,
+    pub leader: Counter,
+    pub has_leader: Counter,
+    pub leader_changes: Counter,
+    pub voters: Counter,
+    pub quorum: Counter,
+    pub voters_healthy: Counter,
+    pub lag_records: PeerGauges,
+    pub lag_ms: PeerGauges,
+    pub standbys: Counter,
+    pub standbys_ready: Counter,
+    pub standby_lag_records: Counter,
+    pub standby_lag_ms: Counter,
 }
 
 impl LinkCounters {
@@ -53,10 +65,22 @@ impl LinkCounters {
             up: counters.counter(CounterId::PeersConnected),
             refused: counters.counter(CounterId::PeerRejections),
             feed_mismatches: counters.counter(CounterId::FeedMismatches),
-            standbys: StandbyCounters {
-                ready: counters.counter(CounterId::StandbysReady),
-                lag_records: counters.counter(CounterId::StandbyLagRecords),
-                lag_ms: counters.counter(CounterId::StandbyLagMs),
+            role: RoleCounters {
+                roles: counters.family(CounterId::Role),
+                faults: counters.family(CounterId::Unhealthy),
+                lag_records: counters.peers(CounterId::ReplicationLag),
+                lag_ms: counters.peers(CounterId::ReplicationLagMs),
+                term: counters.counter(CounterId::Term),
+                leader: counters.counter(CounterId::LeaderId),
+                has_leader: counters.counter(CounterId::HasLeader),
+                leader_changes: counters.counter(CounterId::LeaderChanges),
+                voters: counters.counter(CounterId::Voters),
+                quorum: counters.counter(CounterId::Quorum),
+                voters_healthy: counters.counter(CounterId::VotersHealthy),
+                standbys: counters.counter(CounterId::Standbys),
+                standbys_ready: counters.counter(CounterId::StandbysReady),
+                standby_lag_records: counters.counter(CounterId::StandbyLagRecords),
+                standby_lag_ms: counters.counter(CounterId::StandbyLagMs),
             },
         }
     }

@@ -4,7 +4,7 @@
 use super::*;
 use lockstep_record::command::Login;
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::counters::read_counter;
+use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_runtime::worker::{Wake, Worker};
 
 const ATTACKER: &str = "192.0.2.66:9";

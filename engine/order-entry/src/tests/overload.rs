@@ -2,7 +2,7 @@
 //! tests count steps, not time.
 
 use super::*;
-use lockstep_runtime::counters::read_counter;
+use lockstep_runtime::counters::{CounterId, read_counter};
 
 impl Harness {
     /// Logs the connection in as this session, whatever user was verified.

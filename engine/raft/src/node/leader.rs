@@ -580,15 +580,18 @@ impl RaftNode {
         }
     }
 
-    /// The status for operators. It allocates.
-    pub fn status(&self) -> Status {
-        let role = match self.raft.state {
+    pub fn role(&self) -> Role {
+        match self.raft.state {
             StateRole::Leader => Role::Leader,
             _ if !self.counts() => Role::Recovering,
             _ if !self.membership.is_voter(self.config.node) => Role::Learner,
             StateRole::Follower => Role::Follower,
             _ => Role::Candidate,
-        };
+        }
+    }
+
+    /// The leader's view of its peers. Empty unless this node is the leader.
+    pub fn peer_statuses(&self) -> impl Iterator<Item = PeerStatus> {
         let to_status = |peer: &Peer| PeerStatus {
             node: peer.node,
             buffered: LogIndex(peer.buffered),
@@ -600,13 +603,15 @@ impl RaftNode {
             needs_state_sync: peer.needs_state_sync && peer.has_refused,
             is_stalled: self.is_stalled(peer),
         };
-        let peers = match role {
-            Role::Leader => self.peers.iter().map(to_status).collect(),
-            _ => Vec::new(),
-        };
+        let is_leader = self.role() == Role::Leader;
+        self.peers.iter().filter(move |_| is_leader).map(to_status)
+    }
+
+    /// The status for operators. It allocates.
+    pub fn status(&self) -> Status {
         Status {
             node: self.config.node,
-            role,
+            role: self.role(),
             term: self.term(),
             leader: self.leader(),
             policy: self.policy(),
@@ -615,7 +620,7 @@ impl RaftNode {
             committed: LogIndex(self.raft.raft_log.committed),
             last: LogIndex(self.log().last()),
             stored: LogIndex(self.log().stored()),
-            peers,
+            peers: self.peer_statuses().collect(),
         }
     }
 

@@ -15,6 +15,7 @@ pub const ROLES: &[&str] = &[
     "learner",
     "standby",
     "recovering",
+    "fenced",
 ];
 /// Values of the label `stage`.
 pub const STAGES: &[&str] = &["sequence", "commit", "apply", "send", "total"];
@@ -34,7 +35,8 @@ pub const CAPACITIES: &[&str] = &[
 /// Values of the label `reason` of `node_unhealthy`.
 pub const HEALTH_FAULTS: &[&str] = &[
     "engine_lag",
-    "disk",
+    "disk_stalled",
+    "disk_full",
     "client_interface",
     "clock",
     "cluster_time",
@@ -239,10 +241,10 @@ metrics! {
     // The state of the venue, on every node
     DayOpen = 215, "day_open", GAUGE, "1 if a trading day is open";
     OpenOrders = 54, "open_orders", GAUGE, "Open orders";
-    CapacityUsed = 216, "capacity_used", OPTIONAL.among("capacity", CAPACITIES), "Entries in use, for the capacities whose use the engine reports";
+    CapacityUsed = 216, "capacity_used", OPTIONAL.among("capacity", CAPACITIES), "Entries in use, for open orders, instruments, sessions and firms";
     CapacityLimit = 217, "capacity_limit", OPTIONAL.among("capacity", CAPACITIES), "Limit of each capacity, as in lockstep admin show capacity";
     FeatureActive = 218, "feature_active", GAUGE.by("feature", features), "1 if the feature is active";
-    FeatureChanges = 219, "feature_changes_total", COUNTER, "Changes of a feature's venue-wide value or activation that this process has applied since recovery";
+    FeatureChanges = 219, "feature_changes_total", COUNTER, "Venue-wide activations, value changes and reverts of features that this process has applied since recovery";
     // Latency and queues
     OrderLatency = 220, "order_latency_seconds", HISTOGRAM.among("stage", STAGES), "Time that requests spend in each stage of the order path";
     QueueDepth = 221, "queue_depth_bytes", GAUGE.among("queue", QUEUES), "Bytes in a ring that are unread, or in the log buffer that are not both durable and committed; sampled once a second";
@@ -304,14 +306,14 @@ metrics! {
     // Journal, snapshots and disks
     DurablePosition = 40, "journal_durable_position_bytes", GAUGE, "Log position up to which the journal is durable";
     JournalWrites = 41, "journal_writes_total", COUNTER, "Journal writes completed";
-    JournalBusyNs = 260, "journal_busy_seconds_total", COUNTER.nanoseconds(), "Time during which a journal write was in progress, including its sync";
-    JournalSlowWrites = 261, "journal_slow_writes_total", COUNTER, "Times the journal waited more than 100 ms for a write to complete";
+    JournalStalledS = 260, "journal_stalled_seconds", GAUGE, "Whole seconds for which the journal has had a backlog without making any of it durable";
+    JournalSlowWrites = 261, "journal_slow_writes_total", COUNTER, "Times the journal had writes in flight for more than 200 ms without making progress";
     JournalBacklog = 262, "journal_backlog_bytes", GAUGE, "Bytes of the log that are not durable on this node's disk yet";
     JournalStalls = 42, "journal_stalls_total", COUNTER, "Duty cycles in which the journal waited for a segment";
     SegmentChanges = 43, "segment_rollovers_total", COUNTER, "Rollovers to the next journal segment";
     StreamBytes = 60, "stream_written_bytes_total", COUNTER, "Bytes written to stream files";
     SnapshotIndex = 56, "snapshot_index", GAUGE, "Batch index of the newest snapshot";
-    SnapshotTimeMs = 263, "snapshot_timestamp_seconds", OPTIONAL.milliseconds(), "Unix time of the last batch in the newest snapshot; once there is one";
+    SnapshotTimeMs = 263, "snapshot_timestamp_seconds", OPTIONAL.milliseconds(), "Unix time at which the newest snapshot was written; once there is one";
     SnapshotFailures = 57, "snapshot_failures_total", COUNTER, "Failed snapshots";
     ScrubPasses = 58, "scrub_passes_total", COUNTER, "Scrub passes in which the engine's memory matched the log";
     BackupSequence = 59, "backup_sequence", OPTIONAL, "Sequence number of the last record in the continuous backup; if one is configured";

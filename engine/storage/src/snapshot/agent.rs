@@ -4,6 +4,7 @@
 //! logged and retried: trading does not need it, but without it the next start takes longer.
 
 use super::backoff::Backoff;
+use super::gauges::NewestSnapshot;
 use super::scrub::Scrub;
 use super::shadow::Shadow;
 use super::trial::{Trial, TrialRequest};
@@ -89,7 +90,7 @@ pub struct SnapshotAgent<S: Storage> {
     next_poll_ns: u64,
     next_time_ns: u64,
     records_at_last: u64,
-    index: Counter,
+    newest: NewestSnapshot,
     failures: Counter,
 }
 
@@ -123,7 +124,7 @@ impl<S: Storage> SnapshotAgent<S> {
             backoff: Backoff::default(),
             next_poll_ns: 0,
             records_at_last: 0,
-            index: counters.counter(CounterId::SnapshotIndex),
+            newest: NewestSnapshot::new(counters),
             failures: counters.counter(CounterId::SnapshotFailures),
         }
     }
@@ -151,7 +152,7 @@ impl<S: Storage> SnapshotAgent<S> {
         let shadow = Shadow::start(&self.storage, &self.meta, self.capacity, &mut report)?;
         let shadow = shadow.clustered(self.is_clustered);
         self.records_at_last = shadow.tail().next_sequence;
-        self.index.set(shadow.last_saved());
+        self.newest.set(&self.storage, shadow.last_saved());
         tracing::debug!(index = shadow.tail().index, "snapshot worker started");
         self.shadow = Some(shadow);
         Ok(())
@@ -227,7 +228,7 @@ impl<S: Storage> SnapshotAgent<S> {
         match shadow.save() {
             Ok(header) => {
                 let index = header.info.tail.index;
-                self.index.set(index);
+                self.newest.set(&self.storage, index);
                 tracing::info!(index, bytes = header.file_length, "snapshot taken");
                 true
             }

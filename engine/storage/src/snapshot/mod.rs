@@ -6,6 +6,7 @@
 mod agent;
 mod backoff;
 mod content;
+mod gauges;
 mod process;
 mod roll;
 mod scrub;

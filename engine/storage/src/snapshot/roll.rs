@@ -2,6 +2,7 @@
 //!
 //! Its shadow exists only until that snapshot is written, so the node holds no second state for the rest of the day.
 
+use super::gauges::NewestSnapshot;
 use super::{Backoff, STREAMS_TAG, Shadow};
 use lockstep_core::Capacity;
 use lockstep_journal::directory::JournalMeta;
@@ -23,7 +24,7 @@ pub(crate) struct RollSnapshots<S: Storage> {
     /// The shadow, and the day for whose snapshot it follows the log.
     shadow: Option<(Shadow<S>, StreamDay)>,
     backoff: Backoff,
-    index: Counter,
+    newest: NewestSnapshot,
     failures: Counter,
 }
 
@@ -35,13 +36,9 @@ impl<S: Storage> RollSnapshots<S> {
         is_clustered: bool,
         counters: &Counters,
     ) -> Self {
-        let index = counters.counter(CounterId::SnapshotIndex);
-        index.set(
-            snapshot::list(storage)
-                .unwrap_or_default()
-                .pop()
-                .unwrap_or(0),
-        );
+        let newest = NewestSnapshot::new(counters);
+        let indices = snapshot::list(storage).unwrap_or_default();
+        newest.set(storage, indices.last().copied().unwrap_or(0));
         Self {
             storage: storage.clone(),
             meta: *meta,
@@ -49,7 +46,7 @@ impl<S: Storage> RollSnapshots<S> {
             is_clustered,
             shadow: None,
             backoff: Backoff::default(),
-            index,
+            newest,
             failures: counters.counter(CounterId::SnapshotFailures),
         }
     }
@@ -86,7 +83,7 @@ impl<S: Storage> RollSnapshots<S> {
         }
         let header = shadow.save()?;
         let (index, bytes) = (header.info.tail.index, header.file_length);
-        self.index.set(index);
+        self.newest.set(&self.storage, index);
         tracing::info!(index, bytes, "snapshot taken");
         self.shadow = None;
         self.backoff.on_success();

@@ -1,0 +1,232 @@
+//! The engine's metrics about trading and the state of the venue.
+//!
+//! The sink counts events in plain fields, and the engine copies them to the metrics file ten times a second. Trading
+//! is counted only for batches of a term in which this node leads. So a replay or a catch-up causes no spike, and the
+//! sum over the nodes of a cluster counts each order at most once.
+
+use crate::status::Status;
+use lockstep_core::{REGISTRY, StateMachine};
+use lockstep_record::event::{Control, Event, FeatureChange, RejectReason};
+use lockstep_record::{Sequence, Term};
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::counters::{CAPACITIES, Counter, CounterId, Counters};
+
+const PERIOD_NS: u64 = 100_000_000;
+
+/// Events since the last publication.
+#[derive(Debug)]
+pub(crate) struct Tally {
+    accepted: u64,
+    replaced: u64,
+    canceled: u64,
+    /// Two per trade.
+    executions: u64,
+    /// In the order of [`RejectReason::ALL`].
+    rejected: [u64; RejectReason::ALL.len()],
+    feature_changes: u64,
+}
+
+impl Tally {
+    pub const EMPTY: Self = Self {
+        accepted: 0,
+        replaced: 0,
+        canceled: 0,
+        executions: 0,
+        rejected: [0; RejectReason::ALL.len()],
+        feature_changes: 0,
+    };
+
+    #[inline(always)]
+    pub fn count(&mut self, event: &Event<'_>) {
+        match event {
+            Event::Accepted(_) => self.accepted += 1,
+            Event::Replaced(_) | Event::Modified(_) => self.replaced += 1,
+            Event::Canceled(_) | Event::SelfMatchCanceled(_) => self.canceled += 1,
+            Event::Executed(_) | Event::ExecutedWith(_) => self.executions += 1,
+            Event::Rejected(rejected) => self.count_reject(rejected.reason),
+            _ => {}
+        }
+    }
+
+    #[cold]
+    fn count_reject(&mut self, reason: RejectReason) {
+        if let Ok(at) = RejectReason::ALL.binary_search_by_key(&(reason as u16), |it| *it as u16) {
+            self.rejected[at] += 1;
+        }
+    }
+
+    pub fn count_control(&mut self, control: &Control) {
+        use FeatureChange::{Activated, Guarded, Reverted};
+        if let Control::FeatureChanged {
+            instrument,
+            why: Activated | Reverted | Guarded,
+            refusal: None,
+            ..
+        } = control
+        {
+            self.feature_changes += u64::from(instrument.0 == 0);
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct TradingMetrics {
+    /// The term of the batches in the tally, and whether this node has led in it.
+    term: Term,
+    has_led: bool,
+    due_ns: u64,
+    /// The definition whose sessions and firms were counted last.
+    revision: Option<Sequence>,
+    accepted: Counter,
+    replaced: Counter,
+    canceled: Counter,
+    trades: Counter,
+    rejected: Vec<Counter>,
+    feature_changes: Counter,
+    features: Vec<Counter>,
+    day_open: Counter,
+    open_orders: Counter,
+    /// Open orders, instruments, sessions, firms.
+    used: [Counter; 4],
+    limits: Vec<Counter>,
+}
+
+impl TradingMetrics {
+    pub fn new(machine: &StateMachine, counters: &Counters) -> Self {
+        let rows = machine
+            .bounds()
+            .rows()
+            .into_iter()
+            .chain(machine.risk_bounds().rows());
+        let keys = rows.map(|(key, ..)| key.trim_end_matches("_max"));
+        assert!(keys.eq(CAPACITIES.iter().copied()));
+        let used = |capacity| counters.labelled(CounterId::CapacityUsed, capacity);
+        let mut metrics = Self {
+            term: Term(0),
+            has_led: false,
+            due_ns: 0,
+            revision: None,
+            accepted: counters.counter(CounterId::OrdersAccepted),
+            replaced: counters.counter(CounterId::OrdersReplaced),
+            canceled: counters.counter(CounterId::OrdersCanceled),
+            trades: counters.counter(CounterId::Trades),
+            rejected: counters.family(CounterId::OrdersRejected),
+            feature_changes: counters.counter(CounterId::FeatureChanges),
+            features: counters.family(CounterId::FeatureActive),
+            day_open: counters.counter(CounterId::DayOpen),
+            open_orders: counters.counter(CounterId::OpenOrders),
+            used: ["open_orders", "instruments", "sessions", "firms"].map(used),
+            limits: counters.family(CounterId::CapacityLimit),
+        };
+        metrics.publish_state(machine);
+        metrics
+    }
+
+    /// Call it before a batch of `term` is applied.
+    #[inline]
+    pub fn handle_batch(&mut self, term: Term, tally: &mut Tally, status: &Status) {
+        if term != self.term {
+            self.begin_term(term, tally, status);
+        }
+    }
+
+    #[cold]
+    fn begin_term(&mut self, term: Term, tally: &mut Tally, status: &Status) {
+        self.publish_tally(tally, status);
+        (self.term, self.has_led) = (term, status.leading() == Some(term));
+    }
+
+    #[inline]
+    pub fn is_due(&self, now: Now) -> bool {
+        now.monotonic_ns >= self.due_ns
+    }
+
+    /// Call it between two batches.
+    #[cold]
+    pub fn publish(
+        &mut self,
+        now: Now,
+        machine: &StateMachine,
+        tally: &mut Tally,
+        status: &Status,
+    ) {
+        self.due_ns = now.monotonic_ns + PERIOD_NS;
+        self.publish_tally(tally, status);
+        self.publish_state(machine);
+    }
+
+    fn publish_tally(&mut self, tally: &mut Tally, status: &Status) {
+        let tally = std::mem::replace(tally, Tally::EMPTY);
+        self.feature_changes.add(tally.feature_changes);
+        self.has_led |= status.leading() == Some(self.term);
+        if !self.has_led {
+            return;
+        }
+        self.accepted.add(tally.accepted);
+        self.replaced.add(tally.replaced);
+        self.canceled.add(tally.canceled);
+        self.trades.add(tally.executions / 2);
+        for (counter, count) in self.rejected.iter().zip(tally.rejected) {
+            if count != 0 {
+                counter.add(count);
+            }
+        }
+    }
+
+    fn publish_state(&mut self, machine: &StateMachine) {
+        self.day_open.set(machine.day().open.into());
+        for (gauge, feature) in self.features.iter().zip(&REGISTRY) {
+            gauge.set(machine.feature_state(feature).active.is_some().into());
+        }
+        let rows = machine
+            .bounds()
+            .rows()
+            .into_iter()
+            .chain(machine.risk_bounds().rows());
+        for (gauge, (_, limit, _)) in self.limits.iter().zip(rows) {
+            gauge.set(limit.into());
+        }
+        let [orders, instruments, sessions, firms] = &self.used;
+        self.open_orders.set(machine.open_order_count().into());
+        orders.set(machine.open_order_count().into());
+        // The iterator is over a slice, so the hint is exact, and no instrument is read.
+        instruments.set(machine.instruments().size_hint().0 as u64);
+        // These two scan their tables.
+        let revision = Some(machine.definition_revision());
+        if std::mem::replace(&mut self.revision, revision) != revision {
+            sessions.set(machine.sessions().count() as u64);
+            firms.set(machine.firms().count() as u64);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::AppliedDigest;
+    use lockstep_core::Capacity;
+    use lockstep_record::LogIndex;
+
+    /// A new leader first applies the rest of earlier terms, which may be a long backlog.
+    #[test]
+    fn only_batches_of_a_term_that_this_node_leads_are_counted() {
+        let directory = tempfile::tempdir().unwrap();
+        let counters = Counters::create(&directory.path().join("metrics")).unwrap();
+        let machine = StateMachine::new(Capacity::default());
+        let status = Status::new(AppliedDigest::default(), LogIndex(0));
+        let (mut metrics, mut tally) = (TradingMetrics::new(&machine, &counters), Tally::EMPTY);
+        status.set_leading(Some(Term(2)));
+        for (term, rejects) in [(1, 100), (2, 3), (3, 100)] {
+            metrics.handle_batch(Term(term), &mut tally, &status);
+            (0..rejects).for_each(|_| tally.count_reject(RejectReason::Halted));
+            if term == 2 {
+                status.set_leading(None);
+            }
+        }
+        metrics.publish(Now { monotonic_ns: 0 }, &machine, &mut tally, &status);
+        assert_eq!(
+            counters.labelled(CounterId::OrdersRejected, "halted").get(),
+            3
+        );
+    }
+}

@@ -139,6 +139,19 @@ fn values_have_one_notation() {
 }
 
 #[test]
+fn commands_of_the_alert_runbook_parse() {
+    let runbook = include_str!("../../docs/how-to/alerts.md");
+    let code = runbook.split('`').skip(1).step_by(2);
+    let lines: Vec<_> = code.filter(|code| code.starts_with("lockstep ")).collect();
+    assert!(lines.len() > 20, "only {} commands were found", lines.len());
+    for line in lines {
+        if let Err(error) = Arguments::command().try_get_matches_from(line.split_whitespace()) {
+            panic!("{line}: {error}");
+        }
+    }
+}
+
+#[test]
 fn command_reference_is_current() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
     let generated = reference::markdown(Arguments::command());

@@ -5,6 +5,7 @@
 
 mod imports;
 mod links;
+mod monitoring;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -95,6 +95,11 @@ const LAST: &[Step] = &[
         run: dist::check_package,
     },
     Step {
+        name: "monitoring",
+        about: "metrics, alert rules and dashboard, with promtool and Prometheus",
+        run: monitoring,
+    },
+    Step {
         name: "trials",
         about: "clusters of real processes under faults",
         run: trials,
@@ -272,6 +277,16 @@ fn console(sh: &Shell) -> Result<()> {
     let command = cmd!(
         sh,
         "timeout 10m python3 tools/console/check.py {lockstep} {output}"
+    );
+    Ok(command.run()?)
+}
+
+fn monitoring(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("monitoring");
+    let command = cmd!(
+        sh,
+        "timeout 10m python3 -B tools/interop/monitoring.py {lockstep} {output}"
     );
     Ok(command.run()?)
 }

@@ -1,0 +1,226 @@
+# Prometheus alert rules. They expect the job `lockstep`, a target label `cluster`, and a scrape interval of at most 15 s
+# (prometheus.yml). Each alert has an entry in docs/how-to/alerts.md, and a unit test in alerts_test.yml.
+groups:
+  # Clients are affected now, or will be after one more fault.
+  - name: lockstep-pages
+    rules:
+      - alert: LockstepNotServing
+        # The last clause: if only the leader's monitor is down, a follower still reports the leader.
+        expr: |
+          group by (cluster) (up{job="lockstep"})
+          unless on (cluster) (lockstep_serving == 1 and lockstep_ready == 1)
+          unless on (cluster) (
+            lockstep_has_leader == 1 and ignoring (role) lockstep_role{role="follower"} == 1
+            and on (cluster) up{job="lockstep"} == 0
+            unless on (cluster) lockstep_role{role="leader"} == 1
+          )
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: no node serves clients"
+          runbook: docs/how-to/alerts.md#lockstepnotserving
+
+      - alert: LockstepOrdersStalled
+        # An idle venue applies nothing either, but has nothing waiting.
+        expr: |
+          (
+            sum without (queue) (lockstep_queue_depth_bytes{queue=~"ingress|log_buffer"}) > 0
+            or lockstep_commit_index > lockstep_applied_index
+          )
+          and delta(lockstep_applied_index[35s]) == 0
+          and lockstep_serving == 1
+        for: 20s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the leader {{ $labels.instance }} has requests waiting, and applies none"
+          runbook: docs/how-to/alerts.md#lockstepordersstalled
+
+      - alert: LockstepCancelOnly
+        # A leader first tries to transfer leadership to a node with more space.
+        expr: lockstep_disk_cancel_only == 1 and lockstep_serving == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: new orders are rejected, because the disk of {{ $labels.instance }} is nearly full"
+          runbook: docs/how-to/alerts.md#lockstepcancelonly
+
+      - alert: LockstepQuorumAtRisk
+        # The first comparison exempts clusters of one or two voters that are complete.
+        expr: |
+          min by (cluster) (
+            lockstep_voters_healthy < lockstep_cluster_voters and lockstep_voters_healthy <= lockstep_cluster_quorum
+          )
+        for: 15m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: only {{ $value }} voters are healthy; one more failure stops trading"
+          runbook: docs/how-to/alerts.md#lockstepquorumatrisk
+
+      - alert: LockstepCapacityCritical
+        # Orders fill only these capacities. `trades` is a ring, and the others limit operator commands.
+        expr: |
+          max by (cluster, capacity) (
+            lockstep_capacity_used{capacity=~"open_orders|price_levels|positions"} / lockstep_capacity_limit
+          ) > 0.95
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.capacity }} is {{ $value | humanizePercentage }} full; at the limit, orders are rejected"
+          runbook: docs/how-to/alerts.md#lockstepcapacitycritical
+
+      - alert: LockstepFeedDown
+        # A dead node exports no `feed_enabled`, so its last value counts while it is a target.
+        expr: |
+          group by (cluster) (last_over_time(lockstep_feed_enabled[1d]) == 1 and up{job="lockstep"})
+          unless on (cluster) lockstep_feed_live == 1
+          and on (cluster) lockstep_serving == 1
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the venue trades, but no node publishes live market data"
+          runbook: docs/how-to/alerts.md#lockstepfeeddown
+
+      - alert: LockstepFeedsDiffer
+        expr: sum by (cluster) (increase(lockstep_feed_checksum_mismatches_total[15m])) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: nodes have published different market data"
+          runbook: docs/how-to/alerts.md#lockstepfeedsdiffer
+
+      - alert: LockstepNotScraped
+        expr: |
+          (group by (cluster) (last_over_time(up{job="lockstep"}[1d])) unless on (cluster) up{job="lockstep"})
+          or absent(last_over_time(up{job="lockstep"}[1d]))
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "Prometheus has no target for {{ or $labels.cluster \"the job lockstep\" }}, so no other alert can fire"
+          runbook: docs/how-to/alerts.md#lockstepnotscraped
+
+  # Trading continues. These can wait for working hours.
+  - name: lockstep-tickets
+    rules:
+      - alert: LockstepNodeDown
+        expr: lockstep_up == 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the node at {{ $labels.instance }} is dead or frozen"
+          runbook: docs/how-to/alerts.md#lockstepnodedown
+
+      - alert: LockstepMonitorDown
+        # This also finds a target that responds, but is not a monitor.
+        expr: up{job="lockstep"} unless lockstep_up
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the monitor at {{ $labels.instance }} cannot be scraped"
+          runbook: docs/how-to/alerts.md#lockstepmonitordown
+
+      - alert: LockstepNodeUnhealthy
+        expr: |
+          lockstep_node_unhealthy == 1
+          or label_replace(lockstep_has_leader == 0 and lockstep_ready == 1, "reason", "no_leader", "", "")
+          or label_replace(lockstep_ready == 0 and lockstep_up == 1, "reason", "not_ready", "", "")
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.instance }} is unhealthy: {{ $labels.reason }}"
+          runbook: docs/how-to/alerts.md#lockstepnodeunhealthy
+
+      - alert: LockstepNodeRestarting
+        # An upgrade and its rollback are two restarts.
+        expr: resets(lockstep_uptime_seconds[30m]) > 2
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.instance }} has restarted {{ $value }} times in 30 minutes"
+          runbook: docs/how-to/alerts.md#lockstepnoderestarting
+
+      - alert: LockstepFrequentElections
+        # A rolling restart of five voters changes the leader at most five times.
+        expr: max by (cluster) (increase(lockstep_leader_changes_total[15m])) > 6
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the leader has changed {{ $value | printf \"%.0f\" }} times in 15 minutes"
+          runbook: docs/how-to/alerts.md#lockstepfrequentelections
+
+      - alert: LockstepReplicationLag
+        expr: max by (cluster, peer) (lockstep_replication_lag_seconds) > 10
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: node {{ $labels.peer }} lags by {{ $value | humanizeDuration }}"
+          runbook: docs/how-to/alerts.md#lockstepreplicationlag
+
+      - alert: LockstepStandbyNotReady
+        expr: max by (cluster) (lockstep_standbys_ready and lockstep_serving == 1) == 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: no standby could take over"
+          runbook: docs/how-to/alerts.md#lockstepstandbynotready
+
+      - alert: LockstepBackupLag
+        expr: lockstep_backup_sequence < lockstep_applied_sequence offset 1m and lockstep_ready == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the continuous backup of {{ $labels.instance }} lags by more than a minute"
+          runbook: docs/how-to/alerts.md#lockstepbackuplag
+
+      - alert: LockstepDiskLow
+        expr: lockstep_disk_low == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.instance }} is running out of disk space"
+          runbook: docs/how-to/alerts.md#lockstepdisklow
+
+      - alert: LockstepDamagedFiles
+        expr: lockstep_damaged_files > 0 or increase(lockstep_repaired_files_total[1h]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.instance }} has found damaged or missing files"
+          runbook: docs/how-to/alerts.md#lockstepdamagedfiles
+
+      - alert: LockstepSnapshotsFailing
+        # Retries are at most 5 minutes apart. `for` exceeds the range, so one failure is not enough.
+        expr: increase(lockstep_snapshot_failures_total[10m]) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.instance }} cannot take snapshots"
+          runbook: docs/how-to/alerts.md#lockstepsnapshotsfailing
+
+      - alert: LockstepCapacityHigh
+        expr: |
+          max by (cluster, capacity) (
+            lockstep_capacity_used{capacity=~"open_orders|price_levels|positions"} / lockstep_capacity_limit
+          ) > 0.8
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.capacity }} is {{ $value | humanizePercentage }} full"
+          runbook: docs/how-to/alerts.md#lockstepcapacityhigh
+
+      - alert: LockstepFeedDegraded
+        expr: |
+          (lockstep_feed_live == 0 and lockstep_feed_enabled == 1 and lockstep_has_leader == 1)
+          or increase(lockstep_feed_failures_total[6m]) > 0
+          or increase(lockstep_feed_datagrams_dropped_total[6m]) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the feed of {{ $labels.instance }} is not live, fails or drops datagrams"
+          runbook: docs/how-to/alerts.md#lockstepfeeddegraded
+
+      - alert: LockstepHighLatency
+        # Replace 0.05 s with your venue's objective. Below one request a second, the p99 is only the slowest request.
+        expr: |
+          histogram_quantile(0.99, sum by (cluster, le) (rate(lockstep_order_latency_seconds_bucket{stage="total"}[5m]))) > 0.05
+          and sum by (cluster) (rate(lockstep_order_latency_seconds_count{stage="total"}[5m])) > 1
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: the p99 order latency is {{ $value | humanizeDuration }}"
+          runbook: docs/how-to/alerts.md#lockstephighlatency

@@ -1,0 +1,22 @@
+# An example for three voters and a standby (docs/how-to/monitoring.md). Paths are relative to this file.
+global:
+  scrape_interval: 5s
+  evaluation_interval: 5s
+
+rule_files:
+  - alerts.yml
+
+scrape_configs:
+  # The rules and the dashboard rely on this job name and on the label `cluster`.
+  - job_name: lockstep
+    authorization:
+      credentials_file: lockstep.token
+    static_configs:
+      # One entry for each cluster or single node. List the monitor of every node, including standbys.
+      - labels:
+          cluster: production
+        targets:
+          - 10.0.0.1:9190
+          - 10.0.0.2:9190
+          - 10.0.0.3:9190
+          - 10.0.1.1:9190

@@ -224,9 +224,9 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
         }
         let committed = self.consensus.poll_commit();
         if committed != self.committed {
-            self.committed = committed;
             let times = &self.status.batch_times;
             times.handle_committed(committed.index, now);
+            self.committed = committed;
             self.buffer
                 .publish_commit(committed.index.0, LogPosition(committed.position));
             self.status.set_commit_index(committed.index);

@@ -34,7 +34,7 @@ pub fn tune(host: &Host, text: &str, interface: Option<&str>) -> Result<Tuned, F
     let nic = client_interface(&old).and_then(|it| Nic::read(host, it.as_deref()));
     let nic = nic.map_err(|why| {
         refused(format_args!(
-            "{why}: run this on the node's own host, and name the clients' NIC with --interface NAME"
+            "{why}: name the clients' NIC with --interface NAME, on the node's own host"
         ))
     })?;
     let tuning = Tuning::new(&topology, &nic, &old)

@@ -16,6 +16,7 @@ use clap::Args;
 use lockstep_api::admin::client::ClientError;
 use lockstep_bench::measure::latency::us;
 use lockstep_journal::storage::Volatility;
+use lockstep_runtime::counters::counters_path;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::parse_duration;
@@ -156,19 +157,18 @@ fn print_line(text: &str) {
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }
 
-/// The path of a log buffer, in `/dev/shm` if that exists. The file is removed on drop.
+/// The paths of a log buffer, in `/dev/shm` if that exists, and of the metrics file beside it. Both are removed on drop.
 #[derive(Debug)]
-struct TempLogBuffer(PathBuf);
+struct TempLogBuffer(PathBuf, PathBuf);
 
 impl TempLogBuffer {
+    /// `path` is that of the [`VenueDir`].
     fn new(path: &Path, name: &str) -> Self {
         let memory = Path::new("/dev/shm");
         let file = format!("lockstep-demo-{}-{name}.log", std::process::id());
-        Self(if memory.is_dir() {
-            memory.join(file)
-        } else {
-            path.join(file)
-        })
+        let log_buffer = if memory.is_dir() { memory } else { path }.join(file);
+        let metrics = counters_path(&path.join("data"), Some(&log_buffer));
+        Self(log_buffer, metrics)
     }
 }
 
@@ -176,6 +176,7 @@ impl Drop for TempLogBuffer {
     fn drop(&mut self) {
         // A clean stop has already removed it.
         let _ = std::fs::remove_file(&self.0);
+        let _ = std::fs::remove_file(&self.1);
     }
 }
 
@@ -399,7 +400,7 @@ impl<'a> Demo<'a> {
         print_line(&format!(
             "files in {}\n  venue.toml     configuration (users T1 to T{SESSIONS}, password {})\n  \
              data/journal   the log; `lockstep journal inspect | verify | replay`\n  data/streams   outbound messages of each session\n  \
-             data/counters  `lockstep counters FILE`\n  serve.log      event log",
+             serve.log      event log",
             self.path.display(),
             self.directory.password
         ));

@@ -132,7 +132,7 @@ pub struct OrderArgs {
     /// The venue's thread layout, for the report.
     #[arg(long, value_name = "TEXT", default_value = "not stated")]
     pub server_layout: String,
-    /// The venue's counters file, to report its counters for the measurement.
+    /// The venue's metrics file (/dev/shm/lockstep-*.metrics), to report its counters for the measurement.
     #[arg(long, value_name = "FILE")]
     pub counters: Option<PathBuf>,
     /// Number of rounds in which venue and echo server are interleaved; 0 measures only the venue.

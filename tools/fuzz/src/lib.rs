@@ -65,6 +65,7 @@ targets! {
     snapshot::snapshot_image
     node::config
     node::egress
+    node::metrics_file
     admin::admin_request
     web::web_request
     bypass::bypass_frame

@@ -87,3 +87,51 @@ pub mod egress {
         ]
     }
 }
+
+/// Whatever a metrics file contains, its names, labels and warnings are safe to print and to export.
+pub mod metrics_file {
+    use lockstep_runtime::counters::{Counters, Sample};
+    use std::sync::LazyLock;
+
+    /// A whole file is too long for an input, so inputs are patches of this one.
+    static FILE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let name = format!("lockstep-fuzz-metrics-{}", std::process::id());
+        let path = std::env::temp_dir().join(name);
+        drop(Counters::create(&path).unwrap());
+        let bytes = std::fs::read(&path).unwrap();
+        std::fs::remove_file(path).unwrap();
+        bytes
+    });
+
+    /// Each four bytes of `data` are an offset of 24 bits, and the byte to store there.
+    pub fn run(data: &[u8]) {
+        let mut bytes = FILE.clone();
+        for &[a, b, c, byte] in data.as_chunks::<4>().0 {
+            bytes[u32::from_le_bytes([a, b, c, 0]) as usize % FILE.len()] = byte;
+        }
+        let words = bytes.as_chunks::<8>().0.iter();
+        let words: Vec<u64> = words.map(|word| u64::from_le_bytes(*word)).collect();
+        let Ok(sample) = Sample::parse(&words) else {
+            return;
+        };
+        for value in sample.values() {
+            let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"_.+-,={}\"".contains(&b);
+            assert!(value.name.bytes().all(is_plain) && value.decimals <= 9);
+        }
+        for warning in sample.warnings {
+            assert!(!warning.text.contains(char::is_control));
+        }
+    }
+
+    pub fn seeds() -> Vec<Vec<u8>> {
+        let patch = |at: usize, byte: u8| (u32::from(byte) << 24 | at as u32).to_le_bytes();
+        let (slot, schema) = (8 * 544, FILE.len() - 100);
+        let warning = [patch(slot, 1), patch(slot + 504, 1), patch(slot + 24, 9)];
+        vec![
+            Vec::new(),
+            patch(32, 1).to_vec(),
+            patch(schema, b',').to_vec(),
+            warning.concat(),
+        ]
+    }
+}

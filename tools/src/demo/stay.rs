@@ -23,8 +23,7 @@ const CONSOLE_PORT: u16 = 9190;
 struct Node {
     state: State,
     _monitor: Running,
-    /// The log buffer and the metrics file.
-    _shared_memory: [TempLogBuffer; 2],
+    _log_buffer: TempLogBuffer,
     directory: VenueDir,
     console: String,
 }
@@ -113,7 +112,6 @@ impl Node {
         let log_buffer = TempLogBuffer::new(&directory.path, &format!("live-{id}"));
         directory.plan.log_buffer = Some(log_buffer.0.clone());
         directory.write_config()?;
-        let shared_memory = [log_buffer, TempLogBuffer(directory.counters())];
         let process = VenueProcess::start(binary, &directory)?;
         let mut listen = SocketAddr::from(([127, 0, 0, 1], CONSOLE_PORT + id - 1));
         if TcpListener::bind(listen).is_err() {
@@ -135,7 +133,7 @@ impl Node {
             state: State::Running(process),
             console: format!("http://{}/", monitor.wait_for_line("listening on ")?),
             _monitor: monitor,
-            _shared_memory: shared_memory,
+            _log_buffer: log_buffer,
             directory,
         })
     }

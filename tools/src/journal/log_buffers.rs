@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct BuffersArguments {
-    /// Delete log buffers that their journal no longer needs, and login caches whose journal is gone
+    /// Delete log buffers that their journal no longer needs, and login caches and metrics files whose directory is gone
     #[arg(long)]
     remove_unneeded: bool,
     /// Directory to search
@@ -125,6 +125,9 @@ pub fn run(arguments: &BuffersArguments, out: &mut impl Write) -> Result<(), Fai
         writeln!(out, "    owner: {}", buffer.directory.display())?;
         let message = if remove { "removed" } else { state.meaning() };
         writeln!(out, "    {message}")?;
+    }
+    if arguments.remove_unneeded {
+        lockstep_runtime::counters::remove_orphans(&arguments.dir);
     }
     let logins = logins(arguments, out)?;
     if arguments.json {

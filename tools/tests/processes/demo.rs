@@ -86,6 +86,7 @@ fn interrupted_demo_stops_venue_and_removes_log_buffer() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");
     assert!(errors.contains("interrupted"), "{errors}");
+    assert!(!counters_path(&directory.join("data"), None).exists());
     let log_buffer = format!("/dev/shm/lockstep-demo-{id}-venue.log");
     assert!(
         !std::path::Path::new(&log_buffer).exists(),
@@ -118,6 +119,7 @@ fn venue_exits_when_demo_is_killed() {
         // A zombie counts as exited.
         std::fs::read_to_string(&status).map_or(true, |s| s.contains("State:\tZ"))
     });
+    std::fs::remove_file(&counters).expect("the metrics file outlives the node");
     for name in std::fs::read_dir("/dev/shm")
         .into_iter()
         .flatten()

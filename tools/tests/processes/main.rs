@@ -36,6 +36,7 @@ mod login_storm;
 mod logins;
 mod market_maker;
 mod memory;
+mod metrics;
 mod monitor;
 mod multicast;
 mod operator;

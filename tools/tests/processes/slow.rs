@@ -37,6 +37,7 @@ fn slow_consumer_affects_only_itself_and_loses_nothing() {
         witness.is_served();
         bursts += 1;
     }
+    assert!(fixture.counter(CounterId::SendBufferFull) > 0);
     // The client sends more requests while it still has unread messages.
     for _ in 0..20 {
         last += 1;

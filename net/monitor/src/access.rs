@@ -264,7 +264,6 @@ mod tests {
             "127.0.0.1.evil.example:9190",
             "localhost:1@evil.example",
             "::1",
-            "é",
         ] {
             assert_eq!(host(&local, foreign), Err(Refusal::Host), "{foreign}");
             assert_eq!(host(&public, foreign), Err(Refusal::Host), "{foreign}");

@@ -14,7 +14,8 @@ from urllib.parse import urlsplit
 
 WAIT_SECONDS_MAX = 60
 FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-         "--disable-component-update", "--disable-sync", "--disable-dev-shm-usage", "--no-proxy-server", "--lang=en-US"]
+         "--disable-component-update", "--disable-sync", "--disable-dev-shm-usage", "--no-proxy-server", "--lang=en-US",
+         "--disable-lcd-text"]
 
 
 def wait_for(what, condition, seconds=WAIT_SECONDS_MAX):
@@ -79,8 +80,11 @@ class Browser:
         handle = self._call("/window/new", {"type": "window"})["handle"]
         self.switch_to(handle)
         self.resize(1440, 900)
-        self._call("/url", {"url": url})
+        self.go_to(url)
         return handle
+
+    def go_to(self, url):
+        self._call("/url", {"url": url})
 
     def switch_to(self, handle):
         self._call("/window", {"handle": handle})

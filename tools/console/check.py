@@ -22,8 +22,8 @@ from browser import Browser, wait_for
 
 START_SECONDS_MAX = 240
 PANELS = {"market", "latency", "cluster", "sessions", "features", "warnings"}
-# As much markup as fits into a SoupBinTCP user name.
-HOSTILE_USER = "<img/>"
+# As much markup as fits into a SoupBinTCP user name, which the node converts to upper case.
+HOSTILE_USER = "<IMG/>"
 MARKUP = "<img src=x onerror=alert(1)>"
 # Adds markup to every free text in the monitor's responses, until `honest` is restored.
 INJECT = """
@@ -126,7 +126,8 @@ def check_controls(browser):
 
 
 def check_failover(browser, leader, follower):
-    """Kills the leader, whose console is the current window. Returns the new leader's number."""
+    """Kills the leader, whose console is the current window. Watches a follower in a new window, and returns the new
+    leader's number."""
     os.kill(leader.pid, signal.SIGKILL)
     browser.wait_for_text("#verdict", "Node is dead")
     # The market comes from the other nodes.
@@ -152,16 +153,17 @@ def check_hostile_text(browser, node):
     assert browser.run("JSON.parse = honest; return document.images.length") == 1, "text became an element"
 
 
-def check_frozen_monitor(browser, demo, node):
-    (monitor,) = [int(path.name) for path in children(demo.pid)
-                  if {"monitor", str(node.config)} <= set((path / "cmdline").read_text().split("\0"))]
-    os.kill(monitor, signal.SIGSTOP)
+def check_frozen(browser, demo, node, command, verdict, panels):
+    """Freezes the process that runs `command` for the node in the current window, and thaws it."""
+    (pid,) = [int(path.name) for path in children(demo.pid)
+              if {command, str(node.config)} <= set((path / "cmdline").read_text().split("\0"))]
+    os.kill(pid, signal.SIGSTOP)
     try:
-        browser.wait_for_text("#verdict", "Monitor unreachable")
-        wait_for_stale(browser, PANELS)
-        browser.screenshot("monitor-unreachable")
+        browser.wait_for_text("#verdict", verdict)
+        wait_for_stale(browser, panels)
+        browser.screenshot(f"frozen-{command}")
     finally:
-        os.kill(monitor, signal.SIGCONT)
+        os.kill(pid, signal.SIGCONT)
     wait_for_stale(browser, set())
     see_new_trade(browser)
 
@@ -184,9 +186,10 @@ def check(binary, browser, demo, nodes, linger_seconds):
     check_controls(browser)
     print("a trade appears, and the page fits both screens", flush=True)
 
-    elected = nodes[check_failover(browser, leader, next(node for node in nodes if node is not leader)) - 1]
+    number = check_failover(browser, leader, next(node for node in nodes if node is not leader))
+    elected = nodes[number - 1]
     print(f"node {leader.number} is marked as dead, and node {elected.number} has replaced it", flush=True)
-    window = browser.open(elected.url)
+    browser.go_to(elected.url)
     browser.wait_for_text("#p99 b", r"\d [µm]?s")
     time.sleep(linger_seconds)
     subprocess.run([binary, "feature", "--config", elected.config, "activate", "quantity_max=5000"], check=True)
@@ -202,9 +205,9 @@ def check(binary, browser, demo, nodes, linger_seconds):
     browser.wait_for_text("#role", rf"Follower\s+node {elected.number} leads")
     wait_for_stale(browser, set())
     browser.screenshot("restarted-node")
-    browser.switch_to(window)
-    check_frozen_monitor(browser, demo, elected)
-    print("the page recovers from a dead node and from a frozen monitor", flush=True)
+    check_frozen(browser, demo, leader, "serve", "Node is frozen", PANELS - {"market"})
+    check_frozen(browser, demo, leader, "monitor", "Monitor unreachable", PANELS)
+    print("the page recovers from a dead node, a frozen node and a frozen monitor", flush=True)
     check_logs(browser, nodes)
     print("no errors, policy violations or requests to other hosts", flush=True)
 

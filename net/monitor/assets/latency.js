@@ -37,7 +37,7 @@ export function latest(history, name) {
 }
 
 const plot = chart($(".chart", panel), () => ({
-  padding: [0.5 * rem(), rem(), 0, 0],
+  padding: [0.5 * rem(), 2.1 * rem(), 0, 0],
   scales: { y: { distr: 3, range: decades } },
   axes: [axis({ size: 4.6 * rem(), splits: powersOfTen, filter: (_, ticks) => ticks, values: (_, ticks) => ticks.map(format.latency) })],
   series: LINES.map(([, , name, width]) => ({ stroke: colour(name), width, points: { show: false, size: 4, filter: isolated } })),

@@ -16,6 +16,7 @@ const SILENCE_MS_MAX = 3500;
 
 let state = null;
 let history = null;
+let hasDrawn = false;
 // The wall clock, unlike `performance.now()`, also advances while a laptop sleeps.
 let receivedMs = Date.now();
 
@@ -40,20 +41,25 @@ function draw() {
 }
 
 async function poll() {
-  try {
-    [state, history] = await Promise.all([get("api/state"), get("api/history")]);
-    receivedMs = Date.now();
-  } catch {
-    // The silence marks the page as stale.
-  }
+  // After a failure, the silence marks the page as stale.
+  const responses = await Promise.all([get("api/state"), get("api/history")]).catch(() => null);
   setTimeout(poll, POLL_MS);
-  draw();
+  if (!responses) return;
+  [state, history] = responses;
+  receivedMs = Date.now();
+  try {
+    draw();
+    hasDrawn = true;
+  } catch (error) {
+    // The monitor was probably upgraded, and its JSON needs its own page.
+    if (hasDrawn) location.reload();
+    throw error;
+  }
 }
 
 poll();
 setInterval(() => {
   const current = view();
-  // A request that hangs must not delay the marks.
   if (current.unreachable) draw();
   drawMarket(current);
 }, MARKET_MS);

@@ -27,7 +27,7 @@ let subscribeDueMs = 0;
 let shown = null;
 
 const plot = chart($(".chart", panel), () => ({
-  padding: [0.5 * rem(), 0, 0, rem()],
+  padding: [0.5 * rem(), 0, 0, 2.1 * rem()],
   scales: { y: { range: priceRange }, volume: { range: (_, __, high) => [0, 6 * (high || 1)] } },
   axes: [axis({ side: 1, size: priceAxisWidth, incrs: priceSteps, values: (_, ticks) => ticks.map(priceLabel) })],
   series: [

@@ -36,11 +36,13 @@ function verdict(node, unreachable, stale) {
     return ["unknown", "?", "Monitor unreachable", [`${format.capitalised(unreachable)}. The node may still be trading. Retrying.`]];
   }
   if (!node) return ["unknown", "?", "Connecting", []];
-  const lines = node.findings.map(({ side, text }) => `${format.capitalised(side)}: ${text}`);
+  const isVenue = node.findings.some(({ side }) => side === "venue");
+  const lines = node.findings.map(({ side, text }) => (isVenue && side === "client" ? `Client: ${text}` : text));
+  const count = lines.length > 1 ? ` (${lines.length} findings)` : "";
   if (!node.ready) return ["bad", "✕", `Node ${node.up ? "not ready: " : "is "}${format.words(node.state)}`, lines];
   if (stale) return ["unknown", "?", "No current metrics", [stale]];
-  if (node.findings.some(({ side }) => side === "venue")) return ["bad", "✕", "Venue problem", lines];
-  if (lines.length) return ["warn", "!", "Client problem, venue healthy", lines];
+  if (isVenue) return ["bad", "✕", `Venue problem${count}`, lines];
+  if (lines.length) return ["warn", "!", `Client problem${count}`, lines];
   return ["good", "✓", "Healthy", ["No problem with this node or its clients"]];
 }
 
@@ -49,6 +51,7 @@ function drawVerdict([className, symbol, headline, lines]) {
   setText($("#verdict .symbol"), symbol);
   setText($("#verdict h2"), headline);
   setCells($("#verdict ul"), "li", lines);
+  $("#verdict").title = lines.join("\n");
 }
 
 function drawTop(state, node, { data: status, stale }) {

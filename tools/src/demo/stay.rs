@@ -59,7 +59,10 @@ pub fn run(binary: &Path, path: &Path, is_cluster: bool) -> Result<(), DemoError
         }
     }
     for node in nodes {
-        if let State::Running(process) = node.state {
+        // The id of a process that has been reaped must not get a signal.
+        if let State::Running(mut process) = node.state
+            && process.is_running()?
+        {
             process.stop()?;
         }
     }

@@ -82,7 +82,7 @@ def check_tarball(machine, tarball):
         verify_units(machine)
         pid = serve(machine)
         assert machine.run(f"readlink /proc/{pid}/exe").startswith("/usr/local/")
-        assert "90" in machine.admin("show book AAPL")
+        assert "90" in machine.admin("show book AAPL").split()
         stop(machine, pid)
 
 

@@ -19,9 +19,16 @@ lock = true
 core = 0
 nice = -1
 idle = "park"
-agents = ["order_entry", "sequencer", "consensus", "engine", "journal", "stream", "snapshot", "publisher", "feed_server"]
+agents = ["order_entry", "sequencer", "consensus", "engine", "journal", "stream"]
 END
 systemctl restart lockstep
+"""
+# For a host on which even root cannot raise resource limits.
+CAPABILITIES_FOR_LIMITS = """
+mkdir /etc/systemd/system/lockstep.service.d
+printf '[Service]\\nCapabilityBoundingSet=%s\\nAmbientCapabilities=%s\\n' CAP_IPC_LOCK{,} CAP_SYS_NICE{,} \\
+    >/etc/systemd/system/lockstep.service.d/limits.conf
+systemctl daemon-reload
 """
 
 
@@ -77,6 +84,10 @@ def check_start(machine):
 
 def check_sandbox(machine):
     with check("io_uring, mlock, pinning and nice work in the sandbox"):
+        assert (unit(machine, "LimitMEMLOCK"), unit(machine, "LimitNICE")) == ("infinity", "40")
+        if not machine.succeeds("ulimit -l unlimited; ulimit -e 40"):
+            print("this host lacks CAP_SYS_RESOURCE, so capabilities stand in for LimitMEMLOCK and LimitNICE")
+            machine.run(CAPABILITIES_FOR_LIMITS)
         machine.run(DEMANDING)
         process = f"/proc/{unit(machine, 'MainPID')}"
         assert "io_uring" in machine.run(f"ls -l {process}/fd")
@@ -145,7 +156,7 @@ def check_cluster(scratch, deb):
             shutil.copytree(first.work / f"node-{number}", machine.work, dirs_exist_ok=True)
             machine.run(start)
         wait_until("a leader is elected", lambda: any(machine.get(f"{MONITOR}/leader") for machine in voters))
-        first.rest_order(100)
+        first.rest_order("61.17")
         wait_until("the cluster is healthy", lambda: first.succeeds(status))
         assert "denied" in first.run("cat /etc/lockstep/cluster.key", user="lockstep-monitor", code=1)
     with check("a fourth node joins"):
@@ -154,7 +165,7 @@ def check_cluster(scratch, deb):
         first.run("sudo -u lockstep lockstep cluster add >add.log 2>&1 &")
         printed = wait_until("the command is printed", lambda: re.search(r"lockstep join (\d.*)", first.run("cat add.log")))
         new.run(join.replace("ARGUMENTS", printed[1]))
-        wait_until("it has the order", lambda: "100" in new.attempt("lockstep admin show book AAPL", user="lockstep").stdout)
+        wait_until("it has the order", lambda: "61.17" in new.attempt("lockstep admin show book AAPL", user="lockstep").stdout)
         wait_until("its monitor works", lambda: new.get(f"{MONITOR}/ready"))
     with check("a lost quorum does not trip the watchdog"):
         pid = unit(first, "MainPID")
@@ -164,7 +175,7 @@ def check_cluster(scratch, deb):
         assert not first.get(f"{MONITOR}/leader") and unit(first, "MainPID") == pid
         for machine in others:
             machine.run("systemctl start lockstep")
-        assert "executed" in first.order("BETA01", "sell 10 AAPL 100").lower()
+        assert "executed" in first.order("BETA01", "sell 10 AAPL 61.17").lower()
 
 
 def main(packages, scratch):

@@ -128,7 +128,6 @@ class Machine:
                   "--resolv-conf=off", "--timezone=off", f"--directory={self.root}", f"--machine={self.name}",
                   f"--network-namespace-path=/run/netns/{self.name}", f"--bind={self.data}:/var/lib/lockstep",
                   "--capability=CAP_IPC_LOCK,CAP_BPF,CAP_NET_ADMIN", "--system-call-filter=bpf",
-                  "--rlimit=MEMLOCK=infinity", "--rlimit=NICE=40",
                   *(["--boot"] if systemd else ["--as-pid2", "sleep", "infinity"])]
         cgroup = Path(tempfile.mkdtemp(dir=self.cgroup / self.name))
         cgroup.chmod(0o755)

@@ -86,8 +86,8 @@ pub(crate) struct TradingMetrics {
     features: Vec<Counter>,
     day_open: Counter,
     open_orders: Counter,
-    /// Open orders, instruments, sessions, firms.
-    used: [Counter; 4],
+    /// Open orders, instruments, sessions, firms, price levels, positions.
+    used: [Counter; 6],
     limits: Vec<Counter>,
 }
 
@@ -115,7 +115,15 @@ impl TradingMetrics {
             features: counters.family(CounterId::FeatureActive),
             day_open: counters.counter(CounterId::DayOpen),
             open_orders: counters.counter(CounterId::OpenOrders),
-            used: ["open_orders", "instruments", "sessions", "firms"].map(used),
+            used: [
+                "open_orders",
+                "instruments",
+                "sessions",
+                "firms",
+                "price_levels",
+                "positions",
+            ]
+            .map(used),
             limits: counters.family(CounterId::CapacityLimit),
         };
         metrics.publish_state(machine);
@@ -186,9 +194,11 @@ impl TradingMetrics {
         for (gauge, (_, limit, _)) in self.limits.iter().zip(rows) {
             gauge.set(limit.into());
         }
-        let [orders, instruments, sessions, firms] = &self.used;
+        let [orders, instruments, sessions, firms, levels, positions] = &self.used;
         self.open_orders.set(machine.open_order_count().into());
         orders.set(machine.open_order_count().into());
+        levels.set(machine.price_level_count().into());
+        positions.set(machine.position_count().into());
         // The iterator is over a slice, so the hint is exact, and no instrument is read.
         instruments.set(machine.instruments().size_hint().0 as u64);
         // These two scan their tables.

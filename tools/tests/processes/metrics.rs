@@ -64,13 +64,15 @@ fn nothing_in_the_data_directory_is_mapped_for_writing() {
 fn the_file_survives_a_second_start_and_a_crash_and_replay_counts_nothing() {
     let (fixture, venue) = Fixture::serving(plan());
     let directory = &fixture.directory;
-    Witness::new(venue.address, directory).is_served();
+    let mut witness = Witness::new(venue.address, directory);
+    witness.is_served();
     await_values(
         directory,
         &[
             (Id::OrdersAccepted, "", Some(1)),
             (Id::Role, "leader", Some(1)),
             (Id::Serving, "", Some(1)),
+            (Id::CapacityUsed, "price_levels", Some(1)),
         ],
     );
     let first = view(directory);
@@ -162,6 +164,7 @@ fn metrics_of_a_cluster_follow_trading_a_lost_follower_and_a_transfer() {
             (Id::LeaderId, "", Some(leader_id)),
             (Id::Quorum, "", Some(2)),
             (Id::DayOpen, "", Some(1)),
+            (Id::CapacityUsed, "positions", Some(1)),
             (
                 Id::CapacityUsed,
                 "sessions",

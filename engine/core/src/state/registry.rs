@@ -78,7 +78,7 @@ pub const REGISTRY: [Feature; 11 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
-        text: "most shares of a new order or replacement",
+        text: "maximum quantity of a new order or replacement",
         value_type: FeatureType::Number,
         lowest: 1,
         highest: OUCH_QUANTITY_MAX as u64,
@@ -100,7 +100,7 @@ pub const REGISTRY: [Feature; 11 + cfg!(feature = "future") as usize] = [
     Feature {
         number: DISPLAYS_MAX,
         name: "displays_max",
-        text: "how often a new reserve order may show more shares",
+        text: "how often a new iceberg order may refresh its displayed quantity",
         value_type: FeatureType::Number,
         lowest: 1,
         highest: 1_000,

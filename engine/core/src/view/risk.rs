@@ -81,6 +81,11 @@ impl StateMachine {
         self.risk.bounds
     }
 
+    /// Number of positions that hold a slot, which `positions_max` limits.
+    pub fn position_count(&self) -> u32 {
+        self.risk.positions.live()
+    }
+
     pub fn session_limits(&self, id: SessionId) -> Option<Limits> {
         self.sessions.find(id).map(|_| self.risk.session(id).limits)
     }

@@ -110,6 +110,11 @@ impl StateMachine {
         self.pool.live()
     }
 
+    /// Number of occupied price levels in all books, which `price_levels_max` limits.
+    pub fn price_level_count(&self) -> u32 {
+        self.pool.levels.occupied()
+    }
+
     /// Bytes of memory per order of capacity, including its index entry and its share of the order
     /// counts, but not price levels.
     pub const fn bytes_per_order() -> usize {

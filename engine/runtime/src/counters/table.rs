@@ -241,7 +241,7 @@ metrics! {
     // The state of the venue, on every node
     DayOpen = 215, "day_open", GAUGE, "1 if a trading day is open";
     OpenOrders = 54, "open_orders", GAUGE, "Open orders";
-    CapacityUsed = 216, "capacity_used", OPTIONAL.among("capacity", CAPACITIES), "Entries in use, for open orders, instruments, sessions and firms";
+    CapacityUsed = 216, "capacity_used", OPTIONAL.among("capacity", CAPACITIES), "Entries in use, for every capacity except trades (a ring) and protections";
     CapacityLimit = 217, "capacity_limit", OPTIONAL.among("capacity", CAPACITIES), "Limit of each capacity, as in lockstep admin show capacity";
     FeatureActive = 218, "feature_active", GAUGE.by("feature", features), "1 if the feature is active";
     FeatureChanges = 219, "feature_changes_total", COUNTER, "Venue-wide activations, value changes and reverts of features that this process has applied since recovery";

@@ -57,7 +57,7 @@ groups:
           runbook: docs/how-to/alerts.md#lockstepquorumatrisk
 
       - alert: LockstepCapacityCritical
-        # Orders fill only these capacities. `trades` is a ring, and the others limit operator commands.
+        # Orders fill only these capacities. The others limit operator commands.
         expr: |
           max by (cluster, capacity) (
             lockstep_capacity_used{capacity=~"open_orders|price_levels|positions"} / lockstep_capacity_limit

@@ -125,8 +125,8 @@ tests:
       - { series: 'lockstep_capacity_limit{cluster="bad",instance="bad-1",job="lockstep",capacity="price_levels"}', values: 100x40 }
       - { series: 'lockstep_capacity_used{cluster="high",instance="high-1",job="lockstep",capacity="open_orders"}', values: 94x40 }
       - { series: 'lockstep_capacity_limit{cluster="high",instance="high-1",job="lockstep",capacity="open_orders"}', values: 100x40 }
-      - { series: 'lockstep_capacity_used{cluster="ring",instance="ring-1",job="lockstep",capacity="trades"}', values: 100x40 }
-      - { series: 'lockstep_capacity_limit{cluster="ring",instance="ring-1",job="lockstep",capacity="trades"}', values: 100x40 }
+      - { series: 'lockstep_capacity_used{cluster="exactly-sized",instance="exactly-sized-1",job="lockstep",capacity="firms"}', values: 100x40 }
+      - { series: 'lockstep_capacity_limit{cluster="exactly-sized",instance="exactly-sized-1",job="lockstep",capacity="firms"}', values: 100x40 }
       - { series: 'lockstep_capacity_used{cluster="unused",instance="unused-1",job="lockstep",capacity="positions"}', values: 0x40 }
       - { series: 'lockstep_capacity_limit{cluster="unused",instance="unused-1",job="lockstep",capacity="positions"}', values: 0x40 }
     promql_expr_test:

@@ -3,6 +3,7 @@
 //! It has its own thread, which never touches the data directory, so it also reports during recovery and while a disk is stalled. It
 //! feeds the watchdog only while every thread of the order path makes progress.
 
+mod notify;
 mod pulse;
 mod watch;
 
@@ -15,6 +16,7 @@ use lockstep_runtime::counters::{Counter, Counters};
 use lockstep_runtime::health::{HEARTBEAT_PERIOD, NodeState, heartbeat_clock_ns};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::worker::{Wake, Worker, start_worker};
+use notify::Notifier;
 use sd_notify::NotifyState;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -34,6 +36,11 @@ impl HealthReporter {
         let watchdog = sd_notify::watchdog_enabled();
         let period = watchdog.map_or(HEARTBEAT_PERIOD, |timeout| timeout / FEEDS_PER_TIMEOUT);
         let period = period.clamp(PERIOD_MIN, HEARTBEAT_PERIOD);
+        let notifier = std::env::var_os("NOTIFY_SOCKET").and_then(|address| {
+            Notifier::new(&address)
+                .inspect_err(|error| tracing::warn!(%error, "cannot use NOTIFY_SOCKET"))
+                .ok()
+        });
         let reporter = Arc::new(Mutex::new(Reporter {
             watch: Watch::new(period),
             state: counters.state(),
@@ -41,9 +48,10 @@ impl HealthReporter {
             has_watchdog: watchdog.is_some(),
             threads: Vec::new(),
             cluster: None,
-            reported: None,
+            stall: None,
+            notifier,
+            sent: None,
             has_sent_ready: false,
-            has_failed: false,
         }));
         let worker = HealthWorker {
             reporter: Arc::downgrade(&reporter),
@@ -124,9 +132,12 @@ struct Reporter {
     has_watchdog: bool,
     threads: Vec<Watched>,
     cluster: Option<Arc<Status>>,
-    reported: Option<Summary>,
+    /// The stall of the previous report.
+    stall: Option<Stall>,
+    notifier: Option<Notifier>,
+    /// What the service manager has received. A notification that fails is repeated with the next report.
+    sent: Option<Summary>,
     has_sent_ready: bool,
-    has_failed: bool,
 }
 
 impl Reporter {
@@ -152,26 +163,32 @@ impl Reporter {
             stall,
             leadership,
         };
-        let before = self.reported.replace(summary);
-        if before != Some(summary) {
-            let line = self.status_line(summary);
-            match (before.and_then(|before| before.stall), stall) {
-                (None, Some(_)) => tracing::warn!("this node is not ready, because it is {line}"),
-                (Some(_), None) if state != NodeState::Stopping => {
-                    tracing::info!("resolved: the order path makes progress again");
-                }
-                _ => {}
+        match (std::mem::replace(&mut self.stall, stall), stall) {
+            (None, Some(_)) => {
+                let line = self.status_line(summary);
+                tracing::warn!("this node is not ready, because it is {line}");
             }
-            self.notify(NotifyState::Status(&line));
-            if state == NodeState::Stopping && before.is_none_or(|before| before.state != state) {
-                self.notify(NotifyState::Stopping);
+            (Some(_), None) if state != NodeState::Stopping => {
+                tracing::info!("resolved: the order path makes progress again");
             }
+            _ => {}
+        }
+        let line = (self.sent != Some(summary)).then(|| self.status_line(summary));
+        let Some(notifier) = &mut self.notifier else {
+            self.sent = Some(summary);
+            return;
+        };
+        if let Some(line) = line
+            && notifier.send(NotifyState::Status(&line))
+            && (state != NodeState::Stopping || notifier.send(NotifyState::Stopping))
+        {
+            self.sent = Some(summary);
         }
         if verdict.is_started && !self.has_sent_ready {
-            self.has_sent_ready = self.notify(NotifyState::Ready);
+            self.has_sent_ready = notifier.send(NotifyState::Ready);
         }
         if verdict.feeds_watchdog && self.has_watchdog {
-            self.notify(NotifyState::Watchdog);
+            notifier.send(NotifyState::Watchdog);
         }
     }
 
@@ -190,15 +207,5 @@ impl Reporter {
             (NodeState::Running, Some((false, node))) => format!("running; node {node} is leader"),
             (state, _) => state.name().replace('_', " "),
         }
-    }
-
-    /// Returns whether it succeeded. It does nothing without `NOTIFY_SOCKET`.
-    fn notify(&mut self, state: NotifyState<'_>) -> bool {
-        let result = sd_notify::notify(&[state]);
-        let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
-        if let Some(error) = result.err().filter(|_| !had_failed) {
-            tracing::warn!(%error, "cannot notify the service manager at NOTIFY_SOCKET");
-        }
-        !self.has_failed
     }
 }

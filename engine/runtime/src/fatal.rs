@@ -103,13 +103,10 @@ impl ExitCode {
             | Self::OtherJournal
             | Self::Removed
             | Self::PoisonRecord => true,
-            // The cause may pass: a lock or port is released, space is freed, an address appears, the clock is synchronised.
-            Self::JournalLocked
-            | Self::DiskFull
-            | Self::Io
-            | Self::Setup
-            | Self::Bind
-            | Self::Clock => false,
+            // A start cannot distinguish a forward step from downtime, and would write the wrong time into the log for good.
+            Self::Clock => true,
+            // The cause may pass: a lock or port is released, space is freed, an address appears.
+            Self::JournalLocked | Self::DiskFull | Self::Io | Self::Setup | Self::Bind => false,
             // A node does not fail with these.
             Self::Success
             | Self::CheckFailed

@@ -53,5 +53,7 @@ mod tests {
         let line = format!("\nRestartPreventExitStatus={}\n", codes.join(" "));
         let unit = include_str!("../../dist/systemd/lockstep.service");
         assert!(unit.contains(&line), "lockstep.service needs {line}");
+        // Regression: a node stopped at a forward clock step, and the restart accepted that clock.
+        assert!(ExitCode::Clock.needs_operator());
     }
 }

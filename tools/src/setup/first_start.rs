@@ -23,7 +23,7 @@ fn content(node: u64) -> String {
 /// Creates the data directory, with the permission for `node`.
 pub fn permit(data: &Path, node: u64) -> Result<(), Fatal> {
     fs::create_dir_all(data).map_err(io_fatal("create", data))?;
-    write_private(&data.join(NAME), content(node).as_bytes())
+    write_private(&data.join(NAME), content(node).as_bytes()).map(drop)
 }
 
 /// Creates the journal if this node has the permission, and uses the permission up.

@@ -17,15 +17,18 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Writes a file that only its owner may read, and syncs it and its directory.
-fn write_private(path: &Path, content: &[u8]) -> Result<(), Fatal> {
+/// Writes a file that only its owner may read, and syncs it and its directory. It replaces whatever has that name, and never
+/// follows a link: root may run this in a directory of the node's user.
+fn write_private(path: &Path, content: &[u8]) -> Result<File, Fatal> {
     let write = || {
+        // If this fails, so does the creation.
+        let _ = std::fs::remove_file(path);
         let mut options = OpenOptions::new();
-        let options = options.write(true).create(true).truncate(true).mode(0o600);
+        let options = options.write(true).create_new(true).mode(0o600);
         let mut file = options.open(path)?;
         file.write_all(content)?;
         file.sync_all()?;
-        sync_parent(path)
+        sync_parent(path).map(|()| file)
     };
     write().map_err(io_fatal("write", path))
 }

@@ -10,7 +10,7 @@ use lockstep_api::config::Config;
 use lockstep_runtime::fatal::Fatal;
 use std::fs;
 use std::ops::Range;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 use toml_edit::{Document, Table};
 
@@ -63,10 +63,11 @@ pub fn tune_file(host: &Host, path: &Path, interface: Option<&str>) -> Result<St
     // A symbolic link stays one.
     let target = fs::canonicalize(path).map_err(io_fatal("read", path))?;
     let preparing = target.with_extension("preparing");
-    write_private(&preparing, text.as_bytes())?;
+    let file = write_private(&preparing, text.as_bytes())?;
     let copied = fs::metadata(&target).and_then(|old| {
-        chown(&preparing, Some(old.uid()), Some(old.gid()))?;
-        fs::set_permissions(&preparing, old.permissions())
+        fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        file.set_permissions(old.permissions())?;
+        file.sync_all()
     });
     if let Err(error) = copied {
         let _ = fs::remove_file(&preparing);
@@ -174,11 +175,16 @@ mod tests {
         let why = tune_file(&fixtures::flat(1).host, &link, None).unwrap_err();
         assert!(why.message.contains("omit --tuned"), "{why}");
         assert_eq!(fs::read_to_string(&file).unwrap(), old);
+        // Regression: root followed this link, overwrote its target, and gave it to the owner of the configuration.
+        let victim = directory.path().join("victim");
+        fs::write(&victim, "intact").unwrap();
+        symlink(&victim, file.with_extension("preparing")).unwrap();
         let cloud = fixtures::cloud();
         let run = || tune_file(&cloud.host, &link, Some("eth0")).unwrap();
         assert!(run().starts_with("replaced"));
         assert!(run().contains("already has this layout"));
         assert!(link.is_symlink());
+        assert_eq!(fs::read_to_string(&victim).unwrap(), "intact");
         assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o640);
         let config = Config::load(&file).unwrap();
         assert_eq!(config.network.interface.as_deref(), Some("eth0"));

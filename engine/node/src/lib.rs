@@ -352,6 +352,8 @@ impl Node {
 }
 
 /// Creates the metrics file, unless a running node holds it, and directs the event log's warnings to it.
+///
+/// The file is not a condition of service: its name is predictable, so any local user could take it.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn create_counters(config: &Config) -> Result<Counters, Fatal> {
     let (path, data) = (counters_file(config), &config.data.directory);
@@ -361,8 +363,13 @@ fn create_counters(config: &Config) -> Result<Counters, Fatal> {
         match Counters::create_for_node(&path, data) {
             Ok(counters) => break counters,
             Err(error) if error.kind() != std::io::ErrorKind::WouldBlock => {
-                let error = StorageError::from_io("create", &path, &error);
-                return Err(journal::storage_fatal(&error));
+                tracing::error!(
+                    path = %path.display(),
+                    %error,
+                    "cannot create the metrics file, so the monitor will report this node as down. Remove whatever \
+                     has its name, also with the suffix .new, or free space there; then restart the node"
+                );
+                break Counters::private().map_err(setup_fatal("memory for metrics"))?;
             }
             Err(_) if attempts.next().is_some() => std::thread::sleep(LOCK_RETRY_INTERVAL),
             Err(_) => {

@@ -114,6 +114,22 @@ fn the_file_survives_a_second_start_and_a_crash_and_replay_counts_nothing() {
     assert_eq!(fixture.counter(Id::OrdersAccepted), 0);
 }
 
+/// Regression: any local user could stop a node from starting, by taking the name of its metrics file.
+#[test]
+fn a_node_serves_without_its_metrics_file() {
+    let fixture = Fixture::formatted(plan());
+    let directory = &fixture.directory;
+    // Not even root can rename a file over a directory.
+    std::fs::create_dir(directory.counters()).expect("the name is free");
+    let venue = fixture.start();
+    Witness::new(venue.address, directory).is_served();
+    let printed = command(directory, &["admin", "show", "counters"]);
+    assert!(printed.contains("orders_accepted_total"), "{printed}");
+    let log = stop_cleanly(venue).log;
+    assert!(log.contains("cannot create the metrics file"), "{log}");
+    std::fs::remove_dir(directory.counters()).expect("it is untouched");
+}
+
 #[test]
 fn metrics_of_a_cluster_follow_trading_a_lost_follower_and_a_transfer() {
     let temporary = tempfile::tempdir().expect("temporary directory");

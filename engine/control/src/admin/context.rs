@@ -16,6 +16,7 @@ use lockstep_order_entry::passwords::Passwords;
 use lockstep_pipeline::audit::AuditEntry;
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::status::Status;
+use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::Bucket;
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_storage::snapshot::SnapshotRequest;
@@ -38,6 +39,7 @@ pub struct CommandContext {
     pub followed: Followed,
     pub space: SpaceMonitor,
     pub status: Arc<Status>,
+    pub counters: Counters,
     /// `None` if the snapshot agent is not running.
     pub snapshots: Option<Arc<SnapshotRequest>>,
     pub bypass: BypassControl,

@@ -78,7 +78,7 @@ impl CommandContext {
                 self.day_view(&day).into()
             }
             Command::ShowCapacity => self.show_capacity().await?.into(),
-            Command::ShowCounters => self.counters()?.into(),
+            Command::ShowCounters => self.counters().into(),
             Command::ShowBook(show) => views::book(queries, show).await?.into(),
             Command::ShowOrders(show) => views::orders(queries, show).await?.into(),
             Command::ShowFirm(show) => views::firm(queries, show).await?.into(),
@@ -337,17 +337,15 @@ impl CommandContext {
         })
     }
 
-    fn counters(&self) -> Result<Vec<CounterView>, Problem> {
-        let path = config::counters_file(&self.config);
-        let values = counters::read_counters(&path)
-            .map_err(|e| views::not_found(format!("{}: {e}", path.display())))?;
+    fn counters(&self) -> Vec<CounterView> {
+        let values = self.counters.sample().values();
         let view = |c: counters::CounterValue| CounterView {
             id: c.id,
             name: c.name,
             value: c.value,
             decimals: c.decimals,
         };
-        Ok(values.into_iter().map(view).collect())
+        values.into_iter().map(view).collect()
     }
 
     /// Sends records to the log and returns the result of each.

@@ -492,6 +492,7 @@ impl<'a> Builder<'a> {
             uploads: Default::default(),
             must_compare_file: state.must_compare_file,
             space: state.space,
+            counters: self.counters.clone(),
             status: Arc::clone(status),
             snapshots: self
                 .has_snapshots()

@@ -5,7 +5,7 @@ use memmap2::{MmapOptions, MmapRaw};
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 #[derive(Debug)]
 pub(super) struct Mapping(MmapRaw);
@@ -14,6 +14,13 @@ impl Mapping {
     /// Maps the file with its pages present, so that the first write of a cell causes no page fault.
     pub fn for_writing(file: &File) -> io::Result<Self> {
         MmapOptions::new().populate().map_raw(file).map(Self)
+    }
+
+    /// A copy of `bytes` that no other process can read.
+    pub fn private(bytes: &[u8]) -> io::Result<Self> {
+        let mut memory = MmapOptions::new().len(bytes.len()).map_anon()?;
+        memory.copy_from_slice(bytes);
+        Ok(Self(memory.into()))
     }
 
     /// Use only relaxed loads on the result: other atomic operations are undefined on read-only memory.
@@ -26,6 +33,16 @@ impl Mapping {
         // SAFETY: the mapping begins at a page, has this length and lives as long as `self`. After the file has got its
         // name, every process accesses it only as atomic words, and the node never truncates it.
         unsafe { std::slice::from_raw_parts(self.0.as_ptr().cast(), self.0.len() / 8) }
+    }
+
+    /// Loads all words in ascending order, on which the ring of warnings depends.
+    pub fn copy(&self) -> Vec<u64> {
+        let mut words = Vec::with_capacity(self.words().len());
+        for word in self.words() {
+            words.push(word.load(Ordering::Relaxed));
+            fence(Ordering::Acquire);
+        }
+        words
     }
 }
 

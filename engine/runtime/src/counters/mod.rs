@@ -20,6 +20,6 @@ pub use table::{
     CAPACITIES, COUNTERS, CounterId, DISCONNECT_CAUSES, Definition, HEALTH_FAULTS, MetricType,
     PEERS_MAX, QUEUES, ROLES, STAGES, Shape,
 };
-pub use view::{CounterOffset, CountersView, read_counter, read_counters};
+pub use view::{CounterOffset, CountersView, read_counter};
 pub use warnings::{Severity, WARNINGS_MAX, Warning, WarningWriter};
 pub use writer::{Counter, Counters, HistogramCells, PeerGauges};

@@ -2,7 +2,7 @@
 
 use super::layout::{LAYOUT, WARNING_WORDS, WARNINGS_AT};
 use super::*;
-use crate::health::Health;
+use crate::health::{HEARTBEAT_AGE_MAX, Health, heartbeat_clock_ns};
 use crate::histogram::record;
 use std::fmt::Write;
 use std::io::ErrorKind;
@@ -65,7 +65,8 @@ fn values_labels_and_histograms_are_read_from_outside() {
     assert_eq!(read_counter(&path, CounterId::Records).unwrap(), 7);
     assert_eq!(read_counter(&path, CounterId::OrdersRejected).unwrap(), 4);
     assert_eq!(sample(&path).metrics.len(), COUNTERS.len());
-    let values = read_counters(&path).unwrap();
+    assert_eq!(counters.sample(), sample(&path));
+    let values = sample(&path).values();
     let value = |name| values.iter().find(|it| it.name == name).map(|it| it.value);
     assert_eq!(value(r#"orders_rejected_total{reason="halted"}"#), Some(1));
     assert_eq!(
@@ -127,6 +128,26 @@ fn a_running_node_keeps_its_file_and_a_dead_one_leaves_it() {
     assert_ne!(CountersView::open(&path).unwrap().run_id(), view.run_id());
     assert_eq!(read_counter(&path, CounterId::Records).unwrap(), 0);
     assert_eq!(view.sample().unwrap().value(CounterId::Records), Some(5));
+}
+
+/// Regression: a reader, such as a compromised monitor, could stop every start by locking the file of the last run.
+#[test]
+fn a_lock_without_a_heartbeat_does_not_stop_a_start() {
+    let (directory, path, counters) = created();
+    let stale_ns = heartbeat_clock_ns().wrapping_sub(2 * HEARTBEAT_AGE_MAX.as_nanos() as u64);
+    counters.heartbeat().set(stale_ns);
+    assert!(matches!(
+        CountersView::open(&path).unwrap().health(),
+        Health::Frozen { .. }
+    ));
+    Counters::create_for_node(&path, directory.path()).unwrap();
+}
+
+#[test]
+fn a_reader_trusts_only_its_own_user_and_groups_and_root() {
+    let trusted = |owner| super::view::is_trusted(owner, 7, &[70, 71]);
+    let owners = [(7, 1), (0, 0), (8, 71), (8, 80)];
+    assert_eq!(owners.map(trusted), [true, true, true, false]);
 }
 
 #[test]

@@ -5,14 +5,15 @@ use super::layout::{
 };
 use super::location::{is_locked, open_untrusted};
 use super::mapping::Mapping;
-use super::sample::{CounterValue, Sample};
+use super::sample::Sample;
 use super::table::CounterId;
 use crate::health::{Health, heartbeat_clock_ns};
-use std::fs::File;
+use rustix::process::{getegid, geteuid, getgroups};
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::{Ordering, fence};
+use std::sync::atomic::Ordering;
 
 /// The offset of a counter in a [`CountersView`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,15 +30,16 @@ pub struct CountersView {
 
 impl CountersView {
     /// # Errors
-    /// The file cannot be read, or as for [`Sample::parse`].
+    /// The file cannot be read, belongs to a foreign user and group, or as for [`Sample::parse`].
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = open_untrusted(path)?;
         let status = file.metadata()?;
         if !status.is_file() || !(8..=FILE_BYTES_MAX).contains(&status.len()) {
             return Err(invalid("not a metrics file"));
         }
+        check_owner(&status)?;
         let mapping = Mapping::for_reading(&file)?;
-        let schema = parse_schema(&copy(&mapping))?;
+        let schema = parse_schema(&mapping.copy())?;
         Ok(Self {
             file,
             inode: status.ino(),
@@ -71,7 +73,7 @@ impl CountersView {
         if !self.is_whole() {
             return Err(invalid("the metrics file was truncated"));
         }
-        Ok(Sample::with_schema(&self.schema, &copy(&self.mapping)))
+        Ok(Sample::with_schema(&self.schema, &self.mapping.copy()))
     }
 
     /// Finds a metric without a label. `None`: the node that wrote the file did not have it.
@@ -104,19 +106,23 @@ impl CountersView {
     }
 }
 
-/// Loads all words in ascending order, on which the ring of warnings depends.
-fn copy(mapping: &Mapping) -> Vec<u64> {
-    let mut words = Vec::with_capacity(mapping.words().len());
-    for word in mapping.words() {
-        words.push(word.load(Ordering::Relaxed));
-        fence(Ordering::Acquire);
-    }
-    words
+/// Every user can create a file of this name, and let the reader open it. Only a user or group of the reader is trusted,
+/// which the mode of a real metrics file implies anyway. Root reads every file.
+pub(super) fn is_trusted(owner: (u32, u32), user: u32, groups: &[u32]) -> bool {
+    user == 0 || [0, user].contains(&owner.0) || groups.contains(&owner.1)
 }
 
-/// Lists the metrics of a running or ended node.
-pub fn read_counters(path: &Path) -> io::Result<Vec<CounterValue>> {
-    Ok(CountersView::open(path)?.sample()?.values())
+fn check_owner(status: &Metadata) -> io::Result<()> {
+    let groups = getgroups()?.into_iter().chain([getegid()]);
+    let groups = Vec::from_iter(groups.map(|group| group.as_raw()));
+    let (user, group) = (status.uid(), status.gid());
+    if is_trusted((user, group), geteuid().as_raw(), &groups) {
+        return Ok(());
+    }
+    let what = format!(
+        "it belongs to user {user} and group {group}, of which this process is not a member, so it may be forged"
+    );
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, what))
 }
 
 /// The stored integer of one metric, summed over its series; 0 if it has none now.

@@ -1,15 +1,17 @@
 //! The node's side of the metrics file: creates it, and hands out the writers of its cells.
 
 use super::layout::{ABSENT, HEARTBEAT_AT, HISTOGRAM_WORDS, LAYOUT, STATE_AT};
-use super::location::{is_locked, open_untrusted, resolved};
+use super::location::resolved;
 use super::mapping::{Cells, Mapping};
+use super::sample::Sample;
 use super::table::{CounterId, MetricType};
+use super::view::CountersView;
 use super::warnings::WarningWriter;
 use crate::health::heartbeat_clock_ns;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +23,7 @@ const MODE: u32 = 0o640;
 #[derive(Clone, Debug)]
 pub struct Counters {
     mapping: Arc<Mapping>,
-    _lock: Arc<Lock>,
+    _lock: Option<Arc<Lock>>,
 }
 
 /// The file, opened a second time. A lock on the mapped descriptor would last until the kernel has freed the memory of a
@@ -49,7 +51,7 @@ impl Counters {
     /// Creates the metrics file of the node that runs in `data_directory`, or replaces that of its last run.
     ///
     /// # Errors
-    /// [`ErrorKind::WouldBlock`] if another process holds the file or is creating it. Nothing was changed then.
+    /// [`ErrorKind::WouldBlock`] if another node writes the file or is creating it. Nothing was changed then.
     pub fn create_for_node(path: &Path, data_directory: &Path) -> io::Result<Self> {
         // Of two simultaneous starts, only one may find the file unlocked. Recovery reports a missing directory.
         let directory = File::open(data_directory).ok().map(Lock);
@@ -58,9 +60,10 @@ impl Counters {
         {
             return Err(ErrorKind::WouldBlock.into());
         }
-        if open_untrusted(path)
-            .and_then(|old| is_locked(&old))
-            .unwrap_or(false)
+        // The lock alone must not stop a start, because every reader can take it. Only this user can write a heartbeat.
+        let user = rustix::process::geteuid().as_raw();
+        if std::fs::symlink_metadata(path).is_ok_and(|status| status.uid() == user)
+            && CountersView::open(path).is_ok_and(|old| old.health().is_up())
         {
             return Err(ErrorKind::WouldBlock.into());
         }
@@ -94,12 +97,25 @@ impl Counters {
         file.write_all(&LAYOUT.initial_bytes(directory, heartbeat_clock_ns()))?;
         Ok(Self {
             mapping: Arc::new(Mapping::for_writing(&file)?),
-            _lock: Arc::new(lock),
+            _lock: Some(Arc::new(lock)),
         })
     }
 }
 
 impl Counters {
+    /// Metrics without a file, for a node that cannot create one. Only [`Self::sample`] can read them.
+    pub fn private() -> io::Result<Self> {
+        Ok(Self {
+            mapping: Arc::new(Mapping::private(&LAYOUT.initial_bytes(b"", 0))?),
+            _lock: None,
+        })
+    }
+
+    /// Copies and decodes all cells.
+    pub fn sample(&self) -> Sample {
+        Sample::with_schema(&LAYOUT.descriptors, &self.mapping.copy())
+    }
+
     /// The writer of a metric without a label. Give it to one thread only, because adding is a plain load and store.
     pub fn counter(&self, id: CounterId) -> Counter {
         self.labelled(id, "")

@@ -14,6 +14,11 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 /// Most timed batches between the sequencer and the send.
 pub const TIMED_BATCHES_MAX: usize = 4096;
+/// A time derived from the wall clock is used only this soon after the start of the duty cycle. That limits its error if
+/// the wall clock was stepped, or the thread was interrupted while it measured the offset.
+const DERIVED_NS_MAX: u64 = 10_000;
+/// The offset is measured again after this many batches, so that such an error does not last.
+const OFFSET_BATCHES: u64 = 64;
 
 /// A batch that has been applied and delivered. Times are monotonic ns.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,7 +54,7 @@ const fn committed_turn(number: u64) -> u64 {
     2 * number + 2
 }
 
-/// The number of a stage's next slot. It has one writer.
+/// A word with one writer, such as the number of a stage's next slot.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Cursor(AtomicU64);
@@ -57,12 +62,14 @@ struct Cursor(AtomicU64);
 /// The side ring. Invariant: `taken_seen <= taken <= applied <= committed <= sequenced <= taken_seen + TIMED_BATCHES_MAX`.
 #[derive(Debug)]
 pub struct BatchTimes {
-    /// Without a clock, all times are 0.
+    /// Without a clock, the times have no meaning.
     clock: Option<SharedPlatform>,
     slots: Box<[Slot]>,
     sequenced: Cursor,
     /// The sequencer's copy of `taken`, which it reads again only when the ring looks full.
     taken_seen: Cursor,
+    /// Wall time minus monotonic time, modulo 2^64. Only the sequencer uses it.
+    wall_offset_ns: Cursor,
     committed: Cursor,
     applied: Cursor,
     taken: Cursor,
@@ -75,6 +82,7 @@ impl BatchTimes {
             slots: (0..TIMED_BATCHES_MAX).map(|_| Slot::default()).collect(),
             sequenced: Cursor::default(),
             taken_seen: Cursor::default(),
+            wall_offset_ns: Cursor::default(),
             committed: Cursor::default(),
             applied: Cursor::default(),
             taken: Cursor::default(),
@@ -92,9 +100,16 @@ impl BatchTimes {
         &self.slots[number as usize % TIMED_BATCHES_MAX]
     }
 
-    /// Only the sequencer calls this, before it publishes the batch that holds these frames of the ingress ring.
+    /// Only the sequencer calls this, before it publishes the batch that holds these frames of the ingress ring. It has just
+    /// read `wall_ns` for the batch's timestamp, in the duty cycle that began at `now`.
     #[inline]
-    pub fn handle_sequenced(&self, index: LogIndex, ingress_frames: Range<u64>) {
+    pub fn handle_sequenced(
+        &self,
+        index: LogIndex,
+        ingress_frames: Range<u64>,
+        wall_ns: u64,
+        now: Now,
+    ) {
         let number = self.sequenced.0.load(Relaxed);
         let is_full = || number - self.taken_seen.0.load(Relaxed) == TIMED_BATCHES_MAX as u64;
         if is_full() {
@@ -103,8 +118,17 @@ impl BatchTimes {
         if ingress_frames.is_empty() || is_full() {
             return;
         }
+        // Only a step changes the offset between the two clocks, so the wall time saves a clock read.
+        let offset_ns = &self.wall_offset_ns.0;
+        let mut at_ns = wall_ns.wrapping_sub(offset_ns.load(Relaxed));
+        if at_ns.wrapping_sub(now.monotonic_ns) > DERIVED_NS_MAX
+            || number.is_multiple_of(OFFSET_BATCHES)
+        {
+            at_ns = self.clock_ns();
+            offset_ns.store(wall_ns.wrapping_sub(at_ns), Relaxed);
+        }
         let slot = self.slot(number);
-        slot.sequenced_ns.store(self.clock_ns(), Relaxed);
+        slot.sequenced_ns.store(at_ns, Relaxed);
         slot.index.store(index.0, Relaxed);
         slot.ingress_start.store(ingress_frames.start, Relaxed);
         slot.ingress_end.store(ingress_frames.end, Relaxed);
@@ -198,8 +222,8 @@ mod tests {
     #[test]
     fn a_batch_is_taken_when_its_last_message_is_delivered() {
         let (times, machine) = new();
-        times.handle_sequenced(LogIndex(6), 3..3);
-        times.handle_sequenced(LogIndex(7), 3..5);
+        times.handle_sequenced(LogIndex(6), 3..3, 0, machine.now());
+        times.handle_sequenced(LogIndex(7), 3..5, 0, machine.now());
         for index in [6, 7] {
             assert_eq!(times.poll_delivered(u64::MAX), None);
             machine.advance(10 * NS);
@@ -218,13 +242,38 @@ mod tests {
         assert_eq!(times.poll_delivered(40), None);
     }
 
+    /// Every second wall time is 1 ns late, which shows in the result only if the monotonic clock was not read.
+    #[test]
+    fn the_wall_time_replaces_a_clock_read_unless_it_was_stepped() {
+        let (times, machine) = new();
+        let sequenced_after_ns = |number: u64, offset_ns: u64| {
+            let (index, now) = (LogIndex(number + 1), machine.now());
+            machine.advance(700 * NS);
+            let wall_ns = offset_ns + now.monotonic_ns + 200 + number % 2;
+            times.handle_sequenced(index, number..number + 1, wall_ns, now);
+            times.handle_committed(index, now);
+            times.handle_applied(index, 0);
+            times.poll_delivered(0).unwrap().sequenced_ns - now.monotonic_ns
+        };
+        let offsets_ms = [9, 9, 8, 8, 10, 10];
+        let found = (0..)
+            .zip(offsets_ms)
+            .map(|(number, ms)| sequenced_after_ns(number, ms * 1_000_000));
+        assert_eq!(Vec::from_iter(found), [700, 701, 700, 701, 700, 701]);
+        // A step that is too small to be noticed.
+        for number in 6..OFFSET_BATCHES {
+            assert_eq!(sequenced_after_ns(number, 10_001_000), 1_700 + number % 2);
+        }
+        assert_eq!(sequenced_after_ns(OFFSET_BATCHES, 10_001_000), 700);
+    }
+
     /// The log was truncated from batch 100 to 89, and this node leads again.
     #[test]
     fn abandoned_batches_do_not_delay_a_later_term() {
         let (times, machine) = new();
-        times.handle_sequenced(LogIndex(100), 0..1);
+        times.handle_sequenced(LogIndex(100), 0..1, 0, machine.now());
         times.abandon();
-        times.handle_sequenced(LogIndex(91), 1..2);
+        times.handle_sequenced(LogIndex(91), 1..2, 0, machine.now());
         times.handle_committed(LogIndex(91), machine.now());
         times.handle_applied(LogIndex(91), 0);
         assert!(times.poll_delivered(0).unwrap().ingress_frames.is_empty());

@@ -18,6 +18,7 @@ use lockstep_runtime::clock::{BatchClock, CLOCK_STEP_NS_MAX, WallClock};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::ring::Consumer;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Most records taken from one ring before moving to the next.
@@ -173,9 +174,8 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         if records == 0 && !deadline_due {
             self.log.erase();
         } else {
-            let (index, frames) = (self.tail.next_index, first_frame..self.client_frames());
-            self.status.batch_times.handle_sequenced(index, frames);
-            self.seal(BatchKind::Commands, records, now)?;
+            let frames = first_frame..self.client_frames();
+            self.seal(BatchKind::Commands, records, frames, now)?;
         }
         // Release the ring space only now that the log holds the bytes.
         for input in &mut self.inputs {
@@ -189,7 +189,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         if !self.log.begin(0) {
             return Ok(false);
         }
-        self.seal(kind, 0, now)?;
+        self.seal(kind, 0, 0..0, now)?;
         Ok(true)
     }
 
@@ -201,7 +201,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         }
         let fits = self.log.push(record);
         debug_assert!(fits, "the batch was opened with the record's length");
-        self.seal(kind, 1, now)?;
+        self.seal(kind, 1, 0..0, now)?;
         Ok(true)
     }
 
@@ -264,7 +264,14 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         records
     }
 
-    fn seal(&mut self, kind: BatchKind, records: u32, now: Now) -> Result<(), Fatal> {
+    /// `frames` are those that the batch has taken from order entry's ring.
+    fn seal(
+        &mut self,
+        kind: BatchKind,
+        records: u32,
+        frames: Range<u64>,
+        now: Now,
+    ) -> Result<(), Fatal> {
         let timestamp = self.clock.stamp(now.monotonic_ns).map_err(|step| {
             self.counters.clock_steps.add(1);
             let what = format!(
@@ -276,6 +283,11 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
             );
             Fatal::new(ExitCode::Clock, what)
         })?;
+        let (times, wall_ns) = (
+            &self.status.batch_times,
+            timestamp.0 - self.clock.ahead_ns(),
+        );
+        times.handle_sequenced(self.tail.next_index, frames, wall_ns, now);
         self.status
             .set_clock_agrees_at_ns(self.clock.agrees_at_ns());
         self.counters.steps_back.set(self.clock.steps_back());

@@ -12,7 +12,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_journal::storage::Storage;
-use lockstep_runtime::counters::CounterId;
+use lockstep_runtime::counters::{CounterId, CountersView};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -238,6 +238,19 @@ fn counters_of_standbys_are_zero_when_the_last_one_was_removed() {
     );
     venue.cluster.run_for(Duration::from_millis(300));
     assert_eq!(counters(&venue), [0, 0, 0]);
+}
+
+/// Regression: a standby that had lost its connections reported an RPO of 0.
+#[test]
+fn a_standby_without_a_leader_reports_no_rpo() {
+    let mut venue = Venue::with_standby();
+    venue.cluster.run_for(Duration::from_millis(300));
+    let path = venue.cluster.nodes[STANDBY].memory.path().join("counters");
+    let view = CountersView::open(&path).unwrap();
+    let rpo = || view.sample().unwrap().value(CounterId::StandbyLagRecords);
+    assert_eq!(rpo(), Some(0));
+    venue.lose_site();
+    assert_eq!(rpo(), None);
 }
 
 /// Regression: a site was lost. The other site's node had every order, but waited for a quorum that

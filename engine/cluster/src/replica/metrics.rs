@@ -127,9 +127,11 @@ impl<D: Driver> Replica<D> {
         let standbys = &raft.membership().standbys;
         if standbys.contains(self.node) {
             let preview = self.cluster_state(now).preview();
+            // Without a leader's reports, the lag would stay at its last value however much the cluster commits.
+            let has_leader = raft.leader().is_some_and(|node| self.peers.is_up(node));
             return Rpo {
                 ready: Some(raft.health().is_healthy().into()),
-                lag: Some((preview.lag_records, preview.lag_ns / 1_000_000)),
+                lag: has_leader.then_some((preview.lag_records, preview.lag_ns / 1_000_000)),
             };
         }
         if !raft.is_leader() || standbys.is_empty() {

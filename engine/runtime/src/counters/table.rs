@@ -301,7 +301,7 @@ metrics! {
     ReplicationLagMs = 254, "replication_lag_seconds", OPTIONAL.by_peer().milliseconds(), "Age of the oldest record that a peer's log lacks; as replication_lag_records";
     Standbys = 255, "standbys", GAUGE, "Standbys of the cluster";
     StandbysReady = 33, "standbys_ready", OPTIONAL, "Standbys that could take over now; on the leader of a cluster with standbys, and on a standby for itself";
-    StandbyLagRecords = 34, "standby_lag_records", OPTIONAL, "Records lost if the best connected standby were promoted now (RPO); on the leader and on standbys";
+    StandbyLagRecords = 34, "standby_lag_records", OPTIONAL, "Records lost if the best connected standby were promoted now (RPO); on the leader, and on standbys that are connected to it";
     StandbyLagMs = 35, "standby_lag_seconds", OPTIONAL.milliseconds(), "Age of the oldest of the records in standby_lag_records (RPO)";
     // Journal, snapshots and disks
     DurablePosition = 40, "journal_durable_position_bytes", GAUGE, "Log position up to which the journal is durable";

@@ -191,6 +191,9 @@ async def every_selector_of_the_rules_matches_a_series(site):
     """A rule with a wrong label value would pass its unit test, and never fire."""
     rules = [rule for group in api("rules")["groups"] for rule in group["rules"]]
     selectors = {one for rule in rules for one in re.findall(r"\blockstep_\w+(?:\{[^}]*\})?", rule["query"])}
+    for selector in list(selectors):
+        if choice := re.search(r'=~"([^"]*)"', selector):
+            selectors.update(selector.replace(choice[0], f'="{value}"') for value in choice[1].split("|"))
     assert len(selectors) > 20, f"only {len(selectors)} selectors were found"
     expect([one for one in sorted(selectors) if not query(one)], [], "selectors without a series")
     expect([(rule["name"], rule.get("lastError")) for rule in rules if rule["health"] != "ok"], [], "failed rules")
@@ -230,9 +233,11 @@ async def a_killed_leader_is_down_and_replaced(site):
 
 
 async def a_lost_quorum_is_an_outage(site):
-    """The standby and one voter remain."""
+    """The standby and one voter remain. Unlike in a failover, the alert outlasts several election timeouts."""
     site.nodes.pop(site.leader()).kill()
-    await eventually(lambda: expect(("LockstepNotServing", None) in alerts(), True, f"an outage in {alerts()}"))
+    outage = 'ALERTS{alertname="LockstepNotServing"}'
+    await asyncio.sleep(7)
+    await eventually(lambda: expect(len(query(f"{outage} and {outage} offset 6s")), 1, "lasting outages"))
 
 
 STEPS = [

@@ -20,9 +20,9 @@ const SOCKET: &str = "/run/lockstep/admin.sock";
 /// The commands that follow `init --system`.
 pub const NEXT: &str = "  sudo -u lockstep lockstep format    # creates the journal, once\n  \
     sudo systemctl enable --now lockstep lockstep-monitor\n";
-/// The command that precedes [`NEXT`] on a node of a new cluster.
+/// The commands that precede [`NEXT`] on a node of a new cluster. `./venue.toml` would hide the installed file.
 pub const INSTALL: &str = "  sudo install -o lockstep -g lockstep -m 640 venue.toml /etc/lockstep/\n  \
-    sudo install -o lockstep -g lockstep -m 600 cluster.key /etc/lockstep/\n";
+    sudo install -o lockstep -g lockstep -m 600 cluster.key /etc/lockstep/\n  rm venue.toml cluster.key\n";
 
 pub fn configure(file: &mut NodeFile) {
     file.set("data", "directory", "/var/lib/lockstep");

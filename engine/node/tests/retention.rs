@@ -266,6 +266,13 @@ fn every_node_trims_by_default_and_a_new_one_serves_the_retained_days() {
         let snapshots = snapshot::list(&journal).unwrap();
         assert_eq!(snapshots.len(), 3);
         assert_eq!(node.counter(CounterId::SnapshotIndex), snapshots[2]);
+        let written = journal
+            .stat(&snapshot::snapshot_name(snapshots[2]))
+            .unwrap();
+        assert_eq!(
+            node.counter(CounterId::SnapshotTimeMs),
+            written.modified_ns / 1_000_000
+        );
         assert!(journal.get(&segment_name(0)).is_none());
         let archive = Archive::open(directory(node, ARCHIVE_DIRECTORY)).unwrap();
         assert!(archive.entry(ArchiveKind::Segment, 0).is_some());

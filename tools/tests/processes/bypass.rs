@@ -196,6 +196,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
         fixture.counter(CounterId::BypassFallbacksFailed) >= 10
     });
     assert_eq!(fixture.counter(CounterId::OpenOrders), u64::from(orders));
+    assert_eq!(fixture.counter(CounterId::BypassSessions), 1);
 
     client.hang_up();
     wait_until("the orders are cancelled", || {

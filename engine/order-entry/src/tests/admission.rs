@@ -273,6 +273,7 @@ fn a_client_who_does_not_read_costs_nothing() {
     }
     assert_eq!(harness.out.capacity_queries.get(), before);
     assert_eq!(harness.counter(CounterId::SessionsReplaying), 1);
+    assert_eq!(harness.counter(CounterId::SessionsSendBlocked), 1);
     harness.out.capacity.remove(&id(0).0);
     harness.work();
     assert!(harness.sent(0).len() >= 60, "it is served when it reads");

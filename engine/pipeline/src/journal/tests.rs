@@ -137,6 +137,35 @@ fn deferred_writes_meet_deadline_at_every_rate() {
     }
 }
 
+#[test]
+fn only_a_write_that_completes_late_counts_as_slow() {
+    let directory = tempfile::tempdir().unwrap();
+    let journal = journal(&MemoryStorage::new(), &directory);
+    let buffer = Arc::clone(&journal.buffer);
+    let mut appender = buffer
+        .appender(journal.directory.meta().timeline_id)
+        .unwrap();
+    let counters = Counters::create(&directory.path().join("counters")).unwrap();
+    let mut agent = agent(&journal, &counters);
+    let mut preparer = journal.preparer();
+    while preparer.do_work() > 0 {}
+    let mut monotonic_ns = 0;
+    for (duration_ns, slow_writes) in [(SLOW_WRITE_NS, 0), (SLOW_WRITE_NS + 1, 1), (1, 1)] {
+        // An idle time is no slow write.
+        monotonic_ns += 10 * SLOW_WRITE_NS;
+        appender.begin(0).unwrap();
+        seal(&mut appender);
+        while buffer.durable_position() < buffer.published_position() {
+            agent.do_work(Now { monotonic_ns }).unwrap();
+            monotonic_ns += duration_ns * agent.writer.unfinished().in_flight as u64;
+        }
+        assert_eq!(
+            counters.counter(CounterId::JournalSlowWrites).get(),
+            slow_writes
+        );
+    }
+}
+
 /// Regression: at peak rate a venue stalled for one to three seconds because the next segment was
 /// not ready, and no counter showed it.
 #[test]

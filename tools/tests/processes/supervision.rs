@@ -20,7 +20,7 @@ use tempfile::TempDir;
 
 const FEED: &str = "WATCHDOG=1";
 
-/// Receives the notifications of one process. A thread drains the socket, because a full one blocks the sender.
+/// Receives the notifications of one process. A thread drains the socket, because a full one drops notifications.
 struct Manager {
     directory: TempDir,
     lines: Receiver<String>,

@@ -145,7 +145,7 @@ fn a_lock_without_a_heartbeat_does_not_stop_a_start() {
 
 #[test]
 fn a_reader_trusts_only_its_own_user_and_groups_and_root() {
-    let trusted = |owner| super::view::is_trusted(owner, 7, &[70, 71]);
+    let trusted = |owner| view::is_trusted(owner, 7, &[70, 71]);
     let owners = [(7, 1), (0, 0), (8, 71), (8, 80)];
     assert_eq!(owners.map(trusted), [true, true, true, false]);
 }

@@ -132,6 +132,9 @@ def check_failures(machine):
         wait_until("the unit has failed", lambda: unit(machine, "ActiveState") == "failed")
         assert (unit(machine, "ExecMainStatus"), unit(machine, "NRestarts")) == ("10", "0")
         machine.run(f"cat good.toml >{CONFIG}")
+    with check("a rollback starts a node that has failed"):
+        machine.run("lockstep-release rollback")
+        assert unit(machine, "ActiveState") == "active"
     with check("a reboot starts the services with the active release"):
         machine.reboot()
         wait_until("the node is ready", lambda: machine.get(f"{MONITOR}/leader"))

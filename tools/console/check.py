@@ -31,7 +31,7 @@ const [markup] = arguments;
 const keys = ["text", "user", "firm_code", "name", "after", "session_name", "version"];
 window.honest = JSON.parse;
 JSON.parse = (text) => honest(text, (key, value) => {
-  if (key === "problems") return [markup];
+  if (key === "members") return value.map((member) => ({ ...member, problems: [markup] }));
   if (key === "findings") return [{ side: "client", text: markup }];
   return keys.includes(key) && typeof value === "string" ? value + markup : value;
 });

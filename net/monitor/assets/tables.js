@@ -14,7 +14,7 @@ export function drawTables({ state, section }) {
 }
 
 /** Why a section has no data; false if it has. */
-const missing = ({ data, error }) => !data && (error ?? "No data yet");
+const missing = ({ data, error }) => !data && format.capitalised(error ?? "no data yet");
 
 function drawCluster(cluster, node, status) {
   const panel = $("#cluster");
@@ -95,7 +95,7 @@ function drawFeatures(features, nowMs) {
   const rows = [...upcoming, ...changes];
   setPanel($("#features"), {
     stale: features.stale,
-    empty: missing(features) || (!rows.length && "All matching rules have their defaults"),
+    empty: missing(features) || (!rows.length && "No venue-wide changes"),
     note: features.data && `${current.filter(({ since }) => since).length} active`,
   });
   setRows($("#features"), rows);

@@ -10,6 +10,17 @@ use lockstep_runtime::housekeeping::{PERIOD, Sampler};
 use lockstep_runtime::ring::DepthGauge;
 use std::sync::Arc;
 
+/// Sets the gauges for which 0 would be wrong during recovery: it means a single node, or one without a feed.
+pub(crate) fn set_identity(config: &Config, counters: &Counters) {
+    if config.cluster.is_enabled() {
+        counters.counter(CounterId::NodeId).set(config.cluster.node);
+    }
+    let has_feed = config.feed.is_some();
+    counters
+        .counter(CounterId::FeedEnabled)
+        .set(has_feed.into());
+}
+
 #[derive(Debug)]
 pub struct Gauges {
     status: Arc<Status>,
@@ -59,9 +70,7 @@ impl Gauges {
                 counter(id).set(1);
             }
         }
-        counter(CounterId::NodeId).set(if is_single { 0 } else { config.cluster.node });
         let has_feed = config.feed.is_some();
-        counter(CounterId::FeedEnabled).set(has_feed.into());
         Self {
             status: Arc::clone(status),
             buffer: Arc::clone(buffer),

@@ -382,6 +382,7 @@ fn create_counters(config: &Config) -> Result<Counters, Fatal> {
             }
         }
     };
+    gauges::set_identity(config, &counters);
     event_log::copy_warnings_to(counters.warnings());
     Ok(counters)
 }

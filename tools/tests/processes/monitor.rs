@@ -230,14 +230,16 @@ fn starting_node_is_up_but_not_ready() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     // A joining node waits for its peers, and none of them runs.
     let join = format!("join = \"{}\"", "1".repeat(64));
-    let cluster =
-        Cluster::create(binary(), temporary.path(), NODES, &plan(), &join).expect("three nodes");
+    let cluster = Cluster::create(binary(), temporary.path(), NODES, &with_feed(), &join)
+        .expect("three nodes");
     let directory = &cluster.nodes[0].directory;
     let _node = VenueProcess::spawn(binary(), directory, &[]).expect("a process");
     let samples = Monitor::beside(directory).expect("state_sync", true);
     for sample in [
         "lockstep_ready 0",
         "lockstep_node_state{state=\"state_sync\"} 1",
+        "lockstep_node_id 1",
+        "lockstep_feed_enabled 1",
     ] {
         assert!(samples.iter().any(|it| it == sample), "{samples:?}");
     }

@@ -14,6 +14,13 @@ const REJECT_PERCENT: u128 = 5;
 /// Reject reasons that a valid order can get.
 const VENUE_REJECTS: [&str; 3] = ["destination_closed", "halted", "processing_error"];
 
+/// A stage's position, the gauge of the work that waits for it, and the finding if it does not advance.
+#[rustfmt::skip]
+const STAGES: [(Id, Id, &str); 3] = [
+    (Id::DurablePosition, Id::JournalBacklog, "Journal writes do not complete"),
+    (Id::AppliedIndex, Id::QueueDepth, "Requests are waiting, and none is applied"),
+    (Id::FeedIndex, Id::FeedLag, "This node's market data does not advance"),
+];
 /// Gauges that should be 0. `{}` stands for the value.
 #[rustfmt::skip]
 const GAUGES: [(Id, Side, &str); 5] = [
@@ -27,7 +34,7 @@ const GAUGES: [(Id, Side, &str); 5] = [
 #[rustfmt::skip]
 const COUNTERS: [(Id, Side, &str); 11] = [
     (Id::LeaderChanges, Side::Venue, "Leader changes"),
-    (Id::JournalSlowWrites, Side::Venue, "Journal writes that took over 100 ms"),
+    (Id::JournalSlowWrites, Side::Venue, "Journal writes that took over 200 ms"),
     (Id::LogBufferFull, Side::Venue, "Times the log buffer was full"),
     (Id::IngressFull, Side::Venue, "Times the ingress ring was full"),
     (Id::EgressFull, Side::Venue, "Times the egress ring was full"),
@@ -39,13 +46,21 @@ const COUNTERS: [(Id, Side, &str); 11] = [
     (Id::ConnectionsThrottled, Side::Client, "Times a client exceeded its request rate"),
 ];
 
-/// `earlier` is a reading of the same run, up to a minute old.
-pub(crate) fn findings(now: &Reading, earlier: &Reading) -> Vec<Finding> {
+/// `earlier` is a reading of the same run, up to a minute old. `recent` is one from a few seconds ago, if there is one.
+pub(crate) fn findings(now: &Reading, earlier: &Reading, recent: Option<&Reading>) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |side, text| found.push(Finding { side, text });
     if let Some(text) = unavailability(now) {
         add(Side::Venue, text);
         return found;
+    }
+    for (position, backlog, text) in STAGES {
+        let has_backlog = |reading: &Reading| reading.value(backlog) > Some(0);
+        if recent.is_some_and(|it| has_backlog(it) && it.value(position) == now.value(position))
+            && has_backlog(now)
+        {
+            add(Side::Venue, text.to_owned());
+        }
     }
     conditions(now, |text| add(Side::Venue, text));
     for (id, side, text) in GAUGES {
@@ -90,6 +105,9 @@ fn conditions(now: &Reading, mut add: impl FnMut(String)) {
         && healthy < voters
     {
         add(format!("Healthy voters: {healthy} of {voters}"));
+    }
+    if now.role() == Some("leader") && is(Id::StandbysReady, 0) {
+        add("No standby could take over".to_owned());
     }
     if is(Id::FeedEnabled, 1) && is(Id::FeedLive, 0) {
         add("This node's market data is not live".to_owned());
@@ -177,7 +195,7 @@ mod tests {
         let counters = &node.counters;
         counters.counter(Id::Violations).add(7);
         let earlier = node.read();
-        assert_eq!(findings(&earlier, &earlier), []);
+        assert_eq!(findings(&earlier, &earlier, None), []);
         counters
             .labelled(Id::OrdersRejected, "invalid_price")
             .add(2);
@@ -191,7 +209,7 @@ mod tests {
         counters.labelled(Id::OrdersRejected, "halted").add(1);
         counters.labelled(Id::CapacityUsed, "open_orders").set(9);
         counters.labelled(Id::CapacityLimit, "open_orders").set(10);
-        let found = findings(&node.read(), &earlier);
+        let found = findings(&node.read(), &earlier, None);
         let found: Vec<_> = found.iter().map(|it| (it.side, it.text.as_str())).collect();
         let expected = [
             (Side::Venue, "Capacity open_orders: 9 of 10 in use"),

@@ -14,6 +14,8 @@ const MARKERS_MAX: usize = 100;
 const WARNINGS_MAX: usize = 100;
 /// Findings cover this time.
 const WINDOW: Duration = Duration::from_secs(60);
+/// Work that has waited this long without any progress is stuck. It exceeds the period of the node's gauges.
+const STALL: Duration = Duration::from_secs(3);
 const RATES: [(&str, Id); 6] = [
     ("requests", Id::MessagesIn),
     ("orders", Id::OrdersAccepted),
@@ -69,9 +71,11 @@ impl Sampler {
             POINTS_MAX,
         );
         let earlier = self.window.front().map_or(&reading, |(_, it)| it);
+        let recent = self.window.iter().rfind(|(then, _)| at - *then >= STALL);
         let warnings = self.warnings.iter().cloned().collect();
         self.node.set(Ok(Some(Node {
             warnings,
+            findings: findings(&reading, earlier, recent.map(|(_, it)| it)),
             ..node(&reading, earlier)
         })));
         if reading.health.is_up() {
@@ -265,7 +269,6 @@ fn node(now: &Reading, earlier: &Reading) -> Node {
         rejects: rejects
             .map(|(reason, count)| (reason.to_owned(), count))
             .collect(),
-        findings: findings(now, earlier),
         ..Node::default()
     };
     for metric in now
@@ -370,6 +373,31 @@ mod tests {
                 .map(|it| (it.level, it.text.as_str()))
                 .eq([("warn", "new"), ("error", "<b>old")])
         );
+    }
+
+    /// Regression: a single node whose disk hung was shown as healthy, because its threads still ran.
+    #[test]
+    fn stage_with_a_backlog_and_no_progress_is_a_finding() {
+        let node = TestNode::new();
+        let (mut sampler, mut at) = (Sampler::default(), Instant::now());
+        let mut findings_after = |seconds, progress| {
+            for _ in 0..seconds {
+                for id in [Id::DurablePosition, Id::AppliedIndex, Id::FeedIndex] {
+                    node.counters.counter(id).add(progress);
+                }
+                at += PERIOD;
+                sampler.add(node.read(), at, 0);
+            }
+            sampler.node.data().unwrap().findings.len()
+        };
+        assert_eq!(findings_after(5, 0), 0, "idle");
+        node.counters.counter(Id::JournalBacklog).set(64);
+        node.counters.labelled(Id::QueueDepth, "log_buffer").set(64);
+        node.counters.counter(Id::FeedLag).set(1);
+        assert_eq!(findings_after(1, 0), 0, "in flight");
+        assert_eq!(findings_after(5, 1), 0, "busy");
+        assert_eq!(findings_after(3, 0), 3, "stuck");
+        assert_eq!(findings_after(1, 1), 0, "resumed");
     }
 
     #[test]

@@ -26,7 +26,7 @@ function drawCluster(cluster, node, status) {
   $("table", panel).hidden = !data;
   const fenced = (data?.fenced ?? []).map(({ node: id }) => [String(id), NONE, ["✕ fenced", "wide bad"], [NONE, "number"]]);
   setRows(panel, [...(data?.members ?? []).map((member) => memberRow(data, member)), ...fenced]);
-  drawResources($("dl", panel), node, status.data);
+  drawResources($("dl", panel), node);
 }
 
 function memberRow(cluster, member) {
@@ -47,14 +47,14 @@ function memberRow(cluster, member) {
 }
 
 /** What this node could run out of. */
-function drawResources(list, node, status) {
+function drawResources(list, node) {
   const { capacity_used: used = {}, capacity_limit: limits = {} } = node?.families ?? {};
   const shares = Object.keys(used).filter((name) => limits[name]).map((name) => [name, used[name] / limits[name]]);
   const [name, share] = shares.sort((a, b) => b[1] - a[1])[0] ?? [];
   const values = [
-    format.count(status?.sequence),
+    format.count(node?.values.applied_sequence),
     name ? `${format.words(name)} ${format.percent(share)}` : NONE,
-    format.bytes(status?.disk_free_bytes),
+    format.bytes(node?.values.disk_free_bytes),
   ];
   list.querySelectorAll("dd").forEach((element, at) => setText(element, values[at]));
 }

@@ -4,7 +4,7 @@ use crate::api::Section;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Data that was not refreshed for this long is stale. Every source is read at least every two seconds.
+/// Data that was not refreshed for this long is stale. Every source is read at least every two seconds, plus its pause.
 const AGE_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -21,6 +21,8 @@ pub(crate) struct Polled<T> {
     /// The data is `None` if the node has no such data.
     success: Option<(Instant, Option<T>)>,
     error: Option<String>,
+    /// How long an expensive source is left alone after a reading.
+    pub pause: Duration,
 }
 
 impl<T> Default for Polled<T> {
@@ -28,6 +30,7 @@ impl<T> Default for Polled<T> {
         Self {
             success: None,
             error: None,
+            pause: Duration::ZERO,
         }
     }
 }
@@ -52,7 +55,7 @@ impl<T: Clone> Polled<T> {
         Section {
             data: self.data().cloned(),
             age_ms: age.map(|age| age.as_millis() as u64),
-            stale: self.error.is_some() || age.is_none_or(|age| age > AGE_MAX),
+            stale: self.error.is_some() || age.is_none_or(|age| age > AGE_MAX + self.pause),
             error: self.error.clone(),
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::access::Access;
 use crate::cache::lock;
-use crate::poller::Poller;
+use crate::poller::{Poller, status_pause};
 use crate::routes::{self, Caches};
 use crate::sampler;
 use lockstep_api::config::MonitorConfig;
@@ -56,8 +56,8 @@ impl Monitor {
         repeat("sampler", &caches, sampler::PERIOD, Caches::sample)?;
         let mut poller = Poller::new(sources.admin_socket);
         repeat("poller", &caches, IDLE, move |caches| {
-            let is_node_up = lock(&caches.sampler).is_node_up();
-            poller.poll(&caches.views, is_node_up);
+            let pause = lock(&caches.sampler).current().map(status_pause);
+            poller.poll(&caches.views, pause);
         })?;
         let routes = |feed| routes::router(&caches, access, feed);
         let server =

@@ -2,10 +2,12 @@
 
 use crate::api::{FeatureChange, Features, Session, Sessions};
 use crate::cache::{Polled, lock, unix_ms};
+use crate::reading::Reading;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
     ClusterView, Command, FeatureView, ProblemCode, Request, SessionView, StatusView,
 };
+use lockstep_runtime::counters::CounterId;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -19,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const CONSOLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The engine thread serves each page of up to 1,000 sessions, so a venue with more has only its lowest ids listed.
 const SESSION_PAGES_MAX: usize = 2;
+/// For its counts, `show status` makes the engine thread visit every id up to the capacities. This is the average rate.
+const STATUS_IDS_PER_SECOND: u64 = 4096;
 const SESSION_ROWS_MAX: usize = 200;
 const FEATURE_CHANGES_MAX: usize = 100;
 
@@ -37,6 +41,8 @@ pub(crate) struct Poller {
     client: Option<AdminClient>,
     rounds: u64,
     next_round: Instant,
+    /// When the status was last requested. A request that times out costs the node as much as any other.
+    status_requested: Option<Instant>,
     /// Each session's next message number at the last success.
     next_outbound: HashMap<u32, u64>,
 }
@@ -48,19 +54,20 @@ impl Poller {
             client: None,
             rounds: 0,
             next_round: Instant::now(),
+            status_requested: None,
             next_outbound: HashMap::new(),
         }
     }
 
-    /// Runs a round if one is due. It blocks, but never while it holds `views`.
-    pub fn poll(&mut self, views: &Mutex<Views>, is_node_up: bool) {
+    /// Runs a round if one is due. It blocks, but never while it holds `views`. `status_pause` is `None` unless the node is up.
+    pub fn poll(&mut self, views: &Mutex<Views>, status_pause: Option<Duration>) {
         let last_request = lock(views).last_request;
         if last_request.is_none_or(|at| at.elapsed() > CONSOLE_TIMEOUT) {
-            *self = Self::new(self.socket.take());
+            self.disconnect();
         } else if Instant::now() >= self.next_round {
-            if let Err(error) = self.round(views, is_node_up) {
+            if let Err(error) = self.round(views, status_pause) {
                 // A late response may still arrive on this connection.
-                *self = Self::new(self.socket.take());
+                self.disconnect();
                 let mut views = lock(views);
                 views.status.set(Err(error.clone()));
                 views.cluster.set(Err(error.clone()));
@@ -71,20 +78,34 @@ impl Poller {
         }
     }
 
-    fn round(&mut self, views: &Mutex<Views>, is_node_up: bool) -> Result<(), String> {
+    fn disconnect(&mut self) {
+        (self.client, self.rounds) = (None, 0);
+        self.next_outbound.clear();
+    }
+
+    fn round(
+        &mut self,
+        views: &Mutex<Views>,
+        status_pause: Option<Duration>,
+    ) -> Result<(), String> {
         let socket = self.socket.as_ref();
         let socket = socket
             .ok_or("no admin socket: set admin.enabled, or start the monitor with --socket")?;
-        if !is_node_up {
+        let Some(pause) = status_pause else {
+            self.status_requested = None;
             // Connections to a frozen node would fill its listen backlog.
             return Err("the node is not up".to_owned());
-        }
+        };
         let mut client = match self.client.take() {
             Some(client) => client,
             None => AdminClient::connect_within(socket, TIMEOUT).map_err(|e| e.to_string())?,
         };
-        let status = outcome(client.ask(Command::ShowStatus, None))?;
-        lock(views).status.set(status);
+        lock(views).status.pause = pause;
+        if self.status_requested.is_none_or(|at| at.elapsed() >= pause) {
+            self.status_requested = Some(Instant::now());
+            let status = outcome(client.ask(Command::ShowStatus, None))?;
+            lock(views).status.set(status);
+        }
         let cluster = outcome(client.ask(Command::ShowCluster, None))?;
         lock(views).cluster.set(cluster);
         if self.rounds.is_multiple_of(2) {
@@ -136,6 +157,14 @@ impl Poller {
     }
 }
 
+/// The least time between two requests for the status. It is 0 with the default capacities.
+pub(crate) fn status_pause(node: &Reading) -> Duration {
+    let limits = node.series(CounterId::CapacityLimit).iter();
+    let scanned =
+        limits.filter(|it| ["sessions", "firms", "instruments"].contains(&&*it.label_value));
+    Duration::from_secs(scanned.map(|it| it.value).max().unwrap_or(0) / STATUS_IDS_PER_SECOND)
+}
+
 /// The outer error ends the connection. The inner one is the node's response.
 fn outcome<T>(result: Result<T, ClientError>) -> Result<Result<Option<T>, String>, String> {
     match result {
@@ -182,7 +211,35 @@ fn with_history(current: Vec<FeatureView>, known: Option<&Features>, now_ms: u64
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reading::tests::TestNode;
     use serde_json::json;
+    use std::os::unix::net::UnixListener;
+
+    /// Regression: an open console made the engine thread scan the whole session table every second.
+    #[test]
+    fn status_of_a_large_venue_is_not_requested_in_every_round() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("s");
+        let listener = UnixListener::bind(&path).unwrap();
+        // Reads the first request of each connection, and hangs up.
+        let server = std::thread::spawn(move || {
+            [(); 4].map(|()| {
+                let mut bytes = [0; 512];
+                let length = std::io::Read::read(&mut listener.accept().unwrap().0, &mut bytes);
+                String::from_utf8_lossy(&bytes[..length.unwrap()]).contains("show_status")
+            })
+        });
+        let (node, views) = (TestNode::new(), Mutex::default());
+        let mut poller = Poller::new(Some(path));
+        for sessions in [1024, 1024, 16_000_000, 16_000_000] {
+            let limit = node.counters.labelled(CounterId::CapacityLimit, "sessions");
+            limit.set(sessions);
+            let pause = status_pause(&node.read());
+            assert!(poller.round(&views, Some(pause)).is_err());
+            poller.disconnect();
+        }
+        assert_eq!(server.join().unwrap(), [true, true, false, false]);
+    }
 
     #[test]
     fn history_has_each_change_once() {

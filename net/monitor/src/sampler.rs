@@ -83,8 +83,9 @@ impl Sampler {
         }
     }
 
-    pub fn is_node_up(&self) -> bool {
-        !self.window.is_empty()
+    /// The last reading, if the node was up.
+    pub fn current(&self) -> Option<&Reading> {
+        self.window.back().map(|(_, reading)| reading)
     }
 
     pub fn history(&self) -> History {
@@ -144,7 +145,7 @@ impl Sampler {
                 MarkerKind::Restart,
                 "this node restarted".to_owned(),
             );
-        } else if self.is_node_up() && !reading.health.is_up() {
+        } else if self.current().is_some() && !reading.health.is_up() {
             self.mark(
                 time_ms,
                 MarkerKind::Down,

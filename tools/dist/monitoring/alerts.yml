@@ -5,12 +5,12 @@ groups:
   - name: lockstep-pages
     rules:
       - alert: LockstepNotServing
-        # The last clause: if only the leader's monitor is down, a follower still reports the leader.
+        # The last clause: if only the leader's monitor is down, a follower still reports the leader. A stalled one may be wrong.
         expr: |
           group by (cluster) (up{job="lockstep"})
           unless on (cluster) (lockstep_serving == 1 and lockstep_ready == 1)
           unless on (cluster) (
-            lockstep_has_leader == 1 and ignoring (role) lockstep_role{role="follower"} == 1
+            lockstep_has_leader == 1 and ignoring (role) lockstep_role{role="follower"} == 1 and lockstep_ready == 1
             and on (cluster) up{job="lockstep"} == 0
             unless on (cluster) lockstep_role{role="leader"} == 1
           )
@@ -69,10 +69,13 @@ groups:
           runbook: docs/how-to/alerts.md#lockstepcapacitycritical
 
       - alert: LockstepFeedDown
-        # A dead node exports no `feed_enabled`, so its last value counts while it is a target.
+        # A dead node exports no `feed_enabled`, so its last value counts while it is a target. A publisher that hangs
+        # leaves `feed_live` at 1.
         expr: |
           group by (cluster) (last_over_time(lockstep_feed_enabled[1d]) == 1 and up{job="lockstep"})
-          unless on (cluster) lockstep_feed_live == 1
+          unless on (cluster) (
+            lockstep_feed_live == 1 unless (lockstep_feed_lag_batches > 0 and delta(lockstep_feed_index[35s]) == 0)
+          )
           and on (cluster) lockstep_serving == 1
         for: 1m
         labels: { severity: page }
@@ -118,10 +121,11 @@ groups:
           runbook: docs/how-to/alerts.md#lockstepmonitordown
 
       - alert: LockstepNodeUnhealthy
+        # A node that crashes in every recovery is down only in some scrapes, and never reports an uptime.
         expr: |
           lockstep_node_unhealthy == 1
           or label_replace(lockstep_has_leader == 0 and lockstep_ready == 1, "reason", "no_leader", "", "")
-          or label_replace(lockstep_ready == 0 and lockstep_up == 1, "reason", "not_ready", "", "")
+          or label_replace(lockstep_ready == 0 and max_over_time(lockstep_up[2m]) == 1, "reason", "not_ready", "", "")
         for: 10m
         labels: { severity: ticket }
         annotations:
@@ -206,6 +210,7 @@ groups:
       - alert: LockstepFeedDegraded
         expr: |
           (lockstep_feed_live == 0 and lockstep_feed_enabled == 1 and lockstep_has_leader == 1)
+          or (lockstep_feed_lag_batches > 0 and delta(lockstep_feed_index[35s]) == 0)
           or increase(lockstep_feed_failures_total[6m]) > 0
           or increase(lockstep_feed_datagrams_dropped_total[6m]) > 0
         for: 10m

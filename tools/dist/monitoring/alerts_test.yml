@@ -32,6 +32,13 @@ tests:
       - { series: 'up{cluster="bad-quorum",instance="bad-quorum-2",job="lockstep"}', values: 1x20 }
       - { series: 'lockstep_role{cluster="bad-quorum",instance="bad-quorum-2",job="lockstep",role="follower"}', values: 1x20 }
       - { series: 'lockstep_has_leader{cluster="bad-quorum",instance="bad-quorum-2",job="lockstep"}', values: 0x20 }
+      # The only node that is left is stalled, so its gauges are old.
+      - { series: 'up{cluster="bad-old",instance="bad-old-1",job="lockstep"}', values: 0x20 }
+      - { series: 'up{cluster="bad-old",instance="bad-old-2",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_role{cluster="bad-old",instance="bad-old-2",job="lockstep",role="follower"}', values: 1x20 }
+      - { series: 'lockstep_has_leader{cluster="bad-old",instance="bad-old-2",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_ready{cluster="bad-old",instance="bad-old-2",job="lockstep"}', values: 0x20 }
+      - { series: 'lockstep_ready{cluster="leader-monitor",instance="leader-monitor-2",job="lockstep"}', values: 1x20 }
       - { series: 'up{cluster="leader-monitor",instance="leader-monitor-1",job="lockstep"}', values: 0x20 }
       - { series: 'up{cluster="leader-monitor",instance="leader-monitor-2",job="lockstep"}', values: 1x20 }
       - { series: 'lockstep_role{cluster="leader-monitor",instance="leader-monitor-2",job="lockstep",role="follower"}', values: 1x20 }
@@ -48,6 +55,7 @@ tests:
           - { labels: '{cluster="bad-stalled"}', value: 1 }
           - { labels: '{cluster="bad-held"}', value: 1 }
           - { labels: '{cluster="bad-site"}', value: 1 }
+          - { labels: '{cluster="bad-old"}', value: 1 }
           - { labels: '{cluster="bad-quorum"}', value: 1 }
 
   - name: LockstepOrdersStalled
@@ -142,6 +150,18 @@ tests:
       - { series: 'lockstep_serving{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x20 }
       - { series: 'lockstep_feed_enabled{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x20 }
       - { series: 'lockstep_feed_live{cluster="bad",instance="bad-1",job="lockstep"}', values: 0x20 }
+      - { series: 'up{cluster="bad-hung",instance="bad-hung-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_serving{cluster="bad-hung",instance="bad-hung-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_feed_enabled{cluster="bad-hung",instance="bad-hung-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_feed_live{cluster="bad-hung",instance="bad-hung-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_feed_lag_batches{cluster="bad-hung",instance="bad-hung-1",job="lockstep"}', values: 3x20 }
+      - { series: 'lockstep_feed_index{cluster="bad-hung",instance="bad-hung-1",job="lockstep"}', values: 7x20 }
+      - { series: 'up{cluster="busy",instance="busy-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_serving{cluster="busy",instance="busy-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_feed_enabled{cluster="busy",instance="busy-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_feed_live{cluster="busy",instance="busy-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_feed_lag_batches{cluster="busy",instance="busy-1",job="lockstep"}', values: 3x20 }
+      - { series: 'lockstep_feed_index{cluster="busy",instance="busy-1",job="lockstep"}', values: 0+100x20 }
       # The only publisher dies.
       - { series: 'lockstep_serving{cluster="bad-dead",instance="bad-dead-1",job="lockstep"}', values: 1x20 }
       - { series: 'up{cluster="bad-dead",instance="bad-dead-2",job="lockstep"}', values: 1x20 }
@@ -166,6 +186,7 @@ tests:
         eval_time: 5m
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
+          - { labels: '{cluster="bad-hung"}', value: 1 }
           - { labels: '{cluster="bad-dead"}', value: 1 }
 
   - name: LockstepFeedsDiffer
@@ -235,6 +256,8 @@ tests:
       - { series: 'lockstep_has_leader{cluster="bad-recovery",instance="bad-recovery-1",job="lockstep"}', values: 0x60 }
       - { series: 'lockstep_up{cluster="bad-recovery",instance="bad-recovery-1",job="lockstep"}', values: 1x60 }
       - { series: 'lockstep_node_unhealthy{cluster="joining",instance="joining-1",job="lockstep",reason="catching_up"}', values: 1x36 0x23 }
+      - { series: 'lockstep_ready{cluster="bad-crash-loop",instance="bad-crash-loop-1",job="lockstep"}', values: 0x60 }
+      - { series: 'lockstep_up{cluster="bad-crash-loop",instance="bad-crash-loop-1",job="lockstep"}', values: 1x19 0 1x19 0 1x18 }
       - { series: 'lockstep_ready{cluster="dead",instance="dead-1",job="lockstep"}', values: 0x60 }
       - { series: 'lockstep_up{cluster="dead",instance="dead-1",job="lockstep"}', values: 0x60 }
     promql_expr_test:
@@ -243,6 +266,7 @@ tests:
         exp_samples:
           - { labels: '{cluster="bad",reason="clock"}', value: 1 }
           - { labels: '{cluster="bad-isolated",reason="no_leader"}', value: 1 }
+          - { labels: '{cluster="bad-crash-loop",reason="not_ready"}', value: 1 }
           - { labels: '{cluster="bad-recovery",reason="not_ready"}', value: 1 }
 
   - name: LockstepNodeRestarting
@@ -376,6 +400,8 @@ tests:
   - name: LockstepFeedDegraded
     interval: 15s
     input_series:
+      - { series: 'lockstep_feed_lag_batches{cluster="bad-hung",instance="bad-hung-1",job="lockstep"}', values: 3x100 }
+      - { series: 'lockstep_feed_index{cluster="bad-hung",instance="bad-hung-1",job="lockstep"}', values: 7x100 }
       - { series: 'lockstep_feed_enabled{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
       - { series: 'lockstep_feed_live{cluster="bad",instance="bad-1",job="lockstep"}', values: 0x80 }
       - { series: 'lockstep_has_leader{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x80 }
@@ -389,6 +415,7 @@ tests:
       - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepFeedDegraded",alertstate="firing"}[1h]))
         eval_time: 20m
         exp_samples:
+          - { labels: '{cluster="bad-hung"}', value: 1 }
           - { labels: '{cluster="bad"}', value: 1 }
           - { labels: '{cluster="bad-failing"}', value: 1 }
           - { labels: '{cluster="bad-dropping"}', value: 1 }

@@ -84,6 +84,9 @@ def check_tarball(machine, tarball):
         assert machine.run(f"readlink /proc/{pid}/exe").startswith("/usr/local/")
         assert "90" in machine.admin("show book AAPL").split()
         stop(machine, pid)
+    with check("a binary that was installed by hand stays available for a rollback"):
+        machine.run("cp /usr/local/bin/lockstep manual; echo manual >>manual; cp --remove-destination manual /usr/local/bin/lockstep")
+        machine.run("lockstep-release activate; lockstep-release rollback; cmp manual /usr/local/bin/lockstep")
 
 
 def main(packages, scratch):

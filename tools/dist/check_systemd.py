@@ -83,6 +83,11 @@ def check_start(machine):
 
 
 def check_sandbox(machine):
+    with check("only the node can write to shared memory, and no service to a temporary directory"):
+        for service in UNITS:
+            root = f"/proc/{unit(machine, 'MainPID', service)}/root"
+            writable = [path for path in ["/dev/shm", "/tmp", "/var/tmp"] if machine.succeeds(f"touch {root}{path}/probe")]
+            assert writable == (["/dev/shm"] if service == "lockstep" else []), (service, writable)
     with check("io_uring, mlock, pinning and nice work in the sandbox"):
         assert (unit(machine, "LimitMEMLOCK"), unit(machine, "LimitNICE")) == ("infinity", "40")
         if not machine.succeeds("ulimit -l unlimited; ulimit -e 40"):
@@ -135,6 +140,11 @@ def check_failures(machine):
     with check("a rollback starts a node that has failed"):
         machine.run("lockstep-release rollback")
         assert unit(machine, "ActiveState") == "active"
+    with check("an option can be passed to one start"):
+        machine.run(*guide("Restarts and the watchdog"))
+        for count in [1, 0]:
+            assert machine.run(f"cat /proc/{unit(machine, 'MainPID')}/cmdline").count("--accept-clock") == count
+            machine.run("systemctl restart lockstep")
     with check("a reboot starts the services with the active release"):
         machine.reboot()
         wait_until("the node is ready", lambda: machine.get(f"{MONITOR}/leader"))

@@ -4,6 +4,7 @@ use crate::config_file::ConfigFile;
 use clap::Args;
 use lockstep_api::config;
 use lockstep_api::config::Config;
+use lockstep_control::admin::AdminServer;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_node::{Node, NodeOptions, feed};
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
@@ -150,6 +151,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     );
     if arguments.check_config {
         config.check_seed()?;
+        AdminServer::access(&config)?;
         feed::check_addresses(&config, feed::Ports::MayBeInUse)?;
         print_line(&effective);
         if let Some(warning) = config.redirect_warning() {

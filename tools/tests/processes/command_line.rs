@@ -12,6 +12,20 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
+/// Regression: the check passed, so `lockstep-release activate` stopped a node that could not start again.
+#[test]
+fn check_config_refuses_an_unknown_admin_group() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let config = directory.path().join("venue.toml");
+    let text = "data.directory = 'data'\nnetwork.listen = '127.0.0.1:0'\nadmin.view_groups = ['no-such-group']";
+    std::fs::write(&config, text).expect("write");
+    let config = config.to_str().expect("UTF-8");
+    let output = run(&["serve", "--check-config", "--config", config]);
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(10), "{printed}");
+    assert!(printed.contains("no-such-group"), "{printed}");
+}
+
 #[test]
 fn check_config_prints_the_effective_configuration_without_hashes() {
     let fixture = Fixture::new(plan());

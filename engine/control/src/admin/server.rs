@@ -71,15 +71,24 @@ fn setup(path: &Path, what: impl std::fmt::Display) -> Fatal {
 }
 
 impl AdminServer {
+    /// The `[admin]` section, with the ids of its named groups on this host.
+    pub fn access(config: &Config) -> Result<AdminConfig, Fatal> {
+        let mut access = config.admin.clone();
+        if access.enabled {
+            let groups = fs::read_to_string("/etc/group").unwrap_or_default();
+            let resolved = access.resolve_groups(&groups);
+            resolved.map_err(|why| Fatal::new(ExitCode::Configuration, why))?;
+        }
+        Ok(access)
+    }
+
     /// Opens the configured socket. The inner `Err` is the reason why it is not served.
     pub fn bind(config: &Config) -> Result<Result<Self, String>, Fatal> {
-        let mut access = config.admin.clone();
+        let access = Self::access(config)?;
         let path = access.socket_path(&config.data.directory);
         if !access.enabled {
             return Ok(Err("admin socket: disabled by the configuration".into()));
         }
-        let resolved = access.resolve_groups(&fs::read_to_string("/etc/group").unwrap_or_default());
-        resolved.map_err(|why| Fatal::new(ExitCode::Configuration, why))?;
         if path.as_os_str().len() > SOCKET_PATH_MAX {
             let what = format!(
                 "admin socket {}: longer than {SOCKET_PATH_MAX} bytes; set `admin.socket` to a shorter path",

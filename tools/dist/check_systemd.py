@@ -169,6 +169,7 @@ def check_cluster(scratch, deb):
             shutil.copytree(first.work / f"node-{number}", machine.work, dirs_exist_ok=True)
             machine.run(start)
         wait_until("a leader is elected", lambda: any(machine.get(f"{MONITOR}/leader") for machine in voters))
+        wait_until("the leader has seeded the venue", lambda: first.succeeds("lockstep admin show instrument AAPL", user="lockstep"))
         first.rest_order("61.17")
         wait_until("the cluster is healthy", lambda: first.succeeds(status))
         assert "denied" in first.run("cat /etc/lockstep/cluster.key", user="lockstep-monitor", code=1)

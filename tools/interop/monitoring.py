@@ -150,7 +150,7 @@ class Site(Processes):
                    "--config", "node-1/venue.toml", env={"LOCKSTEP_PASSWORD": PASSWORD})
 
     async def admin(self, *words):
-        await self.lockstep("admin", "--yes", *words, "--config", "node-1/venue.toml")
+        await self.lockstep("admin", "--yes", "--timeout", "50s", *words, "--config", "node-1/venue.toml")
 
     def leader(self):
         serving = query("lockstep_node_id and lockstep_serving == 1")
@@ -228,7 +228,8 @@ async def a_killed_leader_is_down_and_replaced(site):
     down = f'lockstep_up{{instance="{target(leader)}"}}'
     await eventually(lambda: expect([value for _, value in query(down)], [0], down))
     await site.check_metrics(leader)
-    expected = {("LockstepNodeDown", target(leader)), ("LockstepQuorumAtRisk", None)}
+    # For 2 minutes the node could also be in a crash loop. That alert ends before it fires, as its unit test shows.
+    expected = {("LockstepNodeDown", target(leader)), ("LockstepQuorumAtRisk", None), ("LockstepNodeUnhealthy", target(leader))}
     await eventually(lambda: expect(alerts(), expected, "alerts"))
 
 

@@ -258,8 +258,8 @@ tests:
       - { series: 'lockstep_node_unhealthy{cluster="joining",instance="joining-1",job="lockstep",reason="catching_up"}', values: 1x36 0x23 }
       - { series: 'lockstep_ready{cluster="bad-crash-loop",instance="bad-crash-loop-1",job="lockstep"}', values: 0x60 }
       - { series: 'lockstep_up{cluster="bad-crash-loop",instance="bad-crash-loop-1",job="lockstep"}', values: 1x19 0 1x19 0 1x18 }
-      - { series: 'lockstep_ready{cluster="dead",instance="dead-1",job="lockstep"}', values: 0x60 }
-      - { series: 'lockstep_up{cluster="dead",instance="dead-1",job="lockstep"}', values: 0x60 }
+      - { series: 'lockstep_ready{cluster="dead",instance="dead-1",job="lockstep"}', values: 1x4 0x55 }
+      - { series: 'lockstep_up{cluster="dead",instance="dead-1",job="lockstep"}', values: 1x4 0x55 }
     promql_expr_test:
       - expr: group by (cluster, reason) (max_over_time(ALERTS{alertname="LockstepNodeUnhealthy",alertstate="firing"}[1h]))
         eval_time: 15m

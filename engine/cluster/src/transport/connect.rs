@@ -178,7 +178,7 @@ impl Peers {
                     RETRY_NS / 4
                 };
             self.counters.up.set(self.up_count() as u64);
-            tracing::info!(%node, "cluster: connection lost");
+            tracing::warn!(%node, "cluster: connection lost");
             if is_truncated {
                 self.log_refusal(format_args!("node {node}"), "its last message is truncated");
             }

@@ -179,16 +179,16 @@ impl Reporter {
             return;
         };
         if let Some(line) = line
-            && notifier.send(NotifyState::Status(&line))
-            && (state != NodeState::Stopping || notifier.send(NotifyState::Stopping))
+            && notifier.send(&NotifyState::Status(&line))
+            && (state != NodeState::Stopping || notifier.send(&NotifyState::Stopping))
         {
             self.sent = Some(summary);
         }
         if verdict.is_started && !self.has_sent_ready {
-            self.has_sent_ready = notifier.send(NotifyState::Ready);
+            self.has_sent_ready = notifier.send(&NotifyState::Ready);
         }
         if verdict.feeds_watchdog && self.has_watchdog {
-            notifier.send(NotifyState::Watchdog);
+            notifier.send(&NotifyState::Watchdog);
         }
     }
 

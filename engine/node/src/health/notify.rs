@@ -37,7 +37,7 @@ impl Notifier {
     }
 
     /// Returns whether the message was sent. It never blocks, and logs the first of consecutive failures.
-    pub fn send(&mut self, state: NotifyState<'_>) -> bool {
+    pub fn send(&mut self, state: &NotifyState<'_>) -> bool {
         self.message.clear();
         let result = writeln!(self.message, "{state}")
             .and_then(|()| self.socket.send_to_addr(&self.message, &self.address));
@@ -62,14 +62,14 @@ mod tests {
             let mut notifier = Notifier::new(address.as_ref()).unwrap();
             let manager = UnixDatagram::bind_addr(&notifier.address).unwrap();
             let mut queued = 0;
-            while notifier.send(NotifyState::Watchdog) {
+            while notifier.send(&NotifyState::Watchdog) {
                 queued += 1;
             }
             let mut bytes = [0; 64];
             for _ in 0..queued {
                 manager.recv(&mut bytes).unwrap();
             }
-            assert!(notifier.send(NotifyState::Ready));
+            assert!(notifier.send(&NotifyState::Ready));
             let length = manager.recv(&mut bytes).unwrap();
             assert_eq!(&bytes[..length], b"READY=1\n");
         }

@@ -154,9 +154,11 @@ fn disk_line(s: &StatusView) -> String {
     let Some(free) = s.disk_free_bytes else {
         return "free space cannot be read".to_owned();
     };
-    let days = s.disk_days_left.map_or(String::new(), |days| {
-        format!(", {days} days at the rate of the last 24 hours")
-    });
+    let days = match s.disk_days_left {
+        None => String::new(),
+        Some(1_000..) => ", years at the rate of the last 24 hours".to_owned(),
+        Some(days) => format!(", {days} days at the rate of the last 24 hours"),
+    };
     format!("{} MiB free{days}", free >> 20)
 }
 

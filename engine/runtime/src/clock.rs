@@ -23,6 +23,8 @@ const DRIFT: u64 = 1000;
 /// Smaller differences do not count as steps: the thread may have been preempted between reading
 /// the two clocks.
 const STEP_NS_MIN: u64 = 50_000_000;
+/// If the wall clock has gained more than this on the caller's monotonic time, both are read again.
+const STALL_NS_MIN: i128 = 1_000_000;
 
 /// The source of wall time. The simulator has its own.
 pub trait WallClock: Send {
@@ -103,20 +105,20 @@ impl<C: WallClock> BatchClock<C> {
 
     /// The timestamp for a batch that is closed at `monotonic_ns`.
     pub fn stamp(&mut self, monotonic_ns: u64) -> Result<Timestamp, ClockStep> {
-        let stamped = self.stamp_at(monotonic_ns);
-        if stamped.is_ok() {
-            return stamped;
+        let wall = self.clock.now_ns();
+        let offset = i128::from(wall) - i128::from(monotonic_ns);
+        // The process may have stalled since the caller read the monotonic clock. That is not a clock step, and the next
+        // batch must not count the stall as time that has passed since this one.
+        if (self.last).is_none_or(|last| offset - last.offset_ns > STALL_NS_MIN)
+            && let Some(now_ns) = self.clock.steady_ns()
+            && now_ns > monotonic_ns
+        {
+            return self.stamp_at(self.clock.now_ns(), now_ns);
         }
-        // The process may have stalled since the caller read the monotonic clock. That is not a
-        // clock step.
-        match self.clock.steady_ns() {
-            Some(now_ns) if now_ns > monotonic_ns => self.stamp_at(now_ns),
-            _ => stamped,
-        }
+        self.stamp_at(wall, monotonic_ns)
     }
 
-    fn stamp_at(&mut self, monotonic_ns: u64) -> Result<Timestamp, ClockStep> {
-        let wall = self.clock.now_ns();
+    fn stamp_at(&mut self, wall: u64, monotonic_ns: u64) -> Result<Timestamp, ClockStep> {
         let offset = i128::from(wall) - i128::from(monotonic_ns);
         let last = self.last.unwrap_or(Reading {
             monotonic_ns,
@@ -213,6 +215,29 @@ mod tests {
             offset_ns: i128::from(1_000 * S),
         });
         assert_eq!(clock.stamp(10 * S), Ok(Timestamp(1_030 * S)));
+    }
+
+    /// Regression: a leader was preempted for 800 ms between reading the two clocks. The next batch counted that time
+    /// again, so its timestamp was 700 ms ahead, and the node warned about time synchronisation.
+    #[test]
+    fn process_stall_does_not_advance_venue_time() {
+        const MS: u64 = 1_000_000;
+        struct Machine(Cell<u64>);
+        impl WallClock for Machine {
+            fn now_ns(&self) -> u64 {
+                1_000 * S + self.0.get()
+            }
+            fn steady_ns(&self) -> Option<u64> {
+                Some(self.0.get())
+            }
+        }
+        let mut clock = BatchClock::new(Machine(Cell::new(0)), Timestamp(0));
+        for (read_ms, stamped_ms) in [(0, 0), (10, 810), (811, 811)] {
+            clock.clock.0.set(stamped_ms * MS);
+            let expected = Timestamp(1_000 * S + stamped_ms * MS);
+            assert_eq!(clock.stamp(read_ms * MS), Ok(expected));
+        }
+        assert_eq!((clock.ahead_ns(), clock.steps_back()), (0, 0));
     }
 
     #[test]

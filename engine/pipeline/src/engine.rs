@@ -74,6 +74,11 @@ impl EngineAgent {
         queries: Arc<QuerySlot>,
         counters: &Counters,
     ) -> Self {
+        // A restarted node shows the recovered position before it applies its next batch.
+        let index = counters.counter(CounterId::AppliedIndex);
+        index.set(machine.last_index().0);
+        let sequence = counters.counter(CounterId::AppliedSequence);
+        sequence.set(machine.last_sequence().0);
         Self {
             trading: TradingMetrics::new(&machine, counters),
             machine,
@@ -86,8 +91,8 @@ impl EngineAgent {
             digests: None,
             hold: None,
             counters: EngineCounters {
-                index: counters.counter(CounterId::AppliedIndex),
-                sequence: counters.counter(CounterId::AppliedSequence),
+                index,
+                sequence,
                 events: counters.counter(CounterId::Events),
                 egress_full: counters.counter(CounterId::EgressFull),
                 open_orders: counters.counter(CounterId::OpenOrders),

@@ -149,6 +149,11 @@ fn item(arg: &Arg) -> String {
 /// Help text on one line, with the final full stop that clap removes.
 fn sentence(help: Option<&StyledStr>) -> String {
     let help = help.map(StyledStr::to_string).unwrap_or_default();
-    let line = help.split_whitespace().collect::<Vec<_>>().join(" ");
-    format!("{}.", line.trim_end_matches('.'))
+    // clap removes the full stop of the first paragraph.
+    let paragraphs = help.split("\n\n").map(|paragraph| {
+        let line = paragraph.split_whitespace().collect::<Vec<_>>().join(" ");
+        let stop = if line.ends_with(['.', ':']) { "" } else { "." };
+        line + stop
+    });
+    paragraphs.collect::<Vec<_>>().join(" ")
 }

@@ -79,7 +79,7 @@ pub(super) struct Node<S: Storage> {
 
 impl<S: Storage> Node<S> {
     /// Starts a node with a new journal on the empty disk `data`. Call it on the thread that will
-    /// run the agents. The counters file is created in `directory`.
+    /// run the agents. The metrics file is created in `directory`.
     pub fn new<N: Network + 'static>(
         config: &Config,
         data: &S,

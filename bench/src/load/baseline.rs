@@ -63,7 +63,7 @@ pub struct BaselineReport {
     pub p99_9: LatencyRatio,
     /// The venue's own share of the latency tail.
     pub tail: Vec<TailShare>,
-    /// Number of segment changes in all rounds. None without a counters file.
+    /// Number of segment changes in all rounds. None without a metrics file.
     pub segment_changes: Option<u64>,
     pub venue: Vec<LoadReport>,
     pub baseline: Vec<LoadReport>,

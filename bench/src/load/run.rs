@@ -90,7 +90,7 @@ pub struct LoadOptions {
     pub policy: String,
     /// The venue's thread layout, for the report.
     pub server_layout: String,
-    /// The venue's counters file, to report its counters for the run.
+    /// The venue's metrics file, to report its counters for the run.
     pub counters: Option<PathBuf>,
     /// The venue's process id. Its threads are sampled before and after the measurement.
     pub venue_pid: Option<u32>,

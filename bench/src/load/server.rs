@@ -38,7 +38,7 @@ pub struct ServerReport {
     pub samples: u64,
 }
 
-/// Samples a counters file until `finish`.
+/// Samples a metrics file until `finish`.
 #[derive(Debug)]
 pub struct ServerSampler {
     view: CountersView,
@@ -103,7 +103,7 @@ struct Stages {
     applied: u64,
 }
 
-/// The offsets of these three counters in the counters file.
+/// The offsets of these three counters in the metrics file.
 #[derive(Clone, Copy, Debug)]
 struct Offsets([Option<CounterOffset>; 3]);
 

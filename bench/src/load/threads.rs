@@ -44,7 +44,7 @@ pub struct ThreadCost {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct VenueThreads {
     pub threads: Vec<ThreadCost>,
-    /// Number of allocations in the whole process. None without a counters file.
+    /// Number of allocations in the whole process. None without a metrics file.
     pub allocations: Option<u64>,
 }
 

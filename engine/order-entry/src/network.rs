@@ -59,7 +59,7 @@ pub trait Network: Send + Debug {
 /// Shortest time between two warnings about failed fallbacks. Each affected connection tries ten times a second.
 const FALLBACK_WARNING_INTERVAL_NS: u64 = 10_000_000_000;
 
-/// Reports failed kernel fallbacks to the counters file and the event log.
+/// Reports failed kernel fallbacks to the metrics file and the event log.
 #[derive(Debug, Default)]
 struct FallbackFailures {
     counter: Option<Counter>,

@@ -117,7 +117,7 @@ impl Fixture {
     }
 
     pub fn counter(&self, id: CounterId) -> u64 {
-        read_counter(&self.directory.counters(), id).expect("counters file")
+        read_counter(&self.directory.counters(), id).expect("metrics file")
     }
 
     /// Waits until the counters of the process (allocations, memory) are newer than this call. The venue updates them

@@ -32,7 +32,7 @@ const GAUGES: [(Id, Side, &str); 5] = [
 ];
 /// Counters that should not grow.
 #[rustfmt::skip]
-const COUNTERS: [(Id, Side, &str); 11] = [
+const COUNTERS: [(Id, Side, &str); 12] = [
     (Id::LeaderChanges, Side::Venue, "Leader changes"),
     (Id::JournalSlowWrites, Side::Venue, "Journal writes that took over 200 ms"),
     (Id::LogBufferFull, Side::Venue, "Times the log buffer was full"),
@@ -41,6 +41,7 @@ const COUNTERS: [(Id, Side, &str); 11] = [
     (Id::ConnectionsRefused, Side::Venue, "Connections refused for lack of slots"),
     (Id::SnapshotFailures, Side::Venue, "Failed snapshots"),
     (Id::FeedMismatches, Side::Venue, "Market data mismatches between nodes"),
+    (Id::ConnectionsEvicted, Side::Client, "Unauthenticated connections evicted to free a slot"),
     (Id::LoginsRejected, Side::Client, "Rejected logins"),
     (Id::Violations, Side::Client, "Protocol violations"),
     (Id::ConnectionsThrottled, Side::Client, "Times a client exceeded its request rate"),
@@ -62,7 +63,7 @@ pub(crate) fn findings(now: &Reading, earlier: &Reading, recent: Option<&Reading
             add(Side::Venue, text.to_owned());
         }
     }
-    conditions(now, |text| add(Side::Venue, text));
+    conditions(now, recent, |text| add(Side::Venue, text));
     for (id, side, text) in GAUGES {
         if let Some(value @ 1..) = now.value(id) {
             add(side, text.replace("{}", &value.to_string()));
@@ -88,11 +89,19 @@ fn unavailability(now: &Reading) -> Option<String> {
 }
 
 /// The venue's problems that follow from several gauges.
-fn conditions(now: &Reading, mut add: impl FnMut(String)) {
+fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(String)) {
     let is = |id, value| now.value(id) == Some(value);
+    // The node samples `serving` once a second, so it lags behind the role after a restart or failover.
+    let leads_without_serving = |it: &Reading| {
+        it.health.is_ready() && it.role() == Some("leader") && it.value(Id::Serving) == Some(0)
+    };
     if is(Id::HasLeader, 0) {
         add("This node has no leader".to_owned());
-    } else if now.role() == Some("leader") && is(Id::Serving, 0) {
+    } else if leads_without_serving(now)
+        && recent.is_some_and(|it| {
+            leads_without_serving(it) && it.value(Id::Term) == now.value(Id::Term)
+        })
+    {
         add("This node leads, but serves no clients".to_owned());
     }
     for reason in now.labels_set(Id::Unhealthy) {
@@ -224,5 +233,38 @@ mod tests {
             ),
         ];
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn leader_that_does_not_serve_is_reported_only_if_that_persists() {
+        let node = TestNode::new();
+        node.counters.counter(Id::Serving).set(0);
+        let before = node.read();
+        node.counters.labelled(Id::Role, "leader").set(1);
+        let now = node.read();
+        let is_reported = |recent| {
+            let found = findings(&now, &now, recent);
+            found.iter().any(|it| it.text.contains("serves no clients"))
+        };
+        assert!(!is_reported(None) && !is_reported(Some(&before)));
+        assert!(is_reported(Some(&now)));
+    }
+
+    #[test]
+    fn refusals_are_the_venues_and_evictions_the_clients() {
+        let node = TestNode::new();
+        let counters =
+            [Id::ConnectionsRefused, Id::ConnectionsEvicted].map(|id| node.counters.counter(id));
+        let earlier = node.read();
+        for counter in counters {
+            counter.add(1);
+        }
+        let found = findings(&node.read(), &earlier, None);
+        assert!(
+            found
+                .iter()
+                .map(|it| it.side)
+                .eq([Side::Venue, Side::Client])
+        );
     }
 }

@@ -1,9 +1,11 @@
 //! One reading of the node's metrics file.
 
+use crate::cache::lock;
 use lockstep_runtime::counters::{CounterId, CountersView, Metric, Sample, Series};
 use lockstep_runtime::health::Health;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct Reading {
@@ -21,28 +23,58 @@ pub(crate) struct Content {
     pub sample: Sample,
 }
 
-impl Reading {
-    /// Opens the file anew, because each start of the node replaces it.
-    pub fn take(path: &Path) -> Self {
-        let read = || -> io::Result<Self> {
-            let view = CountersView::open(path)?;
+/// The node's metrics file. It stays open while the node holds its lock, because its name may be removed meanwhile.
+pub(crate) struct MetricsFile {
+    path: PathBuf,
+    view: Mutex<Option<CountersView>>,
+}
+
+impl MetricsFile {
+    pub fn new(path: PathBuf) -> Self {
+        Self {
+            path,
+            view: Mutex::default(),
+        }
+    }
+
+    /// Chooses between the file that is open and the one that has the name, which each start of the node replaces.
+    fn current(&self, open: Option<CountersView>) -> io::Result<CountersView> {
+        let named = || CountersView::open(&self.path);
+        match open.map(|view| (view.health(), view)) {
+            Some((Health::Up { .. }, view)) => Ok(view),
+            // Any reader can lock the file of an ended run, which must not hide the next run.
+            Some((Health::Frozen { .. }, view)) => Ok(named()
+                .ok()
+                .filter(|it| it.health().is_up())
+                .unwrap_or(view)),
+            Some((Health::Dead, _)) | None => named(),
+        }
+    }
+
+    pub fn read(&self) -> Reading {
+        let read = || -> io::Result<Reading> {
+            let mut open = lock(&self.view);
+            let view = self.current(open.take())?;
             // In this order, the values of a node that is ready are from after its recovery.
             let (health, sample) = (view.health(), view.sample()?);
             let run = (view.run_id(), sample.process);
-            Ok(Self {
+            *open = Some(view);
+            Ok(Reading {
                 health,
                 content: Some(Content { run, sample }),
                 error: None,
             })
         };
-        read().unwrap_or_else(|error| Self {
+        read().unwrap_or_else(|error| Reading {
             health: Health::Dead,
             content: None,
             error: (error.kind() != ErrorKind::NotFound)
-                .then(|| format!("{}: {error}", path.display())),
+                .then(|| format!("{}: {error}", self.path.display())),
         })
     }
+}
 
+impl Reading {
     pub fn run(&self) -> Option<(u64, u64)> {
         self.content.as_ref().map(|content| content.run)
     }
@@ -147,7 +179,7 @@ pub(crate) mod tests {
             };
             Reading {
                 health,
-                ..Reading::take(&self.directory.path().join("metrics"))
+                ..MetricsFile::new(self.directory.path().join("metrics")).read()
             }
         }
     }
@@ -155,8 +187,26 @@ pub(crate) mod tests {
     #[test]
     fn only_an_unreadable_file_is_an_error() {
         let path = TestNode::new().directory.path().join("missing");
-        assert_eq!(Reading::take(&path).error, None);
-        let reading = Reading::take(Path::new("/"));
+        assert_eq!(MetricsFile::new(path).read().error, None);
+        let reading = MetricsFile::new("/".into()).read();
         assert!(reading.health == Health::Dead && reading.error.is_some());
+    }
+
+    #[test]
+    fn removed_file_is_read_until_its_node_ends() {
+        let TestNode {
+            counters,
+            directory,
+        } = TestNode::new();
+        let path = directory.path().join("metrics");
+        let file = MetricsFile::new(path.clone());
+        let run = file.read().run();
+        std::fs::remove_file(&path).unwrap();
+        assert_ne!(file.read().health, Health::Dead);
+        drop(counters);
+        let _next = Counters::create(&path).unwrap();
+        let reading = file.read();
+        assert_ne!(reading.health, Health::Dead);
+        assert_ne!(reading.run(), run);
     }
 }

@@ -6,7 +6,7 @@ use crate::assets::ASSETS;
 use crate::cache::{Recent, lock, unix_ms};
 use crate::export;
 use crate::poller::Views;
-use crate::reading::Reading;
+use crate::reading::{MetricsFile, Reading};
 use crate::sampler::Sampler;
 use axum::Router;
 use axum::body::Bytes;
@@ -34,7 +34,7 @@ pub(crate) struct Caches {
     pub has_feed: AtomicBool,
     pub sampler: Mutex<Sampler>,
     pub views: Mutex<Views>,
-    metrics_file: PathBuf,
+    metrics_file: MetricsFile,
     reading: Recent<Arc<Reading>>,
     metrics: Recent<Bytes>,
     state: Recent<Bytes>,
@@ -48,7 +48,7 @@ impl Caches {
             has_feed: AtomicBool::new(false),
             sampler: Mutex::default(),
             views: Mutex::default(),
-            metrics_file,
+            metrics_file: MetricsFile::new(metrics_file),
             reading: Recent::new(READING_LIFETIME),
             metrics: Recent::new(READING_LIFETIME),
             state: Recent::new(JSON_LIFETIME),
@@ -58,13 +58,12 @@ impl Caches {
 
     /// Adds a reading to the history.
     pub fn sample(&self) {
-        let reading = Reading::take(&self.metrics_file);
+        let reading = self.metrics_file.read();
         lock(&self.sampler).add(reading, Instant::now(), unix_ms());
     }
 
     fn reading(&self) -> Arc<Reading> {
-        self.reading
-            .get(|| Arc::new(Reading::take(&self.metrics_file)))
+        self.reading.get(|| Arc::new(self.metrics_file.read()))
     }
 
     fn state(&self) -> api::State {

@@ -11,9 +11,9 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use lockstep_runtime::event_log::Bucket;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub struct Server {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Overload {
     Refuse,
-    /// The slot of the oldest connection that is not a WebSocket.
+    /// The slot of a connection that is not a WebSocket; see [`victim`].
     Evict,
 }
 
@@ -66,7 +66,7 @@ impl Server {
     /// Serves another application on two threads. `application` gets the routes of `hub`, and returns all routes.
     ///
     /// Clients that hold connections cannot keep a new one out: WebSockets get a quarter of the limit, and at the limit the
-    /// oldest other connection is closed.
+    /// source address with the most other connections loses its oldest.
     pub fn start_application(
         address: SocketAddr,
         hub: &SharedHub,
@@ -146,8 +146,8 @@ async fn accept(
         }
     };
     loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 warn(&error);
                 // The error, such as a lack of descriptors, would repeat at once.
@@ -158,7 +158,7 @@ async fn accept(
         if let Some(permit) = acquire(&permits, &mut evictable).await {
             let task = tokio::spawn(serve(stream, router.clone(), Arc::new(permit)));
             if overload == Overload::Evict {
-                evictable.push_back(task);
+                evictable.push_back((peer.ip(), task));
             }
         } else {
             warn(&"--connections-max is reached");
@@ -168,20 +168,32 @@ async fn accept(
     }
 }
 
-/// Takes a free slot, or ends the oldest tasks until one is free. A connection's task ends when it becomes a WebSocket.
+/// Takes a free slot, or ends tasks until one is free. A connection's task ends when it becomes a WebSocket.
 async fn acquire(
     permits: &Arc<Semaphore>,
-    evictable: &mut VecDeque<JoinHandle<()>>,
+    evictable: &mut VecDeque<(IpAddr, JoinHandle<()>)>,
 ) -> Option<OwnedSemaphorePermit> {
-    evictable.retain(|task| !task.is_finished());
+    evictable.retain(|(_, task)| !task.is_finished());
     loop {
         if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
             return Some(permit);
         }
-        let oldest = evictable.pop_front()?;
+        let (_, oldest) = evictable.remove(victim(evictable)?)?;
         oldest.abort();
         let _ = oldest.await;
     }
+}
+
+/// The index of the oldest connection of the source address that holds the most. `connections` is oldest first.
+fn victim<T>(connections: &VecDeque<(IpAddr, T)>) -> Option<usize> {
+    let mut counts = BTreeMap::new();
+    for (source, _) in connections {
+        *counts.entry(source).or_insert(0_usize) += 1;
+    }
+    let most = counts.values().max()?;
+    connections
+        .iter()
+        .position(|(source, _)| counts[source] == *most)
 }
 
 async fn serve(stream: TcpStream, router: Router, permit: ConnectionPermit) {
@@ -206,5 +218,25 @@ async fn serve(stream: TcpStream, router: Router, permit: ConnectionPermit) {
     if timeout(HTTP_LIFETIME, &mut connection).await.is_err() {
         connection.as_mut().graceful_shutdown();
         let _ = timeout(HTTP_LIFETIME, connection).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn source_with_the_most_connections_loses_its_oldest() {
+        let among = |hosts: &[u8]| {
+            victim(
+                &hosts
+                    .iter()
+                    .map(|host| (IpAddr::from([10, 0, 0, *host]), ()))
+                    .collect(),
+            )
+        };
+        assert_eq!(among(&[1, 2, 3, 2]), Some(1));
+        assert_eq!(among(&[3, 1, 2]), Some(0));
+        assert_eq!(among(&[]), None);
     }
 }

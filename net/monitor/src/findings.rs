@@ -96,7 +96,7 @@ fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(Strin
         it.health.is_ready() && it.role() == Some("leader") && it.value(Id::Serving) == Some(0)
     };
     if is(Id::HasLeader, 0) {
-        add("This node has no leader".to_owned());
+        add("This node has no leader: the quorum is lost or unreachable".to_owned());
     } else if leads_without_serving(now)
         && recent.is_some_and(|it| {
             leads_without_serving(it) && it.value(Id::Term) == now.value(Id::Term)
@@ -162,6 +162,14 @@ fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
         }
     };
     for (id, side, what) in COUNTERS {
+        let (side, what) = match id {
+            Id::LoginsRejected if now.value(Id::DayOpen) == Some(0) => {
+                (Side::Venue, "No trading day is open. Rejected logins")
+            }
+            // A follower that catches up fills the ring, and delays no client.
+            Id::EgressFull if now.role() != Some("leader") => continue,
+            _ => (side, what),
+        };
         count(side, what, now.increase(earlier, id));
     }
     let requests = now.increase(earlier, Id::MessagesIn);
@@ -248,6 +256,20 @@ mod tests {
         };
         assert!(!is_reported(None) && !is_reported(Some(&before)));
         assert!(is_reported(Some(&now)));
+    }
+
+    /// Regression: after a mistaken close, the verdict blamed the clients that tried to log in.
+    #[test]
+    fn rejected_logins_of_a_closed_day_are_the_venues() {
+        let node = TestNode::new();
+        let logins = node.counters.counter(Id::LoginsRejected);
+        let earlier = node.read();
+        logins.add(3);
+        for (is_open, side) in [(0, Side::Venue), (1, Side::Client)] {
+            node.counters.counter(Id::DayOpen).set(is_open);
+            let found = findings(&node.read(), &earlier, None);
+            assert_eq!(Vec::from_iter(found.iter().map(|it| it.side)), [side]);
+        }
     }
 
     #[test]

@@ -151,7 +151,11 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 /// A configuration that defines nothing: the log has all definitions. The day of the log stays open.
 fn venue(path: &Path) -> Result<VenueDir> {
-    let directory = VenueDir::create(path, VenueOptions::default())?;
+    let options = VenueOptions {
+        default_log_buffer: true,
+        ..VenueOptions::default()
+    };
+    let directory = VenueDir::create(path, options)?;
     let text = format!(
         "[data]\ndirectory = \"data\"\n\n[network]\nlisten = \"127.0.0.1:0\"\n\n\
          [acknowledge]\npolicy = \"local\"\nallow_volatile = true\n\n\
@@ -171,8 +175,13 @@ fn serve_once(binary: &Path, directory: &VenueDir) -> Result<(u64, u64, Vec<Stri
     let mut process = VenueProcess::spawn(binary, directory, &["--accept-clock"])?;
     process.wait_listening()?;
     let ms = begun.elapsed().as_millis() as u64;
-    let orders = read_counter(&directory.counters(), CounterId::OpenOrders).unwrap_or(0);
+    let orders = counter(directory, CounterId::OpenOrders)?;
     Ok((ms, orders, process.stop()?.lines))
+}
+
+fn counter(directory: &VenueDir, id: CounterId) -> Result<u64> {
+    let path = directory.counters();
+    read_counter(&path, id).map_err(file_error(&path))
 }
 
 /// Starts from the snapshot. Returns the start-up time in ms and the number of live orders.

@@ -4,13 +4,13 @@
 //! A log is generated, and a venue backs it up with `archive.continuous`. The data directory is
 //! then deleted, and the steps in docs/how-to/disaster.md are timed: restore, verify, start.
 
-use super::{call, venue};
+use super::{call, counter, venue};
 use crate::measure::setting::Setting;
 use crate::runner::options::DirArgs;
 use crate::runner::{Report, file_error, progress};
 use anyhow::{Result, bail};
 use clap::Args;
-use lockstep_runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::venue::{VenueDir, VenueProcess};
 use serde::Serialize;
 use std::fmt;
@@ -88,7 +88,7 @@ fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
     let begun = Instant::now();
     let process = start(&binary, &directory)?;
     let start = begun.elapsed();
-    let restored = read_counter(&directory.counters(), CounterId::AppliedSequence).unwrap_or(0);
+    let restored = counter(&directory, CounterId::AppliedSequence)?;
     process.stop()?;
     if restored < applied {
         bail!("the restored venue ends at record {restored}, but its backup had {applied}");
@@ -116,9 +116,8 @@ fn start(binary: &Path, directory: &VenueDir) -> Result<VenueProcess> {
 /// Runs the venue until its backup has caught up. Returns its last record.
 fn copy_all(binary: &Path, directory: &VenueDir) -> Result<u64> {
     let mut process = start(binary, directory)?;
-    let counter = |id| read_counter(&directory.counters(), id).unwrap_or(0);
-    let applied = counter(CounterId::AppliedSequence);
-    while counter(CounterId::BackupSequence) < applied && process.is_running()? {
+    let applied = counter(directory, CounterId::AppliedSequence)?;
+    while counter(directory, CounterId::BackupSequence)? < applied && process.is_running()? {
         std::thread::sleep(PAUSE);
     }
     process.stop()?;

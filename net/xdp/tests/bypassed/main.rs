@@ -189,10 +189,9 @@ fn bytes_stay_intact_while_the_data_path_changes(kind: Kind) {
 
 /// Wireshark checks every packet on the client's NIC during handovers.
 fn wireshark_finds_no_wrong_packet(kind: Kind) {
-    /// Wrong checksums, and acknowledgements for bytes that were never sent. The kernel sometimes writes 0xffff instead of 0,
-    /// which is right, but not for Wireshark.
-    const WRONG: &str = "ip.checksum.status == 0 || tcp.analysis.ack_lost_segment || \
-                         (tcp.checksum.status == 0 && tcp.checksum != 0xffff)";
+    /// The kernel sometimes writes 0xffff instead of 0, which is right, but not for Wireshark.
+    const WRONG_CHECKSUM: &str =
+        "ip.checksum.status == 0 || (tcp.checksum.status == 0 && tcp.checksum != 0xffff)";
     let topology = Topology::new(kind);
     wire::finish_checksums(wire::NIC);
     topology.as_client(|| wire::finish_checksums(wire::CLIENT_NIC));
@@ -232,10 +231,15 @@ fn wireshark_finds_no_wrong_packet(kind: Kind) {
         let output = tool.args(["-r", path, "-Y", filter]).args(checks).output();
         String::from_utf8_lossy(&output.unwrap().stdout).into_owned()
     };
-    let all = matching_packets(&format!("tcp.port == {port}"));
-    let wrong = matching_packets(&format!("tcp.port == {port} && ({WRONG})"));
+    let ours = format!("tcp.dstport == {port}");
+    let sent = matching_packets(&ours);
+    // We must not acknowledge bytes that were never sent. The client's kernel acknowledges only bytes that it has, so in its
+    // packets this flag means that the capture has lost a segment, or that Wireshark has misread a retransmission.
+    let wrong = matching_packets(&format!(
+        "(tcp.port == {port} && ({WRONG_CHECKSUM})) || ({ours} && tcp.analysis.ack_lost_segment)"
+    ));
     let _ = std::fs::remove_file(&file);
-    assert!(all.lines().count() > 200, "{all}");
+    assert!(sent.lines().count() > 100, "{sent}");
     assert!(wrong.is_empty(), "{wrong}");
 }
 

@@ -74,12 +74,7 @@ impl EngineAgent {
         queries: Arc<QuerySlot>,
         counters: &Counters,
     ) -> Self {
-        // A restarted node shows the recovered position before it applies its next batch.
-        let index = counters.counter(CounterId::AppliedIndex);
-        index.set(machine.last_index().0);
-        let sequence = counters.counter(CounterId::AppliedSequence);
-        sequence.set(machine.last_sequence().0);
-        Self {
+        let agent = Self {
             trading: TradingMetrics::new(&machine, counters),
             machine,
             log,
@@ -91,13 +86,16 @@ impl EngineAgent {
             digests: None,
             hold: None,
             counters: EngineCounters {
-                index,
-                sequence,
+                index: counters.counter(CounterId::AppliedIndex),
+                sequence: counters.counter(CounterId::AppliedSequence),
                 events: counters.counter(CounterId::Events),
                 egress_full: counters.counter(CounterId::EgressFull),
                 open_orders: counters.counter(CounterId::OpenOrders),
             },
-        }
+        };
+        // A restarted node shows the recovered state before it applies its next batch.
+        agent.publish_counters();
+        agent
     }
 
     /// Records the digests of recent batches in `digests`.
@@ -225,8 +223,12 @@ impl EngineAgent {
             .set_applied(applied, sequence, self.machine.next_deadline());
         self.status
             .set_access_sequence(self.machine.access_sequence());
-        self.counters.index.set(applied.index.0);
-        self.counters.sequence.set(sequence.0);
+        self.publish_counters();
+    }
+
+    fn publish_counters(&self) {
+        self.counters.index.set(self.machine.last_index().0);
+        self.counters.sequence.set(self.machine.last_sequence().0);
         self.counters.events.set(self.sink.events());
         self.counters.egress_full.set(self.sink.full());
         self.counters

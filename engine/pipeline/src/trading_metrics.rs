@@ -85,7 +85,6 @@ pub(crate) struct TradingMetrics {
     feature_changes: Counter,
     features: Vec<Counter>,
     day_open: Counter,
-    open_orders: Counter,
     /// Open orders, instruments, sessions, firms, price levels, positions.
     used: [Counter; 6],
     limits: Vec<Counter>,
@@ -93,12 +92,7 @@ pub(crate) struct TradingMetrics {
 
 impl TradingMetrics {
     pub fn new(machine: &StateMachine, counters: &Counters) -> Self {
-        let rows = machine
-            .bounds()
-            .rows()
-            .into_iter()
-            .chain(machine.risk_bounds().rows());
-        let keys = rows.map(|(key, ..)| key.trim_end_matches("_max"));
+        let keys = capacities(machine).map(|(key, _)| key.trim_end_matches("_max"));
         assert!(keys.eq(CAPACITIES.iter().copied()));
         let used = |capacity| counters.labelled(CounterId::CapacityUsed, capacity);
         let mut metrics = Self {
@@ -114,7 +108,6 @@ impl TradingMetrics {
             feature_changes: counters.counter(CounterId::FeatureChanges),
             features: counters.family(CounterId::FeatureActive),
             day_open: counters.counter(CounterId::DayOpen),
-            open_orders: counters.counter(CounterId::OpenOrders),
             used: [
                 "open_orders",
                 "instruments",
@@ -186,16 +179,10 @@ impl TradingMetrics {
         for (gauge, feature) in self.features.iter().zip(&REGISTRY) {
             gauge.set(machine.feature_state(feature).active.is_some().into());
         }
-        let rows = machine
-            .bounds()
-            .rows()
-            .into_iter()
-            .chain(machine.risk_bounds().rows());
-        for (gauge, (_, limit, _)) in self.limits.iter().zip(rows) {
+        for (gauge, (_, limit)) in self.limits.iter().zip(capacities(machine)) {
             gauge.set(limit.into());
         }
         let [orders, instruments, sessions, firms, levels, positions] = &self.used;
-        self.open_orders.set(machine.open_order_count().into());
         orders.set(machine.open_order_count().into());
         levels.set(machine.price_level_count().into());
         positions.set(machine.position_count().into());
@@ -208,6 +195,13 @@ impl TradingMetrics {
             firms.set(machine.firms().count() as u64);
         }
     }
+}
+
+/// The key and the limit of each capacity, in the order of [`CAPACITIES`].
+fn capacities(machine: &StateMachine) -> impl Iterator<Item = (&'static str, u32)> {
+    let rows = machine.bounds().rows().into_iter();
+    rows.chain(machine.risk_bounds().rows())
+        .map(|(key, limit, _)| (key, limit))
 }
 
 #[cfg(test)]

@@ -50,6 +50,11 @@ pub struct PeerStatus {
 }
 
 impl PeerStatus {
+    /// Whether the peer passes its own health check and makes progress.
+    pub fn is_healthy(&self) -> bool {
+        self.health.is_healthy() && !self.is_stalled
+    }
+
     /// Whether the peer is responsive, unrestricted and makes progress, so that a quorum can rely on it if it is a voter.
     pub fn supports_quorum(&self, now_ns: u64, silence_ns: u64) -> bool {
         let is_recent = |at_ns| now_ns.saturating_sub(at_ns) <= silence_ns;

@@ -299,5 +299,5 @@ fn sync_progress(
 
 pub fn is_healthy(peers: &[PeerStatus], node: NodeId) -> bool {
     let mut peers = peers.iter();
-    peers.any(|peer| peer.node == node && peer.health.is_healthy() && !peer.is_stalled)
+    peers.any(|peer| peer.node == node && peer.is_healthy())
 }

@@ -139,10 +139,7 @@ impl<D: Driver> Replica<D> {
         }
         let lags = || {
             let usable = self.lags().filter(|(peer, _)| {
-                standbys.contains(peer.node)
-                    && self.peers.is_up(peer.node)
-                    && peer.health.is_healthy()
-                    && !peer.is_stalled
+                standbys.contains(peer.node) && self.peers.is_up(peer.node) && peer.is_healthy()
             });
             usable.map(|(_, lag)| (lag.records, lag.age_ms(wall_ns)))
         };

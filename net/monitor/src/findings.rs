@@ -140,13 +140,8 @@ fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(Strin
 
 /// What has happened since `earlier`.
 fn events(now: &Reading, earlier: &Reading, mut add: impl FnMut(Side, String)) {
-    let mut stages = now.pairs(earlier, Id::OrderLatency);
-    let total = stages.find(|(it, _)| it.label_value == "total");
-    let p99 = total.and_then(|(now, before)| {
-        now.distribution()
-            .since(&before.distribution())
-            .quantile_ns(0.99)
-    });
+    let total = now.latency_since(earlier, "total");
+    let p99 = total.and_then(|it| it.quantile_ns(0.99));
     if let Some(ns) = p99.filter(|ns| *ns > SLOW_NS) {
         add(
             Side::Venue,

@@ -3,6 +3,7 @@
 use crate::cache::lock;
 use lockstep_runtime::counters::{CounterId, CountersView, Metric, Sample, Series};
 use lockstep_runtime::health::Health;
+use lockstep_runtime::histogram::Distribution;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -133,6 +134,13 @@ impl Reading {
             .pairs(earlier, id)
             .filter(|(now, before)| now.value > before.value);
         grown.map(|(now, before)| (now.label_value.as_str(), now.value - before.value))
+    }
+
+    /// The latencies that `stage` has recorded since `earlier`.
+    pub fn latency_since(&self, earlier: &Self, stage: &str) -> Option<Distribution> {
+        let mut stages = self.pairs(earlier, CounterId::OrderLatency);
+        let (now, before) = stages.find(|(it, _)| it.label_value == stage)?;
+        Some(now.distribution().since(&before.distribution()))
     }
 
     /// The sum of [`Self::increases`].

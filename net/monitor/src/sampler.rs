@@ -241,10 +241,7 @@ impl Point {
         // Rounded up, so that a single event is not shown as none.
         let rate = |id| (now.increase(last, id) as f64 / elapsed.as_secs_f64()).ceil() as u64;
         let latency = |at: usize| {
-            let stage = now
-                .pairs(last, Id::OrderLatency)
-                .find(|(it, _)| it.label_value == STAGES[at]);
-            let added = stage.map(|(now, last)| now.distribution().since(&last.distribution()));
+            let added = now.latency_since(last, STAGES[at]);
             QUANTILES.map(|quantile| added.as_ref()?.quantile_ns(quantile))
         };
         Self {

@@ -4,6 +4,7 @@
 
 use super::market::{self, Market};
 use super::{DemoError, SEED, SESSIONS, TempLogBuffer, cluster, print_line};
+use lockstep_api::config::MONITOR_PORT;
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{Running, WithDeadline};
@@ -16,8 +17,6 @@ use std::time::{Duration, Instant};
 
 /// Long enough to see a dead node in the consoles.
 const RESTART_DELAY: Duration = Duration::from_secs(20);
-/// The first node's console, if the port is free. The others follow.
-const CONSOLE_PORT: u16 = 9190;
 
 /// The fields are dropped in this order: the processes before their files.
 struct Node {
@@ -116,7 +115,7 @@ impl Node {
         directory.plan.log_buffer = Some(log_buffer.0.clone());
         directory.write_config()?;
         let process = VenueProcess::start(binary, &directory)?;
-        let mut listen = SocketAddr::from(([127, 0, 0, 1], CONSOLE_PORT + id - 1));
+        let mut listen = SocketAddr::from(([127, 0, 0, 1], MONITOR_PORT + id - 1));
         if TcpListener::bind(listen).is_err() {
             listen.set_port(0);
         }

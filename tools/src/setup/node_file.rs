@@ -6,6 +6,7 @@ use lockstep_api::config::{ClusterNode, Config, MonitorConfig};
 use lockstep_runtime::fatal::Fatal;
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::str::FromStr;
 use toml_edit::{Array, DocumentMut, InlineTable, Value};
@@ -122,7 +123,6 @@ impl NodeFile {
     fn place_feed(&mut self, this: &ClusterNode, nodes: &[ClusterNode]) {
         let is_neighbour =
             |it: &ClusterNode| it.node != this.node && it.clients.host() == this.clients.host();
-        let offset = (this.node.saturating_sub(1) % FEED_PORTS.len() as u64) as u16;
         let clients = bound(&this.clients).ip();
         for key in ["listen", "drop_copy_listen"] {
             let Some(mut address) = self.address("feed", key) else {
@@ -132,14 +132,8 @@ impl NodeFile {
                 address.set_ip(clients);
             }
             if address.port() != 0 && nodes.iter().any(is_neighbour) {
-                // The file may be a copy of a neighbour's.
-                let is_default = key == "listen" && FEED_PORTS.contains(&address.port());
-                let first = if is_default {
-                    FEED_PORTS.start
-                } else {
-                    address.port()
-                };
-                address.set_port(first.saturating_add(offset));
+                let has_default = key == "listen";
+                address.set_port(port_of(this, address.port(), &FEED_PORTS, has_default));
             }
             self.set("feed", key, address.to_string());
         }
@@ -155,15 +149,7 @@ impl NodeFile {
         let address = self.address("monitor", "listen");
         let mut address = address.unwrap_or(MonitorConfig::default().listen);
         if address.port() != 0 && nodes.iter().any(is_neighbour) {
-            // The file may be a copy of a neighbour's.
-            let is_default = MONITOR_PORTS.contains(&address.port());
-            let first = if is_default {
-                MONITOR_PORTS.start
-            } else {
-                address.port()
-            };
-            let offset = this.node.saturating_sub(1) % MONITOR_PORTS.len() as u64;
-            address.set_port(first.saturating_add(offset as u16));
+            address.set_port(port_of(this, address.port(), &MONITOR_PORTS, true));
             self.set("monitor", "listen", address.to_string());
         }
     }
@@ -186,4 +172,17 @@ impl fmt::Display for NodeFile {
 /// A node id in TOML. One that does not fit becomes negative, which the validation rejects.
 pub fn integer(node: u64) -> Value {
     node.cast_signed().into()
+}
+
+/// The port of `node` on a shared host: `port`, plus an offset that depends on its id and is less than the number of `ports`.
+/// `has_default`: the setting's default is the first of `ports`.
+fn port_of(node: &ClusterNode, port: u16, ports: &Range<u16>, has_default: bool) -> u16 {
+    // The file may be a copy of a neighbour's.
+    let first = if has_default && ports.contains(&port) {
+        ports.start
+    } else {
+        port
+    };
+    let offset = node.node.saturating_sub(1) % ports.len() as u64;
+    first.saturating_add(offset as u16)
 }

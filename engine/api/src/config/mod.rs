@@ -14,6 +14,7 @@ mod day;
 pub mod definition;
 mod definition_file;
 mod feed;
+mod gateway;
 mod instrument;
 mod invalid;
 mod limits;
@@ -41,6 +42,7 @@ pub use day::{AfterOutage, CloseAt, DayConfig, DayOpening, Weekday, ZoneName, da
 use definition::{InstrumentFields, SessionFields};
 pub use definition_file::DefinitionFile;
 pub use feed::FeedConfig;
+pub use gateway::{GATEWAY_PORT, GatewayConfig, RelayConfig, RelayThreadConfig};
 pub use instrument::InstrumentConfig;
 pub use invalid::{Entry, Invalid};
 pub use limits::{LimitsConfig, ThrottleConfig};

@@ -1,0 +1,268 @@
+//! `gateway.toml`: the configuration of `lockstep gateway`. It shares its sections with a node's file, except `[gateway]` and
+//! `[thread]`.
+
+use super::units::{Bytes, Milliseconds, Unit};
+use super::{HostPort, Idle, Invalid, LogConfig, MonitorConfig, NetworkConfig, validate};
+use lockstep_runtime::counters::counters_path;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use toml::de::DeTable;
+
+/// The port on which `lockstep init` lets a gateway listen.
+pub const GATEWAY_PORT: u16 = 9002;
+/// Each client takes two of a driver's 10,000 connections. The rest is for spare slots and watch connections.
+const CLIENTS_MAX_MAX: u32 = 4_900;
+/// The keys of `[network]` that have no meaning in a gateway.
+pub(super) const NODE_ONLY_KEYS: [&str; 4] = [
+    "requests_per_second_max",
+    "ingress_ring_bytes",
+    "egress_ring_bytes",
+    "gateway_keys",
+];
+
+/// A gateway's configuration.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[serde(deny_unknown_fields)]
+pub struct GatewayConfig {
+    pub gateway: RelayConfig,
+    pub network: NetworkConfig,
+    #[serde(default)]
+    pub thread: RelayThreadConfig,
+    #[serde(default)]
+    pub monitor: MonitorConfig,
+    #[serde(default)]
+    pub log: LogConfig,
+    /// The source file. Its path identifies the gateway on its host.
+    #[serde(skip)]
+    pub file: PathBuf,
+}
+
+/// The venue that a gateway serves, and its behaviour during an outage ([gateway.md](../how-to/gateway.md)).
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct RelayConfig {
+    /// The client addresses (`network.listen`) of the nodes, as `HOST:PORT`. The gateway learns further nodes from the first one
+    /// that it reaches, but forgets them when it restarts, so list all.
+    pub nodes: Vec<HostPort>,
+    /// This gateway's key: 32 random bytes. Every node needs a copy in its directory `network.gateway_keys`.
+    #[serde(default = "defaults::key_file")]
+    pub key_file: PathBuf,
+    /// A request that the gateway has held for longer is marked stale, and the venue rejects it unless it only reduces risk.
+    /// 100ms to 60s.
+    #[serde(
+        default = "defaults::stale_after_ms",
+        rename = "stale_after",
+        with = "Milliseconds"
+    )]
+    pub stale_after_ms: u32,
+    /// How long a client stays connected while the gateway has no link to a leader, and how long the venue defers its
+    /// cancel-on-disconnect. At least `stale_after`, at most 10m.
+    #[serde(
+        default = "defaults::grace_ms",
+        rename = "grace",
+        with = "Milliseconds"
+    )]
+    pub grace_ms: u32,
+    /// Buffer per client for requests that the venue has not confirmed, 16KiB to 16MiB. While it is full, the client is not read.
+    #[serde(default = "defaults::request_buffer_bytes", with = "Bytes")]
+    pub request_buffer_bytes: u32,
+}
+
+/// The thread that relays all connections of a gateway.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[serde(deny_unknown_fields, default)]
+pub struct RelayThreadConfig {
+    /// The core to which the thread is pinned. By default it is not pinned.
+    pub core: Option<u32>,
+    /// What the thread does without work, as in a node's `[[thread]]`.
+    pub idle: Idle,
+    /// Nice value, -20 to 19, as in a node's `[[thread]]`.
+    pub nice: Option<i32>,
+}
+
+impl Default for RelayThreadConfig {
+    fn default() -> Self {
+        Self {
+            core: None,
+            idle: Idle::Park,
+            nice: None,
+        }
+    }
+}
+
+mod defaults {
+    pub fn key_file() -> std::path::PathBuf {
+        "gateway.key".into()
+    }
+    pub fn stale_after_ms() -> u32 {
+        1_000
+    }
+    pub fn grace_ms() -> u32 {
+        10_000
+    }
+    pub fn request_buffer_bytes() -> u32 {
+        64 << 10
+    }
+}
+
+impl GatewayConfig {
+    /// Reads and checks a file, and resolves its relative paths.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a gateway has no storage; only the real process reads this file"
+    )]
+    pub fn load(path: &Path) -> Result<Self, Fatal> {
+        let text = std::fs::read_to_string(path)
+            .map_err(|error| format!("{error}; specify a readable file"));
+        let config = text.and_then(|text| Self::parse(&text)).map_err(|why| {
+            let what = format!("configuration {}: {why}", path.display());
+            Fatal::new(ExitCode::Configuration, what)
+        })?;
+        Ok(config.located(path))
+    }
+
+    /// Whether a text is meant as a gateway's file, valid or not.
+    pub fn is_in(text: &str) -> bool {
+        let (document, _) = DeTable::parse_recoverable(text);
+        document.get_ref().contains_key("gateway")
+    }
+
+    /// Parses and checks TOML text. The error names the line, the key and the allowed values.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let document = DeTable::parse(text).map_err(|why| why.to_string())?;
+        // The parser would quote a line of a node's file, which may hold a password hash.
+        if !document.get_ref().contains_key("gateway") {
+            return Err(
+                "it has no section [gateway], so it is not a gateway's file; \
+                 `lockstep init` writes one as gateway.toml"
+                    .to_owned(),
+            );
+        }
+        let config: Self = toml::from_str(text).map_err(|why| why.to_string())?;
+        let network = document.get_ref().get("network");
+        let is_set = |key: &&str| network.is_some_and(|it| it.get_ref().get(*key).is_some());
+        let checked = match NODE_ONLY_KEYS.into_iter().find(is_set) {
+            Some(key) => Err(format!(
+                "network.{key} has no effect in a gateway: set it in the nodes' files"
+            )),
+            None => config.check(),
+        };
+        checked.map_err(|why| Invalid::from(why).in_text(text))?;
+        Ok(config)
+    }
+
+    /// Resolves the relative paths, for a configuration in the file `path`.
+    pub fn located(mut self, path: &Path) -> Self {
+        let base = path.parent().unwrap_or(Path::new("."));
+        self.gateway.key_file = base.join(&self.gateway.key_file);
+        self.log.file = self.log.file.map(|p| base.join(p));
+        self.monitor.token_file = self.monitor.token_file.map(|p| base.join(p));
+        self.file = path.to_owned();
+        self
+    }
+
+    /// The metrics file of the gateway that is configured in `file`.
+    pub fn metrics_file_of(file: &Path) -> PathBuf {
+        counters_path(file, None)
+    }
+
+    /// The effective configuration as TOML, with all defaults filled in.
+    pub fn effective(&self) -> String {
+        let text = toml::to_string(self).unwrap_or_else(|e| format!("# cannot be printed: {e}\n"));
+        let applies = |line: &&str| !NODE_ONLY_KEYS.iter().any(|key| line.starts_with(key));
+        text.split_inclusive('\n').filter(applies).collect()
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let clients_max = self.network.connections_max;
+        validate::range("network.connections_max", clients_max, 1..=CLIENTS_MAX_MAX)?;
+        self.network.check()?;
+        self.monitor.check()?;
+        validate::range("thread.nice", self.thread.nice.unwrap_or(0), -20..=19)?;
+        self.gateway.check()
+    }
+}
+
+impl RelayConfig {
+    fn check(&self) -> Result<(), String> {
+        let (count, count_max) = (self.nodes.len(), lockstep_core::MEMBERS_MAX);
+        if !(1..=count_max).contains(&count) {
+            return Err(format!(
+                "gateway.nodes has {count} addresses: list 1 to {count_max}, such as [\"10.0.0.1:9001\"]"
+            ));
+        }
+        validate::unique("gateway.nodes:", self.nodes.iter().map(ToString::to_string))?;
+        if let Some(node) = self.nodes.iter().find(|node| node.port() == 0) {
+            return Err(format!(
+                "gateway.nodes: \"{node}\" has port 0; write the port on which the node listens"
+            ));
+        }
+        within::<Milliseconds>("gateway.stale_after", self.stale_after_ms, 100..=60_000)?;
+        within::<Milliseconds>(
+            "gateway.grace",
+            self.grace_ms,
+            self.stale_after_ms..=600_000,
+        )?;
+        let buffer_bytes = self.request_buffer_bytes;
+        within::<Bytes>(
+            "gateway.request_buffer_bytes",
+            buffer_bytes,
+            16 << 10..=16 << 20,
+        )
+    }
+}
+
+fn within<U: Unit>(key: &str, value: u32, range: RangeInclusive<u32>) -> Result<(), String> {
+    if range.contains(&value) {
+        return Ok(());
+    }
+    let [value, min, max] = [value, *range.start(), *range.end()].map(|it| U::format(it.into()));
+    Err(format!("{key} = {value}: must be {min} to {max}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: &str = "nodes = [\"a.example:9001\", \"10.0.0.2:9001\"]";
+
+    fn parse(gateway: &str, network: &str) -> Result<GatewayConfig, String> {
+        GatewayConfig::parse(&format!(
+            "[gateway]\n{gateway}\n[network]\nlisten = \"127.0.0.1:9002\"\n{network}\n"
+        ))
+    }
+
+    #[test]
+    fn the_effective_configuration_parses_to_the_same_values() {
+        let config = parse(NODES, "").unwrap();
+        let relay = &config.gateway;
+        assert_eq!((relay.stale_after_ms, relay.grace_ms), (1_000, 10_000));
+        assert_eq!(GatewayConfig::parse(&config.effective()), Ok(config));
+    }
+
+    #[test]
+    fn errors_name_line_key_and_limit() {
+        let check = |gateway: &str, network, expected: &str| {
+            let error = parse(gateway, network).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        };
+        let with = |line| format!("{NODES}\n{line}");
+        check("nodes = []", "", "line 2: gateway.nodes has 0 addresses");
+        check("nodes = [\"a:1\", \"A:1\"]", "", "is defined twice");
+        check("nodes = [\"a:0\"]", "", "has port 0");
+        check("nodes = [\"a\"]", "", "is not HOST:PORT");
+        let grace = "line 3: gateway.grace = 500ms: must be 1s to 10m";
+        check(&with("grace = \"500ms\""), "", grace);
+        check(&with("stale_after = \"0s\""), "", "must be 100ms to");
+        check(&with("request_buffer_bytes = 9"), "", "16KiB to 16MiB");
+        check(&with("speed = 1"), "", "unknown field `speed`");
+        check(NODES, "connections_max = 5000", "must be 1 to 4900");
+        let ring = "line 5: network.ingress_ring_bytes has no effect";
+        check(NODES, "ingress_ring_bytes = \"4MiB\"", ring);
+        let error = GatewayConfig::parse("[data]\ndirectory = \"d\"").unwrap_err();
+        assert!(error.contains("not a gateway's file"), "{error}");
+    }
+}

@@ -107,7 +107,9 @@ impl<S: StreamSource> OrderEntry<S> {
                 if let Some(ended) = self.connection(id) {
                     let (session, peer) = (ended.session, ended.peer);
                     let why = match why {
-                        ConnectionEnd::Superseded => DisconnectCause::Superseded,
+                        ConnectionEnd::Superseded | ConnectionEnd::Resumed => {
+                            DisconnectCause::Superseded
+                        }
                         ConnectionEnd::Operator => DisconnectCause::Operator,
                         ConnectionEnd::Logout => {
                             ended.leaving.unwrap_or(DisconnectCause::LoggedOut)

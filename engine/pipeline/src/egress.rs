@@ -5,20 +5,21 @@
 //! tag 1, message: u64 number · u32 session · u32 packet length · the packet as sent
 //! tag 2, control: u16 kind · u16 gateway · u32 session · u32 epoch · u32 date or reason
 //!                 · u64 connection, midnight or request · u64 first number or sequence · u64 next number
-//!                 · session name 10 bytes · zeros to 56
+//!                 · session name 10 bytes · zeros to 56 · u64 requests
 //! ```
 //! All integers are little-endian. Only the engine writes; order entry and the stream store read.
 
 use lockstep_record::Scale;
 use lockstep_record::event::{ConnectionEnd, Control, FeatureChange, LoginRejectReason, Refusal};
 use lockstep_record::{
-    ConnectionEpoch, Gateway, InstrumentId, Price, Sequence, SessionId, StreamNumber, Timestamp,
+    ConnectionEpoch, Gateway, InstrumentId, Price, ResumeRefusal, Sequence, SessionId,
+    StreamNumber, Timestamp,
 };
 
 pub const TAG_MESSAGE: u32 = 1;
 pub const TAG_CONTROL: u32 = 2;
 pub const MESSAGE_HEADER: usize = 16;
-pub const CONTROL_LENGTH: usize = 56;
+pub const CONTROL_LENGTH: usize = 64;
 
 /// A sequenced message as read from the ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,6 +73,7 @@ struct Flat {
     first: u64,
     next: u64,
     name: [u8; 10],
+    requests: u64,
 }
 
 pub fn write_control(control: &Control) -> [u8; CONTROL_LENGTH] {
@@ -86,6 +88,7 @@ pub fn write_control(control: &Control) -> [u8; CONTROL_LENGTH] {
     out[24..32].copy_from_slice(&flat.first.to_le_bytes());
     out[32..40].copy_from_slice(&flat.next.to_le_bytes());
     out[40..50].copy_from_slice(&flat.name);
+    out[56..64].copy_from_slice(&flat.requests.to_le_bytes());
     out
 }
 
@@ -109,6 +112,7 @@ fn flatten(control: &Control) -> Flat {
             first: first_number.0,
             next: next_number.0,
             name: session_name,
+            requests: 0,
         },
         Control::LoginRejected {
             gateway,
@@ -136,6 +140,7 @@ fn flatten(control: &Control) -> Flat {
                 ConnectionEnd::Superseded => 1,
                 ConnectionEnd::Logout => 2,
                 ConnectionEnd::Operator => 3,
+                ConnectionEnd::Resumed => 4,
             },
             wide: connection,
             ..Flat::default()
@@ -202,6 +207,66 @@ fn flatten(control: &Control) -> Flat {
         | Control::InstrumentSettled { .. }
         | Control::Indication { .. }
         | Control::Uncrossed { .. } => flatten_market(control),
+        Control::Resumed { .. }
+        | Control::ResumeRefused { .. }
+        | Control::RequestsConfirmed { .. } => flatten_link(control),
+        Control::CancelOnly { until } => Flat {
+            kind: 30,
+            wide: until.0,
+            ..Flat::default()
+        },
+    }
+}
+
+/// Encodes a control event about a link of a gateway process.
+fn flatten_link(control: &Control) -> Flat {
+    match *control {
+        Control::Resumed {
+            gateway,
+            connection,
+            session,
+            epoch,
+            session_name,
+            first_number,
+            next_number,
+            requests,
+        } => Flat {
+            kind: 27,
+            gateway: gateway.0,
+            session: session.0,
+            epoch: epoch.0,
+            small: 0,
+            wide: connection,
+            first: first_number.0,
+            next: next_number.0,
+            name: session_name,
+            requests,
+        },
+        Control::ResumeRefused {
+            gateway,
+            connection,
+            reason,
+        } => Flat {
+            kind: 28,
+            gateway: gateway.0,
+            small: reason as u32,
+            wide: connection,
+            ..Flat::default()
+        },
+        Control::RequestsConfirmed {
+            gateway,
+            connection,
+            token,
+            requests,
+        } => Flat {
+            kind: 29,
+            gateway: gateway.0,
+            wide: connection,
+            first: token,
+            requests,
+            ..Flat::default()
+        },
+        _ => Flat::default(),
     }
 }
 
@@ -309,8 +374,33 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
                 1 => ConnectionEnd::Superseded,
                 2 => ConnectionEnd::Logout,
                 3 => ConnectionEnd::Operator,
+                4 => ConnectionEnd::Resumed,
                 _ => return None,
             },
+        },
+        27 => Control::Resumed {
+            gateway,
+            connection: wide,
+            session,
+            epoch,
+            session_name,
+            first_number: StreamNumber(u64_at(payload, 24)?),
+            next_number: StreamNumber(u64_at(payload, 32)?),
+            requests: u64_at(payload, 56)?,
+        },
+        28 => Control::ResumeRefused {
+            gateway,
+            connection: wide,
+            reason: ResumeRefusal::from_u8(u8::try_from(small).ok()?)?,
+        },
+        29 => Control::RequestsConfirmed {
+            gateway,
+            connection: wide,
+            token: u64_at(payload, 24)?,
+            requests: u64_at(payload, 56)?,
+        },
+        30 => Control::CancelOnly {
+            until: Timestamp(wide),
         },
         4 => Control::DayOpened {
             date: small,
@@ -396,6 +486,37 @@ mod tests {
                 session,
                 epoch,
                 why: ConnectionEnd::Superseded,
+            },
+            Control::ConnectionEnded {
+                gateway,
+                connection,
+                session,
+                epoch,
+                why: ConnectionEnd::Resumed,
+            },
+            Control::Resumed {
+                gateway,
+                connection,
+                session,
+                epoch,
+                session_name,
+                first_number: StreamNumber(4),
+                next_number: StreamNumber(77),
+                requests: 1 << 40,
+            },
+            Control::ResumeRefused {
+                gateway,
+                connection,
+                reason: ResumeRefusal::GraceOver,
+            },
+            Control::RequestsConfirmed {
+                gateway,
+                connection,
+                token: u64::MAX,
+                requests: 64,
+            },
+            Control::CancelOnly {
+                until: Timestamp(1 << 60),
             },
             Control::DayOpened {
                 date: 20_261_121,

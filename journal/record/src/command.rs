@@ -146,9 +146,29 @@ bodies! {
     Disconnect / ArchivedDisconnect = DISCONNECT(3, "disconnect") v 1 Halt, 16 bytes {
         /// The connection handle from [`Login`].
         0 connection: u64,
-        /// 1 closed by the peer, 2 timeout, 3 protocol violation, 4 I/O error, 5 node shutdown.
+        /// 1 closed by the peer, 2 timeout, 3 protocol violation, 4 I/O error, 5 node shutdown, 6 too slow, 7 the link
+        /// to its gateway process was lost.
         8 reason: u8,
         9 _reserved: [u8; 7],
+    }
+
+    /// A gateway process continues a client's connection on a new link. It is not a login: it holds only if the token is
+    /// still the session's. The state machine assigns the link a new epoch and ends any older link.
+    Resume / ArchivedResume = RESUME(4, "resume") v 1 Halt, 64 bytes {
+        /// The order entry agent's handle of the new link, echoed in the response.
+        0 connection: u64,
+        /// The number of the first message that the gateway has not received; from 1.
+        8 requested_number: u64,
+        /// Address of the client, as in [`Login`].
+        16 peer_address: [u8; 16] => address,
+        32 peer_port: u16,
+        /// In upper case, padded right with spaces.
+        34 user: [u8; 6],
+        /// The trading session from Login Accepted.
+        40 requested_session: [u8; 10],
+        50 _reserved: [u8; 6],
+        /// The token of the login's [`GatewayLogin`](crate::GatewayLogin) part.
+        56 token: u64 => id,
     }
 
     /// OUCH `O`: enters a new order.
@@ -421,6 +441,14 @@ bodies! {
         6 _reserved: [u8; 2],
     }
 
+    /// Starts a cancel-only window, or replaces the end of the current one. Until it ends, orders and replaces are
+    /// rejected. A [`SetEntryState`] that enables the venue ends it early.
+    StartCancelOnly / ArchivedStartCancelOnly = START_CANCEL_ONLY(120, "start_cancel_only") v 1 Halt, 16 bytes {
+        /// In ns from this record's time: 1 to [`StartCancelOnly::DURATION_MAX`].
+        0 duration: u64,
+        8 _reserved: u64,
+    }
+
     /// Cancels all live orders that match every field. A field that is 0 matches everything.
     OperatorMassCancel / ArchivedOperatorMassCancel = OPERATOR_MASS_CANCEL(81, "operator_mass_cancel") v 1 Halt, 16 bytes {
         0 session: u32,
@@ -687,6 +715,20 @@ bodies! {
         16 user_ref_idx: u8,
         17 _reserved: [u8; 7],
     }
+}
+
+impl Disconnect {
+    /// The `reason` after a protocol violation.
+    pub const VIOLATION: u8 = 3;
+    /// The `reason` when the node shuts down. The session's grace period begins with the next term.
+    pub const NODE_STOP: u8 = 5;
+    /// The `reason` when a gateway's link ends while its client may still be connected. The gateway's grace period begins.
+    pub const LINK_LOST: u8 = 7;
+}
+
+impl StartCancelOnly {
+    /// The longest window, in ns: 24 hours.
+    pub const DURATION_MAX: u64 = 24 * 3_600 * 1_000_000_000;
 }
 
 impl SetCalendar {

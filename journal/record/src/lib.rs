@@ -19,6 +19,7 @@ pub mod batch;
 pub mod command;
 pub mod event;
 pub mod field;
+pub mod gateway;
 pub mod idempotency;
 pub mod ids;
 pub mod record;
@@ -26,6 +27,7 @@ pub mod reference_data;
 pub mod session_name;
 
 pub use batch::BatchInfo;
+pub use gateway::{CONFIRM_INTERVAL, GatewayLogin, ResumeRefusal, STALE_PART_LENGTH, mark_stale};
 pub use idempotency::Idempotency;
 pub use ids::*;
 pub use record::{

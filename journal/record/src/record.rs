@@ -272,6 +272,10 @@ impl PartTag {
     pub const PASSWORD_HASH: Self = Self(265);
     /// u64 in a `Login`: sequence of the record that set the credential against which the password was verified.
     pub const CREDENTIAL_SEQUENCE: Self = Self(266);
+    /// In a `Login` through a gateway process: see [`crate::GatewayLogin`].
+    pub const GATEWAY_LOGIN: Self = Self(400);
+    /// Without a value, in a client's request: a gateway process held it for too long. See [`crate::mark_stale`].
+    pub const STALE: Self = Self(401);
 
     // Parts of the calendar
     /// The name of a time zone in the IANA database.

@@ -160,12 +160,49 @@ impl Digest {
                     ConnectionEnd::Superseded => 1,
                     ConnectionEnd::Logout => 2,
                     ConnectionEnd::Operator => 3,
+                    ConnectionEnd::Resumed => 4,
                 };
                 (
                     35,
                     fold([*connection, link(*gateway, *session, *epoch), why, 0]),
                 )
             }
+            Control::Resumed {
+                gateway,
+                connection,
+                session,
+                epoch,
+                session_name,
+                first_number,
+                next_number,
+                requests,
+            } => {
+                let [a, b] = text(session_name);
+                let who = link(*gateway, *session, *epoch);
+                let (first, next) = (first_number.0, next_number.0);
+                (
+                    80,
+                    fold([*connection, who, a, b, first, next, *requests, 0]),
+                )
+            }
+            Control::ResumeRefused {
+                gateway,
+                connection,
+                reason,
+            } => (
+                81,
+                fold([*connection, u64::from(gateway.0) << 8 | *reason as u64]),
+            ),
+            Control::RequestsConfirmed {
+                gateway,
+                connection,
+                token,
+                requests,
+            } => (
+                82,
+                fold([*connection, u64::from(gateway.0), *token, *requests]),
+            ),
+            Control::CancelOnly { until } => (83, fold([until.0, 0])),
             Control::DayOpened {
                 date,
                 midnight,

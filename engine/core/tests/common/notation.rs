@@ -40,7 +40,23 @@ fn control_line(control: &Control) -> String {
             ConnectionEnd::Superseded => format!("connection of {session} ended by a newer login"),
             ConnectionEnd::Logout => format!("connection of {session} ended by its logout"),
             ConnectionEnd::Operator => format!("connection of {session} ended by an operator"),
+            ConnectionEnd::Resumed => format!("link of {session} ended by a resume"),
         },
+        Control::Resumed {
+            session,
+            epoch,
+            first_number,
+            requests,
+            ..
+        } => format!(
+            "{session} resumed, connection {epoch}, from {first_number}, after {requests} requests"
+        ),
+        Control::ResumeRefused { reason, .. } => format!("resume refused: {reason:?}"),
+        Control::RequestsConfirmed {
+            token, requests, ..
+        } => format!("token {token}: {requests} requests"),
+        Control::CancelOnly { until } if until.0 == 0 => "cancel-only ended".into(),
+        Control::CancelOnly { .. } => "cancel-only".into(),
         Control::DayOpened { date, .. } => format!("day {date} opened"),
         Control::DayRolled { date, .. } => format!("day rolled to {date}"),
         Control::DayClosed { .. } => "day closed".into(),

@@ -2,7 +2,8 @@
 
 use super::Refusal;
 use crate::{
-    ConnectionEpoch, Gateway, InstrumentId, Price, Sequence, SessionId, StreamNumber, Timestamp,
+    ConnectionEpoch, Gateway, InstrumentId, Price, ResumeRefusal, Sequence, SessionId,
+    StreamNumber, Timestamp,
 };
 
 /// Why a login was rejected. Only `A` and `S` exist in SoupBinTCP; see [`Self::letter`].
@@ -48,6 +49,8 @@ pub enum ConnectionEnd {
     Logout,
     /// An operator disconnected the session, or gave it another user or firm.
     Operator,
+    /// Its gateway process has resumed the client's connection on another link.
+    Resumed,
 }
 
 /// What happened to a matching feature.
@@ -121,6 +124,47 @@ pub enum Control {
         /// Determines whether the order entry agent sends Login Rejected or replays an earlier session.
         reason: LoginRejectReason,
     },
+    /// A `Resume` was accepted. The order entry agent reports `requests` to the gateway process and continues the
+    /// session's stream.
+    Resumed {
+        /// The order entry agent that owns the link.
+        gateway: Gateway,
+        /// The handle from the `Resume` record.
+        connection: u64,
+        /// The session that was resumed.
+        session: SessionId,
+        /// The epoch that this link's records must carry.
+        epoch: ConnectionEpoch,
+        /// The current trading session, padded left with spaces.
+        session_name: [u8; 10],
+        /// Number of the first message on this link: the requested one.
+        first_number: StreamNumber,
+        /// Number of the stream's next message.
+        next_number: StreamNumber,
+        /// The requests applied since the login. No later one from an earlier link will be applied.
+        requests: u64,
+    },
+    /// A `Resume` was refused, and changed nothing.
+    ResumeRefused {
+        /// The order entry agent that owns the link.
+        gateway: Gateway,
+        /// The handle from the `Resume` record.
+        connection: u64,
+        /// The reason, for the client.
+        reason: ResumeRefusal,
+    },
+    /// A multiple of [`CONFIRM_INTERVAL`](crate::CONFIRM_INTERVAL) requests of a connection through a gateway process
+    /// has been applied. It precedes the responses to the last of them.
+    RequestsConfirmed {
+        /// The order entry agent that owns the link.
+        gateway: Gateway,
+        /// The handle from the `Login` or `Resume` record.
+        connection: u64,
+        /// The token of the login.
+        token: u64,
+        /// The requests applied since the login.
+        requests: u64,
+    },
     /// The node closes the connection, after sending `Z` if a newer login superseded it.
     ConnectionEnded {
         /// The order entry agent that owns the connection.
@@ -158,6 +202,11 @@ pub enum Control {
     DayClosed {
         /// The trading session that ended, padded left with spaces.
         session_name: [u8; 10],
+    },
+    /// A cancel-only window has started, has a new end, or has ended.
+    CancelOnly {
+        /// When it ends; 0 = it has ended.
+        until: Timestamp,
     },
     /// An instrument's trading state has changed.
     InstrumentState {

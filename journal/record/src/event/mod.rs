@@ -313,6 +313,10 @@ pub enum RejectReason {
     RiskMaxQuantity = 0x31,
     /// Venue extension: the UserRefNums have wrapped around, and a live order still has this one.
     UserRefInUse = 0x100,
+    /// Venue extension: a gateway held the request for too long, as during a failover.
+    Stale = 0x101,
+    /// Venue extension: the venue is in a cancel-only window.
+    CancelOnly = 0x102,
 }
 
 impl RejectReason {
@@ -356,6 +360,8 @@ impl RejectReason {
         Self::RiskSingleOrderNotional,
         Self::RiskMaxQuantity,
         Self::UserRefInUse,
+        Self::Stale,
+        Self::CancelOnly,
     ];
 }
 
@@ -497,6 +503,10 @@ pub enum SystemEventCode {
     StartOfDay = b'S',
     /// The last message of a stream. A day roll does not send it.
     EndOfDay = b'E',
+    /// Venue extension: the venue is in a cancel-only window. Sent when it starts, and after each login during it.
+    CancelOnly = b'C',
+    /// Venue extension: the cancel-only window has ended.
+    CancelOnlyEnded = b'R',
 }
 
 /// A sequenced event on a session's outbound stream. Each becomes one OUCH message.

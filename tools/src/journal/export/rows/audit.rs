@@ -150,6 +150,7 @@ impl AuditTrail {
                     ConnectionEnd::Superseded => ("disconnected", "superseded by a newer login"),
                     ConnectionEnd::Logout => ("logged_out", "logout request"),
                     ConnectionEnd::Operator => ("disconnected", "operator command"),
+                    ConnectionEnd::Resumed => ("link_lost", "resumed on another link"),
                 };
                 login_row(
                     out,

@@ -60,6 +60,7 @@ extern crate std;
 pub mod drop_copy;
 mod field;
 pub mod itch;
+pub mod link;
 pub mod mold;
 pub mod ouch;
 pub mod proxy;

@@ -1,0 +1,201 @@
+//! The packets after the handshake.
+
+use super::fields::{Reader, Writer};
+use super::{IGNORABLE_MIN, LinkError, TYPE_MIN, kind};
+use crate::soup::Frame;
+
+/// Why a node refuses a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Refusal {
+    /// The client's session cannot be resumed, on any node. The gateway disconnects the client and passes on the text.
+    Session = 1,
+    /// The node does not serve clients now. The gateway tries again.
+    NotLeader = 2,
+    /// The node does not have the gateway's key.
+    Key = 3,
+    /// A protocol error, no common version, or a reason of a later release. The gateway tries again.
+    Other = 4,
+}
+
+/// Why a client's connection to the gateway has ended. A logout and a half-close are sent as `O`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Departure {
+    /// The connection was reset or failed; also any reason of a later release.
+    Lost = 1,
+    /// The client was silent for the idle timeout.
+    TimedOut = 2,
+    /// The client sent an invalid packet.
+    Violation = 3,
+    /// The gateway stops, and has disconnected the client.
+    GatewayStop = 4,
+}
+
+/// What a node reports on a watch connection: at once when it changes, and as a heartbeat at a quarter of `stale_after`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Status {
+    /// The node's id; 0 for a single node.
+    pub node: u64,
+    /// The Raft term in which it serves; 0 if it does not accept links now. A forced promotion also raises the term.
+    pub term: u64,
+}
+
+/// A packet from a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NodePacket<'a> {
+    /// A SoupBinTCP packet for the client, of a known type or not.
+    Soup(Frame<'a>),
+    /// The node closes the connection.
+    Refused {
+        /// What the gateway does about it.
+        reason: Refusal,
+        /// For people. Escape it before it is logged.
+        text: &'a str,
+    },
+    /// Precedes Login Accepted if the link can be resumed. A login that only reads a past day gets none.
+    Opened {
+        /// The id of the client's session.
+        session: u32,
+    },
+    /// The link is resumed. Sequenced packets follow, from the requested number.
+    Resumed {
+        /// The number of `U` packets since the login that the state machine has applied. Send exactly the rest.
+        applied: u64,
+    },
+    /// See [`Status`].
+    Status(Status),
+    /// One entry of the list of the cluster's nodes. The whole list is sent at first, and again after a change.
+    Address {
+        /// Its position in the list, from 0.
+        index: u8,
+        /// The length of the list.
+        count: u8,
+        /// The node's id.
+        node: u64,
+        /// Its order port, as `host:port`.
+        address: &'a str,
+    },
+    /// On a watch connection: the gateway may forget a link's first requests. The token may be of a client that is gone.
+    Confirmed {
+        /// The link's token.
+        token: u64,
+        /// As in [`NodePacket::Resumed`].
+        applied: u64,
+    },
+    /// An ignorable packet of a later release.
+    Ignored,
+}
+
+impl<'a> NodePacket<'a> {
+    /// Reads a frame from [`split`](super::split). A challenge is [`LinkError::Unexpected`] here.
+    #[inline]
+    pub fn parse(frame: &Frame<'a>) -> Result<Self, LinkError> {
+        let mut fields = Reader::new(frame);
+        Ok(match frame.packet_type {
+            ..TYPE_MIN => Self::Soup(*frame),
+            kind::REFUSED => Self::Refused {
+                reason: match fields.u8()? {
+                    1 => Refusal::Session,
+                    2 => Refusal::NotLeader,
+                    3 => Refusal::Key,
+                    _ => Refusal::Other,
+                },
+                text: fields.text()?,
+            },
+            kind::OPENED => Self::Opened {
+                session: fields.u32()?,
+            },
+            kind::RESUMED => Self::Resumed {
+                applied: fields.u64()?,
+            },
+            kind::STATUS => Self::Status(Status {
+                node: fields.u64()?,
+                term: fields.u64()?,
+            }),
+            kind::ADDRESS => Self::Address {
+                index: fields.u8()?,
+                count: fields.u8()?,
+                node: fields.u64()?,
+                address: fields.text()?,
+            },
+            kind::CONFIRMED => Self::Confirmed {
+                token: fields.u64()?,
+                applied: fields.u64()?,
+            },
+            IGNORABLE_MIN.. => Self::Ignored,
+            other => return Err(LinkError::Unexpected(other)),
+        })
+    }
+
+    /// Writes the packet and returns its length. `out` must hold [`PACKET_LENGTH_MAX`](super::PACKET_LENGTH_MAX) bytes, and
+    /// the whole of a [`NodePacket::Soup`].
+    pub fn encode(&self, out: &mut [u8]) -> usize {
+        let packet = match *self {
+            Self::Soup(frame) => Writer::new(frame.packet_type, out).bytes(frame.payload),
+            Self::Refused { reason, text } => {
+                Writer::new(kind::REFUSED, out).u8(reason as u8).text(text)
+            }
+            Self::Opened { session } => Writer::new(kind::OPENED, out).u32(session),
+            Self::Resumed { applied } => Writer::new(kind::RESUMED, out).u64(applied),
+            Self::Status(Status { node, term }) => {
+                Writer::new(kind::STATUS, out).u64(node).u64(term)
+            }
+            Self::Address {
+                index,
+                count,
+                node,
+                address,
+            } => Writer::new(kind::ADDRESS, out)
+                .u8(index)
+                .u8(count)
+                .u64(node)
+                .text(address),
+            Self::Confirmed { token, applied } => {
+                Writer::new(kind::CONFIRMED, out).u64(token).u64(applied)
+            }
+            Self::Ignored => Writer::new(u8::MAX, out),
+        };
+        packet.finish()
+    }
+}
+
+/// A packet from a gateway, after its request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum GatewayPacket<'a> {
+    /// A SoupBinTCP packet: the client's `L`, `U` or `O`, or the gateway's heartbeat `R`.
+    Soup(Frame<'a>),
+    /// The payload of a `U` packet that the gateway has held for longer than `stale_after`.
+    StaleRequest(&'a [u8]),
+    /// The client is gone. This ends its session's connection in the log, and the node closes the link.
+    ClientGone(Departure),
+    /// An ignorable packet of a later release.
+    Ignored,
+}
+
+impl<'a> GatewayPacket<'a> {
+    /// Reads a frame from [`split`](super::split).
+    pub fn parse(frame: &Frame<'a>) -> Result<Self, LinkError> {
+        Ok(match frame.packet_type {
+            ..TYPE_MIN => Self::Soup(*frame),
+            kind::STALE_REQUEST => Self::StaleRequest(frame.payload),
+            kind::CLIENT_GONE => Self::ClientGone(match Reader::new(frame).u8()? {
+                2 => Departure::TimedOut,
+                3 => Departure::Violation,
+                4 => Departure::GatewayStop,
+                _ => Departure::Lost,
+            }),
+            IGNORABLE_MIN.. => Self::Ignored,
+            other => return Err(LinkError::Unexpected(other)),
+        })
+    }
+
+    /// Writes the packet and returns its length. `out` must hold the payload and 4 more bytes.
+    pub fn encode(&self, out: &mut [u8]) -> usize {
+        let packet = match *self {
+            Self::Soup(frame) => Writer::new(frame.packet_type, out).bytes(frame.payload),
+            Self::StaleRequest(payload) => Writer::new(kind::STALE_REQUEST, out).bytes(payload),
+            Self::ClientGone(why) => Writer::new(kind::CLIENT_GONE, out).u8(why as u8),
+            Self::Ignored => Writer::new(u8::MAX, out),
+        };
+        packet.finish()
+    }
+}

@@ -101,6 +101,7 @@ impl<S: Storage> Node<S> {
             accept_clock: true,
             uses_one_thread: true,
             cluster_key: None,
+            gateway_keys: Some(Default::default()),
         };
         let recovered = parts.recover(config, data)?;
         let log = recovered.log;

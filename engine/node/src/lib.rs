@@ -205,6 +205,7 @@ impl Node {
             accept_clock: options.accept_clock,
             uses_one_thread: false,
             cluster_key: lockstep_cluster::startup::read_key(config)?,
+            gateway_keys: None,
         };
         let data = DirectStorage::at(&config.data.directory);
         if let Some(key) = &parts.cluster_key {

@@ -91,6 +91,7 @@ impl Environment<'_> {
             accept_clock: false,
             uses_one_thread: true,
             cluster_key,
+            gateway_keys: Some(Default::default()),
         };
         let counters = Counters::create(&self.memory.path().join("counters")).unwrap();
         let mut recovered = parts.recover(self.config, self.disk).unwrap();

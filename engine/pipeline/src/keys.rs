@@ -21,7 +21,7 @@ pub const KEYS_MAX: usize = 2;
 /// A recorded handshake lets an attacker test guesses of the key offline. That is infeasible with 32 random bytes.
 const KEY_LENGTH_MIN: usize = 32;
 const KEY_LENGTH_MAX: usize = 4096;
-const WATCH_PERIOD: Duration = Duration::from_millis(500);
+pub(crate) const WATCH_PERIOD: Duration = Duration::from_millis(500);
 const HINT: &str = "create it once (`head -c 32 /dev/urandom > FILE`) and copy it to all nodes";
 
 /// Names a key without revealing it. It is printed like the first 16 digits of `sha256sum FILE`.
@@ -88,7 +88,10 @@ impl Keyring {
         new_path.push(".new");
         // In this order, a rename of the new key between the two reads cannot hide it.
         let new = match read_key(Path::new(&new_path)) {
-            Err(KeyFileError::Read { error, .. }) if error.kind() == ErrorKind::NotFound => None,
+            Err(KeyFileError {
+                problem: KeyProblem::Read(error),
+                ..
+            }) if error.kind() == ErrorKind::NotFound => None,
             new => Some(new?),
         };
         let current = read_key(path)?;
@@ -97,35 +100,45 @@ impl Keyring {
     }
 }
 
-/// Why a key file cannot be used.
+/// Why a cluster key cannot be used.
 #[derive(Debug, Error)]
-pub enum KeyFileError {
-    #[error("cluster.key_file: cannot read {}: {error}; {HINT}", path.display())]
-    Read { path: PathBuf, error: io::Error },
-    #[error(
-        "cluster.key_file: {} has {length} bytes, but a cluster key needs {KEY_LENGTH_MIN} random bytes: {HINT}",
-        path.display()
-    )]
-    Short { path: PathBuf, length: usize },
-    #[error("cluster.key_file: {} has more than {KEY_LENGTH_MAX} bytes: {HINT}", path.display())]
-    Long { path: PathBuf },
+#[error("cluster.key_file: {} {problem}; {HINT}", path.display())]
+pub struct KeyFileError {
+    path: PathBuf,
+    problem: KeyProblem,
+}
+
+/// What is wrong with a key file. It follows the file's name in a message.
+#[derive(Debug, Error)]
+pub(crate) enum KeyProblem {
+    #[error("cannot be read: {0}")]
+    Read(io::Error),
+    #[error("has {0} bytes, but a key needs {KEY_LENGTH_MIN} random bytes")]
+    Short(usize),
+    #[error("has more than {KEY_LENGTH_MAX} bytes")]
+    Long,
+}
+
+fn read_key(path: &Path) -> Result<SealKey, KeyFileError> {
+    read_key_file(path).map_err(|problem| KeyFileError {
+        path: path.to_owned(),
+        problem,
+    })
 }
 
 #[expect(
     clippy::disallowed_methods,
     reason = "the key file is not part of the node's data"
 )]
-fn read_key(path: &Path) -> Result<SealKey, KeyFileError> {
+pub(crate) fn read_key_file(path: &Path) -> Result<SealKey, KeyProblem> {
     // Sized for the longest read, because a reallocation would leave a copy of the key.
     let mut bytes = Zeroizing::new(Vec::with_capacity(2 * KEY_LENGTH_MAX));
     let read = std::fs::File::open(path)
         .and_then(|file| file.take(KEY_LENGTH_MAX as u64 + 1).read_to_end(&mut bytes));
-    let path = path.to_owned();
-    match read {
-        Err(error) => Err(KeyFileError::Read { path, error }),
-        Ok(length) if length < KEY_LENGTH_MIN => Err(KeyFileError::Short { path, length }),
-        Ok(length) if length > KEY_LENGTH_MAX => Err(KeyFileError::Long { path }),
-        Ok(_) => Ok(SealKey::new(&bytes).expect("the length was checked")),
+    match read.map_err(KeyProblem::Read)? {
+        length @ ..KEY_LENGTH_MIN => Err(KeyProblem::Short(length)),
+        ..=KEY_LENGTH_MAX => Ok(SealKey::new(&bytes).expect("the length was checked")),
+        _ => Err(KeyProblem::Long),
     }
 }
 

@@ -10,6 +10,7 @@ pub mod digests;
 pub mod egress;
 pub mod engine;
 pub mod feed_status;
+pub mod gateway_keys;
 pub mod journal;
 pub mod keys;
 pub mod leader_history;

@@ -75,6 +75,7 @@ pub struct Status {
     /// Cluster only: the term in which this node has taken over as leader, and
     /// accepts logins.
     serving_term: AtomicU64,
+    promotions: AtomicU64,
     /// Cluster only: this node's state may have diverged, so output to clients is suppressed.
     is_silent: AtomicBool,
     /// Cluster only: the last batch after which a quorum had the same state.
@@ -126,6 +127,7 @@ impl Status {
             client_ips: Mutex::default(),
             stream_progress: Arc::default(),
             serving_term: AtomicU64::new(0),
+            promotions: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),
             confirmed_index: AtomicU64::new(0),
             may_defer_writes: AtomicBool::new(false),
@@ -283,6 +285,16 @@ impl Status {
     pub fn set_serving(&self, term: Term) {
         self.serving_term.store(term.0, Ordering::Release);
         self.wakers.wake(AgentName::OrderEntry);
+    }
+
+    /// Only cluster consensus calls this.
+    pub fn set_promotions(&self, promotions: u64) {
+        self.promotions.store(promotions, Ordering::Relaxed);
+    }
+
+    /// The number of forced promotions of the cluster.
+    pub fn promotions(&self) -> u64 {
+        self.promotions.load(Ordering::Relaxed)
     }
 
     /// Cluster only: whether this node accepts logins.

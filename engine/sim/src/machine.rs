@@ -339,6 +339,7 @@ impl Machine {
             accept_clock: false,
             uses_one_thread: true,
             cluster_key: self.config.cluster.is_enabled().then(|| self.keys.clone()),
+            gateway_keys: Some(Default::default()),
         };
         let counters = Counters::create(&self.memory.path().join("counters"))
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;

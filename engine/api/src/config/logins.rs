@@ -5,7 +5,7 @@ use super::validate;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Rate limits for login attempts.
+/// Rate limits for login attempts, and the keys of gateways.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct LoginsConfig {
@@ -29,6 +29,9 @@ pub struct LoginsConfig {
     /// Number of threads that hash passwords, 1 to 64; each needs 19 MiB of memory. More threads speed up the first
     /// logins after the host has booted.
     pub hash_threads: u32,
+    /// Directory with the keys of the gateways that may connect, one `NAME.key` each, at most 64
+    /// ([gateway.md](../how-to/gateway.md)). It is read again every second. If it does not exist, no gateway is accepted.
+    pub gateway_keys: std::path::PathBuf,
 }
 
 impl Default for LoginsConfig {
@@ -41,6 +44,7 @@ impl Default for LoginsConfig {
             login_period_ms: 500,
             addresses_max: 4_096,
             hash_threads: 1,
+            gateway_keys: "gateway-keys".into(),
         }
     }
 }

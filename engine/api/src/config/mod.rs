@@ -133,6 +133,7 @@ impl Config {
         self.seal.key_file = self.seal.key_file.map(|p| base.join(p));
         self.archive.directory = self.archive.directory.map(|p| base.join(p));
         self.cluster.key_file = self.cluster.key_file.map(|p| base.join(p));
+        self.logins.gateway_keys = base.join(&self.logins.gateway_keys);
         self.log.file = self.log.file.map(|p| base.join(p));
         self.admin.socket = self.admin.socket.map(|p| base.join(p));
         self.monitor.token_file = self.monitor.token_file.map(|p| base.join(p));

@@ -56,6 +56,8 @@ impl<D: Driver> Replica<D> {
         if timeline_id == 0 {
             return;
         }
+        let promotions = crate::fencing::timeline::generation(timeline_id);
+        self.host.status.set_promotions(promotions);
         let own = self.log.last_tail().next_sequence.saturating_sub(1);
         let peer_reports = self
             .health

@@ -35,7 +35,10 @@ pub enum Departure {
 pub struct Status {
     /// The node's id; 0 for a single node.
     pub node: u64,
-    /// The Raft term in which it serves; 0 if it does not accept links now. A forced promotion also raises the term.
+    /// The number of forced promotions of its cluster. Of two nodes that serve, the one with the higher
+    /// `(promotions, term)` is the leader.
+    pub promotions: u16,
+    /// The Raft term in which it serves; 0 if it does not accept links now.
     pub term: u64,
 }
 
@@ -109,6 +112,7 @@ impl<'a> NodePacket<'a> {
             },
             kind::STATUS => Self::Status(Status {
                 node: fields.u64()?,
+                promotions: fields.u16()?,
                 term: fields.u64()?,
             }),
             kind::ADDRESS => Self::Address {
@@ -136,9 +140,10 @@ impl<'a> NodePacket<'a> {
             }
             Self::Opened { session } => Writer::new(kind::OPENED, out).u32(session),
             Self::Resumed { applied } => Writer::new(kind::RESUMED, out).u64(applied),
-            Self::Status(Status { node, term }) => {
-                Writer::new(kind::STATUS, out).u64(node).u64(term)
-            }
+            Self::Status(status) => Writer::new(kind::STATUS, out)
+                .u64(status.node)
+                .u16(status.promotions)
+                .u64(status.term),
             Self::Address {
                 index,
                 count,

@@ -2,7 +2,8 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use crate::connections::Connections;
 use crate::driver::{ConnectionId, Driver, DriverStats, Handler, ListenerId};
 use crate::epoll::EpollDriver;
 use crate::error::NetError;
+use crate::handover::{Handover, Sockets};
 use crate::limits::Limits;
 use crate::probe::probe;
 use crate::uring::UringDriver;
@@ -160,6 +162,19 @@ impl Driver for AnyDriver {
 
     fn stats(&self) -> &DriverStats {
         either!(self, driver => driver.stats())
+    }
+}
+
+impl Handover for AnyDriver {
+    type Socket = TcpStream;
+    type Listener = OwnedFd;
+
+    fn release(&mut self) -> Result<Sockets<TcpStream, OwnedFd>, NetError> {
+        either!(self, driver => driver.release())
+    }
+
+    fn adopt(&mut self, sockets: Sockets<TcpStream, OwnedFd>) -> Result<(), NetError> {
+        either!(self, driver => driver.adopt(sockets))
     }
 }
 

@@ -33,12 +33,16 @@ impl<H: Handler> Delivery<'_, H> {
             self.connections.stats.refused_full += 1;
             return None;
         };
+        self.announce(index, listener, peer);
+        Some(index)
+    }
+
+    fn announce(&mut self, index: u32, listener: ListenerId, peer: SocketAddr) {
         self.inboxes.clear(index);
         self.connections.stats.accepted += 1;
         self.connections.opened(index);
         let id = self.connections.id(index);
         self.handler.accepted(self.connections, listener, id, peer);
-        Some(index)
     }
 
     /// Handles the result of an outgoing connection: open, or failed with an errno.
@@ -123,6 +127,14 @@ impl<H: Handler> Delivery<'_, H> {
     fn run_due_of(&mut self, index: u32) {
         let slot = self.connections.slot_mut(index);
         let due = std::mem::take(&mut slot.due);
+        if !slot.announced
+            && let Some((listener, peer)) = self.connections.take_pending_accept(index)
+        {
+            self.announce(index, listener, peer);
+            if !due.finished {
+                self.connections.mark_dirty(index);
+            }
+        }
         if due.finished {
             return self.finish(index);
         }

@@ -65,6 +65,12 @@ pub enum NetError {
         /// The limit.
         max: u32,
     },
+    /// The driver cannot give up its sockets now.
+    #[error("cannot release the sockets: {0}")]
+    Release(String),
+    /// The driver cannot continue these sockets.
+    #[error("cannot adopt the sockets: {0}")]
+    Adopt(String),
     /// A socket could not be created.
     #[error(
         "cannot create a socket to {address} ({source}); check the open files limit (ulimit -n)"

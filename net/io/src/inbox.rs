@@ -103,6 +103,17 @@ impl Inboxes {
         kept.end += count as u32;
     }
 
+    /// Replaces the kept bytes. No receive may be in progress.
+    pub(crate) fn fill(&mut self, slot: u32, bytes: &[u8]) {
+        self.pool
+            .bytes_mut(slot, 0..bytes.len())
+            .copy_from_slice(bytes);
+        *self.kept_mut(slot) = Kept {
+            start: 0,
+            end: bytes.len() as u32,
+        };
+    }
+
     /// The address for the kernel.
     pub(crate) fn pointer(&self, slot: u32, range: &Range<usize>) -> *mut u8 {
         self.pool.pointer(slot, range)

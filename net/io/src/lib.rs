@@ -5,6 +5,8 @@
 //! [`Connections`] (requests for a connection, also from inside a callback). All drivers pass the same tests. [`probe()`]
 //! reports which of the kernel's drivers this host allows, and why. [`DatagramSocket`] is UDP, in the kernel or in memory.
 //!
+//! [`Handover`] moves all sockets of a driver to another one.
+//!
 //! `connections`, `inbox`, `delivery`, `budget` and `accepts` are the same for all drivers and own no socket. `uring`
 //! and `polled` own sockets, and are driven by those modules. `polled` works with any `transport`: `epoll` or
 //! `memory`. [`lending`] and [`socket`] are public only for the kernel bypass in `lockstep-xdp`.
@@ -74,6 +76,7 @@ mod delivery;
 mod driver;
 mod epoll;
 mod error;
+mod handover;
 mod host;
 mod inbox;
 mod interests;
@@ -98,6 +101,7 @@ pub use datagram::{DatagramSocket, Endpoint};
 pub use driver::{Close, CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
 pub use epoll::EpollDriver;
 pub use error::NetError;
+pub use handover::{Handover, Released, Sockets, Stage};
 pub use host::resolve;
 pub use interests::Interests;
 pub use limits::Limits;

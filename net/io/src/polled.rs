@@ -15,6 +15,7 @@ use crate::delivery::Delivery;
 use crate::driver::{CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
 use crate::epoll::EpollDriver;
 use crate::error::NetError;
+use crate::handover::{self, Handover, Sockets};
 use crate::inbox::Inboxes;
 use crate::lending::Lender;
 use crate::limits::Limits;
@@ -490,6 +491,50 @@ impl<T: Transport> Driver for PolledDriver<T> {
 
     fn stats(&self) -> &DriverStats {
         &self.connections.stats
+    }
+}
+
+impl<T: Transport> Handover for PolledDriver<T> {
+    type Socket = T::Socket;
+    type Listener = T::Listener;
+
+    fn release(&mut self) -> Result<Sockets<T::Socket, T::Listener>, NetError> {
+        self.ready.clear();
+        self.readiness.fill(Readiness::default());
+        let connections = handover::release_all(
+            &mut self.connections,
+            &mut self.inboxes,
+            &mut self.sockets,
+            |socket| self.transport.reset(socket),
+        );
+        let listeners = self.listeners.drain(..).map(|it| it.socket).collect();
+        Ok(Sockets {
+            listeners,
+            connections,
+        })
+    }
+
+    fn adopt(&mut self, sockets: Sockets<T::Socket, T::Listener>) -> Result<(), NetError> {
+        sockets.check(&self.connections, self.listeners.len())?;
+        for socket in sockets.connections.iter().flat_map(|it| &it.socket) {
+            self.transport.adopt(socket)?;
+        }
+        for (index, socket) in (0..).zip(sockets.listeners) {
+            self.transport
+                .adopt_listener(&socket, listener_token(index))?;
+            self.listeners.push(Listener {
+                socket,
+                readable: true,
+                stalled: false,
+            });
+        }
+        handover::adopt_all(
+            &mut self.connections,
+            &mut self.inboxes,
+            &mut self.sockets,
+            sockets.connections,
+        );
+        Ok(())
     }
 }
 

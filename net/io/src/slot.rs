@@ -59,6 +59,8 @@ pub(crate) struct Slot {
     pub(crate) connect_error: io::ErrorKind,
     /// True if user space serves the connection or is about to take it. The driver then does not use its socket.
     pub(crate) lent: bool,
+    /// Set if the connection is eligible for kernel bypass, here or in a driver that adopts it.
+    pub(crate) bypass_label: Option<u32>,
     pub(crate) closes_by: Option<Duration>,
     pub(crate) closing_previous: u32,
     pub(crate) closing_next: u32,
@@ -84,6 +86,7 @@ impl Slot {
             reason: None,
             connect_error: io::ErrorKind::ConnectionAborted,
             lent: false,
+            bypass_label: None,
             closes_by: None,
             closing_previous: NONE,
             closing_next: NONE,
@@ -102,6 +105,7 @@ impl Slot {
         self.finish_reported = false;
         self.announced = announced;
         self.reason = None;
+        self.bypass_label = None;
         self.connect_error = io::ErrorKind::ConnectionAborted;
     }
 

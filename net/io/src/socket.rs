@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -21,6 +21,12 @@ pub enum Mode {
 }
 
 impl Mode {
+    /// Sets the mode of an adopted socket, for every process that holds it.
+    pub(crate) fn set(self, socket: impl AsFd) -> Result<(), NetError> {
+        rustix::io::ioctl_fionbio(socket, self == Self::NonBlocking)
+            .map_err(|errno| NetError::Adopt(format!("cannot set the blocking mode: {errno}")))
+    }
+
     fn flags(self) -> SocketFlags {
         match self {
             Self::Blocking => SocketFlags::CLOEXEC,
@@ -147,7 +153,7 @@ pub(crate) fn finish_sending(stream: &TcpStream) {
 
 /// Returns whether an operation with this error can simply be repeated.
 pub(crate) fn is_transient(errno: i32) -> bool {
-    // ECANCELED: the bypass made the driver release the connection.
+    // ECANCELED: the bypass or a handover made the driver release the connection.
     matches!(errno, libc::EINTR | libc::EAGAIN | libc::ECANCELED)
 }
 

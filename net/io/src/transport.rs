@@ -8,6 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::error::NetError;
 use crate::wait::WaitSet;
 
 /// A change of one registered socket.
@@ -40,6 +41,12 @@ pub trait Transport: Debug {
         backlog: u32,
         token: u64,
     ) -> io::Result<(Self::Listener, SocketAddr)>;
+
+    /// Registers a listener that a driver has released.
+    fn adopt_listener(&mut self, listener: &Self::Listener, token: u64) -> Result<(), NetError>;
+
+    /// Prepares a socket that a driver has released. `register` follows.
+    fn adopt(&mut self, socket: &Self::Socket) -> Result<(), NetError>;
 
     /// Accepts one waiting connection. Returns it with its peer's address.
     fn accept(&mut self, listener: &Self::Listener) -> io::Result<(Self::Socket, SocketAddr)>;

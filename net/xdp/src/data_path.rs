@@ -223,7 +223,8 @@ pub(crate) struct DataPath {
     pub(crate) queues: Vec<Queue>,
     pub(crate) bypassed: Map,
     _sockets: Map,
-    _attached: OwnedFd,
+    /// The XDP link. `None` after `detach`.
+    attached: Option<OwnedFd>,
     pub(crate) returned: Injector,
     pub(crate) routes: Routes,
     pub(crate) allows_partial_checksum: bool,
@@ -325,7 +326,7 @@ impl DataPath {
             queues,
             bypassed,
             _sockets: sockets,
-            _attached: attached,
+            attached: Some(attached),
             returned,
             routes,
             allows_partial_checksum: nic.driver == "veth",
@@ -360,6 +361,24 @@ impl DataPath {
             is_ending: false,
             stats: BypassStats::default(),
         })
+    }
+
+    /// Passes the frames that are still in the rings to the kernel, which saves their retransmission. No connection may be
+    /// registered.
+    pub(crate) fn drain<D: Lender>(&mut self, driver: &mut D) {
+        for queue in 0..self.queues.len() {
+            while self.poll_queue(driver, queue) > 0 {}
+        }
+        self.flush(driver);
+    }
+
+    /// Closes the XDP link and the AF_XDP sockets. No connection may be registered.
+    pub(crate) fn detach(&mut self) {
+        assert_eq!(self.stats.bypassed, 0, "connections fall back first");
+        self.is_off = true;
+        self.held.clear();
+        drop(self.attached.take());
+        self.queues.clear();
     }
 
     pub(crate) fn report(&self) -> BypassReport {

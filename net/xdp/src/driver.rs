@@ -7,7 +7,8 @@ use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
 use crate::frame::FallbackReason;
 use lockstep_net::lending::Lender;
 use lockstep_net::{
-    ConnectionId, Connections, Driver, DriverStats, Handler, ListenerId, NetError, WaitSet, Waker,
+    ConnectionId, Connections, Driver, DriverStats, Handler, Handover, ListenerId, NetError,
+    Sockets, WaitSet, Waker,
 };
 
 /// Serves connections with `D`, and the latency-sensitive ones in user space.
@@ -54,6 +55,35 @@ impl<D: Lender> BypassDriver<D> {
     pub fn path_status(&mut self, connection: ConnectionId) -> Option<PathStatus> {
         let is_live = self.is_live(connection);
         is_live.then(|| self.data_path.path_status(connection.slot()))
+    }
+
+    /// Returns every connection to the kernel for good and frees the NIC, so that another process can attach to it.
+    ///
+    /// # Errors
+    /// [`NetError::Release`] if a connection cannot fall back now. The bypass then stays attached.
+    pub fn detach(&mut self) -> Result<(), NetError> {
+        self.return_all()?;
+        self.data_path.detach();
+        Ok(())
+    }
+
+    /// Afterwards no socket is in repair mode, and the reset watcher has no record.
+    fn return_all(&mut self) -> Result<(), NetError> {
+        self.fall_back(None);
+        if self.data_path.stats.bypassed > 0 {
+            self.enable_bypass(None);
+            let BypassStats {
+                bypassed,
+                last_failure,
+                ..
+            } = self.data_path.stats;
+            let cause = last_failure.map_or(String::new(), |(_, error)| format!(" ({error})"));
+            return Err(NetError::Release(format!(
+                "{bypassed} bypassed connections cannot fall back to the kernel{cause}; try again"
+            )));
+        }
+        self.data_path.drain(&mut self.driver);
+        Ok(())
     }
 
     fn is_live(&mut self, connection: ConnectionId) -> bool {
@@ -136,5 +166,23 @@ impl<D: Lender> Driver for BypassDriver<D> {
 
     fn stats(&self) -> &DriverStats {
         self.driver.stats()
+    }
+}
+
+impl<D: Lender + Handover> Handover for BypassDriver<D> {
+    type Socket = D::Socket;
+    type Listener = D::Listener;
+
+    fn release(&mut self) -> Result<Sockets<D::Socket, D::Listener>, NetError> {
+        self.return_all()?;
+        // Takeovers begin only in a poll, which cannot come before an adoption or an error.
+        if !self.data_path.is_off {
+            self.enable_bypass(None);
+        }
+        self.driver.release()
+    }
+
+    fn adopt(&mut self, sockets: Sockets<D::Socket, D::Listener>) -> Result<(), NetError> {
+        self.driver.adopt(sockets)
     }
 }

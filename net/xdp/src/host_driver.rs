@@ -1,12 +1,13 @@
 //! Chooses at start-up between a kernel driver alone and one with kernel bypass.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use lockstep_net::{
     AnyDriver, ConnectionId, Connections, Driver, DriverKind, DriverStats, EpollDriver, Handler,
-    Limits, ListenerId, NetError, UringDriver, WaitSet,
+    Handover, Limits, ListenerId, NetError, Sockets, UringDriver, WaitSet,
 };
 
 use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
@@ -107,6 +108,18 @@ impl HostDriver {
         }
     }
 
+    /// See [`BypassDriver::detach`]. Does nothing without kernel bypass.
+    ///
+    /// # Errors
+    /// [`NetError::Release`].
+    pub fn detach_bypass(&mut self) -> Result<(), NetError> {
+        match self {
+            Self::IoUringBypass(driver) => driver.detach(),
+            Self::EpollBypass(driver) => driver.detach(),
+            Self::Kernel(_) => Ok(()),
+        }
+    }
+
     /// Whether the kernel or the bypass serves the connection. `None` if the bypass is off.
     pub fn path_status(&mut self, connection: ConnectionId) -> Option<PathStatus> {
         match self {
@@ -186,5 +199,18 @@ impl Driver for HostDriver {
 
     fn stats(&self) -> &DriverStats {
         either!(self, driver => driver.stats())
+    }
+}
+
+impl Handover for HostDriver {
+    type Socket = TcpStream;
+    type Listener = OwnedFd;
+
+    fn release(&mut self) -> Result<Sockets<TcpStream, OwnedFd>, NetError> {
+        either!(self, driver => driver.release())
+    }
+
+    fn adopt(&mut self, sockets: Sockets<TcpStream, OwnedFd>) -> Result<(), NetError> {
+        either!(self, driver => driver.adopt(sockets))
     }
 }

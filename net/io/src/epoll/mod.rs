@@ -59,6 +59,16 @@ impl Transport for Epoll {
         Ok((listener, bound))
     }
 
+    fn adopt_listener(&mut self, listener: &OwnedFd, token: u64) -> Result<(), NetError> {
+        Mode::NonBlocking.set(listener)?;
+        let added = self.selector.add_listener(listener, token);
+        added.map_err(NetError::Epoll)
+    }
+
+    fn adopt(&mut self, socket: &TcpStream) -> Result<(), NetError> {
+        Mode::NonBlocking.set(socket)
+    }
+
     fn accept(&mut self, listener: &OwnedFd) -> io::Result<(TcpStream, SocketAddr)> {
         let socket = socket::accept(listener)?;
         // This fails if the connection was reset in the meantime.

@@ -64,12 +64,12 @@ impl Selector {
     }
 
     fn add(&self, socket: impl AsFd, flags: EventFlags, token: u64) -> io::Result<()> {
-        Ok(epoll::add(
-            &self.epoll,
-            socket,
-            EventData::new_u64(token),
-            flags,
-        )?)
+        let data = EventData::new_u64(token);
+        match epoll::add(&self.epoll, &socket, data, flags) {
+            // A socket that this driver released and adopted again. Modifying also reports its current state.
+            Err(Errno::EXIST) => Ok(epoll::modify(&self.epoll, &socket, data, flags)?),
+            added => Ok(added?),
+        }
     }
 
     /// Fetches the pending events without waiting. Read them with `next`.

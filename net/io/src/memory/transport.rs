@@ -74,6 +74,16 @@ impl Transport for Memory {
         Ok((listener, bound))
     }
 
+    fn adopt_listener(&mut self, listener: &MemoryListener, token: u64) -> Result<(), NetError> {
+        let source = Source::Listener(listener.local_addr());
+        self.network.world().watch(source, self.queue, token);
+        Ok(())
+    }
+
+    fn adopt(&mut self, _: &MemoryStream) -> Result<(), NetError> {
+        Ok(())
+    }
+
     fn accept(&mut self, listener: &MemoryListener) -> io::Result<(MemoryStream, SocketAddr)> {
         let socket = listener.accept()?;
         let peer = socket.peer_addr();

@@ -12,6 +12,7 @@
 #![allow(unsafe_code)]
 
 mod operation;
+mod release;
 mod ring;
 
 use std::io;
@@ -256,8 +257,10 @@ impl UringDriver {
     fn complete<H: Handler>(&mut self, handler: &mut H, completion: (u64, i32, u32)) {
         let (user_data, result, flags) = completion;
         let (kind, index) = (Kind::of(user_data), user_data as u32);
-        if kind == Kind::Wake {
-            self.armed[index as usize] = false;
+        if matches!(kind, Kind::Wake | Kind::CancelAccept) {
+            if kind == Kind::Wake {
+                self.armed[index as usize] = false;
+            }
             return;
         }
         let Memory {
@@ -284,7 +287,7 @@ impl UringDriver {
         let outstanding = &mut self.outstanding[index as usize];
         outstanding.ended(kind);
         match kind {
-            Kind::Accept | Kind::Cancel | Kind::Wake => {}
+            Kind::Accept | Kind::Cancel | Kind::Wake | Kind::CancelAccept => {}
             Kind::Connect => {
                 delivery.connected(index, if result < 0 { Err(-result) } else { Ok(()) });
             }
@@ -360,6 +363,12 @@ fn finish_aborted(connections: &mut Connections, socket: &mut Option<TcpStream>,
     connections.finish(index);
 }
 
+/// Takes ownership of the result of an accept. Call it once for each completion.
+fn accepted_socket(result: i32) -> Option<TcpStream> {
+    // SAFETY: the kernel just installed this descriptor for our accept.
+    (result >= 0).then(|| unsafe { TcpStream::from_raw_fd(result) })
+}
+
 fn complete_accept<H: Handler>(
     delivery: &mut Delivery<'_, H>,
     sockets: &mut [Option<TcpStream>],
@@ -368,9 +377,7 @@ fn complete_accept<H: Handler>(
     result: i32,
 ) {
     listener.accepting = false;
-    if result >= 0 {
-        // SAFETY: the kernel just installed this descriptor for our accept.
-        let socket = unsafe { TcpStream::from_raw_fd(result) };
+    if let Some(socket) = accepted_socket(result) {
         delivery.connections.count_accept();
         let Ok(peer) = socket.peer_addr() else {
             // It was reset in the meantime.
@@ -572,9 +579,8 @@ impl UringDriver {
         self.ring.enter();
         for _ in 0..DROP_WAITS_MAX {
             while let Some((user_data, result, _)) = self.ring.next_completion() {
-                if Kind::of(user_data) == Kind::Accept && result >= 0 {
-                    // SAFETY: the kernel just installed this descriptor for our accept.
-                    drop(unsafe { TcpStream::from_raw_fd(result) });
+                if Kind::of(user_data) == Kind::Accept {
+                    drop(accepted_socket(result));
                 }
                 if let Some(outstanding) = self.outstanding.get_mut(user_data as u32 as usize) {
                     outstanding.ended(Kind::of(user_data));

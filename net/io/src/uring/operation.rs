@@ -13,6 +13,7 @@ pub(super) enum Kind {
     Send = 4,
     Cancel = 5,
     Wake = 6,
+    CancelAccept = 7,
 }
 
 impl Kind {
@@ -28,6 +29,7 @@ impl Kind {
             4 => Self::Send,
             5 => Self::Cancel,
             6 => Self::Wake,
+            7 => Self::CancelAccept,
             _ => unreachable!("a completion has an unknown tag"),
         }
     }
@@ -49,7 +51,7 @@ impl Outstanding {
     /// Records that an operation was completed.
     pub(super) fn ended(&mut self, kind: Kind) {
         match kind {
-            Kind::Accept | Kind::Wake => {}
+            Kind::Accept | Kind::Wake | Kind::CancelAccept => {}
             Kind::Connect => self.connecting = false,
             Kind::Receive => self.receiving = false,
             Kind::Send => self.sending = false,
@@ -93,6 +95,7 @@ mod tests {
             Kind::Send,
             Kind::Cancel,
             Kind::Wake,
+            Kind::CancelAccept,
         ] {
             for index in [0, 7, u32::MAX] {
                 let tag = kind.tag(index);

@@ -284,6 +284,14 @@ impl Ring {
         self.urgent = true;
     }
 
+    /// Cancels the operation whose `user_data` is `target`. It still completes.
+    pub(crate) fn push_cancel_one(&mut self, target: u64, user_data: u64) {
+        let entry = opcode::AsyncCancel::new(target).build();
+        // SAFETY: points to nothing.
+        unsafe { self.push(&entry.user_data(user_data)) };
+        self.urgent = true;
+    }
+
     /// Cancels all operations, at the end of the driver.
     pub(crate) fn push_cancel_all(&mut self, user_data: u64) {
         let entry = opcode::AsyncCancel2::new(CancelBuilder::any().all()).build();

@@ -4,13 +4,16 @@
 //! it keeps two queues: `dirty` has the connections that need a system call (`flush` handles it),
 //! and `due` has those with a pending callback (`poll` handles it).
 
+mod adoption;
+
 use std::io;
+use std::net::SocketAddr;
 use std::ops::Range;
 
 use crate::accepts::Accepts;
 use crate::clock::Clock;
 use crate::closing::ClosingList;
-use crate::driver::{Close, CloseReason, ConnectionId, DriverStats};
+use crate::driver::{Close, CloseReason, ConnectionId, DriverStats, ListenerId};
 use crate::error::NetError;
 use crate::limits::Limits;
 use crate::pool::Pool;
@@ -56,6 +59,8 @@ pub struct Connections {
     lent: Lent,
     clock: Clock,
     accepts: Accepts,
+    /// Slots that were accepted during a handover, for which `accepted` is due.
+    unannounced: Vec<(u32, ListenerId, SocketAddr)>,
     pub(crate) stats: DriverStats,
 }
 
@@ -73,6 +78,7 @@ impl Connections {
             lent: Lent::default(),
             accepts: Accepts::new(limits.accept_burst, limits.accept_interval, clock.now()),
             clock,
+            unannounced: Vec::new(),
             stats: DriverStats::default(),
         })
     }
@@ -197,10 +203,11 @@ impl Connections {
     /// Makes the connection eligible for kernel bypass, if that is on. `label` identifies it to the
     /// venue. Call it once for each connection.
     pub fn allow_bypass(&mut self, connection: ConnectionId, label: u32) {
-        if self.lent.is_on
-            && let Some(index) = self.find(connection)
-        {
-            self.lent.eligible.push((index, label));
+        if let Some(index) = self.find(connection) {
+            self.slot_mut(index).bypass_label = Some(label);
+            if self.lent.is_on {
+                self.lent.eligible.push((index, label));
+            }
         }
     }
 

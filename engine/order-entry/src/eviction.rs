@@ -16,20 +16,22 @@ use super::{Closing, Connection, OrderEntry, Out, StreamSource, reason};
 use crate::passwords::network_of;
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
+use lockstep_runtime::keyed_hash::KeyedHash;
+use std::net::IpAddr;
 
 /// Number of buckets into which a keyed hash divides the networks: enough to find the one that
 /// floods the venue.
 const BUCKETS: usize = 256;
 
 /// Grace period in which a new connection is not considered idle.
-const GRACE_PERIOD_NS: u64 = 1_000_000_000;
+pub const GRACE_PERIOD_NS: u64 = 1_000_000_000;
 
 /// Retry interval for eviction while a new connection waits. Each attempt scans all connections.
 const RETRY_INTERVAL_NS: u64 = 500_000;
 
 /// The class of a connection without a session. The last class is evicted first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum EvictionClass {
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum EvictionClass {
     /// Its login is being looked up in the cache, and may be accepted at once.
     CacheLookup,
     /// It has sent nothing yet, and is within its grace period.
@@ -54,6 +56,36 @@ struct EvictionRank {
     bucket_size: u32,
     /// Among equals, the oldest is evicted first.
     newest: std::cmp::Reverse<u64>,
+}
+
+/// A connection that may be evicted.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate {
+    pub id: ConnectionId,
+    /// Increases with each new connection.
+    pub number: u64,
+    pub address: IpAddr,
+    pub class: EvictionClass,
+    /// True for the connection that asks for a slot.
+    pub is_newest: bool,
+}
+
+/// The candidate to evict first. It is the newest only if there is no other. Gateways use the same order.
+pub fn first_to_evict(
+    candidates: impl Iterator<Item = Candidate> + Clone,
+    hash: KeyedHash,
+) -> Option<Candidate> {
+    let bucket = |candidate: &Candidate| hash.of(network_of(candidate.address)) as usize % BUCKETS;
+    let mut bucket_sizes = [[0_u32; BUCKETS]; CLASSES];
+    for candidate in candidates.clone() {
+        bucket_sizes[candidate.class as usize][bucket(&candidate)] += 1;
+    }
+    candidates.max_by_key(|candidate| EvictionRank {
+        is_another: !candidate.is_newest,
+        class: candidate.class,
+        bucket_size: bucket_sizes[candidate.class as usize][bucket(candidate)],
+        newest: std::cmp::Reverse(candidate.number),
+    })
 }
 
 /// The admission decision for a new connection.
@@ -100,30 +132,21 @@ impl<S: StreamSource> OrderEntry<S> {
         let is_evictable = |c: &&Connection| {
             c.closing != Closing::No || c.verified == SessionId::NONE || is_newest(c)
         };
-        let bucket = |connection: &Connection| {
-            let network = network_of(connection.peer.ip());
-            self.hash.of(network) as usize % BUCKETS
-        };
-        let mut bucket_sizes = [[0_u32; BUCKETS]; CLASSES];
-        for connection in staying().filter(is_evictable) {
-            bucket_sizes[self.class(connection) as usize][bucket(connection)] += 1;
-        }
-        let rank = |connection: &&Connection| {
-            let class = self.class(connection);
-            EvictionRank {
-                is_another: !is_newest(connection),
-                class,
-                bucket_size: bucket_sizes[class as usize][bucket(connection)],
-                newest: std::cmp::Reverse(connection.number),
-            }
-        };
-        let Some(first) = staying().filter(is_evictable).max_by_key(rank) else {
+        let mut candidates = staying().filter(is_evictable).map(|connection| Candidate {
+            id: connection.id,
+            number: connection.number,
+            address: connection.peer.ip(),
+            class: self.class(connection),
+            is_newest: is_newest(connection),
+        });
+        let Some(first) = first_to_evict(candidates.clone(), self.hash) else {
             return Admission::Admit;
         };
-        let has_pending_lookup = bucket_sizes[EvictionClass::CacheLookup as usize] != [0; BUCKETS];
-        if is_newest(first) {
+        if first.is_newest {
             Admission::Refuse(first.id)
-        } else if has_pending_lookup && self.class(first) <= EvictionClass::InGracePeriod {
+        } else if first.class <= EvictionClass::InGracePeriod
+            && candidates.any(|candidate| candidate.class == EvictionClass::CacheLookup)
+        {
             Admission::Wait
         } else {
             Admission::Evict(first.id)

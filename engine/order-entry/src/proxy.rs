@@ -6,17 +6,49 @@
 
 use super::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
-use lockstep_wire::proxy::{PROXY_HEADER_PREFIX_LENGTH, ProxyHeader};
+use lockstep_wire::proxy::{PROXY_HEADER_PREFIX_LENGTH, ProxyError, ProxyHeader};
 use lockstep_wire::soup::CLIENT_FRAME_LENGTH_MAX;
+use std::net::SocketAddr;
 
 /// What must come before the first packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Prelude {
+pub enum Prelude {
     Nothing,
     /// A header of the PROXY protocol.
     Header,
     /// This many remaining header bytes, which are skipped.
     RestOfHeader(usize),
+}
+
+impl Prelude {
+    /// Skips what comes before the first packet, and sets `peer` to the address in a header. Returns the number of skipped
+    /// bytes, and whether packets follow.
+    ///
+    /// # Errors
+    /// The header is invalid. Close the connection without a response.
+    pub fn take(
+        &mut self,
+        bytes: &[u8],
+        peer: &mut SocketAddr,
+    ) -> Result<(usize, bool), ProxyError> {
+        let length = match *self {
+            Self::Nothing => return Ok((0, true)),
+            Self::RestOfHeader(length) => length,
+            Self::Header => match ProxyHeader::parse(bytes)? {
+                None => return Ok((0, false)),
+                Some(header) => {
+                    *peer = header.source.unwrap_or(*peer);
+                    header.length
+                }
+            },
+        };
+        let passed = length.min(bytes.len());
+        *self = match length - passed {
+            0 => Self::Nothing,
+            rest => Self::RestOfHeader(rest),
+        };
+        Ok((passed, passed == length))
+    }
 }
 
 // The driver can keep this much of an incomplete message (`node::limits`).
@@ -34,26 +66,12 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(connection) = self.connection(id) else {
             return (bytes.len(), false);
         };
-        let length = match connection.prelude {
-            Prelude::Nothing => return (0, true),
-            Prelude::RestOfHeader(length) => length,
-            Prelude::Header => match ProxyHeader::parse(bytes) {
-                Ok(None) => return (0, false),
-                Ok(Some(header)) => {
-                    connection.peer = header.source.unwrap_or(connection.peer);
-                    header.length
-                }
-                Err(_) => {
-                    self.violate(id, &[], out);
-                    return (bytes.len(), false);
-                }
-            },
-        };
-        let passed = length.min(bytes.len());
-        connection.prelude = match length - passed {
-            0 => Prelude::Nothing,
-            rest => Prelude::RestOfHeader(rest),
-        };
-        (passed, passed == length)
+        connection
+            .prelude
+            .take(bytes, &mut connection.peer)
+            .unwrap_or_else(|_| {
+                self.violate(id, &[], out);
+                (bytes.len(), false)
+            })
     }
 }

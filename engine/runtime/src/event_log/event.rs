@@ -99,6 +99,16 @@ pub enum LogEvent {
         why: DisconnectCause,
         suppressed: u32,
     },
+    /// An event of a gateway's client.
+    GatewayClient {
+        what: &'static str,
+        is_warning: bool,
+        /// Spaces before the login.
+        user: [u8; 6],
+        address: SocketAddr,
+        why: Option<&'static str>,
+        suppressed: u32,
+    },
     /// Days, trading states and auctions. Other controls are not logged.
     Market(Control),
 }
@@ -191,6 +201,28 @@ impl LogEvent {
                 let line = warning("connection closed before a login");
                 let line = line.with("address", &*address.to_string());
                 (line.with("reason", why.text()), suppressed)
+            }
+            Self::GatewayClient {
+                what,
+                is_warning,
+                user,
+                address,
+                why,
+                suppressed,
+            } => {
+                let mut line = if is_warning {
+                    warning(what)
+                } else {
+                    info(what)
+                };
+                if user != [b' '; 6] {
+                    line = line.with("user", &*text(&user));
+                }
+                line = line.with("address", &*address.to_string());
+                if let Some(why) = why {
+                    line = line.with("reason", why);
+                }
+                (line, suppressed)
             }
             Self::Market(control) => (market(&control, time, names)?, 0),
         };

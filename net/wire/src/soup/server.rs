@@ -159,6 +159,15 @@ impl ServerSession {
         }
     }
 
+    /// Creates the state of a connection whose login was accepted elsewhere: by the node behind a gateway, or by the
+    /// gateway's predecessor. Its timers run from `now_ns`.
+    pub fn logged_in(now_ns: u64, timing: Timing) -> Self {
+        Self {
+            state: State::LoggedIn,
+            ..Self::new(now_ns, timing)
+        }
+    }
+
     /// The current state; [`State::Ended`] is final.
     #[inline(always)]
     pub fn state(&self) -> State {

@@ -1,0 +1,82 @@
+//! What a relay is configured with, and the driver limits that follow from it.
+
+use lockstep_api::config::{AddressRange, SPARE_CONNECTIONS};
+use lockstep_net::Limits;
+use lockstep_runtime::host_port::HostPort;
+use lockstep_wire::soup::{CLIENT_FRAME_LENGTH_MAX, Timing};
+use std::fmt;
+use std::time::Duration;
+
+/// Most nodes that a gateway watches, configured and learned.
+pub const NODES_MAX: usize = 32;
+/// The smallest [`Settings::request_buffer_bytes`]. It holds all requests between two confirmations.
+pub const REQUEST_BUFFER_BYTES_MIN: u32 = 16 << 10;
+/// The smallest [`Settings::send_buffer_bytes`]. Half of it holds the longest packet and a final Debug packet.
+pub const SEND_BUFFER_BYTES_MIN: u32 = 8 << 10;
+const BACKLOG_MIN: u32 = 1_024;
+
+/// The settings of a [`Relay`](crate::Relay). The configuration file checks their ranges; the relay asserts them.
+#[derive(Clone)]
+pub struct Settings {
+    /// The order ports of the nodes; 1 to [`NODES_MAX`]. The relay learns further nodes from these.
+    pub nodes: Vec<HostPort>,
+    /// The key with which the gateway and the nodes authenticate each other.
+    pub key: [u8; 32],
+    /// The age from which a request is marked stale, and the silence after which a node is given up.
+    pub stale_after: Duration,
+    /// How long a client stays connected without a link.
+    pub grace: Duration,
+    /// The clients' SoupBinTCP timers.
+    pub timing: Timing,
+    /// Above this number of clients, unauthenticated ones are evicted, or new ones are refused.
+    pub clients_max: u32,
+    /// For each client: its unconfirmed requests, with 8 more bytes each. While it is full, the client is not read.
+    pub request_buffer_bytes: u32,
+    /// The driver's send buffer for each connection.
+    pub send_buffer_bytes: u32,
+    /// Trusted proxies, whose connections begin with a header of the PROXY protocol.
+    pub proxies: Vec<AddressRange>,
+}
+
+impl Settings {
+    /// The defaults of the configuration file.
+    pub fn new(nodes: Vec<HostPort>, key: [u8; 32]) -> Self {
+        Self {
+            nodes,
+            key,
+            stale_after: Duration::from_secs(1),
+            grace: Duration::from_secs(10),
+            timing: Timing::default(),
+            clients_max: 1_024,
+            request_buffer_bytes: 64 << 10,
+            send_buffer_bytes: Limits::default().send_buffer_bytes,
+            proxies: Vec::new(),
+        }
+    }
+
+    /// The limits with which the relay's driver must be created. The caller may change `shares_wait`.
+    pub fn limits(&self) -> Limits {
+        Limits {
+            connections_max: 2 * (self.clients_max + SPARE_CONNECTIONS) + NODES_MAX as u32,
+            accept_burst: self.clients_max,
+            send_buffer_bytes: self.send_buffer_bytes,
+            receive_tail_max: 2 * CLIENT_FRAME_LENGTH_MAX as u32,
+            ..Limits::default()
+        }
+    }
+
+    /// The backlog with which the driver must listen. It limits how many connections can be older than a stall.
+    pub fn backlog(&self) -> u32 {
+        self.clients_max.max(BACKLOG_MIN)
+    }
+}
+
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Settings")
+            .field("nodes", &self.nodes)
+            .field("stale_after", &self.stale_after)
+            .field("grace", &self.grace)
+            .finish_non_exhaustive()
+    }
+}

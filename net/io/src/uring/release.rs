@@ -150,7 +150,7 @@ impl UringDriver {
                 store(connections, &mut memory.inboxes, index, result as usize);
                 connections.offer_later(index);
             }
-            (Kind::Send | Kind::Receive, ..0) if !socket::is_transient(-result) => {
+            (Kind::Send | Kind::Receive, ..=-1) if !socket::is_transient(-result) => {
                 connections.abort(index, CloseReason::of_errno(-result));
             }
             // The socket reports an EOF again to the next receive.

@@ -23,13 +23,6 @@ pub struct State {
     pub version: u32,
 }
 
-impl State {
-    /// The connections that the state refers to. All others may be closed.
-    pub fn connections(&self) -> Vec<ConnectionId> {
-        Vec::new()
-    }
-}
-
 /// Why a [`State`] cannot be imported.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ImportError {
@@ -96,14 +89,13 @@ impl Relay {
     }
 
     /// Continues from `state`. It touches no connection: the first [`Relay::do_work`] does. `elapsed` is the time from the
-    /// last `do_work` before the export to `now_ns`. `remap` gives the new id of each of [`State::connections`], or `None` if it is lost.
+    /// last `do_work` before the export to `now_ns`.
     pub fn import(
         settings: Settings,
         seed: [u8; 16],
         now_ns: u64,
         state: &State,
         elapsed: Duration,
-        remap: impl Fn(ConnectionId) -> Option<ConnectionId>,
     ) -> Result<Self, ImportError> {
         Ok(Self::new(settings, seed, now_ns))
     }

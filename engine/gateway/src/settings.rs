@@ -2,9 +2,9 @@
 
 use lockstep_api::config::{AddressRange, SPARE_CONNECTIONS};
 use lockstep_net::Limits;
+use lockstep_pipeline::gateway_keys::GatewayKey;
 use lockstep_runtime::host_port::HostPort;
 use lockstep_wire::soup::{CLIENT_FRAME_LENGTH_MAX, Timing};
-use std::fmt;
 use std::time::Duration;
 
 /// Most nodes that a gateway watches, configured and learned.
@@ -16,12 +16,12 @@ pub const SEND_BUFFER_BYTES_MIN: u32 = 8 << 10;
 const BACKLOG_MIN: u32 = 1_024;
 
 /// The settings of a [`Relay`](crate::Relay). The configuration file checks their ranges; the relay asserts them.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Settings {
     /// The order ports of the nodes; 1 to [`NODES_MAX`]. The relay learns further nodes from these.
     pub nodes: Vec<HostPort>,
     /// The key with which the gateway and the nodes authenticate each other.
-    pub key: [u8; 32],
+    pub key: GatewayKey,
     /// The age from which a request is marked stale, and the silence after which a node is given up.
     pub stale_after: Duration,
     /// How long a client stays connected without a link.
@@ -40,7 +40,7 @@ pub struct Settings {
 
 impl Settings {
     /// The defaults of the configuration file.
-    pub fn new(nodes: Vec<HostPort>, key: [u8; 32]) -> Self {
+    pub fn new(nodes: Vec<HostPort>, key: GatewayKey) -> Self {
         Self {
             nodes,
             key,
@@ -68,15 +68,5 @@ impl Settings {
     /// The backlog with which the driver must listen. It limits how many connections can be older than a stall.
     pub fn backlog(&self) -> u32 {
         self.clients_max.max(BACKLOG_MIN)
-    }
-}
-
-impl fmt::Debug for Settings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Settings")
-            .field("nodes", &self.nodes)
-            .field("stale_after", &self.stale_after)
-            .field("grace", &self.grace)
-            .finish_non_exhaustive()
     }
 }

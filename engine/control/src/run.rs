@@ -267,8 +267,8 @@ impl Operator {
         }
     }
 
-    /// Starts a standalone node: seeds a new venue, and submits what fell due while the node was down. Returns false if
-    /// the node stops first.
+    /// Starts a standalone node: seeds a new venue, logs its release, and submits what fell due while the node was down.
+    /// Returns false if the node stops first.
     async fn open(&self, context: &mut CommandContext, skips: Skips) -> bool {
         // Only a leader accepts records.
         while context.status.leading().is_none() {
@@ -283,7 +283,8 @@ impl Operator {
                 return false;
             }
         }
-        let mut due = context.schedule.due_at_start(context.venue_now_ns());
+        let mut due = Vec::from_iter(context.standalone_report().await);
+        due.extend(context.schedule.due_at_start(context.venue_now_ns()));
         // The first disk space check runs before any client is served.
         due.extend(context.space.check(self.now(), context.platform.wall_ns()));
         context.submitter.submit_at_start(&due, OPERATOR).await;

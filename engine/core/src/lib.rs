@@ -61,7 +61,7 @@ pub use state::features::{OUCH_QUANTITY_MAX, PRICE_CEILING, QUANTITY_CEILING};
 pub use state::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, Guards};
 pub use state::handover::Handover;
 pub use state::machine::{Counters, StateMachine};
-pub use state::member::{MEMBERS_MAX, Member, supported_features};
+pub use state::member::{FEATURES_MAX, MEMBERS_MAX, Member, supported_features};
 pub use state::registry::{Feature, FeatureType, REGISTRY};
 pub use state::risk::bounds::{POSITIONS_MAX, PROTECTIONS_MAX, TRADES_MAX};
 pub use state::risk::conversion::{LIMIT_DECIMALS, Notional, QUANTITY_DECIMALS};

@@ -2,13 +2,13 @@
 //! feature.
 
 use crate::common::*;
-use lockstep_core::{Capacity, supported_features};
+use lockstep_core::{Capacity, FEATURES_MAX, supported_features};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::ReportMember;
 use lockstep_record::event::*;
 use lockstep_record::*;
 
-fn report(node: u64, features: [u8; 248]) -> Command {
+fn report(node: u64, features: [u8; FEATURES_MAX]) -> Command {
     operator(ReportMember {
         node,
         binary_hash: [node as u8; 16],
@@ -28,7 +28,7 @@ fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
 }
 
 /// The features that this binary supports.
-fn known() -> [u8; 248] {
+fn known() -> [u8; FEATURES_MAX] {
     supported_features(&Capacity::default())
 }
 
@@ -57,7 +57,7 @@ fn activation_requires_every_node_up_or_down() {
     let limit = || activate("quantity_max", 100);
     assert_eq!(refusal(&mut driver, limit()), lacks);
     // It supports only the first feature.
-    let mut features = [0; 248];
+    let mut features = [0; FEATURES_MAX];
     features[0] = known()[0];
     assert_eq!(refusal(&mut driver, report(3, features)), None);
     assert_eq!(refusal(&mut driver, limit()), None);
@@ -149,4 +149,24 @@ fn binary_without_the_feature_refuses_identically() {
         error.to_string().contains("quantity_max (number 31)"),
         "{error}"
     );
+}
+
+#[test]
+fn report_of_a_standalone_node_is_kept_and_blocks_nothing() {
+    let mut driver = venue();
+    let recorded = |driver: &Driver| -> Vec<_> {
+        let reports = driver.machine.recorded_nodes().map(|it| it.report);
+        reports.map(|it| (it.node, it.features[255])).collect()
+    };
+    let mut features = [0; FEATURES_MAX];
+    for fingerprint in [1, 2] {
+        features[255] = fingerprint;
+        assert_eq!(refusal(&mut driver, report(0, features)), None);
+        driver.reload().unwrap();
+        assert_eq!(recorded(&driver), [(0, fingerprint)]);
+    }
+    assert_eq!(refusal(&mut driver, activate("quantity_max", 100)), None);
+    // The node becomes the first of a cluster.
+    assert_eq!(refusal(&mut driver, members([1, 0, 0, 0, 0, 0, 0])), None);
+    assert_eq!(recorded(&driver), [(1, 0)]);
 }

@@ -54,6 +54,7 @@ fn invalid_handshakes_are_refused_with_reason_and_counted() {
     }
     let with_the_key = [
         ("another cluster", changed(20, 9), 3),
+        ("another partition", changed(192, 1), 18),
         ("another segment length", changed(50, 9), 4),
         ("not a member", changed(0, 9), 5),
         ("the node's own id", changed(0, 1), 6),
@@ -151,7 +152,7 @@ fn faulty_or_forged_peer_loses_only_its_connection() {
         ("frame 2 first", frame(2, &message)),
         ("another version", wrong(0, 9)),
         ("an unknown kind", wrong(2, 77)),
-        ("an unknown control message", wrong(2, 200)),
+        ("an unknown control message", wrong(2, 191)),
         ("an impossible term", wrong(15, 0xFF)),
         ("reserved bytes", wrong(6, 1)),
         ("garbage", vec![0x5A; 999]),
@@ -352,4 +353,42 @@ fn reconnecting_peer_is_not_a_duplicate_node() {
     assert_eq!(connect(&mut cluster, 2).0, None, "closed without a refusal");
     assert_eq!(connect(&mut cluster, 2).0, Some(0));
     assert_eq!([0, 1].map(|at| refused(&cluster, at)), [0, 0]);
+}
+
+/// A peer of a later release sends an ignorable kind, and a ping with an unknown number and appended bytes.
+#[test]
+fn extensions_of_a_later_release_are_ignored() {
+    let mut cluster = Cluster::new();
+    cluster.await_leader();
+    cluster.nodes[2].running = None;
+    cluster.await_leader();
+    cluster.run_for(Duration::from_millis(100));
+    let before = refused(&cluster, 0);
+    let mut peer = RawPeer::connect(&mut cluster, 0, &with_byte(hello(3, 1), 255, 1));
+    let (mut unknown, mut ping, mut damage) = ([7; 100], [7; 100], [7; 100]);
+    unknown[..3].copy_from_slice(&[0, 0, 255]);
+    ping[..8].copy_from_slice(&[0, 0, 150, 0, 0, 0, 0, 0]);
+    damage[..8].copy_from_slice(&[0, 0, 170, 0, 0, 0, 0, 0]);
+    let message = peer.message(&[frame(1, &unknown), frame(2, &ping), frame(3, &damage)].concat());
+    peer.send(&mut cluster, &message);
+    cluster.run("the last message to take effect", |cluster| {
+        cluster.view(0).members[2].repaired_files == u64::from_le_bytes([7; 8])
+    });
+    assert_eq!(cluster.view(0).members[2].protocol, Some(0));
+    assert_eq!(refused(&cluster, 0), before);
+}
+
+#[test]
+fn status_has_the_logged_release_of_a_node_that_is_down() {
+    let mut cluster = Cluster::new();
+    cluster.await_leader();
+    cluster.run_for(Duration::from_secs(2));
+    cluster.nodes[2].running = None;
+    cluster.nodes[0].running = None;
+    cluster.nodes[0].start();
+    cluster.await_leader();
+    cluster.run_for(Duration::from_secs(2));
+    let members = cluster.view(0).members;
+    assert!(!members[2].connected && members[2].version.is_some());
+    assert_eq!(members[2].version, members[0].version);
 }

@@ -16,7 +16,7 @@ use std::io::{Read, Write};
 use std::net::SocketAddr;
 
 pub const PREAMBLE: usize = 12;
-const HELLO: usize = 192;
+const HELLO: usize = 256;
 const NOISE_MESSAGE: usize = 32 + HELLO + 16;
 pub const OPENING: usize = PREAMBLE + 32 + 2 * NOISE_MESSAGE;
 pub const RESPONSE: usize = PREAMBLE + NOISE_MESSAGE;

@@ -678,21 +678,22 @@ bodies! {
         184 highest_node: u64,
     }
 
-    /// A node's release and capabilities. The leader writes it when the node connects and the log
-    /// does not yet have them.
-    ReportMember / ArchivedReportMember = REPORT_MEMBER(94, "report_member") v 1 Halt, 288 bytes {
+    /// A node's release and capabilities. It is written when the log does not have them yet: by the leader when the node
+    /// connects, and by a standalone node when it starts.
+    ReportMember / ArchivedReportMember = REPORT_MEMBER(94, "report_member") v 1 Halt, 296 bytes {
+        /// 0 for a standalone node.
         0 node: u64,
         /// The first 16 bytes of the binary's SHA-256.
         8 binary_hash: [u8; 16] => hex,
         /// Indexed by feature number, from 1: 0 if the binary lacks the feature, else a checksum of
         /// its name, type and range.
-        24 features: [u8; 248] => hex,
+        24 features: [u8; 256] => hex,
         /// The memory that the node has for the tables of the state. The leader raises no capacity beyond it.
-        272 state_bytes_max: u64,
+        280 state_bytes_max: u64,
         /// Major, minor and patch version.
-        280 release: [u16; 3] => release,
+        288 release: [u16; 3] => release,
         /// The newest state image version that the binary can read.
-        286 image_version: u16,
+        294 image_version: u16,
     }
 
     /// The audit record of an operator's cluster command; command and operator are parts. It

@@ -7,8 +7,11 @@ pub mod peer_link {
     use lockstep_cluster::forwarding::{self, ChannelEvent};
     use lockstep_cluster::handshake::{Identity, Initiator, Responder, Session};
     use lockstep_cluster::keys::Keyring;
+    use lockstep_cluster::protocol::capabilities;
     use lockstep_cluster::protocol::channel::Channel;
-    use lockstep_cluster::protocol::control::{AdminFragment, ControlMessage};
+    use lockstep_cluster::protocol::control::{
+        AdminFragment, ControlMessage, FIRST_IGNORABLE_KIND,
+    };
     use lockstep_cluster::protocol::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
     use lockstep_journal::seal::SealKey;
     use lockstep_journal::{Checksum, ClusterId, JournalId};
@@ -106,6 +109,11 @@ pub mod peer_link {
         frame
     }
 
+    fn check_control(control: ControlMessage) {
+        let again = ControlMessage::decode(&control.encode(), control.payload());
+        assert_eq!(again, Ok(Some(control)));
+    }
+
     fn check_frame(frame: &[u8]) {
         let decoded = frame::decode(frame, 1, FRAME_LENGTH_MAX);
         let Ok(Some(found)) = decoded else {
@@ -114,20 +122,15 @@ pub mod peer_link {
         assert_eq!(found.length, frame.len());
         let content = &frame[HEADER_LENGTH..];
         match found.content {
-            Content::Keepalive => assert!(content.is_empty()),
+            Content::Keepalive => assert!(content.is_empty() || content[2] >= FIRST_IGNORABLE_KIND),
             Content::Message(message) => {
                 assert_eq!(message.encode(), content[..MESSAGE_LENGTH]);
                 assert_eq!(Message::decode(&content[..MESSAGE_LENGTH]), Ok(message));
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
             }
-            // Only a snapshot chunk and an admin fragment have a trailing payload.
             Content::Control(control) => {
-                assert_eq!(control.encode(), content[..MESSAGE_LENGTH]);
+                check_control(control);
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
-                assert!(
-                    found.batches.is_empty()
-                        || matches!(control, ControlMessage::Chunk(_) | ControlMessage::Admin(_))
-                );
                 if let ControlMessage::Admin(header) = control {
                     check_reassembly(header, found.batches);
                 }
@@ -146,14 +149,12 @@ pub mod peer_link {
         use lockstep_cluster::protocol::address::{Reassembly, fragments};
         use lockstep_pipeline::addresses::NodeAddress;
         let mut reassembly = Reassembly::default();
-        let received =
-            data.as_chunks()
-                .0
-                .iter()
-                .filter_map(|bytes| match ControlMessage::decode(bytes) {
-                    Ok(ControlMessage::Address(fragment)) => reassembly.push(&fragment),
-                    _ => None,
-                });
+        let received = data.as_chunks().0.iter().filter_map(|bytes| {
+            match ControlMessage::decode(bytes, &[]) {
+                Ok(Some(ControlMessage::Address(fragment))) => reassembly.push(&fragment),
+                _ => None,
+            }
+        });
         let line = String::from_utf8_lossy(data).parse::<NodeAddress>();
         for address in received.chain(line) {
             let mut again = Reassembly::default();
@@ -176,11 +177,6 @@ pub mod peer_link {
         let _ = frame::decode(data, 1, FRAME_LENGTH_MAX);
         check_frame(&framed(data));
         check_addresses(data);
-        if let Some(bytes) = data.first_chunk::<MESSAGE_LENGTH>()
-            && let Ok(control) = ControlMessage::decode(bytes)
-        {
-            assert_eq!(control.encode(), *bytes);
-        }
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
@@ -199,6 +195,10 @@ pub mod peer_link {
         message.resize(MESSAGE_LENGTH, 0);
         seeds.extend([address.to_vec(), message]);
         seeds.push([numbered(5), b"batches".to_vec()].concat());
+        let platform = SimulatedMachine::new(1, 0, Path::new(""));
+        let report = ControlMessage::Report(capabilities::of_this_binary(0, &platform));
+        seeds.push([&report.encode(), report.payload()].concat());
+        seeds.push([numbered(255), b"a later field".to_vec()].concat());
         seeds.push([numbered(134), b"a piece".to_vec()].concat());
         seeds
     }

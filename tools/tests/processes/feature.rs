@@ -185,7 +185,8 @@ fn feature_activates_between_orders_and_reverts() {
     assert_eq!(ask(&["check", "quantity_max=0"]).0, Some(1));
     assert_eq!(ask(&["activate", "quantity_max=99"]).0, Some(2));
     // Regression: there was no output at all.
-    assert!(ask(&["nodes"]).1.contains("standalone node"));
+    let release = lockstep_cluster::BuildVersion::of_this_binary().to_string();
+    assert!(ask(&["nodes"]).1.contains(&release));
     // Regression: given two directories, the command silently read the first.
     assert_eq!(ask(&["history", data]).0, Some(2));
 }

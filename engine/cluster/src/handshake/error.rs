@@ -1,5 +1,6 @@
 //! The reasons for which a handshake fails.
 
+use super::hello::PARTITION;
 use super::{LINK_VERSION, LINK_VERSION_OLDEST};
 use crate::fencing::timeline::TimelineRank;
 use lockstep_raft::{NodeId, NodeSet};
@@ -19,6 +20,11 @@ pub enum HandshakeError {
         delete its data directory, which is still empty, and format it again (docs/how-to/cluster.md)"
     )]
     OtherCluster,
+    #[error(
+        "it belongs to partition {0} of the venue, and this node to partition {PARTITION}: `cluster.nodes` must list only nodes of one \
+        partition"
+    )]
+    OtherPartition(u16),
     #[error(
         "its segments have {found} bytes and ours {ours}: format all nodes with the same `journal.segment_bytes`"
     )]
@@ -105,6 +111,7 @@ impl HandshakeError {
             Self::Tampered => 15,
             Self::NoRandomness => 16,
             Self::Duplicate => 17,
+            Self::OtherPartition(_) => 18,
             Self::ByPeer(number) => *number,
             Self::Removed(_) => 5,
         }
@@ -136,6 +143,6 @@ fn reason(number: u8) -> &'static str {
         15 => "this node's handshake message was altered in transit",
         16 => "it has no random numbers",
         17 => "it was a second process with its id, and connects to no peer until it is restarted",
-        _ => "unknown reason",
+        _ => "a reason that only a later release has",
     }
 }

@@ -12,6 +12,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 /// Unit for the length of a log buffer.
 const BLOCK_LENGTH: u64 = 4096;
+/// The partition of the venue's instruments that this cluster matches. This release has only one.
+pub(super) const PARTITION: u16 = 0;
 
 /// What this node presents in a handshake.
 #[derive(Clone, Debug)]
@@ -62,7 +64,12 @@ pub struct Hello {
     pub(super) refusal: u8,
     /// An authenticated copy of the versions in the preamble.
     pub(super) versions: Versions,
+    pub(super) partition: U16,
+    /// Sent as zeros and ignored. The length of a hello can never change, because it is sent before a version is chosen.
+    _unused: [u8; 62],
 }
+
+const _: () = assert!(size_of::<Hello>() == 256);
 
 impl Hello {
     pub fn sender(&self) -> NodeId {
@@ -135,6 +142,8 @@ impl Identity {
             allows_cleartext: self.allows_cleartext.into(),
             refusal: 0,
             versions: Versions::SUPPORTED,
+            partition: PARTITION.into(),
+            _unused: [0; 62],
         }
     }
 
@@ -162,7 +171,10 @@ impl Identity {
         let found = hello.segment_data_length.get();
         let (from, index) = (hello.sender(), hello.membership_index.get());
         let voters = hello.voters.map(U64::get);
-        if hello.cluster_id != self.cluster_id.0 {
+        // Each partition has its own cluster id, so this more specific check comes first.
+        if hello.partition != PARTITION {
+            Err(HandshakeError::OtherPartition(hello.partition.get()))
+        } else if hello.cluster_id != self.cluster_id.0 {
             Err(HandshakeError::OtherCluster)
         } else if found != ours {
             Err(HandshakeError::SegmentLength { ours, found })
@@ -272,6 +284,8 @@ pub(super) mod tests {
             assert_eq!(identity(2).check(&hello), Err(refused));
         };
         check(|h| h.cluster_id[3] = 1, HandshakeError::OtherCluster);
+        let refused = HandshakeError::OtherPartition(2);
+        check(|h| (h.partition, h.cluster_id[3]) = (2.into(), 1), refused);
         let (ours, found) = (1 << 20, 4096);
         let refused = HandshakeError::SegmentLength { ours, found };
         check(|h| h.segment_data_length.set(4096), refused);

@@ -90,13 +90,19 @@ impl Versions {
         newest: LINK_VERSION,
         oldest: LINK_VERSION_OLDEST,
     };
+
+    /// The newest version in both ranges.
+    fn common(self, other: Self) -> Option<u8> {
+        let newest = self.newest.min(other.newest);
+        (newest >= self.oldest.max(other.oldest)).then_some(newest)
+    }
 }
 
 impl Preamble {
-    fn new(refusal: u8, offer: u8) -> Self {
+    fn new(versions: Versions, refusal: u8, offer: u8) -> Self {
         Self {
             magic: MAGIC,
-            versions: Versions::SUPPORTED,
+            versions,
             refusal,
             offer,
         }
@@ -110,8 +116,7 @@ impl Preamble {
         let Versions { newest, oldest } = preamble.versions;
         if preamble.magic != MAGIC {
             Err(HandshakeError::NotANode)
-        } else if oldest > LINK_VERSION {
-            // This binary supports every version that was ever released.
+        } else if Versions::SUPPORTED.common(preamble.versions).is_none() {
             Err(HandshakeError::Version { newest, oldest })
         } else {
             Ok(Some(preamble))
@@ -121,7 +126,7 @@ impl Preamble {
 
 /// The response to an opening that cannot be read. It has only the reason, because the receiver is unauthenticated.
 pub fn refusal(why: &HandshakeError) -> [u8; PREAMBLE_LENGTH] {
-    transmute!(Preamble::new(why.number(), 0))
+    transmute!(Preamble::new(Versions::SUPPORTED, why.number(), 0))
 }
 
 /// The side that has connected, while it awaits the response.
@@ -140,7 +145,7 @@ impl Initiator {
     ) -> Result<(Self, [u8; OPENING_LENGTH]), HandshakeError> {
         let mut opening = Opening::new_zeroed();
         opening.prologue = Prologue {
-            preamble: Preamble::new(0, 0),
+            preamble: Preamble::new(ours.versions, 0, 0),
             cluster_id: ours.cluster_id,
             fingerprints: keys.fingerprints().map(|f| Fingerprint::encode(f).into()),
         };
@@ -166,7 +171,7 @@ impl Initiator {
         let offer = self.offers.drain(..).nth(preamble.offer.into());
         let (key, mut noise) = offer.ok_or(HandshakeError::Tampered)?;
         let theirs = read_hello(&mut noise, &message, &preamble)?;
-        Ok(Some(Session::new(self.ours, theirs, key, noise)))
+        Session::new(self.ours, theirs, key, noise).map(Some)
     }
 }
 
@@ -222,10 +227,10 @@ impl Responder {
     ) -> Result<(Session, [u8; RESPONSE_LENGTH]), HandshakeError> {
         ours.refusal = verdict.err().map_or(0, |why| why.number());
         let response = Response {
-            preamble: Preamble::new(0, self.offer),
+            preamble: Preamble::new(ours.versions, 0, self.offer),
             message: write_hello(&mut self.noise, &ours)?,
         };
-        let session = Session::new(ours, self.theirs, self.key, self.noise);
+        let session = Session::new(ours, self.theirs, self.key, self.noise)?;
         Ok((session, transmute!(response)))
     }
 }
@@ -257,18 +262,28 @@ pub struct Session {
     pub theirs: Hello,
     /// The key that has authenticated the handshake.
     pub key: Fingerprint,
+    /// Chosen from the ranges in the hellos, which are authenticated, so an attacker cannot force an older one.
+    version: u8,
     noise: TransportState,
 }
 
 impl Session {
-    fn new(ours: Hello, theirs: Hello, key: Fingerprint, noise: HandshakeState) -> Self {
+    fn new(
+        ours: Hello,
+        theirs: Hello,
+        key: Fingerprint,
+        noise: HandshakeState,
+    ) -> Result<Self, HandshakeError> {
+        let Versions { newest, oldest } = theirs.versions;
+        let version = ours.versions.common(theirs.versions);
         let noise = noise.into_transport_mode();
-        Self {
+        Ok(Self {
             ours,
             theirs,
             key,
+            version: version.ok_or(HandshakeError::Version { newest, oldest })?,
             noise: noise.expect("the pattern has two messages"),
-        }
+        })
     }
 
     /// For the initiator: the responder's authenticated refusal, if it has sent one.
@@ -304,6 +319,7 @@ impl Session {
         let is_comparable = timeline_id.is_none() || timeline_id == self.theirs.timeline_id();
         match number {
             0 => None,
+            18 => Some(HandshakeError::OtherPartition(self.theirs.partition.get())),
             5 if is_comparable => Some(HandshakeError::Removed(self.theirs.membership_index.get())),
             13 if theirs.supersedes(&ours) => Some(HandshakeError::Superseded(theirs)),
             _ => Some(HandshakeError::ByPeer(number)),
@@ -313,9 +329,9 @@ impl Session {
     /// The channel for the frames after the confirmation. It encrypts unless both sides allow cleartext.
     pub fn into_channel(self) -> Channel {
         if self.ours.allows_cleartext() && self.theirs.allows_cleartext() {
-            Channel::cleartext()
+            Channel::cleartext(self.version)
         } else {
-            Channel::encrypted(self.noise)
+            Channel::encrypted(self.version, self.noise)
         }
     }
 }

@@ -130,3 +130,36 @@ fn a_node_without_a_timeline_removes_no_member() {
     let session = initiator.read_response(&response).unwrap().unwrap();
     assert_eq!(session.refusal(), Some(HandshakeError::ByPeer(5)));
 }
+
+/// Either side may be the later release, which also fills the unused bytes of its hello.
+#[test]
+fn both_sides_keep_the_newest_common_version() {
+    let ours = |node, newest| {
+        let mut hello = hello(&identity(node), 3 - node);
+        hello.as_mut_bytes()[194..].fill(newest);
+        hello.versions.newest = newest;
+        hello
+    };
+    for (initiator, responder, common) in [(0, 0, 0), (3, 0, 0), (0, 3, 0), (3, 2, 2)] {
+        let opened = Initiator::open(ours(2, initiator), &keyring(&[1]), &ThisMachine::shared());
+        let (mut initiator, opening) = opened.unwrap();
+        let read = read(&opening, &[1]).unwrap().unwrap();
+        assert_eq!(identity(1).check(&read.theirs), Ok(()));
+        let (listening, response) = read.respond(ours(1, responder), Ok(())).unwrap();
+        let connecting = initiator.read_response(&response).unwrap().unwrap();
+        let versions = [connecting, listening].map(|it| it.into_channel().version());
+        assert_eq!(versions, [common; 2]);
+    }
+}
+
+#[test]
+fn a_refusal_by_another_partition_names_it() {
+    let (mut initiator, opening) = open(&identity(2), &[1]);
+    let mut other = hello(&identity(1), 2);
+    other.partition.set(7);
+    let responder = read(&opening, &[1]).unwrap().unwrap();
+    let verdict = Err(HandshakeError::OtherPartition(0));
+    let (_, response) = responder.respond(other, verdict).unwrap();
+    let session = initiator.read_response(&response).unwrap().unwrap();
+    assert_eq!(session.refusal(), Some(HandshakeError::OtherPartition(7)));
+}

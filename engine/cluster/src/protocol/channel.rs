@@ -36,6 +36,7 @@ pub enum ChannelError {
 /// Both directions of one connection. Its buffers are allocated once.
 #[derive(Debug)]
 pub struct Channel {
+    version: u8,
     /// `None`: frames are sent in cleartext.
     encryption: Option<Box<Encryption>>,
     frames_out: u64,
@@ -63,8 +64,9 @@ impl std::fmt::Debug for Encryption {
 }
 
 impl Channel {
-    pub(crate) fn cleartext() -> Self {
+    pub(crate) fn cleartext(version: u8) -> Self {
         Self {
+            version,
             encryption: None,
             frames_out: 0,
             frames_in: 0,
@@ -72,7 +74,7 @@ impl Channel {
         }
     }
 
-    pub(crate) fn encrypted(noise: TransportState) -> Self {
+    pub(crate) fn encrypted(version: u8, noise: TransportState) -> Self {
         let encryption = Encryption {
             noise,
             staged: Vec::with_capacity(PLAINTEXT_MAX),
@@ -83,8 +85,13 @@ impl Channel {
         };
         Self {
             encryption: Some(Box::new(encryption)),
-            ..Self::cleartext()
+            ..Self::cleartext(version)
         }
+    }
+
+    /// The protocol version that the handshake has chosen. Nothing of a later version may be sent.
+    pub fn version(&self) -> u8 {
+        self.version
     }
 
     pub fn is_encrypted(&self) -> bool {

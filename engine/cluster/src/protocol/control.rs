@@ -1,12 +1,14 @@
 //! Control messages: what nodes exchange beside Raft messages, also in 64 bytes.
 //!
-//! The layout is normative in `docs/reference/cluster-protocol.md`.
+//! The layout is normative in `docs/reference/cluster-protocol.md`. A later release may use the unused numbers of a message, append
+//! bytes to it, and add kinds from [`FIRST_IGNORABLE_KIND`] on; this release ignores all three. Anything else needs a new version.
 
 use super::address::AddressFragment;
 use super::capabilities::CapabilitiesBody;
 use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline::TimelineRank;
 use crate::keys::{Fingerprint, Fingerprints};
+use lockstep_journal::Checksum;
 use lockstep_journal::directory::{Acknowledged, NodeIds};
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_pipeline::audit::Fragment;
@@ -21,7 +23,11 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, TryFromBytes, transmute, try_tra
 const VERSION: u16 = 0;
 /// Kinds from here on are control messages; lower ones are Raft messages.
 pub const FIRST_KIND: u8 = 128;
+/// A receiver drops a message of an unknown kind from here on. Any other unknown kind closes the connection.
+pub const FIRST_IGNORABLE_KIND: u8 = 192;
 const WORDS: usize = 7;
+/// The bytes before the numbers. They select a message's meaning, so none of them is ignored.
+const PREFIX_LENGTH: usize = MESSAGE_LENGTH - 8 * WORDS;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[expect(
@@ -191,8 +197,8 @@ pub enum ControlError {
     Version { found: u16 },
     #[error("unknown control message kind {found}")]
     Kind { found: u8 },
-    #[error("a control message with non-zero reserved bytes")]
-    Reserved,
+    #[error("a control message of kind {kind} with an unknown flag or an invalid field")]
+    Invalid { kind: u8 },
 }
 
 #[derive(Clone, Copy, TryFromBytes, IntoBytes)]
@@ -304,10 +310,11 @@ impl ControlMessage {
                 };
                 Layout::new(Kind::Login, transmute!(body)).with(0, login.session)
             }
-            Self::Report(report) => Layout::new(
-                Kind::Capabilities,
-                transmute!(CapabilitiesBody::new(&report)),
-            ),
+            Self::Report(report) => {
+                let [a, b, c, d, ..] = Checksum::of(&report.features).0;
+                let body = transmute!(CapabilitiesBody::new(&report));
+                Layout::new(Kind::Capabilities, body).with(0, u32::from_le_bytes([a, b, c, d]))
+            }
             Self::OtherJournal => Layout::of_numbers(Kind::OtherJournal, &[]),
             Self::AcceptLoss => Layout::of_numbers(Kind::AcceptLoss, &[]),
             Self::LossTerm(term) => Layout::of_numbers(Kind::LossTerm, &[term]),
@@ -356,8 +363,19 @@ impl ControlMessage {
         transmute!(layout)
     }
 
-    /// Never panics, whatever the input.
-    pub fn decode(bytes: &[u8; MESSAGE_LENGTH]) -> Result<Self, ControlError> {
+    /// The fields that follow the message in its frame. The bytes of a chunk or an admin fragment are not among them.
+    pub fn payload(&self) -> &[u8] {
+        match self {
+            Self::Report(report) => &report.features,
+            _ => &[],
+        }
+    }
+
+    /// `payload`: the rest of the frame. `None`: an ignorable kind of a later release. Never panics, whatever the input.
+    pub fn decode(
+        bytes: &[u8; MESSAGE_LENGTH],
+        payload: &[u8],
+    ) -> Result<Option<Self>, ControlError> {
         let Layout {
             version,
             kind,
@@ -371,15 +389,18 @@ impl ControlMessage {
             });
         }
         let known: Result<Kind, _> = try_transmute!(kind);
-        let kind = known.map_err(|_| ControlError::Kind { found: kind })?;
-        let message = Self::from_parts(kind, flags, extra.get(), body);
-        // Whatever a later version puts into unused bytes is refused, not ignored.
+        let message = match known {
+            Ok(known) => Self::from_parts(known, flags, extra.get(), body, payload),
+            Err(_) if kind >= FIRST_IGNORABLE_KIND => return Ok(None),
+            Err(_) => return Err(ControlError::Kind { found: kind }),
+        };
         message
-            .filter(|message| message.encode() == *bytes)
-            .ok_or(ControlError::Reserved)
+            .filter(|message| message.encode()[..PREFIX_LENGTH] == bytes[..PREFIX_LENGTH])
+            .map(Some)
+            .ok_or(ControlError::Invalid { kind })
     }
 
-    fn from_parts(kind: Kind, flags: u8, extra: u32, body: Body) -> Option<Self> {
+    fn from_parts(kind: Kind, flags: u8, extra: u32, body: Body, payload: &[u8]) -> Option<Self> {
         let words: [U64; WORDS] = transmute!(body);
         let words = words.map(U64::get);
         let at = ChunkPosition {
@@ -419,7 +440,9 @@ impl ControlMessage {
                     used_s: body.used_s.get(),
                 })
             }
-            Kind::Capabilities => Self::Report(CapabilitiesBody::to_report(&transmute!(body))),
+            Kind::Capabilities => {
+                Self::Report(CapabilitiesBody::to_report(&transmute!(body), payload)?)
+            }
             Kind::OtherJournal => Self::OtherJournal,
             Kind::AcceptLoss => Self::AcceptLoss,
             Kind::LossTerm => Self::LossTerm(words[0]),
@@ -476,17 +499,18 @@ impl ControlMessage {
             }),
             Kind::Superseded => Self::Superseded(TimelineRank {
                 timeline_id: words[0],
-                records_log2: words[1] as u8,
+                records_log2: words[1].try_into().ok()?,
             }),
         })
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn messages() -> [ControlMessage; 22] {
+    /// At least one message of each kind. `golden.rs` has their bytes, so add to the list and change no entry.
+    pub fn messages() -> Vec<ControlMessage> {
         let address = |index| {
             let bytes = std::array::from_fn(|at| at as u8);
             ControlMessage::Address(AddressFragment { index, bytes })
@@ -504,7 +528,7 @@ mod tests {
             file: 2,
             offset: 3,
         };
-        [
+        vec![
             ControlMessage::LogReport(LogReport {
                 term: 1,
                 last: 2,
@@ -530,7 +554,7 @@ mod tests {
             ControlMessage::Report(ReportMember {
                 node: 0,
                 binary_hash: std::array::from_fn(|i| i as u8),
-                features: std::array::from_fn(|i| if i < 28 { 8 } else { 0 }),
+                features: std::array::from_fn(|i| !(i as u8)),
                 state_bytes_max: 5 << 30,
                 release: [1, 2, 3],
                 image_version: 4,
@@ -577,31 +601,43 @@ mod tests {
                 checksum: 5,
                 leads: true,
             }),
+            ControlMessage::FeedChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0])),
+            ControlMessage::Damage(DamageReport {
+                damaged_files: 1,
+                repaired_files: 2,
+            }),
+            ControlMessage::Keys([1, 2].map(Fingerprint::decode)),
         ]
     }
 
-    /// Nodes of different releases must agree on these bytes. A round trip would not detect two swapped fields.
     #[test]
-    fn the_encoding_is_stable() {
-        let bytes = messages().map(|message| message.encode()).concat();
-        assert_eq!(
-            lockstep_journal::Checksum::of(&bytes).0[..4],
-            0xce71_c1e0_u32.to_le_bytes()
-        );
-    }
-
-    #[test]
-    fn control_messages_round_trip() {
-        let feed = ControlMessage::FeedChecksum(StateDigest::of_numbers([1, 2, 3, 4, 0, 0, 0]));
-        for control in messages().into_iter().chain([feed]) {
+    fn only_unused_bytes_are_ignored() {
+        for control in messages() {
             let bytes = control.encode();
-            assert_eq!(ControlMessage::decode(&bytes), Ok(control));
+            let decode = |bytes| ControlMessage::decode(&bytes, control.payload());
+            assert_eq!(decode(bytes), Ok(Some(control)));
+            // The samples have no zero in a field, so what follows the last number is unused.
+            let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
             for at in 0..bytes.len() {
                 let mut changed = bytes;
                 changed[at] ^= 1;
-                // The result is another message or an error: no byte is ignored.
-                assert_ne!(ControlMessage::decode(&changed), Ok(control), "{at}");
+                let is_ignored = decode(changed) == Ok(Some(control));
+                assert_eq!(is_ignored, at / 8 > last / 8, "{control:?}, byte {at}");
             }
+        }
+    }
+
+    #[test]
+    fn a_report_with_missing_or_damaged_features_is_refused() {
+        let mut all = messages().into_iter();
+        let report = all
+            .find(|it| matches!(it, ControlMessage::Report(_)))
+            .unwrap();
+        let mut features = report.payload().to_vec();
+        features[255] ^= 1;
+        for payload in [&features[..], &report.payload()[..255]] {
+            let refused = Err(ControlError::Invalid { kind: 135 });
+            assert_eq!(ControlMessage::decode(&report.encode(), payload), refused);
         }
     }
 }

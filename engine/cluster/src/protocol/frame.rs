@@ -42,8 +42,6 @@ pub enum FrameError {
     Message(#[from] DecodeError),
     #[error(transparent)]
     Control(#[from] ControlError),
-    #[error("{length} bytes after a control message that has no payload")]
-    ControlWithPayload { length: usize },
 }
 
 /// The content of a frame.
@@ -53,7 +51,7 @@ pub enum FrameError {
     reason = "only the rare capability report is large, and a box is not `Copy`"
 )]
 pub enum Content {
-    /// An empty frame, which shows that the sender is alive.
+    /// Shows only that the sender is alive: an empty frame, or one with an ignorable message of a later release.
     Keepalive,
     Message(Message),
     Control(ControlMessage),
@@ -63,7 +61,7 @@ pub enum Content {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
     pub content: Content,
-    /// The batches of an append, or the bytes of a chunk.
+    /// What follows the message: the batches of an append, the bytes of a chunk, or fields that a later release has appended.
     pub batches: &'a [u8],
     /// Length of the whole frame.
     pub length: usize,
@@ -77,8 +75,7 @@ pub fn encode(number: u64, message: &Message, batches_length: usize) -> [u8; HEA
     head
 }
 
-/// Frame `number` with a control message, which `length` bytes follow if it is a
-/// [`ControlMessage::Chunk`].
+/// Frame `number` with a control message, which `length` bytes follow.
 pub fn encode_control(number: u64, control: &ControlMessage, length: usize) -> [u8; HEAD_LENGTH] {
     let mut head = [0; HEAD_LENGTH];
     head[HEADER_LENGTH..].copy_from_slice(&control.encode());
@@ -138,16 +135,8 @@ pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame
         Some(message_bytes) if message_bytes[2] < control::FIRST_KIND => {
             Content::Message(Message::decode(message_bytes)?)
         }
-        Some(message_bytes) => {
-            let control = ControlMessage::decode(message_bytes)?;
-            if !batches.is_empty()
-                && !matches!(control, ControlMessage::Chunk(_) | ControlMessage::Admin(_))
-            {
-                let length = batches.len();
-                return Err(FrameError::ControlWithPayload { length });
-            }
-            Content::Control(control)
-        }
+        Some(message_bytes) => ControlMessage::decode(message_bytes, batches)?
+            .map_or(Content::Keepalive, Content::Control),
     };
     Ok(Some(Frame {
         content,
@@ -205,18 +194,21 @@ mod tests {
     }
 
     #[test]
-    fn a_control_message_has_no_payload() {
-        let mut bytes = encode_control(1, &ControlMessage::AcceptLoss, 0).to_vec();
-        let frame = decode(&bytes, 1, 100).unwrap().unwrap();
-        assert_eq!(frame.content, Content::Control(ControlMessage::AcceptLoss));
-        bytes.extend_from_slice(b"abc");
-        let mut head = [0; HEAD_LENGTH];
-        head.copy_from_slice(&bytes[..HEAD_LENGTH]);
-        seal(&mut head, 1, MESSAGE_LENGTH + 3);
-        bytes[..HEAD_LENGTH].copy_from_slice(&head);
-        let length = 3;
-        let refused = Err(FrameError::ControlWithPayload { length });
-        assert_eq!(decode(&bytes, 1, 100), refused);
+    fn appended_bytes_and_ignorable_kinds_are_skipped() {
+        let decoded = |kind| {
+            let mut head = encode_control(1, &ControlMessage::AcceptLoss, 0);
+            head[HEADER_LENGTH + 2] = kind;
+            seal(&mut head, 1, MESSAGE_LENGTH + 3);
+            let bytes = [&head[..], b"abc"].concat();
+            decode(&bytes, 1, 100).map(|frame| frame.map(|it| (it.content, it.length)))
+        };
+        let whole = |content| Ok(Some((content, HEAD_LENGTH + 3)));
+        assert_eq!(
+            decoded(132),
+            whole(Content::Control(ControlMessage::AcceptLoss))
+        );
+        assert_eq!(decoded(255), whole(Content::Keepalive));
+        assert_eq!(decoded(191), Err(ControlError::Kind { found: 191 }.into()));
     }
 
     /// A frame with any flipped bit in its header or message is never accepted.

@@ -108,10 +108,12 @@ impl Outbox {
 
     /// Sends a control message at once. Returns false if it is dropped, because the send buffer is full; a later one supersedes it.
     pub fn send_control(&mut self, control: &ControlMessage, wire: &mut Wire<'_>) -> bool {
-        let fits = wire.capacity() >= HEAD_LENGTH;
+        let payload = control.payload();
+        let fits = wire.capacity() >= HEAD_LENGTH + payload.len();
         if fits {
             self.sent_ns = self.now_ns;
-            wire.begin_frame(&Content::Control(*control), 0);
+            wire.begin_frame(&Content::Control(*control), payload.len());
+            wire.write(payload);
             wire.flush();
         }
         fits

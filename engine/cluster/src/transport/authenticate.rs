@@ -348,7 +348,7 @@ impl Peers {
             self.check_rollback(&theirs, log);
         }
         self.retire_connection(at, id, is_initiator, to);
-        let is_encrypted = channel.is_encrypted();
+        let (is_encrypted, protocol) = (channel.is_encrypted(), channel.version());
         let peer = &mut self.peers[at];
         (peer.connection, peer.is_up, peer.received_ns) = (Some(id), true, self.now_ns);
         (peer.channel, peer.keys) = (Some(channel), Some(LinkKeys::new(key, is_initiator)));
@@ -357,7 +357,7 @@ impl Peers {
         peer.ring_length = theirs.ring_length();
         peer.outbox.begin(self.now_ns);
         self.counters.up.set(self.up_count() as u64);
-        tracing::info!(%node, %address, %key, encrypted = is_encrypted, "cluster: connected");
+        tracing::info!(%node, %address, %key, encrypted = is_encrypted, release = %theirs.version(), protocol, "cluster: connected");
         // Messages on the old connection may be lost.
         if let Some(log) = log {
             log.raft.handle_messages_lost(node);

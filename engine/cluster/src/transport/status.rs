@@ -24,6 +24,8 @@ pub struct LinkStatus {
     pub last_error: Option<HandshakeError>,
     /// `None` while the connection is down.
     pub is_encrypted: Option<bool>,
+    /// The protocol version of the connection, while it is up.
+    pub protocol: Option<u8>,
     /// The key that has authenticated the connection.
     pub key: Option<Fingerprint>,
     /// The keys that the peer has reported on it.
@@ -124,6 +126,7 @@ impl Peers {
             report: peer.report,
             last_error: self.last_error_of(peer),
             is_encrypted: peer.channel.as_ref().map(Channel::is_encrypted),
+            protocol: peer.channel.as_ref().map(Channel::version),
             key: peer.keys.map(|keys| keys.used),
             accepted_keys: peer.keys.and_then(|keys| keys.theirs).unwrap_or_default(),
         };

@@ -75,6 +75,15 @@ impl CommandContext {
             damage: self.status.repairs.damage(),
         };
         for member in &mut view.members {
+            let logged = || {
+                Some(
+                    self.monitor
+                        .as_ref()?
+                        .logged_release(member.node)?
+                        .to_string(),
+                )
+            };
+            member.version = member.version.take().or_else(logged);
             member
                 .problems
                 .extend(self.memory_problem(&status, member.node));
@@ -464,6 +473,7 @@ fn member_view(
         connected: true,
         error: None,
         version: Some(BuildVersion::of_this_binary().to_string()),
+        protocol: None,
         encrypted: None,
         key: None,
         accepted_keys: Vec::new(),
@@ -513,6 +523,7 @@ fn member_view(
     view.connected = false;
     if let Some(link) = link {
         view.connected = link.is_up;
+        view.protocol = link.protocol;
         view.encrypted = link.is_encrypted;
         view.key = link.key.map(|key| key.to_string());
         view.accepted_keys = names(link.accepted_keys);

@@ -1,7 +1,8 @@
 //! The periodic health check of a cluster node in any role: its disks, its client interface, and whether clients are served.
 
 use super::context::CommandContext;
-use lockstep_core::{StateMachine, state_bytes};
+use lockstep_cluster::BuildVersion;
+use lockstep_core::{MEMBERS_MAX, StateMachine, state_bytes};
 use lockstep_runtime::agent::Now;
 use std::time::Duration;
 
@@ -20,12 +21,23 @@ impl CommandContext {
         let is_due = now_ns >= monitor.next_ns;
         if is_due {
             monitor.next_ns = now_ns + PERIOD.as_nanos() as u64;
-            let query = self.queries.ask(None, |machine: &StateMachine, result| {
-                let bytes = state_bytes(&machine.bounds(), &machine.risk_bounds());
-                *result = Some((machine.handover().term, bytes));
-            });
-            if let Some((served, bytes)) = query.await.flatten() {
-                (monitor.served_term, monitor.state_bytes) = (served.0, bytes);
+            let empty = (0, 0, Vec::with_capacity(MEMBERS_MAX));
+            let query = self.queries.ask(
+                empty,
+                |machine: &StateMachine, (served, bytes, releases)| {
+                    *served = machine.handover().term.0;
+                    *bytes = state_bytes(&machine.bounds(), &machine.risk_bounds());
+                    let reported = machine
+                        .members()
+                        .iter()
+                        .filter(|it| it.since.sequence.0 != 0);
+                    releases.extend(
+                        reported.map(|it| (it.report.node, BuildVersion(it.report.release))),
+                    );
+                },
+            );
+            if let Some(found) = query.await {
+                (monitor.served_term, monitor.state_bytes, monitor.releases) = found;
             }
         }
         let leader_term = self.status.leader_history.leader_term();

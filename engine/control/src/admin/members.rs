@@ -24,9 +24,10 @@ impl CommandContext {
     /// Never waits for the result: operators need this task while the cluster cannot commit. The
     /// records precede any later admin command.
     pub(super) async fn report_members(&mut self) -> bool {
-        let Ok(known) = known(&self.queries).await else {
+        let Ok(mut known) = known(&self.queries).await else {
             return false;
         };
+        known.retain(|member| member.report.node != 0);
         let Ok(status) = self.cluster_status().await else {
             return false;
         };
@@ -45,10 +46,19 @@ impl CommandContext {
         self.submitter.push(&records).await
     }
 
+    /// The record with the capabilities of this standalone node, unless the log has them.
+    pub(crate) async fn standalone_report(&mut self) -> Option<Vec<u8>> {
+        let report = capabilities::of_this_binary(0, &*self.platform);
+        // If the query times out, the report is written again, which is harmless.
+        let known = known(&self.queries).await.unwrap_or_default();
+        let is_logged = known.iter().any(|member| member.report == report);
+        (!is_logged).then(|| record(&report, &[], OPERATOR))
+    }
+
     pub(super) async fn feature_nodes(&mut self) -> Result<Vec<NodeCapabilities>, Problem> {
         let members = known(&self.queries).await?;
         if members.is_empty() {
-            // A single node need not log its capabilities.
+            // A new cluster has not logged its first reports yet.
             let node = self.config.cluster.node;
             let report = capabilities::of_this_binary(node, &*self.platform);
             return Ok(vec![member_view(&Member::reporting(report))]);
@@ -57,18 +67,18 @@ impl CommandContext {
     }
 }
 
-/// The nodes as recorded in the log.
+/// The nodes as recorded in the log. A standalone node has the id 0.
 pub(super) async fn known(queries: &EngineQueries) -> Result<Vec<Member>, Problem> {
-    let all = Vec::with_capacity(MEMBERS_MAX);
+    let all = Vec::with_capacity(MEMBERS_MAX + 1);
     let query = queries.ask(all, |machine: &StateMachine, all: &mut Vec<Member>| {
-        all.extend_from_slice(machine.members());
+        all.extend(machine.recorded_nodes());
     });
     query.await.ok_or_else(views::timed_out)
 }
 
 /// The nodes' capabilities, in a state that a tool has replayed from the log.
 pub fn members_in(machine: &StateMachine) -> Vec<NodeCapabilities> {
-    machine.members().iter().map(member_view).collect()
+    machine.recorded_nodes().map(member_view).collect()
 }
 
 /// The capability reports that are not in the log yet.

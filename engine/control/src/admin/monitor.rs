@@ -1,6 +1,7 @@
 //! The state of the periodic health check, which every node of a cluster runs.
 
 use super::client_interface::ClientInterface;
+use lockstep_cluster::BuildVersion;
 use lockstep_record::command::ReportMember;
 
 /// Tracks whether the cluster serves clients, and which capability reports this leader has submitted.
@@ -11,6 +12,8 @@ pub struct ClusterMonitor {
     pub(super) served_term: u64,
     /// The memory that the capacities need, as of the last query.
     pub(super) state_bytes: u64,
+    /// Each node that has reported, and its release, as of the last query.
+    pub(super) releases: Vec<(u64, BuildVersion)>,
     pub(super) next_ns: u64,
     pub(super) client_interface: ClientInterface,
     /// The last attempt to list the interfaces has failed.
@@ -27,12 +30,19 @@ impl ClusterMonitor {
             report,
             served_term: 0,
             state_bytes: 0,
+            releases: Vec::new(),
             next_ns: 0,
             client_interface: ClientInterface::default(),
             has_no_interfaces: false,
             reported: Vec::new(),
             has_submitted_membership: false,
         }
+    }
+
+    /// The release that the log has for a node. It needs no query, so that the cluster's status is available while the engine is not.
+    pub(super) fn logged_release(&self, node: u64) -> Option<BuildVersion> {
+        let found = self.releases.iter().find(|(id, _)| *id == node);
+        found.map(|(_, release)| *release)
     }
 
     /// Records in flight at the end of a term may be lost.

@@ -11,32 +11,38 @@ use lockstep_record::command::ReportMember;
 
 impl StateMachine {
     pub(super) fn write_members(&self, writer: &mut Writer<'_>) {
-        let members = self.members.all();
-        if members.is_empty() {
+        let count = self.members.recorded().count();
+        if count == 0 {
             return;
         }
-        writer.put(members.len() as u32);
-        for member in members {
+        writer.put(count as u32);
+        for member in self.members.recorded() {
             walk_member(writer, &mut member.clone());
         }
     }
 
     pub(super) fn read_members(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
         let count = reader.get()? as usize;
-        if count == 0 || count > MEMBERS_MAX {
-            return Err(reader.invalid("the cluster has no nodes, or too many"));
+        if count == 0 {
+            return Err(reader.invalid("the list of nodes is empty"));
         }
-        let mut last = 0;
+        let mut last = None;
         for _ in 0..count {
             let mut member = Member::new(0);
             walk_member(reader, &mut member);
             reader.check()?;
             let is_in_time = member.since.sequence <= self.position.sequence;
-            if member.report.node <= last || !is_in_time {
+            if Some(member.report.node) <= last || !is_in_time {
                 return Err(reader.invalid("a node is out of order or has an invalid sequence"));
             }
-            last = member.report.node;
-            self.members.push(member);
+            last = Some(member.report.node);
+            if member.report.node == 0 {
+                self.members.standalone = Some(member);
+            } else if self.members.all().len() < MEMBERS_MAX {
+                self.members.push(member);
+            } else {
+                return Err(reader.invalid("the cluster has too many nodes"));
+            }
         }
         Ok(())
     }

@@ -216,7 +216,7 @@ impl StateMachine {
         walk_features(writer, &mut features.clone());
         self.write_active(writer);
         let mut optional = OptionalParts {
-            has_members: !self.members().is_empty(),
+            has_members: self.recorded_nodes().next().is_some(),
             has_confirmation: self.confirmation != Confirmation::default(),
             has_feature_only_orders: self.extensions.has_feature_only_orders,
             has_calendar: calendar.is_set(),

@@ -20,6 +20,11 @@ impl StateMachine {
         self.members.all()
     }
 
+    /// Like [`Self::members`], but begins with node 0 if a standalone node has reported since the last change of membership.
+    pub fn recorded_nodes(&self) -> impl Iterator<Item = &Member> {
+        self.members.recorded()
+    }
+
     /// The first node that blocks an activation: it has not reported the feature, and no operator
     /// has exempted it.
     pub fn blocking_node(&self, feature: &Feature) -> Option<&Member> {
@@ -51,8 +56,10 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let since = self.since(out.timestamp);
         let report = ReportMember::from_archived(body);
-        let member = self.members.get_mut(report.node);
-        let member = member.ok_or(Refusal::Undefined)?;
+        let member = match report.node {
+            0 => self.members.standalone.insert(Member::new(0)),
+            node => self.members.get_mut(node).ok_or(Refusal::Undefined)?,
+        };
         (member.report, member.since) = (report, since);
         Ok(())
     }

@@ -1,5 +1,4 @@
-//! The cluster's nodes, and the capabilities that each has reported for its binary. Empty for a
-//! standalone node.
+//! The cluster's nodes, and the capabilities that each has reported for its binary.
 //!
 //! A feature is activated only when all nodes support it. The check uses only the log, so every
 //! node and every replay reaches the same result.
@@ -12,7 +11,7 @@ use lockstep_record::command::{ActivateFeature, ReportMember, SetMembers};
 /// Maximum number of nodes: voters, outgoing voters and learners.
 pub const MEMBERS_MAX: usize = 21;
 /// Maximum number of features in a report.
-pub const FEATURES_MAX: usize = 248;
+pub const FEATURES_MAX: usize = 256;
 
 const _: () = assert!(REGISTRY.len() <= FEATURES_MAX);
 
@@ -119,16 +118,25 @@ pub(crate) struct Members {
     /// The first `count` entries are in use, sorted by node id.
     all: [Member; MEMBERS_MAX],
     count: usize,
+    /// The latest report of a standalone node, whose id is 0. It is only a record of what has run: the one binary that writes an
+    /// activation supports it.
+    pub standalone: Option<Member>,
 }
 
 impl Members {
     pub const NONE: Self = Self {
         all: [Member::new(0); MEMBERS_MAX],
         count: 0,
+        standalone: None,
     };
 
     pub fn all(&self) -> &[Member] {
         &self.all[..self.count]
+    }
+
+    /// The standalone node, if it has reported, and the nodes of the cluster.
+    pub fn recorded(&self) -> impl Iterator<Item = &Member> {
+        self.standalone.iter().chain(self.all())
     }
 
     pub fn all_mut(&mut self) -> &mut [Member] {

@@ -28,6 +28,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 pub const CHUNK_LENGTH: usize = 64 << 10;
 const HEAD_LENGTH: usize = 200;
 const ENTRY_LENGTH: usize = 40;
+/// An entry of this kind or a higher one begins the optional part of a list, which is for later releases.
+const FIRST_IGNORABLE_KIND: u64 = 192;
 
 /// The start of the file list: the membership of the cluster, as in the hard state.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -191,6 +193,22 @@ impl FileEntry {
         };
         (listed.encode()[..] == *bytes && listed.length > 0).then_some(listed)
     }
+}
+
+/// The files of a list, up to its optional part. `None` if an entry is invalid.
+fn decode_entries(list: &[u8]) -> Option<Vec<FileEntry>> {
+    let is_optional = |entry: &[u8]| {
+        let kind = entry.first_chunk().copied().map(u64::from_le_bytes);
+        kind >= Some(FIRST_IGNORABLE_KIND)
+    };
+    let entries = list
+        .get(HEAD_LENGTH..)
+        .unwrap_or_default()
+        .chunks(ENTRY_LENGTH);
+    entries
+        .take_while(|entry| !is_optional(entry))
+        .map(FileEntry::decode)
+        .collect()
 }
 
 #[cfg(test)]

@@ -6,9 +6,7 @@
 //! its offset ([`StateSyncReceiver::pause`]). Only the last segment, where the log continues, is written
 //! in place, so the highest segment is always transferred again.
 
-use super::{
-    CHUNK_LENGTH, Chunk, ChunkPosition, ENTRY_LENGTH, FileEntry, HEAD_LENGTH, Kind, ListHead,
-};
+use super::{CHUNK_LENGTH, Chunk, ChunkPosition, FileEntry, Kind, ListHead};
 use crate::LogBufferId;
 use crate::directory::{
     HardState, HardStateError, HardStateFile, HardStateLoad, JournalMeta, SKIPPED_NAME,
@@ -207,13 +205,8 @@ impl<S: Storage> StateSyncReceiver<S> {
         if end < chunk.length || end == 0 {
             return Ok(());
         }
-        let entries = self.list.get(HEAD_LENGTH..).unwrap_or_default();
-        let files = entries.chunks(ENTRY_LENGTH).map(|entry| {
-            let whole = entry.len() == ENTRY_LENGTH;
-            let listed = whole.then(|| FileEntry::decode(entry)).flatten();
-            listed.filter(|file| file.kind != Kind::Segment || self.is_segment(file))
-        });
-        let files: Option<Vec<_>> = files.collect();
+        let is_valid = |file: &FileEntry| file.kind != Kind::Segment || self.is_segment(file);
+        let files = super::decode_entries(&self.list).filter(|files| files.iter().all(is_valid));
         self.files = files.ok_or(StateSyncError::Protocol("a malformed file list"))?;
         if !self.is_resumed {
             let mark = self.journal.create(MARKER_NAME, WriteMode::Buffered)?;

@@ -509,3 +509,53 @@ fn empty_first_start_allows_state_sync() {
     assert!(result.unwrap());
     receiver.check(&sender);
 }
+
+/// Nodes of different releases must agree on these bytes (docs/reference/compatibility.md).
+#[test]
+fn golden_file_list() {
+    let words = |words: &[u64]| {
+        words
+            .iter()
+            .flat_map(|word| word.to_le_bytes())
+            .collect::<Vec<_>>()
+    };
+    let head = [
+        words(&[
+            7, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0,
+        ]),
+        vec![1, 1, 1, 0, 0, 0, 0, 0],
+        words(&[9, 0x0102_0304_0506_0708]),
+    ];
+    let mut list = head.concat();
+    assert_eq!(ListHead::new(&CLUSTER).as_bytes(), list);
+    assert_eq!(
+        ListHead::ref_from_bytes(&list).unwrap().membership(),
+        CLUSTER
+    );
+    let (none, day) = ([0; 16], *b"20260102B\0\0\0\x07\x25\x35\x01");
+    let day_of = |kind| if (3..=5).contains(&kind) { day } else { none };
+    for kind in 1..=6 {
+        list.extend([&words(&[kind, 7, 4096])[..], &day_of(kind)].concat());
+    }
+    let files = decode_entries(&list).unwrap();
+    let encoded: Vec<_> = files.iter().flat_map(FileEntry::encode).collect();
+    assert_eq!(encoded, list[HEAD_LENGTH..]);
+    let names: Vec<_> = files.iter().map(FileEntry::name).collect();
+    let (snapshot, segment) = ("0000000000000007.snapshot", "0000000000000007.segment");
+    assert_eq!(
+        names,
+        [
+            snapshot,
+            segment,
+            "7.stream",
+            "7.index",
+            "ended",
+            "skipped.records"
+        ]
+    );
+    assert_eq!(files[2].day.unwrap().roll_date, 0x0135_2507);
+    // A later release may append anything, after an ignorable kind.
+    let extended = |kind| [&list[..], &words(&[kind; 5]), b"more"].concat();
+    assert_eq!(decode_entries(&extended(192)), Some(files));
+    assert_eq!(decode_entries(&extended(191)), None);
+}

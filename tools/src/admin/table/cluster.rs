@@ -384,6 +384,7 @@ mod tests {
     fn member(node: u64, quorum_survives: bool) -> MemberView {
         MemberView {
             node,
+            protocol: None,
             encrypted: None,
             key: None,
             accepted_keys: Vec::new(),

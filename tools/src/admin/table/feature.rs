@@ -129,7 +129,7 @@ pub fn one(f: &FeatureView) -> String {
 pub fn members(members: &[NodeCapabilities]) -> String {
     if members.is_empty() {
         // A running node always reports at least its own binary.
-        return "none: this is the log of a standalone node\n".to_owned();
+        return "none: no node has reported its release in this log\n".to_owned();
     }
     let names = |names: &[String], none: &str| match names {
         [] => none.to_owned(),

@@ -382,9 +382,12 @@ pub struct MemberView {
     /// Why the handshake failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Its release, if it was ever connected.
+    /// Its release: from its last connection to the responding node, or else from the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The version of the cluster protocol on the responding node's connection to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<u8>,
     /// Whether the responding node's connection to it is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,

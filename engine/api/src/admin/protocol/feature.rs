@@ -250,6 +250,7 @@ pub struct FeatureView {
 /// A node's release and capabilities, as recorded in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeCapabilities {
+    /// 0 for a standalone node.
     pub node: u64,
     /// Absent if the node has not reported yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -259,7 +260,7 @@ pub struct NodeCapabilities {
     pub binary_hash: Option<String>,
     /// The newest snapshot layout that it can read.
     pub image_version: u16,
-    /// The sequence of its report. Absent for a standalone node.
+    /// The sequence of its report. Absent if the log has none yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
     /// Features that the responding node supports and this one does not. They cannot be activated.

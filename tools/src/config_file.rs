@@ -5,7 +5,7 @@
 
 use crate::output::print_error;
 use clap::Args;
-use lockstep_api::config::{AdminConfig, Config};
+use lockstep_api::config::{AdminConfig, Config, GatewayConfig};
 use lockstep_runtime::counters::counters_path;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
@@ -15,6 +15,9 @@ use toml::de::{DeTable, DeValue};
 const VARIABLE: &str = "LOCKSTEP_CONFIG";
 /// Searched in this order if neither `--config` nor the variable names a file.
 pub const DEFAULT_PATHS: [&str; 2] = ["./venue.toml", "/etc/lockstep/venue.toml"];
+
+/// As [`DEFAULT_PATHS`], for `lockstep gateway`.
+pub const GATEWAY_PATHS: [&str; 2] = ["./gateway.toml", "/etc/lockstep-gateway/gateway.toml"];
 
 /// A command's access to the global `--config`, which `main.rs` declares.
 #[derive(Args, Default)]
@@ -42,6 +45,22 @@ impl ConfigFile {
     pub fn path(&self) -> Result<PathBuf, Fatal> {
         self.named()
             .map_or_else(|| first_existing(&DEFAULT_PATHS), Ok)
+    }
+
+    /// The path of a gateway's file.
+    pub fn gateway_path(&self) -> Result<PathBuf, Fatal> {
+        self.named()
+            .map_or_else(|| first_existing(&GATEWAY_PATHS), Ok)
+    }
+
+    /// For commands that serve nodes and gateways: the path of the file if it is a gateway's. Among the default paths, a
+    /// node's file comes before a gateway's in the same place.
+    pub fn find_gateway(&self) -> Option<PathBuf> {
+        let [nodes, gateways] = [DEFAULT_PATHS, GATEWAY_PATHS];
+        let defaults = [nodes[0], gateways[0], nodes[1], gateways[1]];
+        let path = self.named().or_else(|| first_existing(&defaults).ok())?;
+        let text = without_definitions(&std::fs::read_to_string(&path).ok()?);
+        GatewayConfig::is_in(&text).then_some(path)
     }
 
     /// The path of the file, for commands that also work without one.

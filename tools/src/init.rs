@@ -3,10 +3,10 @@
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::setup::bootstrap::{self, ClusterArguments};
 use crate::setup::node_file::NodeFile;
-use crate::setup::{system, tuned};
+use crate::setup::{gateways, system, tuned};
 use crate::tuning::host::Host;
 use clap::{Args, ValueEnum};
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_api::config::{Config, HashCost, hash_password};
 use lockstep_journal::random_id;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::soup::Password;
@@ -80,6 +80,9 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         DEFAULT_PATHS[0]
     };
     let path = arguments.config.named().unwrap_or(default_path.into());
+    if !arguments.cluster.gateways.is_empty() {
+        return add_gateways(arguments, &path);
+    }
     let (host, interface) = (Host::new("/"), arguments.interface.as_deref());
     // A preset asks for a new file.
     if arguments.tuned && arguments.preset.is_none() && path.exists() {
@@ -101,7 +104,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     }
     create(&path, &text, arguments.system)?;
     let file = path.display();
-    let next = if arguments.system {
+    let mut next = if arguments.system {
         system::share(&path)?;
         system::NEXT.to_owned()
     } else {
@@ -109,10 +112,35 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
             "  lockstep format --config {file}    # creates the journal, once\n  lockstep serve --config {file}     # runs the venue\n"
         )
     };
+    let mut written = file.to_string();
+    if let Some(gateway) = gateways::write_first(&path)? {
+        let gateway = gateway.display();
+        let _ = write!(written, ", and {gateway} with its key");
+        next += "and for clients that stay connected through a restart, on port 9002:\n";
+        if arguments.system {
+            next += system::START_GATEWAY;
+        } else {
+            let _ = writeln!(next, "  lockstep gateway --config {gateway}");
+        }
+    }
     let passwords = password_list(&passwords);
     crate::output::print(&format!(
-        "wrote {file}\n\n{report}{passwords}\nnext:\n{next}"
+        "wrote {written}\n\n{report}{passwords}\nnext:\n{next}"
     ))
+}
+
+/// `--gateways` without `--hosts`.
+fn add_gateways(arguments: &InitArguments, path: &Path) -> Result<(), Fatal> {
+    if arguments.tuned || arguments.preset.is_some() || !path.exists() {
+        let what = format!(
+            "--gateways without --hosts only adds gateways to an existing venue: run it without --tuned and --preset, and \
+             name a node's configuration with --config if it is not {}",
+            path.display()
+        );
+        return Err(Fatal::new(ExitCode::Usage, what));
+    }
+    let (config, hosts) = (Config::load(path)?, &arguments.cluster.gateways);
+    crate::output::print(&gateways::add(&config, hosts, Path::new("."))?)
 }
 
 fn create(path: &Path, text: &str, is_system: bool) -> Result<(), Fatal> {
@@ -207,7 +235,6 @@ fn configuration(preset: Preset) -> Result<(String, Vec<(String, String)>), Fata
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::Config;
 
     const MINIMAL: &str = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"";
 

@@ -1,4 +1,4 @@
-//! The `lockstep` binary: `serve`, `format`, `order`, `feed`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`,
+//! The `lockstep` binary: `serve`, `format`, `gateway`, `order`, `feed`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`,
 //! `counters`.
 //!
 //! Every command exits with an `ExitCode`. A fatal error is printed once, here.
@@ -13,6 +13,7 @@ mod convention;
 mod demo;
 mod doctor;
 mod feed;
+mod gateway;
 mod init;
 mod journal;
 mod monitor;
@@ -54,6 +55,11 @@ enum Command {
     Serve(serve::ServeArguments),
     /// Create a node's journal before its first start; not needed after `init --hosts` or `join`
     Format(serve::FormatArguments),
+    /// Hold the clients' connections through failovers and restarts, and relay them to the leader
+    ///
+    /// It reads ./gateway.toml, or /etc/lockstep-gateway/gateway.toml; `lockstep init` writes both that file and the key
+    /// (docs/how-to/gateway.md). It may start before the nodes. SIGTERM disconnects its clients and stops it cleanly.
+    Gateway(gateway::GatewayArguments),
     /// Send one order or cancel as a participant, and print the venue's replies
     ///
     /// The password comes from $LOCKSTEP_PASSWORD, else from the terminal or standard input. The login ends any other
@@ -70,7 +76,7 @@ enum Command {
     Feed(feed::FeedArguments),
     /// Serve a node's Prometheus metrics, health checks and read-only web console
     ///
-    /// Run one beside each node. It may start before the node, and keeps running when the node stops or restarts. It
+    /// Run one beside each node, and one beside each gateway. It may start before the node, and keeps running when the node stops or restarts. It
     /// reads no key, and needs only the admin role view (docs/how-to/monitoring.md). SIGTERM stops it cleanly.
     Monitor(monitor::MonitorArguments),
     /// Measure: load generator, order book, journal, market replay
@@ -91,7 +97,7 @@ enum Command {
     Feature(admin::FeatureArguments),
     /// Check this host's tuning for low latency, and print a fix for each problem
     Doctor(doctor::DoctorArguments),
-    /// Print the counters of a running or stopped node
+    /// Print the counters of a running or stopped node or gateway
     Counters(admin::CountersArguments),
     /// Run the deterministic simulator: whole nodes, seeded fault injection and invariant checks
     #[command(hide = true)]
@@ -119,6 +125,7 @@ fn main() -> std::process::ExitCode {
         Command::Join(a) => setup::join::run(&a),
         Command::Serve(a) => serve::serve(&a),
         Command::Format(a) => serve::format(&a),
+        Command::Gateway(a) => gateway::run(&a),
         Command::Order(a) => order::run(&a),
         Command::Feed(a) => feed::run(&a),
         Command::Monitor(a) => monitor::run(&a),

@@ -2,7 +2,7 @@
 
 use crate::config_file::ConfigFile;
 use clap::Args;
-use lockstep_api::config::{Config, HostPort, MonitorConfig, counters_file};
+use lockstep_api::config::{Config, GatewayConfig, HostPort, MonitorConfig, counters_file};
 use lockstep_monitor::{Monitor, Sources};
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -64,14 +64,19 @@ pub fn run(arguments: &MonitorArguments) -> Result<(), Fatal> {
 impl MonitorArguments {
     /// The configuration's values, overridden by the flags. Also moves this process off the node's pinned cores.
     fn resolve(&self) -> Result<(MonitorConfig, Sources), Fatal> {
-        let (mut settings, mut sources) = match &self.metrics {
-            Some(file) if self.config.named().is_none() => {
-                let sources = Sources {
-                    metrics_file: file.clone(),
-                    admin_socket: None,
-                    feeds: Vec::new(),
-                };
-                (MonitorConfig::default(), sources)
+        let only = |metrics_file| Sources {
+            metrics_file,
+            admin_socket: None,
+            feeds: Vec::new(),
+        };
+        let (mut settings, mut sources) = match (&self.metrics, self.config.find_gateway()) {
+            (Some(file), _) if self.config.named().is_none() => {
+                (MonitorConfig::default(), only(file.clone()))
+            }
+            (_, Some(file)) => {
+                let config = GatewayConfig::load(&file)?;
+                let _ = affinity::keep_off(config.thread.core.as_slice());
+                (config.monitor, only(GatewayConfig::metrics_file_of(&file)))
             }
             _ => {
                 let config = self.config.load()?;

@@ -17,7 +17,8 @@ const INTRODUCTION: &str = "\
 These conventions hold for every command ([decision 0068](../decisions/0068-one-command-line-convention.md)):
 
 - The configuration is the file that `--config` names, else `LOCKSTEP_CONFIG`, else `./venue.toml`, else
-  `/etc/lockstep/venue.toml`. An explicit `DIR` or `--socket` takes precedence over it.
+  `/etc/lockstep/venue.toml`. An explicit `DIR` or `--socket` takes precedence over it. `gateway` reads `./gateway.toml`
+  or `/etc/lockstep-gateway/gateway.toml` by default; `monitor` and `counters` accept either kind of file.
 - A `DURATION` has a unit (`500ms`, `60s`, `5m`), a `PRICE` is a decimal (`101.25`), and a `SIZE` has a unit (`64MiB`).
 - A session is named by its user or its id, a firm by its code or its id. A name of only digits is an id.
 - The options of a command also apply to its subcommands. Exit codes are in [operations](../how-to/operations.md#exit-codes).

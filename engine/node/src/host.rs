@@ -27,12 +27,7 @@ pub fn run_thread(
     pulse: &Pulse,
 ) {
     pulse.attach();
-    if let Some(core) = config.core
-        && !core_affinity::set_for_current(core_affinity::CoreId { id: core as usize })
-    {
-        tracing::warn!(core, "cannot pin this thread to its core; it runs unpinned");
-    }
-    affinity::take_nice(config.nice);
+    take_core(config.core, config.nice);
     // Order entry needs capabilities to attach kernel bypass, and drops them afterwards.
     if !config.agents.contains(&AgentName::OrderEntry) {
         capabilities::restrict(Retain::Nothing);
@@ -49,6 +44,23 @@ pub fn run_thread(
     let idler = Idler::new(config.idle, waker, timeout_max);
     if let Err(fatal) = run_stages(idler, agents, stop, platform, pulse) {
         stop.fail(fatal);
+    }
+}
+
+/// Pins the calling thread and sets its nice value, as far as the host allows.
+pub(crate) fn take_core(core: Option<u32>, nice: Option<i32>) {
+    if let Some(core) = core
+        && !core_affinity::set_for_current(core_affinity::CoreId { id: core as usize })
+    {
+        tracing::warn!(core, "cannot pin this thread to its core; it runs unpinned");
+    }
+    affinity::take_nice(nice);
+}
+
+/// Order entry comes last, because its driver may perform the wait itself.
+fn prepare_wait(stages: &mut [Stage], wait: &mut WaitSet) {
+    for stage in stages.iter_mut().rev() {
+        stage.agent.prepare_wait(wait);
     }
 }
 
@@ -72,7 +84,7 @@ fn run_stages(
     let stages = &mut stages[..];
     while !stop.is_requested() {
         let work = run_cycle(stages, || pulse.beat(now(platform)))?;
-        idler.after(work, stages);
+        idler.after(work, |wait| prepare_wait(stages, wait));
     }
     drain(stages, stop, platform)
 }
@@ -80,7 +92,7 @@ fn run_stages(
 /// How long an idle thread sleeps during shutdown. `sched_yield` is not enough: on Linux 6.18 with
 /// autogroup, yielding threads starved the kernel's workers on both cores for up to 25 s, including
 /// the one that completes the last write.
-const STOP_PAUSE: Duration = Duration::from_micros(50);
+pub(crate) const STOP_PAUSE: Duration = Duration::from_micros(50);
 
 /// Drains the agents for a clean shutdown ([`Stage::stop_work`]).
 fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> Result<(), Fatal> {
@@ -98,7 +110,7 @@ fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> R
 
 /// Applies the idle strategy when a duty cycle finds no work.
 #[derive(Debug)]
-struct Idler {
+pub(crate) struct Idler {
     idle: Idle,
     /// Consecutive duty cycles without work.
     empty: u64,
@@ -142,15 +154,12 @@ impl Parker {
         self.timeout = Self::TIMEOUT_MIN;
     }
 
-    fn after_empty_cycle(&mut self, stages: &mut [Stage]) {
+    fn after_empty_cycle(&mut self, prepare: impl FnOnce(&mut WaitSet)) {
         if !self.is_announced {
             self.is_announced = true;
             return self.wait.begin(self.timeout);
         }
-        // Order entry comes last, because its driver may perform the wait itself.
-        for stage in stages.iter_mut().rev() {
-            stage.agent.prepare_wait(&mut self.wait);
-        }
+        prepare(&mut self.wait);
         self.wait.wait();
         self.is_announced = false;
         self.timeout = (self.timeout * 2).min(self.timeout_max);
@@ -161,7 +170,7 @@ impl Idler {
     const BACKOFF_SPINS: u64 = 1_000;
     const BACKOFF_YIELDS: u64 = 1_100;
 
-    fn new(idle: Idle, waker: Option<Waker>, timeout_max: Duration) -> Self {
+    pub(crate) fn new(idle: Idle, waker: Option<Waker>, timeout_max: Duration) -> Self {
         Self {
             idle,
             empty: 0,
@@ -169,8 +178,9 @@ impl Idler {
         }
     }
 
+    /// `prepare` adds the thread's event sources to a wait.
     #[inline]
-    fn after(&mut self, work: usize, stages: &mut [Stage]) {
+    pub(crate) fn after(&mut self, work: usize, prepare: impl FnOnce(&mut WaitSet)) {
         if work != 0 {
             if let Some(parker) = &mut self.parker {
                 parker.after_work();
@@ -190,7 +200,7 @@ impl Idler {
                     .parker
                     .as_mut()
                     .expect("a thread that parks has a waker");
-                parker.after_empty_cycle(stages);
+                parker.after_empty_cycle(prepare);
             }
         }
     }
@@ -251,7 +261,7 @@ mod tests {
         let mut stages = [Stage::new(AgentName::Snapshot, agent)];
         let mut idler = Idler::new(Idle::Park, Waker::new().ok(), Parker::TIMEOUT_MAX);
         let mut timeouts_ms = |cycles: u32, work| {
-            (0..cycles).for_each(|_| idler.after(work, &mut stages));
+            (0..cycles).for_each(|_| idler.after(work, |it| prepare_wait(&mut stages, it)));
             Vec::from_iter(parked.try_iter().map(|timeout| timeout.as_millis()))
         };
         assert_eq!(timeouts_ms(10, 0), [1, 2, 4, 5, 5]);

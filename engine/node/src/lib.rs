@@ -3,6 +3,7 @@
 
 pub mod descriptors;
 pub mod feed;
+pub mod gateway;
 pub mod gauges;
 pub mod health;
 pub mod host;
@@ -178,7 +179,7 @@ impl Node {
     /// address. The calling thread drops its kernel bypass capabilities.
     #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
-        let are_workers_isolated = keep_workers_off_pinned_cores(config);
+        let are_workers_isolated = keep_workers_off(&config.pinned_cores());
         let platform = ThisMachine::holding(config.state_bytes_max());
         let report = options.report;
         let descriptors = descriptors::prepare(config, report)?;
@@ -445,13 +446,12 @@ fn join(threads: Vec<JoinHandle<()>>, stop: &Stop) {
 
 /// Restricts this thread to cores without pinned agents. Worker threads inherit the affinity, so
 /// this must run before any of them starts. Returns whether such a core exists.
-fn keep_workers_off_pinned_cores(config: &Config) -> bool {
-    let pinned = config.pinned_cores();
+fn keep_workers_off(pinned: &[u32]) -> bool {
     if pinned.is_empty() {
         return false;
     }
-    event_log::keep_off(&pinned);
-    match affinity::keep_off(&pinned) {
+    event_log::keep_off(pinned);
+    match affinity::keep_off(pinned) {
         Ok(true) => return true,
         Ok(false) => tracing::warn!(
             ?pinned,

@@ -144,6 +144,11 @@ impl Sockets {
         self.fallback_failures.counter = Some(counters.counter(CounterId::BypassFallbacksFailed));
     }
 
+    /// Names the listen address without reserving it, for a driver that adopts its listener.
+    pub fn set_address(&mut self, address: SocketAddr) {
+        self.address = Some(address);
+    }
+
     /// The NIC for the bypass.
     fn nic(&self) -> Result<String, NetError> {
         match &self.interface {

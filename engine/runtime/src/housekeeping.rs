@@ -24,6 +24,11 @@ pub trait Sampler: Send + std::fmt::Debug {
     fn sample(&mut self);
 }
 
+/// For a process without such gauges.
+impl Sampler for () {
+    fn sample(&mut self) {}
+}
+
 /// Writes process statistics into counters, and runs a [`Sampler`].
 #[derive(Debug)]
 pub struct Housekeeping {

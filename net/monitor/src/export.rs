@@ -30,8 +30,8 @@ impl Collector for Reading {
             ),
             (
                 "ready",
-                "1 if the node has recovered and can serve, in any role",
-                health.is_ready(),
+                "1 if the node has recovered and can serve, in any role; a gateway must have a leader",
+                self.is_ready(),
             ),
         ] {
             encoder

@@ -95,7 +95,9 @@ fn conditions(now: &Reading, recent: Option<&Reading>, mut add: impl FnMut(Strin
     let leads_without_serving = |it: &Reading| {
         it.health.is_ready() && it.role() == Some("leader") && it.value(Id::Serving) == Some(0)
     };
-    if is(Id::HasLeader, 0) {
+    if is(Id::GatewayHasLeader, 0) {
+        add("This gateway has no leader: no node that accepts its key serves clients".to_owned());
+    } else if is(Id::HasLeader, 0) {
         add("This node has no leader: the quorum is lost or unreachable".to_owned());
     } else if leads_without_serving(now)
         && recent.is_some_and(|it| {

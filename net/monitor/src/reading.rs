@@ -105,6 +105,11 @@ impl Reading {
         set.map(|series| series.label_value.as_str())
     }
 
+    /// Whether clients can be served. A gateway also needs a leader.
+    pub fn is_ready(&self) -> bool {
+        self.health.is_ready() && self.value(CounterId::GatewayHasLeader) != Some(0)
+    }
+
     pub fn role(&self) -> Option<&str> {
         self.labels_set(CounterId::Role).next()
     }

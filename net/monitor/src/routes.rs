@@ -117,8 +117,11 @@ async fn metrics(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
 }
 
 async fn ready(State(caches): State<Arc<Caches>>) -> impl IntoResponse {
-    let health = caches.reading().health;
-    verdict(health.is_ready(), health.name())
+    let reading = caches.reading();
+    if reading.health.is_ready() && !reading.is_ready() {
+        return verdict(false, "no_leader");
+    }
+    verdict(reading.is_ready(), reading.health.name())
 }
 
 async fn leader(State(caches): State<Arc<Caches>>) -> impl IntoResponse {

@@ -1,8 +1,9 @@
-//! `lockstep counters`: prints a node's metrics from its metrics file, whether or not the node is running.
+//! `lockstep counters`: prints the metrics file of a node or gateway, whether or not it is running.
 
 use crate::config_file::ConfigFile;
 use crate::output::{print, print_error};
 use clap::Args;
+use lockstep_api::config::GatewayConfig;
 use lockstep_runtime::counters::{COUNTERS, CountersView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Table, escaped};
@@ -11,7 +12,7 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 pub struct CountersArguments {
-    /// Metrics file [default: that of the configuration's data directory]
+    /// Metrics file [default: that of the configured node or gateway]
     #[arg(value_name = "FILE")]
     path: Option<PathBuf>,
     #[command(flatten)]
@@ -22,9 +23,13 @@ pub struct CountersArguments {
 }
 
 pub fn counters(arguments: &CountersArguments) -> Result<(), Fatal> {
-    let (file, hint) = match &arguments.path {
-        Some(path) => (path.clone(), String::new()),
-        None => {
+    let (file, hint) = match (&arguments.path, arguments.config.find_gateway()) {
+        (Some(path), _) => (path.clone(), String::new()),
+        (None, Some(gateway)) => {
+            let hint = "; `lockstep gateway` creates it, and a reboot removes it";
+            (GatewayConfig::metrics_file_of(&gateway), hint.to_owned())
+        }
+        (None, None) => {
             let (data, file) = arguments.config.counters_file()?;
             let hint = format!(
                 "; `lockstep serve` creates it for {}, and a reboot removes it",

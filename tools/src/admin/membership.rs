@@ -283,7 +283,8 @@ impl Joining {
     fn progress(&self, view: &MembershipChange) -> String {
         let node = self.node;
         if let Some(join) = view.join.as_ref().filter(|_| self.needs_command) {
-            let new_machine = "a new machine, in a directory with a copy of the cluster key";
+            let new_machine =
+                "a new machine, in a directory with a copy of the cluster key and of gateway-keys";
             let place = match self.previous {
                 Some(old) => format!("in the directory of node {old}, or on {new_machine}"),
                 None => format!("on {new_machine}"),

@@ -1,17 +1,16 @@
 //! `lockstep init --hosts`: writes one directory for each node of a new cluster.
 
-use super::host::Host;
+use super::gateways::{self, KEYS_DIRECTORY};
+use super::host::{Endpoint, Host};
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
-use super::{first_start, io_fatal, refused, system, write_private};
+use super::{first_start, io_fatal, random_key, refused, system, write_private};
 use clap::Args;
 use lockstep_api::config::{ClusterNode, Config};
-use lockstep_journal::random_id;
-use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 use toml_edit::Array;
-use zeroize::Zeroizing;
 
 #[derive(Args)]
 #[group(skip)]
@@ -25,6 +24,12 @@ pub struct ClusterArguments {
     /// Hosts of the standbys, which replicate the log but do not vote
     #[arg(long, value_name = "HOST", value_delimiter = ',', requires = "hosts")]
     standbys: Vec<Host>,
+    /// Write a gateway for each of these hosts, as the directories gateway-1, gateway-2 and so on [default: one, on the first node's host]
+    ///
+    /// A host is `HOST[:PORT]`, the address for clients (port 9002, or the next free one). Without --hosts, this only adds
+    /// gateways to the venue of an existing configuration.
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    pub gateways: Vec<Endpoint>,
     /// Take the venue and all settings from this file instead of the sample
     #[arg(long, value_name = "FILE", requires = "hosts")]
     pub template: Option<PathBuf>,
@@ -47,9 +52,8 @@ pub fn write(
     parent: &Path,
 ) -> Result<String, Fatal> {
     let nodes = plan(arguments, template, parent)?;
-    let random =
-        || random_id().map_err(|e| Fatal::new(ExitCode::Setup, format!("random key: {e}")));
-    let key = Zeroizing::new([random()?, random()?]);
+    let gateways = plan_gateways(arguments, &nodes[0].config.cluster.nodes, parent)?;
+    let key = random_key()?;
     let mut table = Table::new([
         "directory",
         "role",
@@ -65,6 +69,9 @@ pub fn write(
         fs::create_dir(directory).map_err(io_fatal("create", directory))?;
         write_private(&directory.join("venue.toml"), file.to_string().as_bytes())?;
         write_private(&directory.join(KEY_NAME), key.as_flattened())?;
+        for gateway in &gateways {
+            gateway.authorize(&directory.join(KEYS_DIRECTORY))?;
+        }
         let cluster = &config.cluster;
         if has_own_data(config) {
             first_start::permit(&directory.join(&config.data.directory), cluster.node)?;
@@ -79,7 +86,12 @@ pub fn write(
             ]
         }));
     }
-    let commands: &[&str] = if nodes.iter().all(|node| system::is_service(&node.config)) {
+    for gateway in gateways {
+        gateway.write(&parent.join(&gateway.name))?;
+        table.row([&*gateway.name, "gateway", "", &gateway.listen.to_string()]);
+    }
+    let is_service = nodes.iter().all(|node| system::is_service(&node.config));
+    let commands: &[&str] = if is_service {
         &[system::INSTALL, system::NEXT]
     } else if nodes.iter().all(|node| has_own_data(&node.config)) {
         &["  lockstep serve\n"]
@@ -87,9 +99,26 @@ pub fn write(
         &["  lockstep format    # once, because `data.directory` is elsewhere\n  lockstep serve\n"]
     };
     Ok(format!(
-        "{table}\nnext: move each directory to its host, keep no copy, and run in it:\n{}",
-        commands.concat()
+        "{table}\nnext: move each directory to its host, keep no copy, and run in a node's:\n{}and in a gateway's:\n{}",
+        commands.concat(),
+        gateways::start_commands(is_service)
     ))
+}
+
+fn plan_gateways(
+    arguments: &ClusterArguments,
+    nodes: &[ClusterNode],
+    parent: &Path,
+) -> Result<Vec<gateways::Planned>, Fatal> {
+    let hosts = match &arguments.gateways[..] {
+        [] => &[Endpoint::of(&nodes[0].clients)],
+        hosts => hosts,
+    };
+    let clients = Vec::from_iter(nodes.iter().map(|it| it.clients.clone()));
+    let peers = nodes.iter().map(|it| it.address.clone());
+    let taken = peers.chain(clients.clone()).collect();
+    let is_used = |name: &str| gateways::exists(&parent.join(name));
+    gateways::plan(hosts, &clients, taken, is_used)
 }
 
 fn plan(
@@ -115,6 +144,7 @@ fn plan(
         let mut file = template.clone();
         file.set_cluster(this.node, &nodes);
         file.set("cluster", "key_file", KEY_NAME);
+        file.remove("logins", "gateway_keys");
         if !standbys.is_empty() {
             file.set("cluster", "standbys", standbys.clone());
         }
@@ -149,6 +179,7 @@ fn has_own_data(config: &Config) -> bool {
 mod tests {
     use super::*;
     use clap::Parser;
+    use lockstep_api::config::GatewayConfig;
 
     #[derive(Parser)]
     struct Line {
@@ -171,6 +202,11 @@ mod tests {
         let key = |config: &Config| fs::read(config.cluster.key_file.as_ref().unwrap()).unwrap();
         let first = load(1).unwrap();
         assert_eq!(key(&first).len(), 32);
+        let gateway = GatewayConfig::load(&parent.path().join("gateway-1/gateway.toml")).unwrap();
+        let gateway_key = fs::read(&gateway.gateway.key_file).unwrap();
+        assert_ne!(gateway_key, key(&first));
+        assert_eq!(gateway.network.listen.to_string(), "127.0.0.1:9002");
+        assert_eq!(gateway.gateway.nodes.len(), 4);
         let listens = [
             "127.0.0.1:7000",
             "127.0.0.1:7001",
@@ -196,6 +232,8 @@ mod tests {
             assert_eq!(cluster.nodes, first.cluster.nodes);
             assert_eq!(cluster.standbys, [4]);
             assert_eq!(key(&config), key(&first));
+            let copy = gateways::keys_of(&config).join("gateway-1.key");
+            assert_eq!(fs::read(copy).unwrap(), gateway_key);
         }
         let why = init(line, parent.path()).unwrap_err().message;
         assert!(why.contains("node-1 exists"), "{why}");
@@ -208,6 +246,7 @@ mod tests {
         for (line, reason) in [
             ("--hosts a,b,c,d,e,f,g,h", "at most 7"),
             ("--hosts a:1,a:1", "used twice"),
+            ("--hosts a,b --gateways a:9501", "used twice"),
             ("--hosts a,b --set cluster.speed=1", "speed"),
             ("--hosts a,b,b --set data.directory=/d", "would share"),
         ] {

@@ -13,6 +13,8 @@ pub const CLIENT_PORT: u16 = 9001;
 pub const FEED_PORTS: std::ops::Range<u16> = 9100..9180;
 /// The default port of the monitor, and those for further nodes on the same host.
 pub const MONITOR_PORTS: std::ops::Range<u16> = MONITOR_PORT..MONITOR_PORT + 80;
+/// The port of the first gateway's monitor. Further gateways get the next ones.
+pub const GATEWAY_MONITOR_PORT: u16 = 9290;
 
 /// The addresses of a node, whose ports may still be open.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,8 +23,9 @@ pub struct Host {
     clients: Endpoint,
 }
 
+/// `HOST[:PORT]`
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Endpoint {
+pub struct Endpoint {
     /// A name, an IPv4 address, or an IPv6 address in brackets.
     host: String,
     port: Option<u16>,
@@ -88,7 +91,25 @@ impl Host {
     }
 }
 
+impl FromStr for Endpoint {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::parse(text)
+    }
+}
+
 impl Endpoint {
+    /// The host of an address, with an open port.
+    pub fn of(address: &HostPort) -> Self {
+        let text = address.to_string();
+        let (host, _) = text.rsplit_once(':').unwrap_or_default();
+        Self {
+            host: host.to_owned(),
+            port: None,
+        }
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
         let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
             Some((host, port)) => {
@@ -113,7 +134,8 @@ impl Endpoint {
         parsed.map_err(|error| error.to_string())
     }
 
-    fn first_free(&self, default: u16, taken: &[HostPort]) -> Result<HostPort, String> {
+    /// The address with its own port, or with the first one from `default` that is not `taken`.
+    pub fn first_free(&self, default: u16, taken: &[HostPort]) -> Result<HostPort, String> {
         let first = self.port.unwrap_or(default);
         for port in first..=self.port.unwrap_or(u16::MAX) {
             let address = self.at(port)?;

@@ -5,7 +5,7 @@
 
 use super::host::{CLIENT_PORT, Host};
 use super::node_file::{NodeFile, Setting, integer};
-use super::{first_start, io_fatal, refused, rename, set_aside, system, write_private};
+use super::{first_start, gateways, io_fatal, refused, rename, set_aside, system, write_private};
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::output::{announce_target, print};
 use clap::Args;
@@ -181,6 +181,7 @@ fn prepare(
             this.address, this.clients
         );
     }
+    summary.extend(gateways::missing_keys(&config));
     Ok(summary)
 }
 

@@ -3,6 +3,7 @@
 
 pub mod bootstrap;
 pub mod first_start;
+pub mod gateways;
 pub mod host;
 pub mod join;
 pub mod node_file;
@@ -10,12 +11,21 @@ pub mod set_aside;
 pub mod system;
 pub mod tuned;
 
+use lockstep_journal::random_id;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt::Display;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use zeroize::Zeroizing;
+
+/// A new key of 32 bytes.
+fn random_key() -> Result<Zeroizing<[[u8; 16]; 2]>, Fatal> {
+    let random =
+        || random_id().map_err(|e| Fatal::new(ExitCode::Setup, format!("random key: {e}")));
+    Ok(Zeroizing::new([random()?, random()?]))
+}
 
 /// Writes a file that only its owner may read, and syncs it and its directory. It replaces whatever has that name, and never
 /// follows a link: root may run this in a directory of the node's user.

@@ -88,7 +88,7 @@ impl NodeFile {
     /// Makes this the file of node `this`, and removes what described another node's place in a cluster.
     pub fn set_cluster(&mut self, this: u64, nodes: &[ClusterNode]) {
         for key in ["standbys", "join", "previous_node"] {
-            self.remove_from_cluster(key);
+            self.remove("cluster", key);
         }
         self.set("cluster", "node", integer(this));
         if self.0["cluster"].get("key_file").is_none() {
@@ -113,7 +113,7 @@ impl NodeFile {
         self.place_feed(this, nodes);
         self.place_monitor(this, nodes);
         self.set("network", "listen", bound(&this.clients).to_string());
-        self.remove_from_cluster("listen");
+        self.remove("cluster", "listen");
         if this.address.socket_addr().is_none() && bound(&this.address).ip().is_loopback() {
             self.set("cluster", "listen", bound(&this.address).to_string());
         }
@@ -154,11 +154,11 @@ impl NodeFile {
         }
     }
 
-    fn remove_from_cluster(&mut self, key: &str) {
-        if self.0.contains_key("cluster")
-            && let Some(cluster) = self.0["cluster"].as_table_like_mut()
+    pub fn remove(&mut self, section: &str, key: &str) {
+        if self.0.contains_key(section)
+            && let Some(section) = self.0[section].as_table_like_mut()
         {
-            cluster.remove(key);
+            section.remove(key);
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use super::io_fatal;
 use super::node_file::NodeFile;
-use crate::config_file::DEFAULT_PATHS;
+use crate::config_file::{DEFAULT_PATHS, GATEWAY_PATHS};
 use lockstep_api::config::Config;
 use lockstep_runtime::fatal::Fatal;
 use std::fs::{self, Permissions};
@@ -14,6 +14,8 @@ use toml_edit::Array;
 
 /// The file that the service reads.
 pub const CONFIG: &str = DEFAULT_PATHS[1];
+/// The file that the gateway's service reads. The gateway's user may not enter the node's directory.
+pub const GATEWAY_CONFIG: &str = GATEWAY_PATHS[1];
 /// Outside the data directory, which only the node's user may enter.
 const SOCKET: &str = "/run/lockstep/admin.sock";
 
@@ -22,7 +24,15 @@ pub const NEXT: &str = "  sudo -u lockstep lockstep format    # creates the jour
     sudo systemctl enable --now lockstep lockstep-monitor\n";
 /// The commands that precede [`NEXT`] on a node of a new cluster. `./venue.toml` would hide the installed file.
 pub const INSTALL: &str = "  sudo install -o lockstep -g lockstep -m 640 venue.toml /etc/lockstep/\n  \
-    sudo install -o lockstep -g lockstep -m 600 cluster.key /etc/lockstep/\n  rm venue.toml cluster.key\n";
+    sudo install -o lockstep -g lockstep -m 600 cluster.key /etc/lockstep/\n  \
+    sudo install -o lockstep -g lockstep -m 600 gateway-keys/* /etc/lockstep/gateway-keys/\n  \
+    rm -r venue.toml cluster.key gateway-keys\n";
+/// The command that starts an installed gateway.
+pub const START_GATEWAY: &str =
+    "  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
+/// The commands that install a gateway from its directory, and start it.
+pub const INSTALL_GATEWAY: &str = "  sudo install -g lockstep-gateway -m 640 gateway.toml gateway.key /etc/lockstep-gateway/\n  \
+    rm gateway.toml gateway.key\n  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
 
 pub fn configure(file: &mut NodeFile) {
     file.set("data", "directory", "/var/lib/lockstep");
@@ -37,7 +47,7 @@ pub fn is_service(config: &Config) -> bool {
     config.admin.socket.as_deref() == Some(Path::new(SOCKET))
 }
 
-/// Lets the node's group read a configuration file: the monitor and the operators find the node through it.
+/// Lets a file's group read it. The monitor and the operators find the node through its configuration.
 pub fn share(path: &Path) -> Result<(), Fatal> {
     fs::set_permissions(path, Permissions::from_mode(0o640)).map_err(io_fatal("chmod", path))
 }

@@ -16,11 +16,10 @@ pub const GATEWAY_PORT: u16 = 9002;
 /// Each client takes two of a driver's 10,000 connections. The rest is for spare slots and watch connections.
 const CLIENTS_MAX_MAX: u32 = 4_900;
 /// The keys of `[network]` that have no meaning in a gateway.
-pub(super) const NODE_ONLY_KEYS: [&str; 4] = [
+pub(super) const NODE_ONLY_KEYS: [&str; 3] = [
     "requests_per_second_max",
     "ingress_ring_bytes",
     "egress_ring_bytes",
-    "gateway_keys",
 ];
 
 /// A gateway's configuration.
@@ -47,11 +46,11 @@ pub struct RelayConfig {
     /// The client addresses (`network.listen`) of the nodes, as `HOST:PORT`. The gateway learns further nodes from the first one
     /// that it reaches, but forgets them when it restarts, so list all.
     pub nodes: Vec<HostPort>,
-    /// This gateway's key: 32 random bytes. Every node needs a copy in its directory `network.gateway_keys`.
+    /// This gateway's key: 32 random bytes. Every node needs a copy in its directory `logins.gateway_keys`.
     #[serde(default = "defaults::key_file")]
     pub key_file: PathBuf,
     /// A request that the gateway has held for longer is marked stale, and the venue rejects it unless it only reduces risk.
-    /// 100ms to 60s.
+    /// 500ms to 60s.
     #[serde(
         default = "defaults::stale_after_ms",
         rename = "stale_after",
@@ -200,7 +199,7 @@ impl RelayConfig {
                 "gateway.nodes: \"{node}\" has port 0; write the port on which the node listens"
             ));
         }
-        within::<Milliseconds>("gateway.stale_after", self.stale_after_ms, 100..=60_000)?;
+        within::<Milliseconds>("gateway.stale_after", self.stale_after_ms, 500..=60_000)?;
         within::<Milliseconds>(
             "gateway.grace",
             self.grace_ms,
@@ -256,7 +255,7 @@ mod tests {
         check("nodes = [\"a\"]", "", "is not HOST:PORT");
         let grace = "line 3: gateway.grace = 500ms: must be 1s to 10m";
         check(&with("grace = \"500ms\""), "", grace);
-        check(&with("stale_after = \"0s\""), "", "must be 100ms to");
+        check(&with("stale_after = \"0s\""), "", "must be 500ms to");
         check(&with("request_buffer_bytes = 9"), "", "16KiB to 16MiB");
         check(&with("speed = 1"), "", "unknown field `speed`");
         check(NODES, "connections_max = 5000", "must be 1 to 4900");

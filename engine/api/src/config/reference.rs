@@ -1,8 +1,10 @@
 //! Generates the key tables of docs/reference/configuration.md from the JSON schema of [`Config`], and checks that the page is up
 //! to date. With `LOCKSTEP_BLESS=1` the test rewrites the page.
 
-use super::Config;
 use super::definition::{InstrumentDefinition, SessionDefinition};
+use super::gateway::NODE_ONLY_KEYS;
+use super::{Config, GatewayConfig};
+use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
@@ -13,11 +15,11 @@ const PAGE: &str = concat!(
 /// The text up to the end of the line with this marker is maintained manually.
 const MARKER: &str = "<!-- Generated";
 
-fn schema() -> Value {
+fn schema<T: JsonSchema>() -> Value {
     let settings = SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
     settings
         .into_generator()
-        .into_root_schema_for::<Config>()
+        .into_root_schema_for::<T>()
         .to_value()
 }
 
@@ -112,7 +114,7 @@ fn generated() -> String {
         "session": SessionDefinition::new(1, 1, [b' '; 6]).fields(),
     });
     let mut page = String::new();
-    for (name, section, _) in keys(&schema()) {
+    for (name, section, _) in keys(&schema::<Config>()) {
         let header = if section["type"] == "array" {
             format!("[[{name}]]")
         } else {
@@ -121,6 +123,27 @@ fn generated() -> String {
         page += &format!("\n## `{header}`\n\n{}\n\n", description(element(section)));
         page += "| key | type | default | description |\n|---|---|---|---|\n";
         write_rows(&mut page, &format!("{name}."), section, &new[name]);
+    }
+    page + &gateway_section()
+}
+
+/// The sections that only a gateway's file has.
+fn gateway_section() -> String {
+    let node_only = NODE_ONLY_KEYS.map(|key| format!("`{key}`")).join(", ");
+    let mut page = format!(
+        "\n## gateway.toml\n\nThe file of [`lockstep gateway`](../how-to/gateway.md); `--check-config` validates it. It has \
+         [`[log]`](#log), [`[monitor]`](#monitor) and [`[network]`](#network) as above, but without {node_only}. \
+         `network.connections_max` counts clients, at most 4,900.\n"
+    );
+    let schema = schema::<GatewayConfig>();
+    for name in ["gateway", "thread"] {
+        let section = &schema["properties"][name];
+        page += &format!(
+            "\n### `[{name}]` of a gateway\n\n{}\n\n",
+            description(section)
+        );
+        page += "| key | type | default | description |\n|---|---|---|---|\n";
+        write_rows(&mut page, &format!("{name}."), section, &Value::Null);
     }
     page
 }
@@ -146,7 +169,7 @@ fn schema_defaults_are_the_effective_values() {
     let config = Config::parse("data.directory = \"d\"\nnetwork.listen = \"127.0.0.1:0\"").unwrap();
     let effective = json!(config);
     let mut compared = 0;
-    for (name, section, _) in keys(&schema()) {
+    for (name, section, _) in keys(&schema::<Config>()) {
         if effective[name].is_null() {
             continue;
         }

@@ -3,7 +3,7 @@
 //! The table itself is `Status::addresses`, which other threads read.
 
 pub mod file;
-pub(crate) mod resolver;
+pub mod resolver;
 
 use crate::protocol::address::{AddressFragment, Reassembly};
 use lockstep_api::config::{ClusterConfig, ClusterNode, HostPort};

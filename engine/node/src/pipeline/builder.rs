@@ -8,7 +8,7 @@ use super::venue::{Control, Sessions};
 use crate::path::LogAccess;
 use crate::replica;
 use crate::stage::{MakeAgent, prebuilt};
-use lockstep_api::config::{AgentName, Config, FeedConfig, SPARE_CONNECTIONS};
+use lockstep_api::config::{AgentName, Config, FeedConfig, NetworkConfig, SPARE_CONNECTIONS};
 use lockstep_cluster::AdminRequester;
 use lockstep_cluster::ReplicaClient;
 use lockstep_cluster::keys::ClusterKeys;
@@ -429,7 +429,7 @@ impl<'a> Builder<'a> {
             .map_err(setup_fatal("random numbers"))?;
         let redirect = || Redirector::new(config.cluster.node, Arc::clone(&self.status));
         let order_entry = OrderEntryParts {
-            timing: timing(config),
+            timing: timing(&config.network),
             connections_max: parts.connections_max as usize,
             requests_max: config.network.requests_per_second_max,
             proxies: config.network.proxies.clone(),
@@ -523,12 +523,12 @@ impl<'a> Builder<'a> {
     }
 }
 
-fn timing(config: &Config) -> Timing {
+pub(crate) fn timing(network: &NetworkConfig) -> Timing {
     const MS: u64 = 1_000_000;
     Timing {
-        login_timeout_ns: config.network.login_timeout_ms * MS,
-        heartbeat_interval_ns: config.network.heartbeat_ms * MS,
-        idle_timeout_ns: config.network.peer_timeout_ms * MS,
+        login_timeout_ns: network.login_timeout_ms * MS,
+        heartbeat_interval_ns: network.heartbeat_ms * MS,
+        idle_timeout_ns: network.peer_timeout_ms * MS,
     }
 }
 

@@ -3,7 +3,7 @@
 //! ```text
 //! word 0      magic "LKSCOUNT" · version 1 · process id · first word of the schema · bytes of the schema
 //! word 16     node state · heartbeat (`crate::health`)
-//! word 32     path of the data directory, 4,096 bytes, padded with zeros
+//! word 32     path of the data directory or of a gateway's configuration, 4,096 bytes, padded with zeros
 //! word 544    ring of warnings (`warnings.rs`)
 //! then        series; each begins at a multiple of 16 words, so that no two share a cache line
 //! then        schema: one line of text per metric, with fields separated by tabs:
@@ -102,17 +102,19 @@ pub(super) struct Layout {
     schema: String,
 }
 
-pub(super) static LAYOUT: LazyLock<Layout> = LazyLock::new(Layout::new);
+pub(super) static LAYOUT: LazyLock<Layout> = LazyLock::new(|| Layout::new(Definition::is_of_node));
+pub(super) static GATEWAY_LAYOUT: LazyLock<Layout> =
+    LazyLock::new(|| Layout::new(Definition::is_of_gateway));
 
 impl Layout {
-    fn new() -> Self {
+    fn new(is_included: fn(&Definition) -> bool) -> Self {
         let (mut descriptors, mut schema, mut start) = (Vec::new(), String::new(), SERIES_AT);
         for Definition {
             id,
             name,
             shape,
             help,
-        } in COUNTERS
+        } in COUNTERS.iter().filter(|it| is_included(it))
         {
             let line = format!(
                 "{}\t{name}\t{}\t{}\t{start}\t{}\t{}\t{help}",
@@ -137,7 +139,7 @@ impl Layout {
 
     pub fn descriptor(&self, id: CounterId) -> &Descriptor {
         let found = self.descriptors.iter().find(|it| it.id == id as u32);
-        found.expect("every id is in the table")
+        found.expect("this kind of process has the metric")
     }
 
     /// The content of a new file. `directory` is left out if it is too long.
@@ -158,8 +160,10 @@ impl Layout {
         }
         set(HEARTBEAT_AT, heartbeat_ns);
         set(self.descriptor(CounterId::BuildInfo).start, 1);
-        for (definition, descriptor) in COUNTERS.iter().zip(&self.descriptors) {
-            if definition.shape.is_optional {
+        for descriptor in &self.descriptors {
+            let is_optional =
+                |it: &Definition| it.id as u32 == descriptor.id && it.shape.is_optional;
+            if COUNTERS.iter().any(is_optional) {
                 descriptor.series().for_each(|(_, at)| set(at, ABSENT));
             }
         }

@@ -1,4 +1,4 @@
-//! Every metric of a node: its id, name, type, unit, labels and description.
+//! Every metric of a node or gateway: its id, name, type, unit, labels and description.
 //!
 //! Names follow Prometheus: the base unit comes last, and `_total` marks a count that only grows. An id never changes,
 //! and that of a removed metric (81) is never used again. Label values are fixed here or are node ids, so no client can
@@ -181,6 +181,26 @@ pub struct Definition {
     pub help: &'static str,
 }
 
+impl Definition {
+    /// Whether a node's file has this metric.
+    pub fn is_of_node(&self) -> bool {
+        !(300..400).contains(&(self.id as u32))
+    }
+
+    /// Whether a gateway's file has this metric. It shares those of the process and of kernel bypass with a node.
+    pub fn is_of_gateway(&self) -> bool {
+        use CounterId::{
+            Allocations, BuildInfo, LogLinesLost, MinorFaults, ResidentBytes, UptimeMs,
+        };
+        !self.is_of_node()
+            || self.name.starts_with("bypass_")
+            || matches!(
+                self.id,
+                BuildInfo | Allocations | ResidentBytes | MinorFaults | UptimeMs | LogLinesLost
+            )
+    }
+}
+
 fn version() -> Vec<String> {
     vec![env!("CARGO_PKG_VERSION").to_owned()]
 }
@@ -349,6 +369,31 @@ metrics! {
     FeedRetransmitsIgnored = 159, "feed_retransmits_ignored_total", COUNTER, "Retransmission requests that were malformed, from another network, or for a message that is not stored";
     DropCopyLoginsDenied = 164, "drop_copy_logins_denied_total", COUNTER, "Drop copy logins rejected for wrong credentials or by a login limit";
     DropCopyRevoked = 165, "drop_copy_connections_revoked_total", COUNTER, "Drop copy connections ended by a changed credential, an operator or the limit per user";
+    // Ids 300 to 399 are only in the file of a gateway
+    GatewayHasLeader = 300, "gateway_has_leader", GAUGE, "1 if the gateway follows a node that serves clients";
+    GatewayLeaderId = 301, "gateway_leader_id", OPTIONAL, "Id of the node that the gateway follows; 0 for a single node";
+    GatewayTerm = 302, "gateway_term", OPTIONAL, "Term of the node that the gateway follows";
+    GatewayLeaderChanges = 303, "gateway_leader_changes_total", COUNTER, "Times the gateway began to follow a leader";
+    GatewayNodes = 304, "gateway_nodes", GAUGE, "Nodes that the gateway watches, configured or learned";
+    GatewayNodesConnected = 305, "gateway_nodes_connected", GAUGE, "Nodes that are reachable and accept the gateway's key";
+    GatewayNodeErrors = 306, "gateway_node_errors_total", COUNTER, "Connections to nodes that ended for a wrong key, no common version or an invalid packet";
+    GatewayClients = 310, "gateway_connections_open", GAUGE, "Client connections currently open";
+    GatewaySessions = 311, "gateway_sessions_logged_in", GAUGE, "Clients that are logged in through the gateway";
+    GatewaySessionsWaiting = 312, "gateway_sessions_waiting", GAUGE, "Logged-in clients that have no link to a leader now";
+    GatewayAccepted = 313, "gateway_connections_accepted_total", COUNTER, "Client connections accepted";
+    GatewayClosed = 314, "gateway_connections_closed_total", COUNTER.among("reason", &["evicted", "refused", "violation", "timeout"]), "Client connections closed for a lack of slots or a fault of the client";
+    GatewayLoginsAccepted = 315, "gateway_logins_accepted_total", COUNTER, "Logins accepted";
+    GatewayLoginsRejected = 316, "gateway_logins_rejected_total", COUNTER, "Logins rejected by a node, or for the lack of a leader";
+    GatewayRequests = 320, "gateway_requests_total", COUNTER, "Requests read from clients";
+    GatewayRequestsStale = 321, "gateway_requests_stale_total", COUNTER, "Requests marked stale, because they were held for longer than stale_after";
+    GatewayRequestsResent = 322, "gateway_requests_resent_total", COUNTER, "Requests sent after a resume that were held or lost before it";
+    GatewayHeldBytes = 323, "gateway_held_bytes", GAUGE, "Bytes of the requests that the venue has not confirmed yet";
+    GatewayMessages = 324, "gateway_messages_total", COUNTER, "Sequenced messages relayed to clients";
+    GatewayBufferFull = 325, "gateway_buffer_full_total", COUNTER.among("buffer", &["request", "send"]), "Times a buffer of a client was full, so that backpressure applied";
+    GatewayLinksLost = 330, "gateway_links_lost_total", COUNTER, "Links to a leader that ended while their client stayed connected";
+    GatewayResumes = 331, "gateway_resumes_total", COUNTER, "Sessions resumed on a new link";
+    GatewayDropped = 332, "gateway_sessions_dropped_total", COUNTER.among("reason", &["resume_refused", "grace_expired"]), "Clients disconnected on purpose, because their session could not be resumed";
+    GatewayStalls = 333, "gateway_stalls_total", COUNTER, "Times the relay did not run for a quarter of stale_after or longer";
     // The process
     Allocations = 70, "heap_allocations_total", COUNTER, "Heap allocations of the process";
     ResidentBytes = 71, "resident_memory_bytes", GAUGE, "Resident set size, including mapped pages";

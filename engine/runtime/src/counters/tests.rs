@@ -51,6 +51,33 @@ fn ids_and_names_are_unique_and_follow_the_conventions_of_prometheus() {
 }
 
 #[test]
+fn a_successor_replaces_the_file_of_a_gateway_only_when_it_publishes_its_own() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("metrics");
+    let stage = |requests| {
+        let (counters, file) = Counters::stage_for_gateway(&path, directory.path()).unwrap();
+        counters.counter(CounterId::GatewayRequests).set(requests);
+        (counters, file)
+    };
+    let seen = || {
+        (
+            is_in_use(&path),
+            sample(&path).value(CounterId::GatewayRequests),
+        )
+    };
+    let (old, file) = stage(1);
+    file.publish().unwrap();
+    assert_eq!(sample(&path).metric(CounterId::HasLeader), None);
+    drop(stage(2));
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+    let (_new, file) = stage(3);
+    assert_eq!(seen(), (true, Some(1)));
+    file.publish().unwrap();
+    drop(old);
+    assert_eq!(seen(), (true, Some(3)));
+}
+
+#[test]
 fn values_labels_and_histograms_are_read_from_outside() {
     let (_directory, path, counters) = created();
     counters.counter(CounterId::Records).add(5);
@@ -64,7 +91,8 @@ fn values_labels_and_histograms_are_read_from_outside() {
     record(counters.histogram("total").cells(), 20, 9);
     assert_eq!(read_counter(&path, CounterId::Records).unwrap(), 7);
     assert_eq!(read_counter(&path, CounterId::OrdersRejected).unwrap(), 4);
-    assert_eq!(sample(&path).metrics.len(), COUNTERS.len());
+    let of_node = COUNTERS.iter().filter(|it| it.is_of_node());
+    assert_eq!(sample(&path).metrics.len(), of_node.count());
     assert_eq!(counters.sample(), sample(&path));
     let values = sample(&path).values();
     let value = |name| values.iter().find(|it| it.name == name).map(|it| it.value);

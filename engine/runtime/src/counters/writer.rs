@@ -1,6 +1,8 @@
 //! The node's side of the metrics file: creates it, and hands out the writers of its cells.
 
-use super::layout::{ABSENT, HEARTBEAT_AT, HISTOGRAM_WORDS, LAYOUT, STATE_AT};
+use super::layout::{
+    ABSENT, GATEWAY_LAYOUT, HEARTBEAT_AT, HISTOGRAM_WORDS, LAYOUT, Layout, STATE_AT,
+};
 use super::location::resolved;
 use super::mapping::{Cells, Mapping};
 use super::sample::Sample;
@@ -12,7 +14,7 @@ use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,7 +25,51 @@ const MODE: u32 = 0o640;
 #[derive(Clone, Debug)]
 pub struct Counters {
     mapping: Arc<Mapping>,
+    layout: &'static Layout,
     _lock: Option<Arc<Lock>>,
+}
+
+/// A metrics file that is complete and locked, and does not have its name yet. Dropping it removes the file.
+#[derive(Debug)]
+pub struct StagedFile {
+    /// Empty once the file has its name.
+    staged: PathBuf,
+    path: PathBuf,
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the metrics file is a real file in shared memory"
+)]
+impl StagedFile {
+    /// Replaces the previous file. Its readers keep its last values.
+    pub fn publish(mut self) -> io::Result<()> {
+        std::fs::rename(&self.staged, &self.path)?;
+        self.staged.clear();
+        Ok(())
+    }
+
+    fn remove(&self) {
+        let _ = std::fs::remove_file(&self.staged);
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        self.remove();
+    }
+}
+
+/// Whether a live process of this user writes the metrics file. The lock alone must not stop a start, because every reader can
+/// take it. Only this user can write a heartbeat.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the metrics file is a real file in shared memory"
+)]
+pub fn is_in_use(path: &Path) -> bool {
+    let user = rustix::process::geteuid().as_raw();
+    std::fs::symlink_metadata(path).is_ok_and(|status| status.uid() == user)
+        && CountersView::open(path).is_ok_and(|old| old.health().is_up())
 }
 
 /// The file, opened a second time. A lock on the mapped descriptor would last until the kernel has freed the memory of a
@@ -60,29 +106,37 @@ impl Counters {
         {
             return Err(ErrorKind::WouldBlock.into());
         }
-        // The lock alone must not stop a start, because every reader can take it. Only this user can write a heartbeat.
-        let user = rustix::process::geteuid().as_raw();
-        if std::fs::symlink_metadata(path).is_ok_and(|status| status.uid() == user)
-            && CountersView::open(path).is_ok_and(|old| old.health().is_up())
-        {
+        if is_in_use(path) {
             return Err(ErrorKind::WouldBlock.into());
         }
         Self::replace(path, resolved(data_directory).as_os_str().as_bytes())
     }
 
-    /// The file gets its name when it is complete and locked. A reader of the previous one keeps its last values.
-    fn replace(path: &Path, directory: &[u8]) -> io::Result<Self> {
-        let new = path.with_added_extension("new");
-        let _ = std::fs::remove_file(&new);
-        let created = Self::create_new(&new, directory);
-        let renamed = created.and_then(|counters| std::fs::rename(&new, path).map(|()| counters));
-        if renamed.is_err() {
-            let _ = std::fs::remove_file(&new);
-        }
-        renamed
+    /// Creates the metrics file of the gateway that is configured in `config_file`, beside `path`.
+    pub fn stage_for_gateway(path: &Path, config_file: &Path) -> io::Result<(Self, StagedFile)> {
+        let owner = resolved(config_file);
+        Self::stage(&GATEWAY_LAYOUT, path, owner.as_os_str().as_bytes())
     }
 
-    fn create_new(path: &Path, directory: &[u8]) -> io::Result<Self> {
+    fn replace(path: &Path, directory: &[u8]) -> io::Result<Self> {
+        let (counters, file) = Self::stage(&LAYOUT, path, directory)?;
+        file.publish().map(|()| counters)
+    }
+
+    fn stage(
+        layout: &'static Layout,
+        path: &Path,
+        directory: &[u8],
+    ) -> io::Result<(Self, StagedFile)> {
+        let file = StagedFile {
+            staged: path.with_added_extension("new"),
+            path: path.to_owned(),
+        };
+        file.remove();
+        Ok((Self::create_new(layout, &file.staged, directory)?, file))
+    }
+
+    fn create_new(layout: &'static Layout, path: &Path, directory: &[u8]) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         let mut file = options
             .read(true)
@@ -94,9 +148,10 @@ impl Counters {
         lock.0.try_lock()?;
         file.set_permissions(Permissions::from_mode(MODE))?;
         // Every byte is written, so a full file system causes an error here, and not a SIGBUS later.
-        file.write_all(&LAYOUT.initial_bytes(directory, heartbeat_clock_ns()))?;
+        file.write_all(&layout.initial_bytes(directory, heartbeat_clock_ns()))?;
         Ok(Self {
             mapping: Arc::new(Mapping::for_writing(&file)?),
+            layout,
             _lock: Some(Arc::new(lock)),
         })
     }
@@ -105,15 +160,25 @@ impl Counters {
 impl Counters {
     /// Metrics without a file, for a node that cannot create one. Only [`Self::sample`] can read them.
     pub fn private() -> io::Result<Self> {
+        Self::without_file(&LAYOUT)
+    }
+
+    /// As [`Self::private`], for a gateway.
+    pub fn private_for_gateway() -> io::Result<Self> {
+        Self::without_file(&GATEWAY_LAYOUT)
+    }
+
+    fn without_file(layout: &'static Layout) -> io::Result<Self> {
         Ok(Self {
-            mapping: Arc::new(Mapping::private(&LAYOUT.initial_bytes(b"", 0))?),
+            mapping: Arc::new(Mapping::private(&layout.initial_bytes(b"", 0))?),
+            layout,
             _lock: None,
         })
     }
 
     /// Copies and decodes all cells.
     pub fn sample(&self) -> Sample {
-        Sample::with_schema(&LAYOUT.descriptors, &self.mapping.copy())
+        Sample::with_schema(&self.layout.descriptors, &self.mapping.copy())
     }
 
     /// The writer of a metric without a label. Give it to one thread only, because adding is a plain load and store.
@@ -128,13 +193,13 @@ impl Counters {
 
     /// The writers of all series, in the order of the label's values.
     pub fn family(&self, id: CounterId) -> Vec<Counter> {
-        let series = LAYOUT.descriptor(id).series();
+        let series = self.layout.descriptor(id).series();
         series.map(|(_, at)| self.word(at)).collect()
     }
 
     /// The writer of a metric with the label `peer`.
     pub fn peers(&self, id: CounterId) -> PeerGauges {
-        let descriptor = LAYOUT.descriptor(id);
+        let descriptor = self.layout.descriptor(id);
         assert_eq!(descriptor.label, "peer");
         let slots = descriptor
             .series()
@@ -167,7 +232,7 @@ impl Counters {
     }
 
     fn cells(&self, id: CounterId, label_value: &str, length: usize) -> Cells {
-        let descriptor = LAYOUT.descriptor(id);
+        let descriptor = self.layout.descriptor(id);
         assert_eq!(descriptor.metric_type == MetricType::Histogram, length > 1);
         let found = descriptor.series().find(|(value, _)| *value == label_value);
         let (_, at) = found.unwrap_or_else(|| panic!("{id:?} has no series {label_value:?}"));

@@ -1,0 +1,232 @@
+//! Writes the files of gateways: a configuration and a new key for each, and the nodes' copies of those keys.
+
+use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound};
+use super::{io_fatal, random_key, refused, system, write_private};
+use lockstep_api::config::{Config, GATEWAY_PORT, GatewayConfig, HostPort};
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::notation::Table;
+use std::fs::{self, DirBuilder};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use zeroize::Zeroizing;
+
+const CONFIG_NAME: &str = "gateway.toml";
+/// The default of `gateway.key_file`.
+const KEY_NAME: &str = "gateway.key";
+/// The default of `logins.gateway_keys`.
+pub const KEYS_DIRECTORY: &str = "gateway-keys";
+
+/// The files of one gateway, validated but not written yet.
+pub struct Planned {
+    /// `gateway-N`: the name of its directory, and of the nodes' copies of its key.
+    pub name: String,
+    pub listen: HostPort,
+    text: String,
+    key: Zeroizing<[[u8; 16]; 2]>,
+}
+
+/// Plans a gateway on each of `hosts`, for the client addresses `nodes`. It avoids the addresses `taken`, and each name
+/// that `is_used`.
+pub fn plan(
+    hosts: &[Endpoint],
+    nodes: &[HostPort],
+    mut taken: Vec<HostPort>,
+    is_used: impl Fn(&str) -> bool,
+) -> Result<Vec<Planned>, Fatal> {
+    let names = (1_u16..).map(|number| (number, format!("gateway-{number}")));
+    let names = names.filter(|(_, name)| !is_used(name));
+    let plan_one = |(host, (number, name)): (&Endpoint, (u16, String))| {
+        let listen = host.first_free(GATEWAY_PORT, &taken).map_err(refused)?;
+        taken.push(listen.clone());
+        let text = text(nodes, &listen, GATEWAY_MONITOR_PORT + (number - 1) % 80);
+        GatewayConfig::parse(&text)
+            .map_err(|why| refused(format_args!("{CONFIG_NAME} would be invalid: {why}")))?;
+        Ok(Planned {
+            name,
+            listen,
+            text,
+            key: random_key()?,
+        })
+    };
+    hosts.iter().zip(names).map(plan_one).collect()
+}
+
+fn text(nodes: &[HostPort], listen: &HostPort, monitor_port: u16) -> String {
+    let nodes = Vec::from_iter(nodes.iter().map(|node| format!("\"{node}\""))).join(", ");
+    let listen = bound(listen);
+    format!(
+        "# A gateway, written by `lockstep init`. Start it with `lockstep gateway` in this directory (docs/how-to/gateway.md).
+# docs/reference/configuration.md lists all settings.
+
+[gateway]
+# The client addresses of all nodes.
+nodes = [{nodes}]
+# Each node has a copy of this key in its directory {KEYS_DIRECTORY}.
+key_file = \"{KEY_NAME}\"
+
+[network]
+# The listen address for clients. The protocol is not encrypted, so use a firewall or a tunnel (docs/how-to/security.md).
+listen = \"{listen}\"
+
+[monitor]
+listen = \"127.0.0.1:{monitor_port}\"
+"
+    )
+}
+
+impl Planned {
+    /// Writes the gateway's own files into a directory, which is created if necessary.
+    pub fn write(&self, directory: &Path) -> Result<(), Fatal> {
+        fs::create_dir_all(directory).map_err(io_fatal("create", directory))?;
+        write_private(&directory.join(KEY_NAME), self.key.as_flattened())?;
+        write_private(&directory.join(CONFIG_NAME), self.text.as_bytes()).map(drop)
+    }
+
+    /// Writes a node's copy of the key into its `logins.gateway_keys`, and returns its path.
+    pub fn authorize(&self, keys: &Path) -> Result<PathBuf, Fatal> {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(keys);
+        created.map_err(io_fatal("create", keys))?;
+        let path = key_path(keys, &self.name);
+        write_private(&path, self.key.as_flattened())?;
+        Ok(path)
+    }
+}
+
+fn key_path(keys: &Path, name: &str) -> PathBuf {
+    keys.join(format!("{name}.key"))
+}
+
+pub fn exists(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok()
+}
+
+/// The client addresses of the nodes that a node's configuration knows.
+fn nodes_of(config: &Config) -> Vec<HostPort> {
+    if config.cluster.is_enabled() {
+        return Vec::from_iter(config.cluster.nodes.iter().map(|it| it.clients.clone()));
+    }
+    let mut listen = config.network.listen;
+    match listen {
+        _ if !listen.ip().is_unspecified() => {}
+        SocketAddr::V4(_) => listen.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => listen.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    vec![listen.into()]
+}
+
+fn plan_for(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<Vec<Planned>, Fatal> {
+    let (nodes, keys) = (nodes_of(config), keys_of(config));
+    let is_used = |name: &str| exists(&key_path(&keys, name)) || exists(&parent.join(name));
+    plan(hosts, &nodes, nodes.clone(), is_used)
+}
+
+pub fn keys_of(config: &Config) -> PathBuf {
+    config.logins.gateway_keys.clone()
+}
+
+/// Writes the gateway of a new single node, whose configuration is `node_file`: beside that file, or for the packaged service.
+/// Returns the path of its configuration; `None` if a gateway's file is already there, which is kept.
+pub fn write_first(node_file: &Path) -> Result<Option<PathBuf>, Fatal> {
+    let config = Config::load(node_file)?;
+    let is_service = node_file == Path::new(system::CONFIG);
+    let directory = if is_service {
+        Path::new(system::GATEWAY_CONFIG).parent()
+    } else {
+        node_file.parent()
+    };
+    let directory = directory.unwrap_or(Path::new("."));
+    let files = [CONFIG_NAME, KEY_NAME].map(|name| directory.join(name));
+    if files.iter().any(|file| exists(file)) {
+        return Ok(None);
+    }
+    let host = Endpoint::of(&nodes_of(&config)[0]);
+    for gateway in plan_for(&config, &[host], directory)? {
+        gateway.authorize(&keys_of(&config))?;
+        gateway.write(directory)?;
+    }
+    if is_service {
+        files.iter().try_for_each(|file| system::share(file))?;
+    }
+    Ok(files.into_iter().next())
+}
+
+/// Adds gateways to the venue of an existing node, as directories in `parent`. Returns the operator's next steps.
+pub fn add(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<String, Fatal> {
+    let mut table = Table::new([
+        "directory",
+        "clients connect to",
+        "this node's copy of the key",
+    ]);
+    for gateway in plan_for(config, hosts, parent)? {
+        gateway.write(&parent.join(&gateway.name))?;
+        let copy = gateway.authorize(&keys_of(config))?;
+        let (listen, copy) = (gateway.listen.to_string(), copy.display().to_string());
+        table.row([gateway.name, listen, copy]);
+    }
+    let mut next = format!("{table}\nnext: ");
+    if config.cluster.is_enabled() {
+        next += "copy these keys into the same directory of every other node, standbys too; no restart is needed.\nThen ";
+    }
+    let nodes = Vec::from_iter(nodes_of(config).iter().map(ToString::to_string)).join(", ");
+    Ok(format!(
+        "{next}move each directory to its host, which must reach {nodes}, and run in it:\n{}",
+        start_commands(system::is_service(config))
+    ))
+}
+
+/// The commands that start a gateway in its directory.
+pub fn start_commands(is_service: bool) -> &'static str {
+    if is_service {
+        system::INSTALL_GATEWAY
+    } else {
+        "  lockstep gateway\n"
+    }
+}
+
+/// A warning if a node has no gateway's key. Gateways could not follow it if it became the leader.
+pub fn missing_keys(config: &Config) -> Option<String> {
+    let keys = keys_of(config);
+    let mut files = fs::read_dir(&keys).into_iter().flatten().flatten();
+    let has_key = files.any(|file| file.path().extension().is_some_and(|it| it == "key"));
+    (!has_key).then(|| {
+        format!(
+            "warning: {} has no key, so this node refuses all gateways. If the venue has any, copy that directory from another \
+             node; no restart is needed\n",
+            keys.display()
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_further_gateway_gets_its_own_name_and_key_and_replaces_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        let read = |name: &str| fs::read(at(name)).unwrap();
+        let text = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"0.0.0.0:9001\"";
+        fs::write(at("venue.toml"), text).unwrap();
+        let config = Config::load(&at("venue.toml")).unwrap();
+        assert!(missing_keys(&config).is_some());
+
+        let first = write_first(&at("venue.toml")).unwrap().unwrap();
+        let first = GatewayConfig::load(&first).unwrap();
+        assert_eq!(first.gateway.nodes[0].to_string(), "127.0.0.1:9001");
+        assert_eq!(first.network.listen.to_string(), "127.0.0.1:9002");
+        assert_eq!(missing_keys(&config), None);
+        assert_eq!(write_first(&at("venue.toml")).unwrap(), None);
+
+        let hosts = ["10.0.0.8", "10.0.0.8"].map(|host| host.parse().unwrap());
+        add(&config, &hosts, directory.path()).unwrap();
+        let third = GatewayConfig::load(&at("gateway-3/gateway.toml")).unwrap();
+        assert_eq!(third.network.listen.to_string(), "10.0.0.8:9003");
+        assert_ne!(third.monitor.listen, first.monitor.listen);
+        let own = ["", "gateway-2/", "gateway-3/"].map(|it| read(&format!("{it}gateway.key")));
+        let copies = [1, 2, 3].map(|it| read(&format!("gateway-keys/gateway-{it}.key")));
+        assert_eq!(own, copies);
+        assert!(own[0] != own[1] && own[1] != own[2] && own[0].len() == 32);
+    }
+}

@@ -89,6 +89,9 @@ impl StateMachine {
         self.position.index = batch.index;
         self.position.timestamp = batch.timestamp;
         self.work = Work::default();
+        if self.risk.cancel_only_until <= batch.timestamp {
+            self.end_cancel_only(&mut out);
+        }
         if self.active.next <= batch.timestamp {
             self.change_due_features(false, &mut out);
         }
@@ -99,7 +102,6 @@ impl StateMachine {
             self.purge_positions(PURGE_SLICE);
         }
         self.expire_slice(&mut out);
-        self.end_grace(&mut out);
         self.finish(&mut out);
         self.advance_sweep(&mut out);
         let mut ahead = LookAhead::new(rest);
@@ -215,7 +217,13 @@ impl StateMachine {
             || self.is_migrating()
             || self.is_purging_positions();
         let slice = (sweeps || self.has_backlog()).then_some(self.position.timestamp);
-        let due = || [self.next_due(), self.active.next_change()];
+        let due = || {
+            [
+                self.next_due(),
+                self.active.next_change(),
+                self.cancel_only_until(),
+            ]
+        };
         slice.or_else(|| due().into_iter().flatten().min())
     }
 }

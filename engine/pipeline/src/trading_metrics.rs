@@ -85,6 +85,7 @@ pub(crate) struct TradingMetrics {
     feature_changes: Counter,
     features: Vec<Counter>,
     day_open: Counter,
+    cancel_only_window: Counter,
     /// Open orders, instruments, sessions, firms, price levels, positions.
     used: [Counter; 6],
     limits: Vec<Counter>,
@@ -108,6 +109,7 @@ impl TradingMetrics {
             feature_changes: counters.counter(CounterId::FeatureChanges),
             features: counters.family(CounterId::FeatureActive),
             day_open: counters.counter(CounterId::DayOpen),
+            cancel_only_window: counters.counter(CounterId::CancelOnlyWindow),
             used: [
                 "open_orders",
                 "instruments",
@@ -176,6 +178,8 @@ impl TradingMetrics {
 
     fn publish_state(&mut self, machine: &StateMachine) {
         self.day_open.set(machine.day().open.into());
+        self.cancel_only_window
+            .set(machine.cancel_only_until().is_some().into());
         for (gauge, feature) in self.features.iter().zip(&REGISTRY) {
             gauge.set(machine.feature_state(feature).active.is_some().into());
         }

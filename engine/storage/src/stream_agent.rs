@@ -158,6 +158,7 @@ fn log_market_event(control: &Control) {
     if let Control::DayOpened { .. }
     | Control::DayRolled { .. }
     | Control::DayClosed { .. }
+    | Control::CancelOnly { .. }
     | Control::InstrumentState { .. }
     | Control::InstrumentExpired { .. }
     | Control::InstrumentSettled { .. }

@@ -154,7 +154,7 @@ bodies! {
 
     /// A gateway process continues a client's connection on a new link. It is not a login: it holds only if the token is
     /// still the session's. The state machine assigns the link a new epoch and ends any older link.
-    Resume / ArchivedResume = RESUME(4, "resume") v 1 Halt, 64 bytes {
+    Resume / ArchivedResume = RESUME(4, "resume") v 1 Halt, 48 bytes {
         /// The order entry agent's handle of the new link, echoed in the response.
         0 connection: u64,
         /// The number of the first message that the gateway has not received; from 1.
@@ -162,13 +162,9 @@ bodies! {
         /// Address of the client, as in [`Login`].
         16 peer_address: [u8; 16] => address,
         32 peer_port: u16,
-        /// In upper case, padded right with spaces.
-        34 user: [u8; 6],
-        /// The trading session from Login Accepted.
-        40 requested_session: [u8; 10],
-        50 _reserved: [u8; 6],
+        34 _reserved: [u8; 6],
         /// The token of the login's [`GatewayLogin`](crate::GatewayLogin) part.
-        56 token: u64 => id,
+        40 token: u64 => id,
     }
 
     /// OUCH `O`: enters a new order.

@@ -63,7 +63,7 @@ function drawTop(state, node, { data: status, stale }) {
   }
   const facts = status && !stale ? [
     status.day.open ? `Trading session ${status.day.session_name}` : "Market closed",
-    `order entry ${status.is_cancel_only ? "cancel-only" : status.entry}`,
+    `order entry ${status.is_cancel_only || status.cancel_only_until ? "cancel-only" : status.entry}`,
     `policy ${status.policy}`,
     `release ${status.version}`,
   ] : [];

@@ -106,6 +106,7 @@ pub mod admin_request {
             r#"{"define_instrument":{"id":2,"static_collar":"5%","dynamic_collar":"1%","collar_action":"auction","auction_duration":"9ms","auction_random_end":"9ms","indication_interval":"10ms"}}"#,
             r#"{"kill":{"session":1}}"#,
             r#"{"disable":{"venue":true}}"#,
+            r#"{"disable":{"venue":true,"duration_ms":30000}}"#,
             r#"{"mass_cancel":{"session":1,"firm":1,"symbol":"ACME","side":"B","group_id":3}}"#,
             r#"{"mass_cancel":{"all":true}}"#,
             r#"{"cancel_order":{"session":1,"user_ref":1,"reference":1}}"#,

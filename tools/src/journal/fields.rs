@@ -122,6 +122,10 @@ enum PartValue {
     Scale,
     /// A currency and its value in the limit currency.
     Rate,
+    /// A token and a grace period in ns.
+    Gateway,
+    /// No value: the part is present or not.
+    Flag,
     /// Never shown.
     Secret,
     /// An idempotency key. The fields after it are not shown.
@@ -169,6 +173,8 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::AFTER_OUTAGE => ("after_outage", Integer),
         PartTag::PASSWORD_HASH => ("password_hash", Secret),
         PartTag::CREDENTIAL_SEQUENCE => ("credential_sequence", Integer),
+        PartTag::GATEWAY_LOGIN => ("gateway_login", PartValue::Gateway),
+        PartTag::STALE => ("stale", PartValue::Flag),
         PartTag::TIME_ZONE => ("time_zone", Text),
         PartTag::HOLIDAYS => ("holidays", List),
         PartTag::HALF_DAYS => ("half_days", List),
@@ -254,6 +260,11 @@ pub fn part_value(part: &Part<'_>) -> Value {
             }
             _ => hex(),
         },
+        Some((_, PartValue::Gateway)) => lockstep_record::GatewayLogin::decode(part.value)
+            .map_or_else(hex, |login| {
+                format!("{}:{}", login.token, login.grace_ns).into()
+            }),
+        Some((_, PartValue::Flag)) => 1.into(),
         Some((_, PartValue::Secret)) => lockstep_runtime::notation::WITHHELD.into(),
         None => hex(),
     }

@@ -229,6 +229,7 @@ impl CommandContext {
             counters: lockstep_core::Counters,
             entry: inspect::EntryState,
             is_cancel_only: bool,
+            cancel_only_until: Option<u64>,
             grace_ns: u64,
             day: inspect::DayView,
         }
@@ -245,6 +246,7 @@ impl CommandContext {
                     counters: machine.counters(),
                     entry: machine.venue_entry(),
                     is_cancel_only: machine.is_cancel_only(),
+                    cancel_only_until: machine.cancel_only_until().map(|until| until.0),
                     grace_ns: machine.grace_period(),
                     day: machine.day(),
                 });
@@ -287,6 +289,7 @@ impl CommandContext {
             firms: counts.firms,
             sessions: counts.sessions,
             sessions_connected: counts.sessions_connected,
+            sessions_through_gateway: counts.sessions_through_gateway,
             instruments: counts.instruments,
             contracts_unsettled: counts.contracts_unsettled,
             stale: summary.counters.stale,
@@ -294,6 +297,7 @@ impl CommandContext {
             silent: summary.counters.silent,
             entry: views::lower(summary.entry),
             is_cancel_only: summary.is_cancel_only,
+            cancel_only_until: summary.cancel_only_until,
             disk_free_bytes: space.map(|space| space.disk.free),
             disk_days_left: space.and_then(|space| space.days_left),
             grace_ns: summary.grace_ns,

@@ -7,8 +7,8 @@ use super::records::{firm_id, malformed, unsigned};
 use super::views::{self, not_found};
 use super::{define, feature};
 use lockstep_api::admin::protocol::{
-    Auction, Command, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule,
-    SetState, SettleInstrument, StartAuction, State,
+    Auction, Command, Disable, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits,
+    SetSchedule, SetState, SettleInstrument, StartAuction, State,
 };
 use lockstep_api::admin::protocol::{SetPosition, SetProtection, SetRate, SetReferencePrice};
 use lockstep_api::config::definition::{InstrumentDefinition, record};
@@ -17,7 +17,7 @@ use lockstep_api::config::{LimitsConfig, NotionalConfig};
 use lockstep_api::proposals::{self, VenueState};
 use lockstep_record::command as body;
 use lockstep_record::{Price, Scale};
-use lockstep_runtime::notation::Decimal;
+use lockstep_runtime::notation::{self, Decimal};
 
 /// Whether the command's record takes a free id, omitted fields or a scale from the state. It would overwrite the effect
 /// of an earlier record that is not applied yet, or be read in the scale that such a record sets.
@@ -56,7 +56,7 @@ pub async fn records(
         Command::DefineSession(define) => define::session(define, known).await?,
         Command::DefineInstrument(define) => define::instrument(define, known).await?,
         Command::Enable(scope) => set_entry(scope, b'E', known).await?,
-        Command::Disable(scope) => set_entry(scope, b'D', known).await?,
+        Command::Disable(which) => disable(which, known).await?,
         Command::Kill(scope) => set_entry(scope, b'K', known).await?,
         Command::DisconnectSession(which) => disconnect(session_id(&which.session, known).await?),
         Command::MassCancel(cancel) => mass_cancel(cancel, known).await?,
@@ -183,6 +183,47 @@ async fn set_schedule(set: &SetSchedule, known: &impl VenueState) -> Result<Vec<
         instrument,
         &set.schedule.schedule(),
     )))
+}
+
+async fn disable(disable: &Disable, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
+    let Disable {
+        session,
+        firm,
+        venue,
+        duration_ms,
+    } = disable.clone();
+    let Some(duration_ms) = duration_ms else {
+        return set_entry(
+            &Scope {
+                session,
+                firm,
+                venue,
+            },
+            b'D',
+            known,
+        )
+        .await;
+    };
+    if !venue || session.is_some() || firm.is_some() {
+        return Err(malformed(
+            "a cancel-only window applies to the whole venue: specify `duration_ms` only with `venue`",
+        ));
+    }
+    let (duration, limit) = (
+        duration_ms.saturating_mul(1_000_000),
+        body::StartCancelOnly::DURATION_MAX,
+    );
+    if !(1..=limit).contains(&duration) {
+        return Err(malformed(format!(
+            "the duration of a cancel-only window must be from 1ms to {}, not {duration_ms}ms: omit it to disable order \
+             entry without an end, or end a window with `enable --venue`",
+            notation::duration(limit)
+        )));
+    }
+    Ok(unsigned(&body::StartCancelOnly {
+        duration,
+        _reserved: 0,
+    }))
 }
 
 async fn set_entry(scope: &Scope, state: u8, known: &impl VenueState) -> Result<Vec<u8>, Problem> {

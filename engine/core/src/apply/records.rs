@@ -12,11 +12,11 @@ use lockstep_record::command::{
     DayClose, DayOpen, DayRoll, DefineFirm, DefineInstrument, DefineSession, DisableEntry,
     Disconnect, EnableEntry, EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel,
     ModifyOrder, OperatorCancel, OperatorDisconnect, OperatorMassCancel, ReplaceOrder,
-    ReportMember, ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetCalendar,
+    ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature, SetBounds, SetCalendar,
     SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits,
     SetMembers, SetPosition, SetProtection, SetProtocolLevel, SetRates, SetReferencePrice,
     SetRiskBounds, SetSchedule, SetThrottle, SettleInstrument, SkipRecord, StartAuction,
-    StartTimeline,
+    StartCancelOnly, StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -95,6 +95,7 @@ impl StateMachine {
             Kind::DISABLE_ENTRY => self.client::<DisableEntry, S>(record, out, Self::disable_entry),
             Kind::ENABLE_ENTRY => self.client::<EnableEntry, S>(record, out, Self::enable_entry),
             Kind::LOGIN => self.system::<Login, S>(record, out, Self::login),
+            Kind::RESUME => self.system::<Resume, S>(record, out, Self::resume),
             Kind::LOGOUT => self.system::<Logout, S>(record, out, Self::logout),
             Kind::DISCONNECT => self.system::<Disconnect, S>(record, out, Self::disconnect),
             Kind::SET_BOUNDS => self.set_bounds(record, out),
@@ -138,6 +139,9 @@ impl StateMachine {
         match record.header().kind {
             Kind::SET_ENTRY_STATE => {
                 self.operator::<SetEntryState, S>(record, out, Self::set_entry_state)
+            }
+            Kind::START_CANCEL_ONLY => {
+                self.operator::<StartCancelOnly, S>(record, out, Self::start_cancel_only)
             }
             Kind::OPERATOR_DISCONNECT => {
                 self.operator::<OperatorDisconnect, S>(record, out, Self::operator_disconnect)
@@ -267,7 +271,7 @@ impl StateMachine {
         let options = Options::parse(record.parts(), &self.features);
         let options = options.map_err(|halt| self.halt(record, halt))?;
         self.counters.refused += 1;
-        if !self.is_current(record) {
+        if !self.is_current(record, out) {
             return Ok(());
         }
         let session = record.header().source.session;
@@ -314,7 +318,7 @@ impl StateMachine {
             Options::parse(record.parts(), &self.features)
                 .map_err(|halt| self.halt(record, halt))?
         };
-        if self.is_current(record) {
+        if self.is_current(record, out) {
             handle(self, record.header().source.session, body, &options, out);
         }
         Ok(())
@@ -331,13 +335,13 @@ impl StateMachine {
         let Some(body) = record.body::<B>() else {
             return self.no_body::<B, S>(record, out).map(|()| None);
         };
-        let current = self.is_current(record);
+        let current = self.is_current(record, out);
         Ok(current.then(|| (record.header().source.session, body)))
     }
 
     /// Returns whether a request is from its session's current connection, and counts it.
     #[inline(always)]
-    fn is_current(&mut self, record: &Record<'_>) -> bool {
+    fn is_current<S: EventSink>(&mut self, record: &Record<'_>, out: &mut Outbox<'_, S>) -> bool {
         let source = record.header().source;
         let session = self.sessions.find(source.session);
         let Some(session) =
@@ -346,11 +350,12 @@ impl StateMachine {
             self.counters.stale += 1;
             return false;
         };
-        self.risk.over_rate = session.throttled
+        self.risk.is_restricted = session.is_screened
             && self
                 .risk
                 .throttle_mut(source.session)
-                .count(self.position.timestamp);
+                .count(self.position.timestamp)
+            && self.screen_request(source.session, record.parts(), out);
         true
     }
 
@@ -364,7 +369,9 @@ impl StateMachine {
         let Some(body) = record.body::<B>() else {
             return self.no_body::<B, S>(record, out);
         };
-        self.check_parts(record, |tag| tag == PartTag::CREDENTIAL_SEQUENCE)?;
+        self.check_parts(record, |tag| {
+            matches!(tag, PartTag::CREDENTIAL_SEQUENCE | PartTag::GATEWAY_LOGIN)
+        })?;
         handle(self, record, body, out);
         Ok(())
     }

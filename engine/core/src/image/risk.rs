@@ -14,7 +14,7 @@ use crate::state::session::owner_session;
 use crate::table::NONE;
 use alloc::vec::Vec;
 use lockstep_record::Scale;
-use lockstep_record::{FirmId, Locate, SessionId, Side, Timestamp};
+use lockstep_record::{FirmId, Locate, SessionId, Side};
 
 /// Largest carried position that an image may contain. Trading cannot reach it, and it is far from
 /// overflowing.
@@ -25,9 +25,11 @@ impl StateMachine {
         let Risk {
             entry,
             node_entry,
+            cancel_only_until,
             bounds,
-            tracking: _,   // true if any limit is set
-            over_rate: _,  // used only within a record
+            tracking: _,      // true if any limit is set
+            is_restricted: _, // used only within a record
+            restriction: _,
             converts: _,   // follows from the instruments and the limits
             conversion: _, // written by write_rates; the rest is calculated
             grace,
@@ -40,6 +42,7 @@ impl StateMachine {
         walk_bounds(writer, &mut bounds.clone());
         entry.clone().walk(writer);
         node_entry.clone().walk(writer);
+        writer.u64(&mut cancel_only_until.0.clone());
         walk_grace(writer, &mut grace.clone());
         self.write_rates(writer);
         for (id, _) in self.firms.defined() {
@@ -78,16 +81,9 @@ impl StateMachine {
         walk_bounds(reader, &mut bounds);
         self.risk.entry.walk(reader);
         self.risk.node_entry.walk(reader);
+        reader.u64(&mut self.risk.cancel_only_until.0);
         walk_grace(reader, &mut self.risk.grace);
         self.read_rates(reader)?;
-        let earliest = self.risk.grace.deadline;
-        let is_too_early = |id| {
-            let reconnect_by = self.sessions.get(id).reconnect_by;
-            reconnect_by != Timestamp(0) && (earliest == Timestamp(0) || reconnect_by <= earliest)
-        };
-        if self.sessions.defined().any(is_too_early) {
-            return Err(reader.invalid("a session's deadline is before the earliest one"));
-        }
         self.apply_risk_bounds(reader, &bounds)?;
         let firms: Vec<FirmId> = self.firms.defined().map(|(id, _)| id).collect();
         for id in firms {
@@ -126,7 +122,7 @@ impl StateMachine {
         if (window == 0) != (messages_max == 0) {
             return Err(reader.invalid("a throttle has no window"));
         }
-        self.sessions.get_mut(id).throttled = messages_max != 0;
+        self.update_screening(id);
         let mut above = 0;
         for _ in 0..reader.get()? {
             let mut protection = FREE_PROTECTION;
@@ -333,6 +329,7 @@ fn walk_throttle(walk: &mut impl Walk, throttle: &mut Throttle) {
         messages_max,
         count,
         start,
+        unscreened_max: _, // derived
     } = throttle;
     walk.u64(window);
     walk.u32(messages_max);

@@ -6,11 +6,12 @@ use super::venue::walk_timeline;
 use super::walk::walk_flags;
 use crate::state::channel::Channel;
 use crate::state::drop_copy::DropCopy;
+use crate::state::gateway::GatewayConnection;
 use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session};
 use crate::state::sweep::{OrderFilter, Restatement, Sweep};
 use crate::table::NONE;
 use lockstep_record::event::CancelReason;
-use lockstep_record::{FirmId, Locate, Sequence, Timestamp};
+use lockstep_record::{FirmId, GatewayLogin, Locate, ResumeRefusal, Sequence};
 
 pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     let Session {
@@ -19,8 +20,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         cancel_on_disconnect,
         order_entry,
         entry,
-        awaits_reconnect,
-        throttled: _,        // follows from its throttle
+        is_screened: _,      // derived when its throttle is read
         first_protection: _, // the list is written after the session
         gateway,
         epoch,
@@ -40,6 +40,7 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         drop_copy,
         timeline,
         reconnect_by,
+        through_gateway,
         credential_sequence,
         password,
         permitted,
@@ -53,7 +54,8 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     walk.flag(cancel_on_disconnect);
     walk.flag(order_entry);
     entry.walk(walk);
-    let mut has_own_deadline = *reconnect_by != Timestamp(0);
+    let mut awaits_reconnect = reconnect_by.is_some();
+    let mut has_gateway = through_gateway.is_some();
     let mut has_level = *level != 0;
     let mut has_credential = *credential_sequence != Sequence(0);
     let mut has_timeline = *timeline != 0;
@@ -61,8 +63,8 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     walk_flags(
         walk,
         [
-            awaits_reconnect,
-            &mut has_own_deadline,
+            &mut awaits_reconnect,
+            &mut has_gateway,
             &mut has_level,
             &mut has_timeline,
             has_new_user,
@@ -84,11 +86,15 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
             walk.refuse("a session has an unknown drop copy entitlement");
         }
     }
-    if has_own_deadline {
-        walk.u64(&mut reconnect_by.0);
-        if !*awaits_reconnect || *reconnect_by == Timestamp(0) {
-            walk.refuse("a session has a deadline, but is not awaiting reconnection");
-        }
+    if awaits_reconnect {
+        walk.u64(&mut reconnect_by.get_or_insert_default().0);
+    }
+    if has_gateway {
+        let unread = GatewayConnection::new(GatewayLogin {
+            token: 0,
+            grace_ns: 0,
+        });
+        walk_gateway_connection(walk, through_gateway.get_or_insert(unread));
     }
     if has_level {
         walk.u8(level);
@@ -119,6 +125,23 @@ pub(super) fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     walk.u32(self_trade_group);
     walk.u8(self_trade_mode);
     walk.u64(&mut restate_from.0);
+}
+
+fn walk_gateway_connection(walk: &mut impl Walk, connection: &mut GatewayConnection) {
+    let GatewayConnection {
+        login: GatewayLogin { token, grace_ns },
+        requests,
+        ended,
+    } = connection;
+    walk.u64(token);
+    walk.u64(grace_ns);
+    walk.u64(requests);
+    let mut why = ended.map_or(0, |why| why as u8);
+    walk.u8(&mut why);
+    *ended = ResumeRefusal::from_u8(why);
+    if *token == 0 || (why != 0 && ended.is_none()) {
+        walk.refuse("a connection through a gateway has no token, or ended for an unknown reason");
+    }
 }
 
 pub(super) fn walk_channel(walk: &mut impl Walk, index: &mut u8, channel: &mut Channel) {

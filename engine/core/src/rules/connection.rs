@@ -1,21 +1,21 @@
 //! Logins, logouts and lost connections, and the cancels that follow when a connection ends.
 
 use crate::rules::outbox::Outbox;
+use crate::state::gateway::GatewayConnection;
 use crate::state::machine::StateMachine;
+use crate::state::session::NEVER;
 use crate::state::sweep::OrderFilter;
 use lockstep_record::command::{
-    ArchivedDisconnect, ArchivedLogin, ArchivedLogout, ArchivedOperatorDisconnect,
+    ArchivedDisconnect, ArchivedLogin, ArchivedLogout, ArchivedOperatorDisconnect, Disconnect,
 };
 use lockstep_record::event::{
-    CancelReason, ConnectionEnd, Control, EventSink, LoginRejectReason, Refusal,
+    CancelReason, ConnectionEnd, Control, Event, EventSink, LoginRejectReason, Refusal,
+    SystemEventCode,
 };
 use lockstep_record::{
-    ConnectionEpoch, Gateway, PartTag, Record, SessionId, SessionName, StreamNumber, Timestamp,
+    ConnectionEpoch, GatewayLogin, PartTag, Record, ResumeRefusal, SessionId, SessionName, Source,
+    StreamNumber, Timestamp,
 };
-
-/// `Disconnect.reason` when the node shuts down. The client is not at fault, so no orders are
-/// cancelled.
-const NODE_STOP: u8 = 5;
 
 impl StateMachine {
     pub(crate) fn login<S: EventSink>(
@@ -39,7 +39,11 @@ impl StateMachine {
         // The stream of a past day is read-only, so such a login does not become the session's
         // connection.
         if self.day.open {
-            self.connect(id, gateway, connection, out);
+            let session = self.sessions.get_mut(id);
+            session.timeline = self.day.timeline;
+            session.has_new_user = false;
+            session.through_gateway = GatewayLogin::of(record).map(GatewayConnection::new);
+            self.connect(source, connection, ConnectionEnd::Superseded, out);
         }
         let session = self.sessions.get(id);
         let next = session.next_outbound;
@@ -55,28 +59,32 @@ impl StateMachine {
             }),
             next_number: StreamNumber(next),
         });
+        // The client may not replay the start of the window.
+        if self.day.open && self.cancel_only_until().is_some() {
+            let event = Event::System(SystemEventCode::CancelOnly);
+            out.deliver(&mut self.sessions, id, event);
+        }
     }
 
-    /// Logs a session in. The newest login wins: an older connection of the session ends first.
-    fn connect<S: EventSink>(
+    /// Makes this the session's connection, in a new epoch. An older one ends first, for the reason `older`.
+    pub(super) fn connect<S: EventSink>(
         &mut self,
-        id: SessionId,
-        gateway: Gateway,
+        source: Source,
         connection: u64,
+        older: ConnectionEnd,
         out: &mut Outbox<'_, S>,
     ) {
+        let id = source.session;
         if self.sessions.get(id).connected {
-            self.end_connection(id, ConnectionEnd::Superseded, out);
+            self.end_connection(id, older, out);
         }
         let session = self.sessions.get_mut(id);
         session.epoch = ConnectionEpoch(session.epoch.0.wrapping_add(1));
         session.connected = true;
-        session.timeline = self.day.timeline;
-        session.has_new_user = false;
-        session.awaits_reconnect = false;
-        session.reconnect_by = Timestamp(0);
-        session.gateway = gateway;
+        session.reconnect_by = None;
+        session.gateway = source.gateway;
         session.connection = connection;
+        self.update_screening(id);
     }
 
     fn check_login(
@@ -95,7 +103,9 @@ impl StateMachine {
                 && session.drop_copy.is_none()
                 && verified.is_none_or(|part| part.u64() == current)
         });
-        let Some(session) = session else {
+        let through = record.parts().find(PartTag::GATEWAY_LOGIN);
+        let is_readable = through.is_none_or(|part| GatewayLogin::decode(part.value).is_some());
+        let Some(session) = session.filter(|_| is_readable) else {
             return Err(LoginRejectReason::NotAuthorized);
         };
         let wanted = trim(&body.requested_session);
@@ -150,7 +160,7 @@ impl StateMachine {
             return;
         };
         self.end_connection(id, ConnectionEnd::Logout, out);
-        self.cancel_on_disconnect(id, out);
+        self.finish_connection(id, ResumeRefusal::LoggedOut, out);
     }
 
     pub(crate) fn disconnect<S: EventSink>(
@@ -162,11 +172,17 @@ impl StateMachine {
         let Some(id) = self.current(record) else {
             return;
         };
-        self.sessions.get_mut(id).connected = false;
-        if body.reason == NODE_STOP {
-            self.leave(id);
-        } else {
-            self.cancel_on_disconnect(id, out);
+        let session = self.sessions.get_mut(id);
+        session.connected = false;
+        match (body.reason, session.through_gateway) {
+            // The client is not at fault in these two cases, so no orders are cancelled yet.
+            (Disconnect::NODE_STOP, _) => self.await_reconnect(id, NEVER),
+            (Disconnect::LINK_LOST, Some(through)) => {
+                let deadline = out.timestamp.0.saturating_add(through.login.grace_ns);
+                self.await_reconnect(id, Timestamp(deadline));
+            }
+            (Disconnect::VIOLATION, _) => self.finish_connection(id, ResumeRefusal::Violation, out),
+            _ => self.finish_connection(id, ResumeRefusal::Disconnected, out),
         }
     }
 
@@ -190,18 +206,17 @@ impl StateMachine {
         id: SessionId,
         out: &mut Outbox<'_, S>,
     ) {
-        let session = self.sessions.get_mut(id);
+        let session = self.sessions.get(id);
+        let is_awaited = session.reconnect_by.is_some();
         if session.connected {
             self.end_connection(id, ConnectionEnd::Operator, out);
-            self.cancel_on_disconnect(id, out);
-        } else if session.awaits_reconnect && self.day.open {
-            (session.awaits_reconnect, session.reconnect_by) = (false, Timestamp(0));
-            self.cancel_on_disconnect(id, out);
-        } else if session.awaits_reconnect {
+            self.finish_connection(id, ResumeRefusal::Operator, out);
+        } else if is_awaited && self.day.open {
+            self.finish_connection(id, ResumeRefusal::Operator, out);
+        } else if is_awaited {
             // No stream can report a cancel between days. A deadline in the past fires when the
             // next day opens.
-            let earliest = self.risk.grace.deadline;
-            self.risk.grace.deadline = self.sessions.set_deadline(id, out.timestamp, earliest);
+            self.await_reconnect(id, out.timestamp);
         }
     }
 
@@ -234,16 +249,20 @@ impl StateMachine {
         });
     }
 
-    /// Cancels the session's orders, oldest order reference first, if it uses cancel-on-disconnect.
-    pub(crate) fn cancel_on_disconnect<S: EventSink>(
+    /// Ends a disconnected session's grace period and voids its token. If it uses cancel-on-disconnect, cancels its
+    /// orders, oldest order reference first.
+    pub(super) fn finish_connection<S: EventSink>(
         &mut self,
         id: SessionId,
+        why: ResumeRefusal,
         out: &mut Outbox<'_, S>,
     ) {
-        if !self.sessions.get(id).cancel_on_disconnect {
-            return;
+        let session = self.sessions.get_mut(id);
+        session.reconnect_by = None;
+        session.void_token(why);
+        if session.cancel_on_disconnect {
+            self.sweep(id, &OrderFilter::ALL, CancelReason::System, out);
         }
-        self.sweep(id, &OrderFilter::ALL, CancelReason::System, out);
     }
 }
 

@@ -14,7 +14,8 @@ use lockstep_record::command::{
 };
 use lockstep_record::event::{Control, Event, EventSink, Refusal, Restated, SystemEventCode};
 use lockstep_record::{
-    Locate, OrderReference, PartTag, Price, Record, SessionId, SessionName, Timestamp,
+    Locate, OrderReference, PartTag, Price, Record, ResumeRefusal, SessionId, SessionName,
+    Timestamp,
 };
 
 impl StateMachine {
@@ -190,6 +191,7 @@ impl StateMachine {
         for id in (1..self.instruments.id_end()).map(Locate) {
             self.arm(id);
         }
+        self.sessions.void_tokens(ResumeRefusal::DayClosed);
         self.begin_grace(out.timestamp);
         self.handover.closes_at = Timestamp(0);
         out.control(&Control::DayClosed {
@@ -199,7 +201,7 @@ impl StateMachine {
     }
 
     /// Sends one system event on every stream, by session id.
-    fn broadcast_system_event<S: EventSink>(
+    pub(super) fn broadcast_system_event<S: EventSink>(
         &mut self,
         code: SystemEventCode,
         out: &mut Outbox<'_, S>,

@@ -84,8 +84,8 @@ impl StateMachine {
         request: &OrderRequest,
         options: &Options,
     ) -> Result<(Locate, FirmId, Admitted), RejectReason> {
-        if self.risk.over_rate {
-            return Err(RejectReason::RiskPortMessageRate);
+        if self.risk.is_restricted {
+            return Err(self.risk.restriction);
         }
         let instrument = self.instruments.find(symbol);
         if let Some(id) = instrument

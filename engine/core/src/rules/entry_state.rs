@@ -56,7 +56,10 @@ impl StateMachine {
         let selected = self
             .named_firm(session, firm)
             .ok_or(RejectReason::FirmNotAuthorized);
-        let selected = if options.faulty {
+        // Enabling adds risk: it also resets tripped protections.
+        let selected = if !disable && self.is_request_stale() {
+            Err(RejectReason::Stale)
+        } else if options.faulty {
             Err(RejectReason::Other)
         } else {
             selected
@@ -104,6 +107,9 @@ impl StateMachine {
             Scope::Node if state == EntryState::Killed => return Err(Refusal::Value),
             Scope::Node => self.risk.node_entry = state,
             _ => return Err(Refusal::Undefined),
+        }
+        if (scope, state) == (Scope::Venue, EntryState::Enabled) {
+            self.end_cancel_only(out);
         }
         if state == EntryState::Killed && self.day.open {
             self.cancel_killed(out);

@@ -105,12 +105,12 @@ impl StateMachine {
         let id = SessionId(body.session.to_native());
         let (window, messages_max) = (body.window.to_native(), body.messages_max.to_native());
         self.check_throttle(body, &self.nothing_pending())?;
-        self.sessions.get_mut(id).throttled = messages_max != 0;
         *self.risk.throttle_mut(id) = Throttle {
             window,
             messages_max,
             ..Throttle::default()
         };
+        self.update_screening(id);
         Ok(())
     }
 }

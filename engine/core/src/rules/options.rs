@@ -140,6 +140,8 @@ impl Options {
             match part.policy {
                 Policy::Ignore => {}
                 Policy::Reject => options.faulty = true,
+                // `screening.rs` reads it.
+                Policy::Halt if part.tag == PartTag::STALE => {}
                 Policy::Halt => return Err(Halt(part.tag)),
             }
         }

@@ -4,7 +4,7 @@
 //! - The original is not live, or the new number is already used: no response.
 //! - A live order has the new number, or the original cannot be cancelled now: Rejected; the new
 //!   number is consumed and the original stays.
-//! - The new values are invalid: the original is cancelled and the new number stays free.
+//! - The request is stale, or the new values are invalid: the original is cancelled and the new number stays free.
 //! - Otherwise: Replaced.
 
 use crate::book::pool::Order;
@@ -52,6 +52,10 @@ impl StateMachine {
         let instrument = order.instrument();
         let listing = self.instruments.get(instrument);
         if let Err(reason) = self.may_replace(session, listing, &original) {
+            if reason == RejectReason::Stale {
+                // The client no longer wants the original, and may no longer want the replacement.
+                return self.cancel_live(slot, CancelReason::User, out);
+            }
             self.sessions.consume(owner, number);
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
@@ -154,8 +158,8 @@ impl StateMachine {
         listing: &Instrument,
         original: &Detail,
     ) -> Result<(), RejectReason> {
-        if self.risk.over_rate {
-            return Err(RejectReason::RiskPortMessageRate);
+        if self.risk.is_restricted {
+            return Err(self.risk.restriction);
         }
         let firm = original.firm();
         let allowed = self.permits_entry(session, firm, original.group_id);

@@ -11,7 +11,7 @@ use crate::state::machine::StateMachine;
 use crate::state::risk::EntryState;
 use lockstep_record::command::ArchivedSkipRecord;
 use lockstep_record::event::{EventSink, Refusal, RejectReason};
-use lockstep_record::{Record, SessionId};
+use lockstep_record::{Record, ResumeRefusal, SessionId};
 
 impl StateMachine {
     /// When it stands in for the poison record, rejects the client's request and disables order
@@ -28,7 +28,12 @@ impl StateMachine {
             return Err(Refusal::Undefined);
         }
         let session = SessionId(body.session.to_native());
-        if skipped < self.position.sequence.0 || self.sessions.find(session).is_none() {
+        if skipped < self.position.sequence.0 {
+            return Ok(());
+        }
+        // A gateway's count of requests, and the messages that any client has received, may include the poison record.
+        self.sessions.void_tokens(ResumeRefusal::RecordSkipped);
+        if self.sessions.find(session).is_none() {
             return Ok(());
         }
         let entry = &mut self.sessions.get_mut(session).entry;

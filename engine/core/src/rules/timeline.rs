@@ -8,7 +8,7 @@ use crate::state::machine::StateMachine;
 use lockstep_record::command::ArchivedStartTimeline;
 use lockstep_record::event::{Control, EventSink, Refusal};
 use lockstep_record::session_name::TIMELINE_MAX;
-use lockstep_record::{FIRST_NUMBER_MAX, Record, SessionName};
+use lockstep_record::{FIRST_NUMBER_MAX, Record, ResumeRefusal, SessionName};
 
 impl StateMachine {
     /// Starts the timeline. The term has just begun, so no session is connected.
@@ -34,6 +34,7 @@ impl StateMachine {
         self.last.reference = last_before(first_reference, self.last.reference, timeline);
         let last_match = last_before(first_match, self.last.match_number, timeline);
         self.last.match_number = self.risk.trades.align(self.last.match_number, last_match);
+        self.sessions.void_tokens(ResumeRefusal::TimelineChanged);
         let day = &mut self.day;
         (day.timeline, day.forked_from) = (timeline, day.session_name);
         if day.open {

@@ -20,6 +20,7 @@ pub(crate) mod expiry;
 pub(crate) mod extension;
 pub(crate) mod features;
 pub(crate) mod firm;
+pub(crate) mod gateway;
 pub(crate) mod guard;
 pub(crate) mod handover;
 pub(crate) mod initial_quantity;

@@ -5,6 +5,7 @@
 use crate::state::channel::Channel;
 use crate::state::credential::PasswordHash;
 use crate::state::drop_copy::DropCopy;
+use crate::state::gateway::GatewayConnection;
 use crate::state::order::Detail;
 use crate::state::order_counts::OrderCounts;
 use crate::state::risk::EntryState;
@@ -14,7 +15,9 @@ use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
 use lockstep_record::event::UserRef;
-use lockstep_record::{ConnectionEpoch, FirmId, Gateway, Locate, Sequence, SessionId, Timestamp};
+use lockstep_record::{
+    ConnectionEpoch, FirmId, Gateway, Locate, ResumeRefusal, Sequence, SessionId, Timestamp,
+};
 
 /// Highest protocol level of a session.
 pub const LEVEL_MAX: u8 = 1;
@@ -32,7 +35,7 @@ pub(crate) struct Session {
     pub next_outbound: u64,
     /// The order entry agent's handle of the current connection.
     pub connection: u64,
-    /// Number of logins so far.
+    /// Number of logins and resumes so far.
     pub epoch: ConnectionEpoch,
     /// Last user reference number on channel 0; 0 = none yet. Once that channel has wrapped, it is
     /// `u32::MAX`, so that every request leaves the hot path; see [`Sessions::channel`].
@@ -61,29 +64,30 @@ pub(crate) struct Session {
     pub order_entry: bool,
     /// The order entry state that the operator has set.
     pub entry: EntryState,
-    /// True if its requests are counted for a throttle.
-    pub throttled: bool,
-    /// True if its connection ended with a leader or a day, and it has not logged in again.
-    pub awaits_reconnect: bool,
+    /// True if its requests leave the hot path for `rules/screening.rs`. It is derived, and matters only while the session
+    /// is connected.
+    pub is_screened: bool,
     /// Its protocol level: 0, or 1 if its executions carry the counterparty.
     pub level: u8,
     pub permitted: [FirmId; PERMITTED_FIRMS_MAX],
     pub user: [u8; 6],
-    /// Date of the last day on which another user had this id; 0 = none. This user must not read the streams up to that
-    /// day.
-    pub other_user_until: u32,
-    /// The first message of the current stream that this user may read. It is above 1 only if the user changed after a
-    /// day roll, when the stream held earlier days of the other user.
-    pub first_readable: u64,
     /// True from a change of its user until the next login. That user's message numbers belong to another session's stream.
     pub has_new_user: bool,
     /// Set for a drop copy session, which has no connection, no orders and no outbound stream here.
     pub drop_copy: Option<DropCopy>,
     /// The timeline of its last login. On another one, its client's message numbers may belong to a session that has ended.
     pub timeline: u32,
-    /// While it awaits reconnection, when it loses its orders: [`NEVER`] = no deadline yet; 0 = at
-    /// the deadline of [`Grace`](crate::state::risk::Grace), which is the earliest one.
-    pub reconnect_by: Timestamp,
+    /// Date of the last day on which another user had this id; 0 = none. This user must not read the streams up to that
+    /// day.
+    pub other_user_until: u32,
+    /// The first message of the current stream that this user may read. It is above 1 only if the user changed after a
+    /// day roll, when the stream held earlier days of the other user.
+    pub first_readable: u64,
+    /// Set if its connection ended with a leader, a day or a gateway's link, and it has not reconnected: when it loses its
+    /// orders. [`NEVER`] = no deadline yet.
+    pub reconnect_by: Option<Timestamp>,
+    /// `None` if its latest login was direct.
+    pub through_gateway: Option<GatewayConnection>,
     /// See [`Credential::sequence`](crate::Credential::sequence).
     pub credential_sequence: Sequence,
     pub password: PasswordHash,
@@ -96,7 +100,8 @@ pub(crate) struct Session {
 /// The deadline of a session that has none. The next term or day gives it one.
 pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);
 
-const _: () = assert!(core::mem::offset_of!(Session, permitted) <= 64);
+const _: () =
+    assert!(core::mem::offset_of!(Session, permitted) <= 64 && size_of::<Session>() == 448);
 
 const _: () = assert!(PERMITTED_FIRMS_MAX < u32::BITS as usize);
 
@@ -120,8 +125,7 @@ pub(crate) const UNDEFINED: Session = Session {
     cancel_on_disconnect: false,
     order_entry: false,
     entry: EntryState::Enabled,
-    throttled: false,
-    awaits_reconnect: false,
+    is_screened: false,
     level: 0,
     permitted: [FirmId(0); PERMITTED_FIRMS_MAX],
     user: [b' '; 6],
@@ -130,7 +134,8 @@ pub(crate) const UNDEFINED: Session = Session {
     has_new_user: false,
     drop_copy: None,
     timeline: 0,
-    reconnect_by: Timestamp(0),
+    reconnect_by: None,
+    through_gateway: None,
     credential_sequence: Sequence(0),
     password: PasswordHash::NONE,
     wrapped: [0; CHANNELS / 64],
@@ -138,6 +143,18 @@ pub(crate) const UNDEFINED: Session = Session {
 };
 
 impl Session {
+    /// Its connection through a gateway process, unless that has ended.
+    pub fn resumable(&self) -> Option<GatewayConnection> {
+        self.through_gateway.filter(|it| it.ended.is_none())
+    }
+
+    /// Makes later resumes fail. The first reason is kept.
+    pub fn void_token(&mut self, why: ResumeRefusal) {
+        if let Some(connection) = &mut self.through_gateway {
+            connection.ended.get_or_insert(why);
+        }
+    }
+
     /// The session's own firm, then the permitted ones.
     pub fn firms(&self) -> impl Iterator<Item = FirmId> + '_ {
         let permitted = &self.permitted[..usize::from(self.permitted_count)];
@@ -357,71 +374,34 @@ impl Sessions {
         }
     }
 
-    /// Disconnects every connected session with the deadline `until`, which also applies to
-    /// sessions that await reconnection without a deadline. Takes and returns the earliest
-    /// deadline: see [`Self::earliest_deadline`].
-    pub fn disconnect_all(&mut self, earliest: Timestamp, until: Timestamp) -> Timestamp {
+    /// See [`Session::void_token`].
+    pub fn void_tokens(&mut self, why: ResumeRefusal) {
+        for session in &mut self.table {
+            session.void_token(why);
+        }
+    }
+
+    /// Makes every connected session await reconnection, without a deadline.
+    pub fn disconnect_all(&mut self) {
         for session in self.table.iter_mut().filter(|session| session.connected) {
             session.connected = false;
-            session.awaits_reconnect = true;
-            session.reconnect_by = NEVER;
+            session.reconnect_by = Some(NEVER);
         }
-        self.set_missing_deadlines(earliest, until)
     }
 
-    /// Gives the deadline `until` to sessions that await reconnection without one. Takes and returns the earliest
-    /// deadline, like [`Self::disconnect_all`].
-    pub fn set_missing_deadlines(&mut self, earliest: Timestamp, until: Timestamp) -> Timestamp {
-        self.expand_deadlines(earliest);
+    /// Gives a deadline to the sessions that await reconnection without one.
+    pub fn set_missing_deadlines(&mut self, deadline: impl Fn(&Session) -> Timestamp) {
         for session in &mut self.table {
-            if session.awaits_reconnect && session.reconnect_by == NEVER {
-                session.reconnect_by = until;
-            }
-        }
-        self.earliest_deadline()
-    }
-
-    /// Sets the deadline of a session that awaits reconnection. Takes and returns the earliest one,
-    /// like [`Self::disconnect_all`].
-    pub fn set_deadline(
-        &mut self,
-        id: SessionId,
-        deadline: Timestamp,
-        earliest: Timestamp,
-    ) -> Timestamp {
-        self.expand_deadlines(earliest);
-        self.get_mut(id).reconnect_by = deadline;
-        self.earliest_deadline()
-    }
-
-    /// Undoes [`Self::earliest_deadline`]: every session that awaits reconnection gets its deadline
-    /// in `reconnect_by`.
-    fn expand_deadlines(&mut self, earliest: Timestamp) {
-        let has_earliest = earliest != Timestamp(0);
-        for session in &mut self.table {
-            if session.awaits_reconnect && session.reconnect_by == Timestamp(0) {
-                session.reconnect_by = if has_earliest { earliest } else { NEVER };
+            if session.reconnect_by == Some(NEVER) {
+                session.reconnect_by = Some(deadline(session));
             }
         }
     }
 
-    /// Returns the earliest reconnection deadline, or 0 if there is none, and sets `reconnect_by` to 0
-    /// in the sessions that have this deadline.
-    pub fn earliest_deadline(&mut self) -> Timestamp {
-        let absent = self.table.iter().filter(|session| session.awaits_reconnect);
-        let earliest = absent
-            .map(|session| session.reconnect_by)
-            .min()
-            .unwrap_or(NEVER);
-        for session in &mut self.table {
-            if session.reconnect_by == earliest {
-                session.reconnect_by = Timestamp(0);
-            }
-        }
-        match earliest {
-            NEVER => Timestamp(0),
-            earliest => earliest,
-        }
+    /// The earliest reconnection deadline, or [`NEVER`].
+    pub fn earliest_deadline(&self) -> Timestamp {
+        let deadlines = self.table.iter().filter_map(|session| session.reconnect_by);
+        deadlines.min().unwrap_or(NEVER)
     }
 
     /// Adds an order at the end of its session's list. It must have the highest order reference.

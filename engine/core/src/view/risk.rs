@@ -198,9 +198,9 @@ impl StateMachine {
 
     /// The session's throttle. `None` if it has none.
     pub fn throttle(&self, id: SessionId) -> Option<ThrottleView> {
-        let session = self.sessions.find(id)?;
+        self.sessions.find(id)?;
         let throttle = self.risk.throttle(id);
-        session.throttled.then_some(ThrottleView {
+        (throttle.messages_max != 0).then_some(ThrottleView {
             window: throttle.window,
             messages_max: throttle.messages_max,
             count: throttle.count,

@@ -44,6 +44,9 @@ pub struct SessionView {
     pub firm: FirmId,
     pub user: [u8; 6],
     pub connected: bool,
+    /// The requests applied since its login through a gateway process. `None` for a direct connection, and once the
+    /// connection can no longer be resumed. If it is set and the session is not connected, a resume is awaited.
+    pub gateway_requests: Option<u64>,
     pub epoch: ConnectionEpoch,
     /// Number of the next message on the outbound stream.
     pub next_outbound: StreamNumber,
@@ -218,6 +221,7 @@ impl StateMachine {
             firm: session.firm,
             user: session.user,
             connected: session.connected,
+            gateway_requests: session.resumable().map(|it| it.requests),
             epoch: session.epoch,
             next_outbound: StreamNumber(session.next_outbound),
             open_orders: session.open_orders,

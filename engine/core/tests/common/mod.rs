@@ -8,6 +8,7 @@ mod events;
 pub mod flow;
 mod flow_contracts;
 mod flow_drop_copy;
+mod flow_gateway;
 mod flow_protection;
 mod notation;
 pub mod options;
@@ -25,6 +26,8 @@ pub use driver::*;
 pub use events::*;
 #[allow(unused_imports)]
 pub use flow_drop_copy::*;
+#[allow(unused_imports)]
+pub use flow_gateway::*;
 pub use notation::*;
 pub use records::*;
 

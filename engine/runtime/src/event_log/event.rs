@@ -251,6 +251,9 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
         Control::DayClosed { session_name } => {
             info("day closed").with("trading_session", text(&session_name).trim_start())
         }
+        Control::CancelOnly { until } if until.0 == 0 => info("cancel-only window ended"),
+        Control::CancelOnly { until } => info("cancel-only window")
+            .with("until", &*crate::notation::utc::Utc(until.0).to_string()),
         Control::InstrumentState { instrument, state } => {
             let line = info("trading state").with("symbol", &*names.symbol(instrument.0));
             line.with("state", state_name(state))

@@ -87,7 +87,7 @@ pub fn session(detail: &SessionDetail) -> String {
         ("user", session.user.clone()),
         ("firm", format!("{} ({})", session.firm_code, session.firm)),
         ("permitted firms", permitted.join(",")),
-        ("connected", yes(session.connected)),
+        ("connected", super::connection(session)),
         ("next outbound", session.next_outbound.to_string()),
         ("open orders", session.open_orders.to_string()),
         ("entry permitted", yes(session.order_entry)),

@@ -86,10 +86,7 @@ fn status(s: &StatusView) -> String {
         ("digest", s.digest.clone()),
         ("open orders", s.open_orders.to_string()),
         ("firms", s.firms.to_string()),
-        (
-            "sessions",
-            format!("{} ({} connected)", s.sessions, s.sessions_connected),
-        ),
+        ("sessions", sessions_line(s)),
         ("instruments", instruments_line(s)),
         ("order entry", entry_line(s)),
         ("feed", s.feed.as_ref().map_or("off".to_owned(), feed_line)),
@@ -142,12 +139,31 @@ fn clock_line(ahead_ns: u64) -> String {
     }
 }
 
-fn entry_line(s: &StatusView) -> String {
-    if s.is_cancel_only {
-        format!("{}, but CANCEL-ONLY: the disk is nearly full", s.entry)
-    } else {
-        s.entry.clone()
+fn sessions_line(s: &StatusView) -> String {
+    let (all, connected) = (s.sessions, s.sessions_connected);
+    match s.sessions_through_gateway {
+        0 => format!("{all} ({connected} connected)"),
+        through => format!("{all} ({connected} connected, {through} through a gateway)"),
     }
+}
+
+fn connection(session: &SessionView) -> String {
+    match (session.through_gateway, session.connected) {
+        (true, true) => "gateway".to_owned(),
+        (true, false) => "resumable".to_owned(),
+        (false, connected) => yes(connected),
+    }
+}
+
+fn entry_line(s: &StatusView) -> String {
+    let mut line = s.entry.clone();
+    if s.is_cancel_only {
+        line += ", but CANCEL-ONLY: the disk is nearly full";
+    }
+    if let Some(until) = s.cancel_only_until {
+        line += &format!("; CANCEL-ONLY WINDOW until {}", Utc(until));
+    }
+    line
 }
 
 fn disk_line(s: &StatusView) -> String {
@@ -261,7 +277,7 @@ fn sessions(sessions: &[SessionView]) -> String {
             s.firm_code.clone(),
             permitted.join(","),
             if s.has_password { "set" } else { "NONE" }.to_owned(),
-            yes(s.connected),
+            connection(s),
             s.epoch.to_string(),
             s.next_outbound.to_string(),
             s.open_orders.to_string(),

@@ -88,15 +88,15 @@ commands! {
         #[command(skip)]
         DefineInstrument(DefineInstrument) -> CommandResult, OPERATE;
 
-        /// Disable order entry; open orders stay.
+        /// Disable order entry; open orders stay and can be cancelled.
         #[command(name = "disable")]
-        Disable(Scope) -> CommandResult, OPERATE.verify("admin show sessions");
+        Disable(Disable) -> CommandResult, OPERATE.verify("admin show sessions");
 
         /// Kill switch: disable order entry and cancel all open orders.
         #[command(name = "kill")]
         Kill(Scope) -> CommandResult, OPERATE.confirm("it cancels all open orders").verify("admin show sessions");
 
-        /// Enable order entry again.
+        /// Enable order entry again. For the venue, this also ends a cancel-only window.
         #[command(name = "enable")]
         Enable(Scope) -> CommandResult, OPERATE.verify("admin show sessions");
 
@@ -594,6 +594,30 @@ pub struct Scope {
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub venue: bool,
+}
+
+/// Selects exactly one of a session, a firm and the venue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+#[command(group = clap::ArgGroup::new("scope").required(true).args(["session", "firm", "venue"]))]
+pub struct Disable {
+    /// The session's user name or id.
+    #[arg(long, value_name = "USER|ID")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<IdOrName>,
+    /// The firm's code or id.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firm: Option<IdOrName>,
+    /// The whole venue.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub venue: bool,
+    /// For the venue: start a cancel-only window of this length, at most a day. It is announced to clients, has its own
+    /// reject reason, and ends by itself. During a window, this replaces its end.
+    #[arg(long = "duration", value_name = "DURATION", value_parser = parse::milliseconds::<u64>, conflicts_with_all = ["session", "firm"])]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<u64>,
 }
 
 impl Scope {

@@ -31,6 +31,9 @@ pub struct StatusView {
     pub firms: u32,
     pub sessions: u32,
     pub sessions_connected: u32,
+    /// The connected sessions whose connection is through a gateway.
+    #[serde(default)]
+    pub sessions_through_gateway: u32,
     pub instruments: u32,
     /// Contracts that have ended and have no settlement price yet.
     pub contracts_unsettled: u32,
@@ -42,6 +45,9 @@ pub struct StatusView {
     pub entry: String,
     /// True if the node rejects new orders because the disk is nearly full, regardless of `entry`.
     pub is_cancel_only: bool,
+    /// The end of the cancel-only window, in ns since the Unix epoch. Absent if there is no window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancel_only_until: Option<u64>,
     /// Free bytes on the disk of journal or streams, whichever has less. Absent if it cannot be read.
     pub disk_free_bytes: Option<u64>,
     /// Days until the disk is full, at the rate of the last 24 hours. Absent if usage does not grow.
@@ -209,6 +215,9 @@ pub struct SessionView {
     /// Without a password, the session cannot log in. No view contains the hash.
     pub has_password: bool,
     pub connected: bool,
+    /// True if its connection is through a gateway. If it is not `connected`, the gateway can still resume it.
+    #[serde(default)]
+    pub through_gateway: bool,
     pub epoch: u32,
     pub next_outbound: u64,
     pub open_orders: u32,

@@ -143,6 +143,7 @@ pub struct Counts {
     pub firms: u32,
     pub sessions: u32,
     pub sessions_connected: u32,
+    pub sessions_through_gateway: u32,
     pub instruments: u32,
     pub contracts_unsettled: u32,
 }
@@ -158,6 +159,8 @@ pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
         counts.firms += u32::from(machine.firm_of(id).is_some());
         counts.sessions += u32::from(session.is_some());
         counts.sessions_connected += u32::from(session.is_some_and(|it| it.connected));
+        counts.sessions_through_gateway +=
+            u32::from(session.is_some_and(|it| it.connected && it.gateway_requests.is_some()));
         let instrument = instrument_at(machine, id);
         counts.instruments += u32::from(instrument.is_some());
         counts.contracts_unsettled +=

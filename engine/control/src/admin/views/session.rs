@@ -54,6 +54,7 @@ fn session_view(entry: &SessionEntry) -> SessionView {
         permitted_firms: entry.permitted[..entry.permitted_count].to_vec(),
         has_password: session.has_password,
         connected: session.connected,
+        through_gateway: session.gateway_requests.is_some(),
         epoch: session.epoch.0,
         next_outbound: session.next_outbound.0,
         open_orders: session.open_orders,

@@ -125,12 +125,15 @@ fn every_field_changes_the_hash() {
         |m| session(m).cancel_on_disconnect = true,
         |m| session(m).order_entry = false,
         |m| session(m).entry = EntryState::Disabled,
-        |m| session(m).awaits_reconnect = true,
+        |m| session(m).reconnect_by = Some(Timestamp(1)),
         |m| session(m).level = 1,
-        |m| {
-            session(m).awaits_reconnect = true;
-            session(m).reconnect_by.0 = 1;
-        },
+        |m| session(m).reconnect_by = Some(Timestamp(2)),
+        |m| through_gateway(m).requests = 0,
+        |m| through_gateway(m).requests += 1,
+        |m| through_gateway(m).login.token += 1,
+        |m| through_gateway(m).login.grace_ns += 1,
+        |m| through_gateway(m).ended = Some(lockstep_record::ResumeRefusal::GraceOver),
+        |m| m.risk.cancel_only_until.0 -= 1,
         |m| m.handover.term.0 += 1,
         |m| m.handover.until.0 += 1,
         |m| m.handover.closes_at.0 += 1,
@@ -143,7 +146,7 @@ fn every_field_changes_the_hash() {
         |m| m.risk.bounds.trades_max += 1,
         |m| m.risk.bounds.protections_max += 1,
         |m| m.risk.grace.period += 1,
-        |m| m.risk.grace.deadline.0 += 1,
+        |m| m.risk.grace.deadline.0 ^= 1,
         |m| m.risk.session_mut(SessionId(1)).limits.order_quantity_max += 1,
         |m| m.risk.session_mut(SessionId(1)).limits.open_orders_max += 1,
         |m| m.risk.session_mut(SessionId(1)).limits.order_notional_max += 1,
@@ -429,4 +432,13 @@ fn content_does_not_depend_on_batching() {
     for sizes in [&[1; 12][..], &[6, 6], &[1, 0, 11], &[5, 4, 3]] {
         assert_eq!(play(sizes), one, "{sizes:?}");
     }
+}
+
+fn through_gateway(machine: &mut StateMachine) -> &mut crate::state::gateway::GatewayConnection {
+    let login = lockstep_record::GatewayLogin {
+        token: 1,
+        grace_ns: 1,
+    };
+    let connection = crate::state::gateway::GatewayConnection::new(login);
+    session(machine).through_gateway.insert(connection)
 }

@@ -166,13 +166,17 @@ fn optional_fields_are_validated() {
     // This change awaits a second operator.
     apply(&mut machine, 0, &operators(1), &[]);
     let absent = session(&mut machine);
-    (absent.connected, absent.awaits_reconnect) = (false, true);
-    absent.reconnect_by = Timestamp(9);
+    (absent.connected, absent.reconnect_by) = (false, Some(Timestamp(9)));
+    let login = lockstep_record::GatewayLogin {
+        token: 1,
+        grace_ns: 4,
+    };
+    absent.through_gateway = Some(crate::state::gateway::GatewayConnection::new(login));
     machine.risk.grace.deadline = Timestamp(5);
     let image = Captured::of(&machine);
     assert_eq!(Captured::of(&image.load().unwrap()), image);
     damage(&image);
-    machine.risk.grace.deadline = Timestamp(9);
+    machine.risk.grace.deadline = Timestamp(10);
     assert!(Captured::of(&machine).load().is_err());
 }
 

@@ -13,13 +13,14 @@ pub(crate) mod rates;
 pub(crate) mod throttle;
 pub(crate) mod trade;
 
+use crate::state::session::NEVER;
 use crate::table::{Progress, grow_in_steps};
 use alloc::vec::Vec;
 use amount::Amount;
 use conversion::{Conversion, Notional, Totals};
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
-use lockstep_record::event::CancelReason;
+use lockstep_record::event::{CancelReason, RejectReason};
 use lockstep_record::{FirmId, Locate, SessionId, Side, Timestamp};
 use position::Positions;
 use protection::Protections;
@@ -137,12 +138,12 @@ pub struct RiskBounds {
 }
 
 /// How long sessions have to reconnect after a leader change.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Grace {
     /// In ns; 0 = until the next day opens or rolls.
     pub period: u64,
-    /// The earliest time at which a session that has not reconnected loses its orders; 0 = no grace
-    /// period is running. Later deadlines are in `Session::reconnect_by`.
+    /// No `Session::reconnect_by` is earlier. It stays when that session reconnects, so that a login does not visit all
+    /// sessions. [`NEVER`] = no grace period is running.
     pub deadline: Timestamp,
 }
 
@@ -152,6 +153,8 @@ pub(crate) struct Risk {
     pub entry: EntryState,
     /// The entry state that the node itself has set ([`Scope::Node`]); never `Killed`.
     pub node_entry: EntryState,
+    /// The end of the cancel-only window; [`NEVER`] = there is no window.
+    pub cancel_only_until: Timestamp,
     pub bounds: RiskBounds,
     /// True while the totals of live orders are kept. It cannot influence an outcome, because without limits nothing
     /// reads them.
@@ -160,8 +163,10 @@ pub(crate) struct Risk {
     /// until then a conversion would change nothing.
     pub converts: bool,
     pub conversion: Conversion,
-    /// True if the current request exceeds its session's throttle.
-    pub over_rate: bool,
+    /// True if the current request may not add risk (`rules/screening.rs`), for the reason `restriction`. They are not an
+    /// `Option`, so that the hot path writes and tests one byte.
+    pub is_restricted: bool,
+    pub restriction: RejectReason,
     pub grace: Grace,
     /// By session id; entry 0 is never used.
     pub sessions: Vec<SessionAccount>,
@@ -177,12 +182,17 @@ impl Risk {
         Self {
             entry: EntryState::Enabled,
             node_entry: EntryState::Enabled,
+            cancel_only_until: NEVER,
             bounds: RiskBounds::default(),
             tracking: false,
             converts: false,
             conversion: Conversion::default(),
-            over_rate: false,
-            grace: Grace::default(),
+            is_restricted: false,
+            restriction: RejectReason::Other,
+            grace: Grace {
+                period: 0,
+                deadline: NEVER,
+            },
             sessions: Vec::new(),
             firms: Vec::new(),
             positions: Positions::new(),

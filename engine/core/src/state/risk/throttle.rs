@@ -14,10 +14,12 @@ pub(crate) struct Throttle {
     /// Requests in the window that began at `start`.
     pub count: u32,
     pub start: Timestamp,
+    /// Derived: requests of a window beyond this many need `rules/screening.rs`. It is `messages_max`, or 0 if all do.
+    pub unscreened_max: u32,
 }
 
 impl Throttle {
-    /// Counts a request. Returns whether it exceeds the limit.
+    /// Counts a request. Returns whether it exceeds `unscreened_max`.
     #[inline(always)]
     pub fn count(&mut self, now: Timestamp) -> bool {
         if now.0.saturating_sub(self.start.0) >= self.window {
@@ -25,6 +27,6 @@ impl Throttle {
             self.count = 0;
         }
         self.count = self.count.saturating_add(1);
-        self.count > self.messages_max
+        self.count > self.unscreened_max
     }
 }

@@ -338,6 +338,24 @@ impl StateMachine {
         if session.connected && !self.day.open {
             return Err(state("a session is connected outside the day"));
         }
+        if session
+            .reconnect_by
+            .is_some_and(|by| session.connected || by < self.risk.grace.deadline)
+        {
+            return Err(state(
+                "a session has a deadline while it is connected, or before the earliest one",
+            ));
+        }
+        let is_awaited = session.reconnect_by.is_some() && self.day.open;
+        if session.resumable().is_some() && !session.connected && !is_awaited {
+            return Err(state("a connection that has ended can be resumed"));
+        }
+        let stored = session
+            .is_screened
+            .then_some(self.risk.throttle(id).unscreened_max);
+        if session.connected && stored != self.screening(id) {
+            return Err(state("a session's screening flag is wrong"));
+        }
         let is_used = session.connected || session.open_orders != 0 || session.next_outbound != 1;
         if session.drop_copy.is_some() && is_used {
             return Err(state(

@@ -3,7 +3,7 @@
 use super::*;
 
 impl Oracle {
-    pub(super) fn login(&mut self, id: u32, body: &Login) {
+    pub(super) fn login(&mut self, id: u32, body: &Login, through: Option<gateway::Through>) {
         let gateway = Gateway(GATEWAY);
         let connection = body.connection;
         let user = body.user.map(|letter| letter.to_ascii_uppercase());
@@ -42,6 +42,7 @@ impl Oracle {
             let session = self.sessions.get_mut(&id).unwrap();
             session.epoch += 1;
             session.has_new_user = false;
+            session.through = through;
             session.connected = true;
             session.connection = connection;
         }
@@ -62,6 +63,9 @@ impl Oracle {
             next_number: StreamNumber(next),
         };
         self.output.push(Output::Control(control));
+        if self.day_open && self.window.is_some() {
+            self.emit(id, Message::System(SystemEventCode::CancelOnly));
+        }
     }
 
     /// Returns whether the name is that of an earlier trading session. The name of a reopened date ends in a letter.
@@ -100,17 +104,17 @@ impl Oracle {
         let risk = &mut self.protection.risk;
         if self.sessions[&id].connected {
             self.end(id, ConnectionEnd::Operator);
-            self.connection_lost(id);
+            self.connection_lost(id, ResumeRefusal::Operator);
         } else if risk.disconnected.remove(&id).is_some() {
             if self.day_open {
-                return self.connection_lost(id);
+                return self.connection_lost(id, ResumeRefusal::Operator);
             }
-            risk.disconnected.insert(id, self.now);
-            risk.find_deadline();
+            risk.await_until(id, self.now);
         }
     }
 
-    pub(super) fn connection_lost(&mut self, id: u32) {
+    pub(super) fn connection_lost(&mut self, id: u32, why: ResumeRefusal) {
+        self.void(id, why);
         if self.sessions[&id].cancel_on_disconnect {
             // Oldest reference first.
             while let Some(at) = self.oldest_of(id) {

@@ -85,8 +85,8 @@ impl Oracle {
         terms: &Terms,
         options: &Read,
     ) -> Result<u32, RejectReason> {
-        if self.protection.risk.over_rate {
-            return Err(RejectReason::RiskPortMessageRate);
+        if let Some(reason) = self.restriction(session, options) {
+            return Err(reason);
         }
         let instrument = self.instruments.get(&terms.instrument);
         if instrument.is_some_and(|i| i.retired) {
@@ -382,11 +382,15 @@ impl Oracle {
                 body.client_order_id,
             );
         }
+        if self.is_stale(session, options) {
+            return self.cancel_at(at, CancelReason::User);
+        }
         let original = self.orders[at].clone();
         let state = self.instruments[&original.terms.instrument].state;
         let who = &self.sessions[&session];
+        let restriction = self.restriction(session, options);
         let blocked = match state {
-            _ if self.protection.risk.over_rate => Some(RejectReason::RiskPortMessageRate),
+            _ if restriction.is_some() => restriction,
             b'C' => Some(RejectReason::DestinationClosed),
             _ if who.firm != original.firm && !who.permitted.contains(&original.firm) => {
                 Some(RejectReason::FirmNotAuthorized)

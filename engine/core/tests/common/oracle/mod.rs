@@ -12,6 +12,7 @@ mod entry;
 mod expiry;
 pub mod fault;
 mod features;
+mod gateway;
 mod matching;
 mod minimum;
 mod notional;
@@ -59,6 +60,7 @@ struct Session {
     drop_copy: Option<u8>,
     /// Protocol level.
     level: u8,
+    through: Option<gateway::Through>,
 }
 
 #[derive(Clone, Debug)]
@@ -180,6 +182,8 @@ pub struct Oracle {
     orders: Vec<Order>,
     numbers: BTreeMap<(u32, u8), u64>,
     never_closes: bool,
+    /// The end of the cancel-only window.
+    window: Option<u64>,
     /// When each session may have its orders restated again.
     restate_from: BTreeMap<u32, u64>,
     references: u64,
@@ -280,6 +284,7 @@ impl Oracle {
             orders: Vec::new(),
             numbers: BTreeMap::new(),
             never_closes: false,
+            window: None,
             restate_from: BTreeMap::new(),
             references: 0,
             seed: 0,
@@ -312,6 +317,7 @@ impl Oracle {
     pub fn begin_batch(&mut self, now: u64) -> Vec<Output> {
         (self.now, self.has_record) = (now, false);
         (self.work, self.triggers) = (0, 0);
+        self.end_due_window();
         self.change_due_features(false);
         self.expire();
         self.finish();
@@ -330,7 +336,9 @@ impl Oracle {
         if command.session == 0 {
             self.operate(command);
         } else if let Request::Login(body) = &command.request {
-            self.login(command.session, body);
+            self.login(command.session, body, gateway::Through::of(command));
+        } else if let Request::Resume(body) = &command.request {
+            self.resume(command.session, body);
         } else if self.is_current(command) {
             self.request(command.session, &command.request, &options);
         }
@@ -369,6 +377,7 @@ impl Oracle {
         self.now = now;
         (self.work, self.triggers) = (0, 0);
         self.begin_grace();
+        self.end_due_window();
         self.change_due_features(false);
         self.after_outage = after_outage && self.fault != Fault::OutageIgnored;
         self.expire();
@@ -385,7 +394,11 @@ impl Oracle {
         let timer = self.next_timer().map(|(time, ..)| time);
         let deadlines = self.orders.iter().map(|order| order.deadline);
         let deadlines = deadlines.filter(|deadline| *deadline != 0 && self.day_open);
-        deadlines.chain(timer).chain(self.next_change()).min()
+        deadlines
+            .chain(timer)
+            .chain(self.next_change())
+            .chain(self.window)
+            .min()
     }
 
     pub fn prices(&self, instrument: u32) -> Option<Prices> {

@@ -158,6 +158,7 @@ impl Oracle {
             has_new_user: false,
             first_readable: 1,
             level: 0,
+            through: None,
         };
         let before = self.sessions.get(&body.session);
         if before.is_some_and(|before| (before.user, before.firm) != (user, body.firm)) {
@@ -495,6 +496,9 @@ impl Oracle {
         }
         self.broadcast(SystemEventCode::EndOfDay);
         self.day_open = false;
+        for id in self.sessions.keys().copied().collect::<Vec<_>>() {
+            self.void(id, ResumeRefusal::DayClosed);
+        }
         self.begin_grace();
         let session_name = self.session_name;
         self.output

@@ -7,6 +7,7 @@ pub struct Read {
     pub values: BTreeMap<u16, Vec<u8>>,
     pub faulty: bool,
     pub asks_for_open_orders: bool,
+    pub is_marked_stale: bool,
 }
 
 fn width(tag: u16, attribution: bool) -> Option<usize> {
@@ -25,6 +26,7 @@ pub fn read(parts: &[(u16, Policy, Vec<u8>)], attribution: bool) -> Read {
     let mut options = Read {
         values: BTreeMap::new(),
         faulty: false,
+        is_marked_stale: parts.iter().any(|part| part.0 == 401),
         asks_for_open_orders: parts.iter().any(|part| part.0 == 208 && part.2 == b"Y"),
     };
     for (tag, policy, value) in parts {

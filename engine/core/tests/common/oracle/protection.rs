@@ -23,6 +23,7 @@ impl Oracle {
             Request::OperatorDisconnect(body) if self.sessions.contains_key(&body.session) => {
                 self.force_disconnect(body.session);
             }
+            Request::StartCancelOnly(body) => self.start_window(body.duration),
             Request::OperatorCancel(body) => self.operator_cancel(body),
             _ => self.limit(request),
         }
@@ -42,6 +43,9 @@ impl Oracle {
             b'V' if body.id == 0 => self.protection.venue = body.state,
             b'N' if body.id == 0 && body.state != b'K' => self.protection.node = body.state,
             _ => return,
+        }
+        if (body.scope, body.state) == (b'V', b'E') {
+            self.set_window(None);
         }
         if self.day_open && self.fault != Fault::KillLeavesOrders {
             self.cancel_killed();

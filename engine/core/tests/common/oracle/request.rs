@@ -6,17 +6,22 @@ use super::*;
 impl Oracle {
     pub(super) fn request(&mut self, session: u32, request: &Request, options: &Read) {
         self.count_request(session, request);
+        if !matches!(request, Request::Logout(_) | Request::Disconnect(_)) {
+            self.count_for_gateway(session);
+        }
         match request {
             Request::Logout(_) => {
                 self.end(session, ConnectionEnd::Logout);
-                self.connection_lost(session);
+                self.connection_lost(session, ResumeRefusal::LoggedOut);
             }
             Request::Disconnect(body) => {
                 self.sessions.get_mut(&session).unwrap().connected = false;
-                if body.reason == 5 {
-                    self.protection.risk.disconnected.insert(session, NEVER);
-                } else {
-                    self.connection_lost(session);
+                let risk = &mut self.protection.risk;
+                match (body.reason, self.sessions[&session].through) {
+                    (5, _) => risk.await_until(session, NEVER),
+                    (7, Some(through)) => risk.await_until(session, self.now + through.grace),
+                    (3, _) => self.connection_lost(session, ResumeRefusal::Violation),
+                    _ => self.connection_lost(session, ResumeRefusal::Disconnected),
                 }
             }
             Request::EnterOrder(body) => self.enter(session, body, options),
@@ -117,6 +122,9 @@ impl Oracle {
         };
         if !self.consume_number(session, user_ref.index, number) {
             return;
+        }
+        if !off && self.is_stale(session, options) {
+            return self.reject(session, user_ref, RejectReason::Stale, [b' '; 14]);
         }
         let firm = self.firm_named(session, &code);
         let Some(firm) = firm.filter(|_| !options.faulty) else {

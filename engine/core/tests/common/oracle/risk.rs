@@ -90,6 +90,14 @@ pub(in super::super) struct Risk {
 pub const NEVER: u64 = u64::MAX;
 
 impl Risk {
+    /// Adds one deadline. That of a session which has reconnected stays the earliest.
+    pub(super) fn await_until(&mut self, session: u32, at: u64) {
+        self.disconnected.insert(session, at);
+        if at != NEVER && (self.deadline == 0 || at < self.deadline) {
+            self.deadline = at;
+        }
+    }
+
     pub(super) fn find_deadline(&mut self) {
         let earliest = self.disconnected.values().min().filter(|at| **at != NEVER);
         self.deadline = earliest.copied().unwrap_or(0);
@@ -633,23 +641,29 @@ impl Oracle {
             .collect();
         self.disconnect_all();
         let risk = &mut self.protection.risk;
-        let until = match risk.grace {
-            0 => NEVER,
-            _ if !self.day_open => NEVER,
-            grace => self.now.saturating_add(grace),
-        };
-        let had_none = risk.disconnected.values_mut().filter(|at| **at == NEVER);
-        had_none.for_each(|at| *at = until);
         risk.disconnected
-            .extend(connected.into_iter().map(|id| (id, until)));
+            .extend(connected.into_iter().map(|id| (id, NEVER)));
+        for (id, at) in &mut risk.disconnected {
+            let grace = match (risk.grace, self.sessions[id].through) {
+                (0, None) => continue,
+                (venue, None) => venue,
+                (0, Some(through)) => through.grace,
+                (venue, Some(through)) => venue.min(through.grace),
+            };
+            if *at == NEVER && self.day_open {
+                *at = self.now.saturating_add(grace);
+            }
+        }
         risk.find_deadline();
     }
 
     pub(super) fn begin_grace_of_day(&mut self) {
         let risk = &mut self.protection.risk;
-        let until = self.now.saturating_add(risk.grace);
-        let had_none = risk.disconnected.values_mut().filter(|at| **at == NEVER);
-        had_none.for_each(|at| *at = until);
+        for (id, at) in &mut risk.disconnected {
+            if *at == NEVER && self.sessions[id].through.is_none_or(|it| it.void.is_some()) {
+                *at = self.now.saturating_add(risk.grace);
+            }
+        }
         risk.find_deadline();
     }
 
@@ -669,7 +683,7 @@ impl Oracle {
             return;
         }
         for session in due {
-            self.connection_lost(session);
+            self.connection_lost(session, ResumeRefusal::GraceOver);
         }
     }
 

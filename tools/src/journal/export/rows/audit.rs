@@ -7,7 +7,7 @@ use super::super::table::{Cell, Table};
 use super::definitions::Definitions;
 use super::{Location, Out};
 use lockstep_core::StateMachine;
-use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder};
+use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder, Resume};
 use lockstep_record::event::{
     ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected,
 };
@@ -25,6 +25,10 @@ enum Request {
     },
     Login {
         user: [u8; 6],
+        address: [u8; 16],
+        port: u16,
+    },
+    Resume {
         address: [u8; 16],
         port: u16,
     },
@@ -94,6 +98,7 @@ impl AuditTrail {
                 4 => "I/O error",
                 5 => "node shutdown",
                 6 => "too slow",
+                Disconnect::LINK_LOST => "gateway link lost",
                 _ => "other",
             };
             let connection = gone.connection.to_native();
@@ -140,6 +145,12 @@ impl AuditTrail {
                     out,
                 );
             }
+            Control::Resumed { connection, .. } => {
+                self.resume(*connection, None, location, definitions, out)
+            }
+            Control::ResumeRefused {
+                connection, reason, ..
+            } => self.resume(*connection, Some(reason.text()), location, definitions, out),
             Control::ConnectionEnded {
                 connection,
                 session,
@@ -150,7 +161,7 @@ impl AuditTrail {
                     ConnectionEnd::Superseded => ("disconnected", "superseded by a newer login"),
                     ConnectionEnd::Logout => ("logged_out", "logout request"),
                     ConnectionEnd::Operator => ("disconnected", "operator command"),
-                    ConnectionEnd::Resumed => ("link_lost", "resumed on another link"),
+                    ConnectionEnd::Resumed => ("disconnected", "gateway link replaced by a resume"),
                 };
                 login_row(
                     out,
@@ -208,6 +219,36 @@ impl AuditTrail {
             peer.as_str().into(),
             u64::from(port).into(),
             reason.into(),
+        ];
+        out.row(Table::Logins, location, &cells);
+    }
+
+    fn resume(
+        &self,
+        connection: u64,
+        refusal: Option<&str>,
+        location: &Location,
+        definitions: &Definitions,
+        out: &mut Out,
+    ) {
+        let Some(Request::Resume {
+            address: peer,
+            port,
+        }) = self.request
+        else {
+            return;
+        };
+        let session = location.session.unwrap_or(0);
+        let (owner, peer) = (definitions.owner(session), address(peer));
+        let cells = [
+            refusal.map_or("resumed", |_| "resume_refused").into(),
+            session.into(),
+            (&owner.firm).into(),
+            (&owner.user).into(),
+            connection.into(),
+            peer.as_str().into(),
+            u64::from(port).into(),
+            refusal.into(),
         ];
         out.row(Table::Logins, location, &cells);
     }
@@ -308,6 +349,12 @@ fn request(record: &Record<'_>) -> Option<Request> {
             side: None,
             price: replace.price.to_native(),
             quantity: replace.quantity.to_native(),
+        });
+    }
+    if let Some(resume) = record.body::<Resume>() {
+        return Some(Request::Resume {
+            address: resume.peer_address,
+            port: resume.peer_port.to_native(),
         });
     }
     let login = record.body::<Login>()?;

@@ -7,7 +7,7 @@ use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker;
 use crate::handshake::Identity;
 use crate::health::cluster_time::ClusterTime;
-use crate::keys::{ClusterKeys, KeyFileError};
+use crate::keys::{ClusterKeys, KeyProblem};
 use crate::mailbox;
 use crate::membership::bootstrap::configured_membership;
 use crate::protocol::members;
@@ -515,9 +515,9 @@ pub fn read_key(config: &Config) -> Result<Option<ClusterKeys>, Fatal> {
         .filter(|_| config.cluster.is_enabled())
         .map(ClusterKeys::read);
     keys.transpose().map_err(|why| {
-        let code = match &why {
-            KeyFileError::Read { path, error } => {
-                storage_code(&StorageError::from_io("read", path, error))
+        let code = match &why.problem {
+            KeyProblem::Read(error) => {
+                storage_code(&StorageError::from_io("read", &why.path, error))
             }
             _ => ExitCode::Configuration,
         };

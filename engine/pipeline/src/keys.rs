@@ -104,13 +104,13 @@ impl Keyring {
 #[derive(Debug, Error)]
 #[error("cluster.key_file: {} {problem}; {HINT}", path.display())]
 pub struct KeyFileError {
-    path: PathBuf,
-    problem: KeyProblem,
+    pub path: PathBuf,
+    pub problem: KeyProblem,
 }
 
 /// What is wrong with a key file. It follows the file's name in a message.
 #[derive(Debug, Error)]
-pub(crate) enum KeyProblem {
+pub enum KeyProblem {
     #[error("cannot be read: {0}")]
     Read(io::Error),
     #[error("has {0} bytes, but a key needs {KEY_LENGTH_MIN} random bytes")]
